@@ -5,12 +5,12 @@ import { join } from 'node:path';
 import t from 'tap';
 import { packageRoot } from './package-root.js';
 
-/** What ends a failed `make test`: the names and the errors, because a cut log keeps its end. */
+/** A failed `make test` ends with the failed tests and their errors, because a truncated log keeps its end. */
 
 const REPORTER = join(import.meta.dirname, 'failures.js');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 
-/** What the reporter says of a run of one test file. */
+/** Runs one test file and returns the reporter's output. */
 function run(t: { teardown(handler: () => void): void }, body: string): { readonly code: number | null; readonly said: string } {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-failures-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
@@ -21,7 +21,7 @@ function run(t: { teardown(handler: () => void): void }, body: string): { readon
   return { code: status, said: stdout };
 }
 
-t.test('nothing failed: not a word', async (t) => {
+t.test('nothing is printed if nothing failed', async (t) => {
   t.strictSame(run(t, `t.test('good', async (t) => { console.error('loud'); t.ok(true); });`), { code: 0, said: '' });
 });
 
@@ -30,7 +30,7 @@ t.test('a test that this machine cannot run is named with its reason', async (t)
   t.strictSame({ code, said }, { code: 0, said: '\nSKIPPED, and so not tested here:\n  needs a disk: not root\n' });
 });
 
-t.test("an assertion that failed is told once, with the tests around it, its place and its file's stderr", async (t) => {
+t.test("a failed assertion is reported once, with its enclosing tests, its location and its file's stderr", async (t) => {
   const body = `t.test('outer', async (t) => t.test('inner', async (t) => { console.error('seen before'); t.equal(1, 2, 'one is two'); }));`;
   const { code, said } = run(t, body);
   t.equal(code, 1);
@@ -44,7 +44,7 @@ t.test('a file whose process died is named', async (t) => {
   t.match(said, /1 failed:\n\n {2}.*sample\.test\.mjs\n/);
 });
 
-t.test('of a long error its beginning is told, of a long stderr its end', async (t) => {
+t.test('a long error is cut to its beginning, and a long stderr to its end', async (t) => {
   const body = `t.test('long', async () => { for (let i = 1; i <= 99; i += 1) console.error('line ' + i); t.strictSame(Array(99).fill(1), []); });`;
   const { said } = run(t, body);
   t.match(said, /\.\.\. \d+ more lines\n/);

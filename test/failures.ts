@@ -3,11 +3,11 @@ import type { TestEvent } from 'node:test/reporters';
 import { inspect, stripVTControlCharacters } from 'node:util';
 
 /**
- * A reporter for Node's test runner: what was skipped and what failed, said once more at the very end, which is what a cut log keeps.
- * Nothing if every test ran and passed.
+ * A reporter for Node's test runner that repeats skipped and failed tests at the very end, which a truncated log keeps.
+ * Prints nothing if every test ran and passed.
  */
 
-/** Of one error, and of what the failed file wrote to stderr: its last ones. */
+/** The maximum number of lines shown of an error, and of a failed file's stderr. */
 const LINES_MAX = 30;
 
 interface Failure {
@@ -32,7 +32,7 @@ export default async function* failures(events: AsyncIterable<TestEvent>): Async
   const failed: Failure[] = [];
   const skipped: string[] = [];
   const stderr = new Map<string, string>();
-  /** The tests around the one that is reported now, outermost first; of each its file. */
+  /** The tests that enclose the current one, outermost first, and their files. */
   const names: string[] = [];
   const files: string[] = [];
   const suspects = new Set<string>();

@@ -5,10 +5,10 @@ import { bookText, type ManagerEntry } from '../src/manager/members/book.js';
 import { Members } from '../src/manager/members/members.js';
 import { DEFAULT_LIMITS, DEFAULT_TIMING, type Limits, type ManagerConfig, type Timing } from '../src/manager/shared/config.js';
 
-/** A cluster whose managers have all joined already: where most tests begin. How it comes to that is tested in unit/manager/founding. */
+/** A cluster whose managers have all joined, which is where most tests begin. Founding itself is tested in unit/manager/founding. */
 export interface Founded {
   readonly managers: readonly ManagerEntry[];
-  /** What each disk begins with. */
+  /** The initial configuration of each disk. */
   readonly bootstrap: Configuration;
 }
 

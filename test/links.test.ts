@@ -1,4 +1,4 @@
-/** Documents and comments name only what is there: files, headings, decisions. */
+/** Documents and comments may refer only to files, headings and decisions that exist. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, normalize, relative } from 'node:path';
 import t from 'tap';
@@ -16,14 +16,14 @@ function walk(folder: string): string[] {
 }
 
 const files = new Set(walk(root));
-/** Each file under every ending of its path: `replica/loop.ts` and `loop.ts` name the same one. */
+/** Every suffix of every path, so that `replica/loop.ts` and `loop.ts` both match. */
 const endings = new Set([...files].flatMap((path) => path.split('/').map((_, at, parts) => parts.slice(at).join('/'))));
 const documents = new Map([...files].filter((path) => path.endsWith('.md')).map((path) => [path, readFileSync(join(root, path), 'utf8')]));
 
 /** Names that a text may mention though the repository has no such file: an example, and documents of LevelDB. */
 const NOT_OURS = new Set(['app.ts', 'doc/table_format.md', 'doc/log_format.md']);
 
-/** As GitHub makes anchors of headings. */
+/** The heading anchors, as GitHub generates them. */
 function anchorsOf(document: string): Set<string> {
   const anchors = new Set<string>();
   for (const [, heading] of withoutBlocks(document).matchAll(/^#+ +(.+)$/gm)) {
@@ -68,7 +68,7 @@ function deadNames(path: string, text: string): string[] {
 
 const commentsOf = (source: string): string => (source.match(/\/\*[\s\S]*?\*\/|(?<=^|\s)\/\/.*$/gm) ?? []).join('\n');
 
-t.test('links of documents lead to files and headings that are there', async (t) => {
+t.test('links in documents lead to existing files and headings', async (t) => {
   t.ok(documents.size > 40, `${documents.size} documents`);
   t.same(
     [...documents].flatMap(([path, text]) => deadLinks(path, text)),
@@ -76,7 +76,7 @@ t.test('links of documents lead to files and headings that are there', async (t)
   );
 });
 
-t.test('files that documents and comments name are there', async (t) => {
+t.test('files named in documents and comments exist', async (t) => {
   const sources = [...files].filter((path) => /\.tsx?$/.test(path));
   t.ok(sources.length > 400, `${sources.length} sources`);
   t.same(
@@ -89,7 +89,7 @@ t.test('files that documents and comments name are there', async (t) => {
   );
 });
 
-t.test('each target of make that a document names is in the Makefile', async (t) => {
+t.test('every make target named in a document is in the Makefile', async (t) => {
   const targets = new Set([...readFileSync(join(root, 'Makefile'), 'utf8').matchAll(/^([a-z][\w-]*):/gm)].map(([, target]) => target as string));
   const named = [...documents].flatMap(([path, text]) =>
     [...text.matchAll(/(?:`|^ *)make ([a-z][\w-]*)/gm)].map(([, target]) => ({ path, target: target as string })),
@@ -101,18 +101,18 @@ t.test('each target of make that a document names is in the Makefile', async (t)
   );
 });
 
-t.test('each decision has a number of its own, and says first what holds now', async (t) => {
+t.test('each decision has a unique number and starts with its current status', async (t) => {
   const decisions = [...documents].filter(([path]) => path.startsWith('docs/decisions/'));
   t.ok(decisions.length > 20, `${decisions.length} decisions`);
   const numbers = decisions.map(([path]) => path.slice('docs/decisions/'.length).slice(0, 4));
   t.same(
     numbers.filter((number, at) => numbers.indexOf(number) !== at),
     [],
-    'taken twice: give the newer one the next free number',
+    'duplicate number: give the newer decision the next free one',
   );
   t.same(
     decisions.filter(([, text]) => !/^# \d{4}: .+\n\n\*\*Holds now\.\*\* /.test(text)).map(([path]) => path),
     [],
-    'behind the title comes a paragraph "**Holds now.** ..."',
+    'the title must be followed by a paragraph "**Holds now.** ..."',
   );
 });

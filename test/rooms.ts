@@ -22,7 +22,7 @@ mkdirSync(join(COMPILED, 'rooms'), { recursive: true });
 for (const room of new Set(tests.map(roomOf))) {
   if (room === undefined) continue;
   const imports = tests.filter((name) => roomOf(name) === room).map((name) => `import '../${name}';\n`);
-  // The runner ends a process that hangs. Without the last line the shortest limit of one file would be the limit of all.
+  // The runner kills a hung process. Without setTimeout(0), the shortest timeout of any file would apply to all of them.
   writeFileSync(join(COMPILED, 'rooms', `${room}.test.js`), `import t from 'tap';\n${imports.join('')}t.setTimeout(0);\n`);
   run.push(`rooms/${room}.test.js`);
 }

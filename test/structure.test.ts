@@ -6,7 +6,7 @@ import { packageRoot } from './package-root.js';
 
 const root = packageRoot();
 
-/** A room may import itself and what is listed. docs/design.md has a picture of them, docs/decisions/0001-arrows.md the reason for the sideways ones. */
+/** A module may import itself and the listed ones. docs/design.md has a diagram, and docs/decisions/0001-arrows.md explains the sideways arrows. */
 const ARROWS: Record<string, readonly string[]> = {
   raft: [],
   storage: ['raft'],
@@ -19,28 +19,28 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/worker': ['src/client', 'src/metrics', 'src/protocol', 'src/cluster', 'storage', 'src'],
   'src/manager': ['src/client', 'src/metrics', 'src/scheduler', 'src/protocol', 'src/cluster', 'storage', 'raft', 'src'],
   'src/cli': ['src/metrics', 'src/manager', 'src/worker', 'src/client', 'src/scheduler', 'src/protocol', 'src/cluster', 'storage', 'raft', 'src'],
-  // What runs in a browser takes types, and what is pure.
+  // Browser code imports only types and pure code.
   'src/dashboard': ['src/protocol', 'src/cluster'],
-  // the doors: clock.ts, random.ts, logger.ts
+  // the shared ports: clock.ts, random.ts, logger.ts
   src: [],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };
-/** Rooms inside a folder, from the ground up: a room imports itself and those before it. What lies in the folder itself stands on top. */
-const FLOORS: Record<string, readonly string[]> = {
+/** The layers inside a folder, lowest first. A layer may import itself and lower ones. Files directly in the folder form the top layer. */
+const LAYERS: Record<string, readonly string[]> = {
   'src/cluster': ['words', 'format', 'state', 'rules'],
   'src/manager': ['shared', 'keys', 'members', 'peers', 'leadership', 'replica', 'backup', 'api', 'founding'],
 };
-/** More files side by side than a reader can survey. raft/ follows the paper, whose headings it needs. */
+/** The maximum number of files in one folder. raft/ is exempt, because it has a file for each heading of the paper. */
 const FILES_MAX = 30;
 const PURE = ['raft', 'src/cluster', 'src/scheduler', 'src/protocol'];
 const IMPURE: readonly [RegExp, string][] = [
-  [/\bawait\b|\basync\b/, 'await or async: a pure room computes, the loop waits'],
-  [/\bset(?:Timeout|Interval|Immediate)\b|\bqueueMicrotask\b/, 'a timer: time comes in as a value'],
-  [/\bDate\b|\bperformance\b/, 'a clock: time comes in as a value'],
-  [/\bMath\.random\b|\bcrypto\b/, 'chance: it comes in as a value'],
-  [/\bprocess\b\.|\bglobalThis\b/, 'the process: a pure room does not know one'],
-  [/from ['"]node:/, 'a node: import: a pure room runs anywhere'],
+  [/\bawait\b|\basync\b/, 'await or async: pure code only computes, and the loop waits'],
+  [/\bset(?:Timeout|Interval|Immediate)\b|\bqueueMicrotask\b/, 'a timer: pass the time in as a value'],
+  [/\bDate\b|\bperformance\b/, 'a clock: pass the time in as a value'],
+  [/\bMath\.random\b|\bcrypto\b/, 'randomness: pass it in as a value'],
+  [/\bprocess\b\.|\bglobalThis\b/, 'process: pure code must not depend on it'],
+  [/from ['"]node:/, 'a node: import: pure code must run anywhere'],
 ];
 /** Packages with one importer, so that replacing one is a change to one file. */
 const ONE_IMPORTER: Record<string, string> = {
@@ -71,7 +71,7 @@ function walk(folder: string): string[] {
   });
 }
 
-/** Comments and strings out, so that a word in a sentence does not count. Import lines keep their strings. */
+/** Strips comments and strings, so that prose does not match a rule. Import lines keep their strings. */
 function withoutComments(text: string): string {
   return text.replace(/\/\*[\s\S]*?\*\//g, '').replace(/(^|[^:'"`])\/\/.*$/gm, '$1');
 }
@@ -98,25 +98,25 @@ function roomOf(path: string): string {
 
 const sources = ['raft', 'storage', 'src', 'examples'].flatMap((folder) => walk(join(root, folder))).map(readSource);
 
-/** The file behind a relative import, or null for a package. */
+/** Resolves a relative import to its file. Returns null for a package. */
 function target(source: Source, from: string): string | null {
   if (!from.startsWith('.')) return null;
   const file = relative(root, resolve(root, dirname(source.path), from)).replace(/\.js$/, '.ts');
   return existsSync(join(root, `${file}x`)) ? `${file}x` : file;
 }
 
-t.test('the rules see the code', async (t) => {
+t.test('the source files are found', async (t) => {
   t.ok(sources.length > 40, `${sources.length} files read`);
   t.ok(sources.some((source) => source.imports.length > 3));
 });
 
-t.test('arrows point down only (docs/design.md): what decides must not know what carries out', async (t) => {
+t.test('imports point down only (docs/design.md): code that decides must not depend on code that acts', async (t) => {
   const broken: string[] = [];
   for (const source of sources) {
     const room = roomOf(source.path);
     const allowed = ARROWS[room];
     if (allowed === undefined) {
-      broken.push(`${source.path}: the room ${room} is not in the table of arrows; give it a place there`);
+      broken.push(`${source.path}: the module ${room} is missing from ARROWS in test/structure.test.ts; add it there`);
       continue;
     }
     for (const { from } of source.imports) {
@@ -129,19 +129,19 @@ t.test('arrows point down only (docs/design.md): what decides must not know what
   t.same(broken, []);
 });
 
-t.test('inside a folder a room imports only rooms before it', async (t) => {
+t.test('inside a folder, a layer imports only lower layers', async (t) => {
   const broken: string[] = [];
-  for (const [folder, floors] of Object.entries(FLOORS)) {
+  for (const [folder, layers] of Object.entries(LAYERS)) {
     const floorOf = (path: string): number => {
       const rest = path.slice(folder.length + 1).split('/');
-      return rest.length === 1 ? floors.length : floors.indexOf(rest[0] as string);
+      return rest.length === 1 ? layers.length : layers.indexOf(rest[0] as string);
     };
     for (const source of sources.filter((each) => each.path.startsWith(`${folder}/`))) {
-      if (floorOf(source.path) < 0) broken.push(`${source.path}: its room is not in the table of floors; give it a place there`);
+      if (floorOf(source.path) < 0) broken.push(`${source.path}: its folder is missing from LAYERS in test/structure.test.ts; add it there`);
       for (const { from } of source.imports) {
         const file = target(source, from);
         if (file?.startsWith(`${folder}/`) && floorOf(file) > floorOf(source.path))
-          broken.push(`${source.path} imports ${file}: the order of the rooms is ${floors.join(', ')}, then the files of ${folder} itself`);
+          broken.push(`${source.path} imports ${file}, from a higher layer: the order is ${layers.join(', ')}, then the files of ${folder} itself`);
       }
     }
   }
@@ -175,7 +175,7 @@ t.test('no import cycles, type imports counted: a reader must be able to start s
   t.same(broken, []);
 });
 
-t.test('pure rooms are pure: one seed must replay a whole cluster', async (t) => {
+t.test('pure folders are pure: one seed must replay a whole cluster', async (t) => {
   const broken: string[] = [];
   for (const source of sources.filter((each) => PURE.includes(roomOf(each.path)))) {
     for (const [pattern, reason] of IMPURE) {
@@ -186,7 +186,7 @@ t.test('pure rooms are pure: one seed must replay a whole cluster', async (t) =>
   t.same(broken, []);
 });
 
-t.test('time, chance and stderr have one door each in src/', async (t) => {
+t.test('time, randomness and stderr are each accessed through one file in src/', async (t) => {
   const broken: string[] = [];
   const doors: readonly [RegExp, string, readonly string[]][] = [
     [
@@ -217,7 +217,7 @@ t.test('a package behind a port has one importer', async (t) => {
   t.same(broken, []);
 });
 
-t.test('every file has a reader: what nothing imports is deleted', async (t) => {
+t.test('every file is imported somewhere: unused files must be deleted', async (t) => {
   const broken: string[] = [];
   const doors = [
     'raft/index.ts',
@@ -242,7 +242,7 @@ t.test('every file has a reader: what nothing imports is deleted', async (t) => 
   t.same(broken, []);
 });
 
-t.test('every file and folder at the top is one that the user fixed or that belongs there', async (t) => {
+t.test('the required top-level files and folders exist', async (t) => {
   for (const name of [
     'package.json',
     'tsconfig.json',
@@ -262,7 +262,7 @@ t.test('every file and folder at the top is one that the user fixed or that belo
     t.ok(existsSync(join(root, folder, 'README.md')), `${folder}/README.md is there`);
 });
 
-t.test('what the README links to is in the package beside it', async (t) => {
+t.test('files that the README links to are included in the package', async (t) => {
   const { files } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { files: string[] };
   const links = [...readFileSync(join(root, 'README.md'), 'utf8').matchAll(/\]\(([^)#]+)\)/g)]
     .map((match) => match[1] as string)
@@ -274,7 +274,7 @@ t.test('what the README links to is in the package beside it', async (t) => {
   );
 });
 
-t.test('folding is known to the queue and to the writer only: to all others a task is a task', async (t) => {
+t.test('only the queue and the writer know about folding', async (t) => {
   const KNOW = ['alive', 'walk', 'changes', 'restore'].map((name) => `src/cluster/state/${name}.ts`);
   const importers = sources
     .filter((source) => source.imports.some(({ from }) => target(source, from) === 'src/cluster/state/folding.ts'))

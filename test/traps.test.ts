@@ -21,7 +21,7 @@ t.test('each trap, A0 to A59, is a row of docs/raft-traps.md that names a file w
     if (file !== undefined) t.ok(tested.includes(file), `${file} has a test with ${number} in its name`);
     else {
       t.match(last, /^cannot occur: /, number);
-      t.same(tested, [], `${number}: what can be tested can occur; name the test`);
+      t.same(tested, [], `${number}: a trap that has a test can occur, so its row must name the test`);
     }
   }
   t.same(

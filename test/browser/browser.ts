@@ -4,7 +4,7 @@ import type { Test } from 'tap';
 
 const PLACES = [process.env['CHROMIUM'] ?? '', '/usr/bin/chromium', '/usr/bin/chromium-browser', '/usr/bin/google-chrome'];
 
-/** null: this machine has no browser, and the test says so. */
+/** Returns null, and reports it in the test, if this machine has no browser. */
 export async function openBrowser(t: Test): Promise<Browser | null> {
   const executablePath = PLACES.find((path) => path !== '' && existsSync(path));
   if (executablePath === undefined) {
@@ -16,7 +16,7 @@ export async function openBrowser(t: Test): Promise<Browser | null> {
   return browser;
 }
 
-/** A page, and what went wrong in it: errors of scripts, and what its policy has stopped. */
+/** Opens a page and collects its script errors and content security policy violations. */
 export async function openPage(
   browser: Browser,
   address: string,
@@ -27,7 +27,7 @@ export async function openPage(
   const wrong: string[] = [];
   page.on('pageerror', (error) => wrong.push(String(error)));
   page.on('console', (message) => {
-    // A request that is refused is the page's to show.
+    // A refused request is not a fault: the page displays it.
     if (message.type() === 'error' && !message.text().startsWith('Failed to load resource')) wrong.push(message.text());
   });
   await page.goto(address);

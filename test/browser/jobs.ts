@@ -1,7 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { defineHandlers, type HandlerContext } from '../../src/worker/index.js';
 
-/** Work for pictures: it takes its time, says how far it is, and fails if it is asked to. */
+/** Jobs for screenshots. They take a while, report progress, and fail on request. */
 interface Input {
   readonly ms?: number;
   readonly fail?: string;

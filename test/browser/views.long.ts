@@ -1,4 +1,4 @@
-/** The dashboard in Chromium: every view by mouse and keyboard, on a small screen, over the death of a leader, for somebody who may only look, and of a large cluster. */
+/** The dashboard in Chromium: every view by mouse and keyboard, a small screen, a leader's death, a read-only user, and a large cluster. */
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Page } from 'playwright-core';
@@ -13,7 +13,7 @@ import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
 
-/** All are to be looked at; `make pictures` puts some where the documentation has them. */
+/** All screenshots go here for review. `make pictures` puts some of them into the documentation. */
 const PICTURES = join(packageRoot(), '.out/pictures');
 const IN_DOCS = join(packageRoot(), 'docs/images');
 const SHOWN = process.env['PICTURES']?.split(' ') ?? [];
@@ -22,7 +22,7 @@ const picture = (page: Page, name: string): Promise<unknown> => page.screenshot(
 
 const BUILDERS = ['build-1', 'build-2', 'build-3', 'build-4', 'build-5', 'build-6', 'build-7', 'build-8'];
 
-/** A cluster is minutes old when its picture is taken: the hours before are drawn as if it had worked through them. */
+/** The cluster is only minutes old, so the earlier hours of its chart are filled with made-up data. */
 async function drawHours(page: Page): Promise<void> {
   await page.route('**/v1/overview*', async (route) => {
     const response = await route.fetch();
@@ -81,7 +81,7 @@ t.test('every view of a busy cluster', async (t) => {
     await page.getByText('leads').waitFor();
     await taken('now');
     await show('tasks?state=running', 'film-1');
-    t.equal(await page.getByLabel('State').inputValue(), 'running', 'the address says what is shown');
+    t.equal(await page.getByLabel('State').inputValue(), 'running', 'the URL reflects the view');
     await taken('tasks');
     await show('tasks/film-100', 'It will probably start');
     await page.getByText('What is missing').waitFor();
@@ -91,7 +91,7 @@ t.test('every view of a busy cluster', async (t) => {
     await taken('task');
     await show('failures', 'TypeError: cannot read photo …: unsupported format …');
     t.match(await page.locator('article').first().innerText(), /14\s+thumbnail/);
-    t.match(await page.locator('article').nth(1).innerText(), /6\s+report/, 'the addresses are different, the failure is one');
+    t.match(await page.locator('article').nth(1).innerText(), /6\s+report/, 'failures that differ only in an address are grouped');
     await taken('failures');
     await show('schedules', 'The longest time without a run');
     await taken('schedules');
@@ -123,7 +123,7 @@ t.test('every view of a busy cluster', async (t) => {
   t.same(wrong, []);
 });
 
-t.test('the leader dies while the page is open: it says so, goes on with another manager, and misses nothing', async (t) => {
+t.test('when the leader dies, an open page reports it, continues with another manager, and misses nothing', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
   const cluster = await TestCluster.start(t, { workers: ['w1'] });
@@ -149,7 +149,7 @@ t.test('the leader dies while the page is open: it says so, goes on with another
   t.same(wrong, []);
 });
 
-t.test('a token of the role read: nothing is offered that it may not do', async (t) => {
+t.test('a read-only token is offered no forbidden action', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
   const trio = await Trio.make(1, { tokens: true });
@@ -203,7 +203,7 @@ t.test(`${NODES} nodes and ${PENDING} pending tasks: no frame takes longer than 
   await page.getByText('100,000 tasks of x can run on no node.').waitFor();
   await page.evaluate(`window.long = [];
     new PerformanceObserver((list) => long.push(...list.getEntries().map(({ duration }) => duration))).observe({ type: 'longtask', buffered: true })`);
-  // Others compute on this machine, too: of three rounds the best one counts.
+  // The machine may be busy, so take the best of three rounds.
   let least = Number.POSITIVE_INFINITY;
   for (let round = 0; round < 3 && least > FRAME_MS; round++) {
     await page.evaluate('long.length = 0');

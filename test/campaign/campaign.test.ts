@@ -12,27 +12,27 @@ async function run(...parts: Part[]): Promise<{ readonly good: boolean; readonly
   return { good, said };
 }
 
-t.test('every part runs, what it says is passed on, and the last line is what CI reads', async (t) => {
+t.test('every part runs, its output is forwarded, and the last line is the summary for CI', async (t) => {
   const { good, said } = await run(part('one', 'console.log("seed 7")'), part('two', ''));
   t.equal(good, true);
   t.match(said, /1\/2 one: a part\nseed 7\n/);
   t.match(said, /\n2 passed, 0 failed\n$/);
 });
 
-t.test('the first failure ends it, and says how to run that part again', async (t) => {
+t.test('the first failure ends the campaign and prints how to rerun that part', async (t) => {
   const { good, said } = await run(part('one', ''), part('two', 'process.exitCode = 3'), part('three', ''));
   t.equal(good, false);
   t.match(said, /FAILED two: exit code 3\..* make campaign ONLY=two\n/);
   t.match(said, /\nnot run {2}three\n1 passed, 1 failed\n$/);
 });
 
-t.test('a part that this machine cannot run is named with its reason, and is no failure', async (t) => {
+t.test('a part that this machine cannot run is skipped with its reason', async (t) => {
   const { good, said } = await run(part('one', `console.error('one'); console.error('no Docker here'); process.exitCode = ${CANNOT_RUN}`), part('two', ''));
   t.equal(good, true);
   t.match(said, /SKIPPED one: no Docker here\n/);
   t.match(said, /\nskipped {2}one, \d+ s: no Docker here\npassed {3}two, \d+ s\n1 passed, 0 failed\n$/);
 });
 
-t.test('each part has a name of its own', async (t) => {
+t.test('part names are unique', async (t) => {
   t.equal(new Set(PARTS.map(({ name }) => name)).size, PARTS.length);
 });

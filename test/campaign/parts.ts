@@ -3,27 +3,27 @@ import { join } from 'node:path';
 import { PROCESSES } from '../processes.js';
 import type { Part } from './run.js';
 
-/** Ends a test that hangs; no part is decided by it. */
+/** The timeout only catches hangs. */
 const TEST = ['--test', '--test-reporter=spec', '--test-timeout=900000'];
 
 const LONG = process.env['LONG'] === '1';
-/** How much of it: as little as still finds something, or, before a release, all. */
+/** Picks the smallest size that still finds bugs, or the full size before a release. */
 const size = (usual: number, long: number): string => String(LONG ? long : usual);
 
 const MUTANTS: Part = {
   name: 'mutants',
-  what: 'known bugs are put back one at a time; each must be seen by a test or checker',
+  what: 'known bugs are reintroduced one at a time; a test or checker must detect each',
   args: ['dist/test/mutants/main.js'],
 };
 
-/** It judges by time, so it needs a machine of its own. */
+/** This part checks timing, so it needs an idle machine. */
 const TIMED: Part = {
   name: 'delayed',
-  what: 'a million tasks wait for their time, and cost next to nothing; 10,000 that are due at once start within two seconds',
+  what: 'a million delayed tasks cost almost no CPU; 10,000 that are due at once start within two seconds',
   args: ['dist/bench/delayed.js'],
 };
 
-/** They need a Docker engine, and put a Debian together for it. */
+/** These parts need a Docker engine, and build a Debian image for it. */
 const CONTAINERS: readonly Part[] = [
   {
     name: 'containers',
@@ -38,8 +38,8 @@ const CONTAINERS: readonly Part[] = [
 ];
 
 /**
- * What `make campaign` runs, in this order. Add yours: a program, or a test with larger figures. It is run by Node from the package's folder, prints the seeds
- * that it draws, and ends with 0 if all is well, or with CANNOT_RUN (run.ts) and a last line on stderr that says why this machine cannot run it.
+ * The parts of `make campaign`, in order. To add one, list a program or a test with larger parameters. Node runs it from the package folder. It must print its
+ * seeds and exit with 0 on success. If this machine cannot run it, it must exit with CANNOT_RUN (run.ts) and give the reason as its last line on stderr.
  */
 export const PARTS: readonly Part[] = [
   ...(LONG ? [TIMED, MUTANTS] : []),
@@ -60,7 +60,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'sim-upgrades',
-    what: `${size(50, 500)} short seeds in which managers change between two builds, forth and back`,
+    what: `${size(50, 500)} short seeds in which managers switch back and forth between two builds`,
     args: ['dist/test/sim/main.js', '--seeds', `1..${size(50, 500)}`, '--profile', 'upgrades', '--faults-ms', '1500'],
   },
   {
@@ -82,7 +82,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'programs',
-    what: `${size(80, 500)} programs of random shapes meet random ends; nothing of them is left, and what is told of them is true`,
+    what: `${size(80, 500)} random programs are ended in random ways; no process is left, and their results are reported correctly`,
     args: ['dist/test/chaos/programs.js', size(80, 500)],
   },
   {
@@ -113,13 +113,13 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'old-disks',
-    what: 'the cluster goes on from a survivor, each in turn, and the two old disks start out of its reach: nothing runs for the old era',
+    what: 'the cluster is recovered from each survivor in turn, and the two old disks start out of its reach: nothing runs for the old era',
     args: [...TEST, 'dist/test/e2e/old-disks.test.js'],
     env: { ROUNDS: size(2, 6) },
   },
   {
     name: 'hostile',
-    what: `${size(5000, 100_000)} visits with random requests and as many with random peer frames: no crash, no 500, no growth`,
+    what: `${size(5000, 100_000)} connections with random requests and as many with random peer frames: no crash, no 500, no growth`,
     args: ['dist/test/chaos/hostile.js', size(5000, 100_000)],
   },
   {
@@ -136,12 +136,12 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'history',
-    what: `managers are killed, cut off and paused for ${size(20, 45)} s; what clients were told must be linearizable`,
+    what: `managers are killed, partitioned and paused for ${size(20, 45)} s; the client history must be linearizable`,
     args: ['dist/test/chaos/history.js', '--seconds', size(20, 45)],
   },
   {
     name: 'upgrade',
-    what: 'managers are changed to a build that knows a version of the cluster more, back, and forth again, under load; what clients were told must be linearizable',
+    what: 'managers are upgraded to a build with a newer cluster version, rolled back and upgraded again under load; the client history must be linearizable',
     args: ['dist/test/chaos/upgrade.js'],
   },
   {

@@ -7,7 +7,7 @@ export interface Part {
   readonly name: string;
   /** One line for the reader of the log. */
   readonly what: string;
-  /** What Node is started with, relative to the package's folder. */
+  /** The arguments for Node. Paths are relative to the package folder. */
   readonly args: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
 }
@@ -37,7 +37,7 @@ export async function runCampaign(parts: readonly Part[], write: (text: string) 
       write(`=== FAILED ${part.name}: ${outcome.why}. Its seeds are above; to run this part again: make campaign ONLY=${part.name}\n`);
   }
   write(`\n${lines.join('\n')}\n`);
-  // Alone on its line: this is what CI reads.
+  // CI parses this line, so it must contain nothing else.
   write(`${counts.passed} passed, ${counts.failed} failed\n`);
   return counts.failed === 0;
 }

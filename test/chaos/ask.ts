@@ -3,18 +3,18 @@ import type { ClusterView } from '../../src/protocol/schemas.js';
 import type { Operation } from '../history/history.js';
 import type { Pipeline } from './pipeline.js';
 
-/** One attempt at one manager, and what was told: nothing is repeated, so nothing is made up. */
+/** Sends one request to one manager and records the outcome. There are no retries, which would distort the history. */
 
 export type Name = Operation['op'];
-export type Told = { readonly ok: true; readonly output: NonNullable<Operation['output']> } | { readonly ok: false | null };
+export type Observed = { readonly ok: true; readonly output: NonNullable<Operation['output']> } | { readonly ok: false | null };
 
-export async function ask(call: CallPort, address: string, name: Name, id: string, payload: string, timeoutMs: number): Promise<Told> {
+export async function ask(call: CallPort, address: string, name: Name, id: string, payload: string, timeoutMs: number): Promise<Observed> {
   const limits = { timeoutMs };
   switch (name) {
     case 'submit': {
       const body = { id, run: { type: 'handler', name: 'history', input: payload } } as const;
       const result = await call.call(address, 'submitTasks', { params: {}, query: {}, body }, limits);
-      // The same task, which will not run again: nobody runs one here, so it was cancelled.
+      // The same task exists and has finished. There are no workers here, so it was cancelled.
       if (result.kind === 'refused' && result.problem.code === 'taskFinished') return { ok: true, output: { result: 'existing', cancelled: true } };
       if (result.kind !== 'ok') return refused(result, 'taskConflict', { result: 'conflict' });
       const [one] = 'results' in result.answer ? result.answer.results : [result.answer];
@@ -38,27 +38,27 @@ export async function ask(call: CallPort, address: string, name: Name, id: strin
   }
 }
 
-/** A read that stands in line with others on one connection. */
-export async function read(pipeline: Pipeline, id: string, timeoutMs: number): Promise<Told> {
+/** A read that is pipelined with others on one connection. */
+export async function read(pipeline: Pipeline, id: string, timeoutMs: number): Promise<Observed> {
   const answer = await pipeline.get(`/v1/tasks/${id}`, timeoutMs);
   if (answer === null) return { ok: false };
   if (answer.status === 200) return seen(answer.body);
   return (answer.body as { readonly code?: string }).code === 'taskNotFound' ? { ok: true, output: { found: false } } : { ok: false };
 }
 
-/** What a manager says of itself; null: it says nothing. */
+/** A manager's own view of the cluster, or null if it does not respond. */
 export async function viewOf(call: CallPort, address: string, timeoutMs: number): Promise<ClusterView | null> {
   const result = await call.call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs });
   return result.kind === 'ok' ? result.answer : null;
 }
 
-function seen(task: unknown): Told {
+function seen(task: unknown): Observed {
   const { run, state } = task as { readonly run: { readonly input: string }; readonly state: string };
   return { ok: true, output: { found: true, payload: run.input, cancelled: state === 'cancelled' } };
 }
 
-/** `expected` is an answer too. Of the others, these promise that nothing was taken; what else is not known. */
-function refused(result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok' }>, expected: string, output: NonNullable<Operation['output']>): Told {
+/** The `expected` code is a valid result. The listed codes guarantee that nothing happened. Otherwise the outcome is unknown. */
+function refused(result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok' }>, expected: string, output: NonNullable<Operation['output']>): Observed {
   if (result.kind === 'unreachable') return { ok: result.sent ? null : false };
   const { code, detail } = result.problem;
   if (code === expected) return { ok: true, output };
@@ -68,4 +68,4 @@ function refused(result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok
   throw new Error(`an operation was refused: ${code}: ${detail}`);
 }
 
-const onlyRead = (told: Told): Told => (told.ok === null ? { ok: false } : told);
+const onlyRead = (told: Observed): Observed => (told.ok === null ? { ok: false } : told);

@@ -16,25 +16,26 @@ import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../unit/client/manual-clock.js';
 
 /**
- * Backups of a cluster that works, from managers drawn by a seed, while leaders are killed. Each is restored, and its manager asked for everything that was acknowledged
- * before the backup began. node dist/test/chaos/backups.js BACKUPS [SEED]
+ * Takes backups from random managers of a busy cluster while leaders are killed. Restores each backup and checks that it contains everything acknowledged
+ * before it began.
+ * Usage: node dist/test/chaos/backups.js BACKUPS [SEED]
  */
 export interface BackupRun {
   readonly acknowledged: number;
   readonly finished: number;
   readonly leaderKills: number;
-  /** What a restored cluster did not have, or had otherwise. */
+  /** Data that was missing or different in a restored cluster. */
   readonly faults: readonly string[];
 }
 
 const WRITERS = 4;
 const PAUSE_MS = 10;
 const WAIT_MS = 90_000;
-/** A leader is killed behind one of so many backups. */
+/** A leader is killed after every Nth backup. */
 const KILL_EVERY = 5;
 const HANDLERS = join(import.meta.dirname, '../e2e/handlers.js');
 
-/** What must not change any more. */
+/** The parts of a finished task that must never change. */
 const outcomeOf = ({ state, result }: TaskView): string => JSON.stringify({ state, result });
 
 export async function backUp(backups: number, seed: number, tell: (line: string) => void): Promise<BackupRun> {
@@ -48,7 +49,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
   let leaderKills = 0;
   let over = false;
   let fault: Error | null = null;
-  /** Half of the tasks run; nobody has the handler of the others, so they wait. */
+  /** Half of the tasks run. The others wait, because no worker has their handler. */
   const write = async (writer: number): Promise<void> => {
     for (let next = 0; !over; next += 1) {
       const id = `w${writer}-${next}`;
@@ -78,7 +79,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
         'a backup',
         async () => {
           const answer = await download(address, 'getBackup', WAIT_MS);
-          // In the moments without a leader there is none.
+          // A backup fails while there is no leader.
           if (answer.kind === 'ok') return saveBackup(file, answer.bytes);
           said = JSON.stringify(answer);
           return false;
@@ -108,7 +109,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
   }
 }
 
-/** Restores the file, starts its manager in this process, and asks it for everything. */
+/** Restores the file, starts its manager in this process, and checks all tasks. */
 async function compare(file: string, data: string, acknowledged: readonly string[], finished: ReadonlyMap<string, string>): Promise<string[]> {
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
@@ -124,7 +125,7 @@ async function compare(file: string, data: string, acknowledged: readonly string
     for (const id of acknowledged) if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
     for (const [id, outcome] of finished) {
       const task = held.get(id);
-      if (task !== undefined && outcomeOf(task) !== outcome) faults.push(`${id} ended with ${outcome}, and is ${outcomeOf(task)}`);
+      if (task !== undefined && outcomeOf(task) !== outcome) faults.push(`${id} finished with ${outcome}, but was restored as ${outcomeOf(task)}`);
     }
     for (const { id, state } of held.values()) if (state === 'assigned' || state === 'running') faults.push(`${id} is ${state} in a cluster that is paused`);
     if (manager.replica.state.paused.size === 0) faults.push('the cluster is not paused');

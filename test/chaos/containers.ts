@@ -52,7 +52,7 @@ async function main(containers: number, seed: number): Promise<void> {
     const ends = Promise.all(plans.map(({ request }) => client.waitFor(request.id, { timeoutMs: WAIT_MS }))).finally(() => {
       over = true;
     });
-    // What ends the run is told first.
+    // Avoid unhandled rejections, so that the error that ends the run is reported first.
     for (const each of [cancelled, ends]) each.catch(() => {});
     const met = new Map<string, number>();
     while (!over) {
@@ -61,7 +61,7 @@ async function main(containers: number, seed: number): Promise<void> {
       const fault = FAULTS[Math.floor(random.fraction() * FAULTS.length)] as (typeof FAULTS)[number];
       met.set(fault, (met.get(fault) ?? 0) + 1);
       if (fault === 'containersAreKilled') {
-        // Somebody else ends them; they are tried again.
+        // Kill containers from outside. Their tasks are retried.
         for (const id of engine.docker('ps', '-q').split('\n').slice(0, 3)) if (id !== '') engine.try('kill', id);
       } else if (fault === 'engineIsKilled' || fault === 'engineStops') {
         await engine.end(fault === 'engineStops' ? 'SIGTERM' : 'SIGKILL');
@@ -78,8 +78,8 @@ async function main(containers: number, seed: number): Promise<void> {
     process.stdout.write(`${[...met].map(([fault, times]) => `${fault} ${times}`).join(', ')}\n`);
     for (const [at, view] of views.entries()) {
       const { end, request } = plans[at] as Plan;
-      const told = `${request.id} is told as ${view.state} (${view.result?.error}), expected ${end}`;
-      // One that is cancelled may have ended before.
+      const told = `${request.id} is reported as ${view.state} (${view.result?.error}), expected ${end}`;
+      // A task may finish before its cancellation arrives.
       if (view.state !== end && !(end === 'cancelled' && view.state === 'succeeded')) throw new Error(told);
       if (view.state === 'succeeded' && !view.result?.output.endsWith(`last ${request.id}\n`))
         throw new Error(`${request.id} lost its last line: ${view.result?.output}`);

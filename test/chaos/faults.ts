@@ -1,37 +1,37 @@
 import type { LocalCluster } from '../../src/cli/local/local-cluster.js';
-import type { Told } from './ask.js';
+import type { Observed } from './ask.js';
 import type { Links } from './links.js';
 import { Pipeline } from './pipeline.js';
 
 /**
- * What goes wrong, one thing at a time. Nothing here waits for a time: each fault goes on until it has shown what it is there for (another manager leads,
- * so many operations were acknowledged without the one that is away), and is over when that one has answered again.
+ * The faults, injected one at a time. None has a fixed duration. Each lasts until it has had its effect, such as a new leader or a number of operations
+ * acknowledged without the affected manager. It ends when that manager responds again.
  */
 export const FAULTS = ['strandedLeader', 'cutLeader', 'sleepingLeader', 'killLeader', 'killFollower', 'sleepingFollower', 'cutFollower'] as const;
 export type Fault = (typeof FAULTS)[number];
 
-/** The one that may lie, and what the others do meanwhile: as the run sees it. */
+/** The operations that a fault uses to drive and observe the cluster. */
 export interface Stage {
   readonly cluster: LocalCluster;
   readonly links: Links;
-  /** Who leads, of these: waits for it. This and all other waits throw when nothing comes of it for long, and say what was seen. */
+  /** Waits until one of these managers leads. Like all waits here, it throws on timeout and reports the last observation. */
   leaderAmong(serverIds: readonly number[]): Promise<number>;
-  /** Waits until these managers together have answered so many more operations. */
+  /** Waits until these managers together have answered `count` more operations. */
   acknowledged(count: number, serverIds: readonly number[]): Promise<void>;
-  /** A new task that one of these is sure to have acknowledged when this resolves. */
+  /** Submits a new task. Resolves with its id once one of these managers has acknowledged it. */
   submitted(serverIds: readonly number[]): Promise<string>;
-  /** A linearizable read at this manager, over this connection or one of its own. Its answer is in the history. Without an id: of some task. */
-  read(serverId: number, pipeline: Pipeline | null, id: string | null): Promise<Told>;
+  /** Records a linearizable read at this manager in the history. Uses `pipeline` if given, and picks a task if `id` is null. */
+  read(serverId: number, pipeline: Pipeline | null, id: string | null): Promise<Observed>;
   /** A whole number from 0 to `below` - 1. */
   random(below: number): number;
 }
 
 const READS_ON_WAKING = 12;
-/** Operations that the others acknowledge while one is away: at least so many, and up to so many more. */
+/** The minimum number of operations acknowledged while a manager is away, and the maximum random addition. */
 const MEANWHILE = 10;
 const MEANWHILE_MORE = 60;
 
-/** Gives how many reads the manager has answered for which it was not up to date when they reached it. */
+/** Injects the fault. Returns the number of answered reads that reached the manager while it was out of date. */
 export async function strike(stage: Stage, fault: Fault): Promise<number> {
   const { cluster } = stage;
   const all = cluster.places.map((place) => place.serverId);
@@ -71,7 +71,7 @@ async function kill(stage: Stage, serverId: number, others: readonly number[]): 
   const child = cluster.managers.get(serverId);
   if (child === undefined) throw new Error(`manager ${serverId} was never started`);
   await cluster.kill(child);
-  // Now and then it is back before anybody has missed it.
+  // Sometimes restart it before the others notice.
   if (stage.random(4) > 0) await meanwhile(stage, others);
   await cluster.startManager(serverId).ready;
 }
@@ -88,20 +88,21 @@ async function cut(stage: Stage, serverId: number, others: readonly number[]): P
 }
 
 /**
- * Asleep, a leader does not know that there is another one; something new is acknowledged by the others, and reads of it stand in its socket when it wakes.
- * `cutOff`: nor does it hear of it before these are answered, so that nothing but the rounds of its reads can save it.
+ * Freezes a manager while the others acknowledge a new task. Reads of that task are waiting in its socket when it wakes, and a frozen leader still believes
+ * that it leads.
+ * With `cutOff` it also stays partitioned until the reads are answered, so only the heartbeat round of each read prevents a stale result.
  */
 async function sleep(stage: Stage, serverId: number, others: readonly number[], cutOff: boolean): Promise<number> {
   const { cluster, links } = stage;
   const child = cluster.managers.get(serverId);
   if (child === undefined) throw new Error(`manager ${serverId} was never started`);
   const pipeline = new Pipeline(cluster.addressOf(serverId));
-  const late: Promise<Told>[] = [];
+  const late: Promise<Observed>[] = [];
   await stage.read(serverId, pipeline, null);
   if (cutOff) links.cut(serverId);
   child.signal('SIGSTOP');
   try {
-    // The first in its socket: it comes before what the others have to say.
+    // This read arrives first, so its socket is handled before any message from peers.
     late.push(stage.read(serverId, pipeline, null));
     await meanwhile(stage, others);
     const id = await stage.submitted(others);

@@ -10,20 +10,20 @@ import { fraction, type Random } from '../../src/random.js';
 import { type Operation, toLine } from '../history/history.js';
 import { judge, type Judgement } from '../history/judge.js';
 import { seededRandom } from '../unit/client/manual-clock.js';
-import { ask, type Name, read, type Told, viewOf } from './ask.js';
+import { ask, type Name, read, type Observed, viewOf } from './ask.js';
 import { FAULTS, type Fault, type Stage, strike } from './faults.js';
 import { Links } from './links.js';
 import type { Pipeline } from './pipeline.js';
 
-/** Something that is done to the cluster under load. */
+/** An action on the cluster under load. */
 export type Step = (stage: Stage) => Promise<void>;
 
 /**
- * Real managers are killed, cut off, put to sleep and let in again, while clients submit, read and cancel the same few tasks at every manager. What they were
- * told is the history; whether one cluster could have told it is judged afterwards. The format: README.md.
+ * Kills, partitions and freezes real managers while clients submit, read and cancel the same few tasks at every manager. The responses form a history, which is
+ * then checked for linearizability. README.md describes the format.
  */
 export interface HistoryRunOptions extends Pick<LocalClusterOptions, 'mainOf'> {
-  /** These, one after the other; or whatever comes, for so long. */
+  /** A sequence of faults or steps, or random faults for a number of seconds. */
   readonly plan: { readonly faults: readonly Fault[] } | { readonly steps: readonly Step[] } | { readonly seconds: number };
   readonly seed: number;
   readonly managers?: number;
@@ -34,7 +34,7 @@ export interface HistoryRunOptions extends Pick<LocalClusterOptions, 'mainOf'> {
 export interface HistoryRun extends Judgement {
   readonly history: readonly Operation[];
   readonly faultsDone: Readonly<Record<Fault, number>>;
-  /** Reads that reached a manager which had slept through what they asked for. */
+  /** Reads of a task that was written while the manager was frozen. */
   readonly readsOfSleepers: number;
   /** Processes that did not end cleanly. */
   readonly unclean: readonly string[];
@@ -49,17 +49,17 @@ const WEIGHTS: Record<Fault, number> = {
   sleepingFollower: 1,
   cutFollower: 1,
 };
-/** Longer than most faults, so that what was asked of a sleeping manager is answered when it wakes. */
+/** Longer than most faults, so that a frozen manager can answer its requests when it wakes. */
 const ATTEMPT_MS = 6000;
 const WAITING_MAX = 3;
-/** Ends a wait that will never end: no run is decided by it on a slow machine. */
+/** Only catches hangs. It is long enough that a slow machine does not reach it. */
 const WAIT_MS = 90_000;
-const LOOK_MS = 10;
-/** A new task id after so many operations: short histories of many ids are judged quickly, and still meet every fault. */
+const POLL_MS = 10;
+/** Operations per task id. Many short histories are quick to check and still cover every fault. */
 const OPERATIONS_PER_ID = 60;
 const IDS_AT_ONCE = 3;
 const PAYLOADS = 3;
-/** Between two faults the whole cluster acknowledges so many operations, and up to so many more. */
+/** The minimum number of operations acknowledged between two faults, and the maximum random addition. */
 const BETWEEN = 20;
 const BETWEEN_MORE = 80;
 
@@ -99,7 +99,7 @@ class Run implements Stage {
   readonly #startedUs = nowUs();
   /** Operations that each manager has answered. */
   readonly #answered = new Map<number, number>();
-  /** Operations that wait for each. */
+  /** The number of pending operations at each manager. */
   readonly #waiting = new Map<number, number>();
   #begun = 0;
   #processes = 0;
@@ -136,17 +136,17 @@ class Run implements Stage {
 
   // --- clients ---
 
-  /** Asks its own manager most of the time, so that some wait at one that sleeps while others go on elsewhere. */
+  /** Each client mostly uses its own manager, so that some wait at a frozen one while others continue. */
   async #client(at: number): Promise<void> {
     const own = this.#serverIds[at % this.#serverIds.length] as number;
     let process = this.#nextProcess();
     while (!this.#over) {
       const other = this.#fraction() < 0.2 ? this.#pick(this.#serverIds) : own;
-      // Not all of them end up waiting at the one that is away.
+      // Keep the clients from all waiting at the unavailable manager.
       const serverId = (this.#waiting.get(other) ?? 0) < WAITING_MAX ? other : own;
       const name = this.#pick<Name>(['submit', 'submit', 'submit', 'get', 'get', 'get', 'get', 'cancel', 'revision']);
       const { ok } = await this.#operate(process, name, serverId);
-      // What may still happen belongs to a process that asks nothing more.
+      // An operation with an unknown outcome may still take effect, so its process id is retired.
       if (ok === null) process = this.#nextProcess();
       await sleep(systemClock, ok === true ? 2 + 10 * this.#fraction() : 25 + 50 * this.#fraction());
     }
@@ -157,7 +157,7 @@ class Run implements Stage {
     return this.#processes;
   }
 
-  async #operate(process: number, name: Name, serverId: number, id = this.#nextId(), pipeline: Pipeline | null = null): Promise<Told> {
+  async #operate(process: number, name: Name, serverId: number, id = this.#nextId(), pipeline: Pipeline | null = null): Promise<Observed> {
     const payload = `p${this.random(PAYLOADS)}`;
     const input = name === 'revision' ? null : name === 'submit' ? { id, payload } : { id };
     const address = this.cluster.addressOf(serverId);
@@ -181,7 +181,7 @@ class Run implements Stage {
     return `task-${oldest + this.random(IDS_AT_ONCE)}`;
   }
 
-  // --- what goes wrong ---
+  // --- faults ---
 
   async #nemesis(): Promise<void> {
     const { plan, tell } = this.#options;
@@ -196,7 +196,7 @@ class Run implements Stage {
     const untilMs = 'seconds' in plan ? systemClock.nowMs() + plan.seconds * 1000 : null;
     for (let count = 0; ; count += 1) {
       const planned = 'faults' in plan ? plan.faults[count] : systemClock.nowMs() < (untilMs as number) ? this.#weighted(count) : undefined;
-      // Also behind the last one: the last operations meet a whole cluster.
+      // Also wait after the last fault, so that the final operations run on a healthy cluster.
       await this.acknowledged(BETWEEN + this.random(BETWEEN_MORE), this.#serverIds);
       if (planned === undefined) return;
       const startedMs = systemClock.nowMs();
@@ -240,7 +240,7 @@ class Run implements Stage {
     return id;
   }
 
-  read(serverId: number, pipeline: Pipeline | null, id: string | null): Promise<Told> {
+  read(serverId: number, pipeline: Pipeline | null, id: string | null): Promise<Observed> {
     return this.#operate(this.#nextProcess(), 'get', serverId, id ?? undefined, pipeline);
   }
 
@@ -250,8 +250,8 @@ class Run implements Stage {
       const found = await look();
       if (found !== null && found !== false) return found;
       this.cluster.assertNobodyDied();
-      if (systemClock.nowMs() > untilMs) throw new Error(`waited ${WAIT_MS / 1000} s for ${what}; ${seen() || 'it did not come'}${this.cluster.lastLines()}`);
-      await sleep(systemClock, LOOK_MS);
+      if (systemClock.nowMs() > untilMs) throw new Error(`waited ${WAIT_MS / 1000} s for ${what}; ${seen() || 'timed out'}${this.cluster.lastLines()}`);
+      await sleep(systemClock, POLL_MS);
     }
   }
 
@@ -264,7 +264,7 @@ class Run implements Stage {
   #pick<Item>(from: readonly Item[]): Item {
     return from[this.random(from.length)] as Item;
   }
-  /** The first two are the ones that show most; a short run has time for few. */
+  /** The two most revealing faults come first, because a short run has time for only a few. */
   #weighted(count: number): Fault {
     if (count < 2) return FAULTS[count] as Fault;
     let left = this.#fraction() * FAULTS.reduce((sum, fault) => sum + WEIGHTS[fault], 0);
@@ -290,10 +290,10 @@ async function main(): Promise<number> {
     },
   });
   const seconds = Number(values.seconds);
-  if (!(seconds > 0)) throw new Error(`--seconds ${values.seconds} is no number of seconds`);
+  if (!(seconds > 0)) throw new Error(`--seconds ${values.seconds} is not a number of seconds`);
   const faults = values.faults?.split(',') as Fault[] | undefined;
   const unknown = faults?.find((fault) => !FAULTS.includes(fault));
-  if (unknown !== undefined) throw new Error(`--faults ${unknown}: there are ${FAULTS.join(', ')}`);
+  if (unknown !== undefined) throw new Error(`--faults ${unknown} is not one of ${FAULTS.join(', ')}`);
   process.stdout.write(`chaos: ${faults === undefined ? `${seconds} s` : faults.join(', ')}, --seed ${values.seed}\n`);
   const run = await runHistory({
     plan: faults === undefined ? { seconds } : { faults },
@@ -310,7 +310,7 @@ async function main(): Promise<number> {
   for (const fault of run.faults) process.stdout.write(`${fault}\n`);
   process.stdout.write(
     `${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks (${run.known} known, ${run.unknown} unknown, ${run.failed} did not happen), ` +
-      `${run.readsOfSleepers} reads of managers that had slept through what they asked for, ${JSON.stringify(run.faultsDone)}; ${run.looked} steps of the search\n`,
+      `${run.readsOfSleepers} reads at frozen managers, ${JSON.stringify(run.faultsDone)}; ${run.looked} search steps\n`,
   );
   if (run.unclean.length > 0) process.stdout.write(`did not end cleanly: ${run.unclean.join(', ')}\n`);
   return run.faults.length === 0 && run.unclean.length === 0 ? 0 : 1;

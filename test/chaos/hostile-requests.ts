@@ -3,7 +3,7 @@ import { type Contract, contracts } from '../../src/protocol/http.js';
 import { type Route, routes } from '../../src/protocol/routes.js';
 import type { Random } from '../../src/random.js';
 
-/** Requests that a program with bugs, or somebody with bad intentions, may send: half of each is right, so that the other half is reached. */
+/** Requests that a buggy or malicious client might send. Each is partly valid, so that its invalid part is reached. */
 
 export interface Dice {
   /** 0 <= value < bound */
@@ -59,7 +59,7 @@ function deep(levels: number): unknown {
   return value;
 }
 
-/** A value that fits the schema, as far as it is known how. */
+/** A value that matches the schema, on a best-effort basis. */
 export function fitting(dice: Dice, schema: TSchema): unknown {
   const { const: only, enum: names, anyOf, type, properties = {}, required = [], items, minItems = 0, patternProperties } = schema as unknown as Rules;
   if (only !== undefined) return only;
@@ -100,13 +100,13 @@ interface Rules {
   readonly minItems?: number;
 }
 
-/** The same with something else in one place. */
-export function spoilt(dice: Dice, value: unknown): unknown {
+/** Returns `value` with one part replaced. */
+export function corrupted(dice: Dice, value: unknown): unknown {
   if (typeof value !== 'object' || value === null || Object.keys(value).length === 0 || dice.chance(0.2)) return dice.one(JUNK);
   const copy = (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
   const key = dice.one(Object.keys(copy));
   if (dice.chance(0.15)) copy[dice.one(JUNK_TEXT)] = copy[key];
-  else copy[key] = spoilt(dice, copy[key]);
+  else copy[key] = corrupted(dice, copy[key]);
   return copy;
 }
 
@@ -157,7 +157,7 @@ function pathOf(dice: Dice, { path }: Route, contract: Contract): string {
   const text = (): string => (dice.chance(0.75) ? dice.one(IDS) : dice.one(JUNK_TEXT));
   const filled = path.replace(/:\w+/g, () => encoded(text()));
   const query = fitting(dice, contract.query) as Record<string, unknown>;
-  // It would only wait.
+  // waitMs would only slow the run down.
   delete query['waitMs'];
   if (dice.chance(0.2)) query[dice.one(['limit', 'cursor', 'consistency', 'session', 'state', 'x'])] = dice.one(JUNK_TEXT);
   const pairs = Object.entries(query).map(([name, value]) => `${name}=${encoded(String(value))}`);
@@ -174,7 +174,7 @@ function encoded(text: string): string {
 
 const NAMES = Object.keys(routes) as (keyof typeof routes)[];
 
-/** The bytes of one request. Some end too early, or go on too long. */
+/** The bytes of one request. Some are truncated or too long. */
 export function hostileRequest(dice: Dice, host: string): Buffer {
   const name = dice.one(NAMES);
   const route: Route = routes[name];
@@ -200,5 +200,5 @@ export function hostileRequest(dice: Dice, host: string): Buffer {
 
 function bodyOf(dice: Dice, schema: TSchema | null): unknown {
   const value = schema === null ? dice.one(JUNK) : fitting(dice, schema);
-  return dice.chance(0.5) ? value : spoilt(dice, value);
+  return dice.chance(0.5) ? value : corrupted(dice, value);
 }

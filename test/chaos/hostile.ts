@@ -1,6 +1,6 @@
 /**
- * Random requests and peer frames against a real manager: it must neither end, nor answer 500, nor grow. The same seed sends the same bytes.
- * By hand: node dist/test/chaos/hostile.js REQUESTS_AND_FRAMES [SEED]
+ * Sends random requests and peer frames to a real manager, which must not crash, respond with 500 or leak memory. The seed determines the bytes.
+ * Usage: node dist/test/chaos/hostile.js REQUESTS_AND_FRAMES [SEED]
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
@@ -10,35 +10,35 @@ import type { Child } from '../../src/cli/local/children.js';
 import { LocalCluster } from '../../src/cli/local/local-cluster.js';
 import { FRAME_TYPES, frameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../unit/client/manual-clock.js';
-import { type Dice, diceOf, hostileRequest, spoilt } from './hostile-requests.js';
+import { type Dice, diceOf, hostileRequest, corrupted } from './hostile-requests.js';
 
 export interface HostileReport {
   /** Answers by status. */
   readonly answers: { readonly [status: string]: number };
-  /** What no manager may do, whoever asks. */
+  /** Behaviour that is wrong for any input. */
   readonly faults: readonly string[];
   readonly grownMiB: number;
 }
 
 const VISITORS = 16;
-/** A visitor that hears nothing more leaves. */
+/** A client disconnects after this much silence. */
 const QUIET_MS = 100;
-const LOOK_MS = 200;
+const POLL_MS = 200;
 const LOOKS = 10;
-/** Our own, of this test and its cluster. */
+/** Allows for the connections of the test and the cluster itself. */
 const CONNECTIONS_LEFT_MAX = 8;
-/** A manager notices after 90 s of silence that a client has gone without a word. */
+/** A manager detects a vanished client after 90 s of silence. */
 const LEAVING_MS = 120_000;
-/** Of 100,000 visits, each that leaves some hundred bytes behind is seen. */
+/** Over 100,000 connections, this detects a leak of a few hundred bytes each. */
 export const GROWTH_MIB_MAX = 32;
-/** Collects garbage on SIGUSR2: what V8 has not come to yet is no growth. */
+/** Collects garbage on SIGUSR2, so that uncollected garbage does not count as growth. */
 const COLLECTS = `import v8 from 'node:v8'; import vm from 'node:vm'; v8.setFlagsFromString('--expose-gc'); const gc = vm.runInNewContext('gc'); process.on('SIGUSR2', () => gc());`;
 
 export async function runHostile(count: number, seed: number, log: (line: string) => void): Promise<HostileReport> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-hostile-'));
   const faults: string[] = [];
   const onLog = (_name: string, line: string): void => {
-    // What is no JSON is the stack of a crash.
+    // A line that is not JSON is the stack trace of a crash.
     if (line.includes('"level":"error"') || !line.startsWith('{')) faults.push(line.slice(0, 2000));
   };
   const cluster = await LocalCluster.start({
@@ -71,7 +71,7 @@ export async function runHostile(count: number, seed: number, log: (line: string
       cluster.assertNobodyDied();
       log(`${what}: ${each * VISITORS} visits`);
     };
-    // What is compiled and cached on the way is no growth.
+    // Warm up first, so that compiled code and caches do not count as growth.
     await round('requests, to warm up', 0.2, request);
     await round('frames, to warm up', 0.2, knock);
     const { pid } = cluster.managers.get(1) as Child;
@@ -82,14 +82,14 @@ export async function runHostile(count: number, seed: number, log: (line: string
     const untilMs = performance.now() + LEAVING_MS;
     let left = await gauge(address, 'http_connections');
     while (left > CONNECTIONS_LEFT_MAX && performance.now() < untilMs) {
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
       left = await gauge(address, 'http_connections');
     }
-    if (left > CONNECTIONS_LEFT_MAX) faults.push(`${left} connections are open, and nobody is there any more`);
+    if (left > CONNECTIONS_LEFT_MAX) faults.push(`${left} connections are still open after all clients have left`);
     await cluster.client.submit({ id: 'still-there', run: { type: 'handler', name: 'noop' } });
     return { answers, faults, grownMiB };
   } finally {
-    for (const { name, exit } of await cluster.close()) faults.push(`${name} did not end well: ${JSON.stringify(exit)}`);
+    for (const { name, exit } of await cluster.close()) faults.push(`${name} did not exit cleanly: ${JSON.stringify(exit)}`);
     rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
   }
 }
@@ -105,18 +105,18 @@ async function gauge(address: string, name: string): Promise<number> {
   return Number(new RegExp(`^quorate_${name} (\\S+)$`, 'm').exec(text)?.[1]);
 }
 
-/** What is left after garbage was collected: the least of some looks, because a look leaves garbage itself. */
+/** The heap size after garbage collection. Takes the minimum of several samples, because sampling creates garbage. */
 async function heapMiB(address: string, pid: number): Promise<number> {
   let least = Number.POSITIVE_INFINITY;
   for (let look = 0; look < LOOKS; look += 1) {
     process.kill(pid, 'SIGUSR2');
     least = Math.min(least, (await gauge(address, 'process_heap_used_bytes')) / 2 ** 20);
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
   return least;
 }
 
-/** Sends the bytes in one or two pieces, and leaves: after the answer, in the middle of it, or having closed its own half first. */
+/** Sends the bytes in one or two pieces. Disconnects after the response, during it, or after a half-close. */
 function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
   const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
@@ -152,7 +152,7 @@ function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer 
     purpose: dice.one(['messages', 'snapshot']),
     to: serverId,
   };
-  const greeting = Buffer.from(JSON.stringify(dice.chance(0.5) ? hello : spoilt(dice, hello)) ?? '');
+  const greeting = Buffer.from(JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '');
   const frames = Array.from({ length: dice.below(4) }, () => frame(dice.one(FRAME_TYPES), noise()));
   const all = Buffer.concat([...(dice.chance(0.9) ? [PREAMBLE] : [noise()]), ...(dice.chance(0.7) ? [frame('hello', greeting)] : []), ...frames, noise()]);
   if (all.length > 0 && dice.chance(0.2)) all[dice.below(all.length)] = dice.below(256);

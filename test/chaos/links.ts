@@ -1,29 +1,29 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import type { ManagerPlace } from '../../src/cli/local/children.js';
 
-/** One connection that goes through here: from who dialled to who listens. */
-interface Through {
+/** One proxied connection. */
+interface Proxied {
   readonly from: number;
   readonly to: number;
   readonly near: Socket;
-  /** Null: dialled while the link was cut. */
+  /** Null if the connection was opened while the link was cut. */
   far: Socket | null;
-  /** One end is gone; the other one is not to know while the link is cut. */
+  /** One end has closed. The other must not notice while the link is cut. */
   broken: boolean;
 }
 
 /**
- * The wires between managers, each way through a port of ours. A cut loses nothing and says nothing: bytes stand still in both directions and new connections
- * get no answer, as when a cable is pulled, until it is healed and all of it arrives.
+ * Proxies the connections between managers, with one port per direction. A cut acts like a pulled cable: bytes are held in both directions and new connections
+ * get no response. Everything is delivered after the heal.
  */
 export class Links {
   readonly #servers: Server[] = [];
   readonly #ports = new Map<string, number>();
-  readonly #all = new Set<Through>();
+  readonly #all = new Set<Proxied>();
   readonly #targets = new Map<number, number>();
   readonly #cut = new Set<number>();
 
-  /** One listener for each ordered pair. Gives the port at which `from` reaches `to`. */
+  /** Opens one listener per ordered pair. Returns a lookup for the port at which `from` reaches `to`. */
   async lay(places: readonly ManagerPlace[]): Promise<(from: number, to: number) => number> {
     for (const { serverId, peerPort } of places) this.#targets.set(serverId, peerPort);
     for (const { serverId: from } of places) {
@@ -32,7 +32,7 @@ export class Links {
     return (from, to) => this.#ports.get(`${from}>${to}`) as number;
   }
 
-  /** Between this manager and all others. */
+  /** Cuts the links between this manager and all others. */
   cut(serverId: number): void {
     this.#cut.add(serverId);
     for (const one of this.#all) {
@@ -63,7 +63,7 @@ export class Links {
 
   #listen(from: number, to: number): Promise<number> {
     const server = createServer({ noDelay: true, pauseOnConnect: true }, (near) => {
-      const one: Through = { from, to, near, far: null, broken: false };
+      const one: Proxied = { from, to, near, far: null, broken: false };
       this.#all.add(one);
       this.#watch(one, near);
       if (!this.#isCut(one)) this.#join(one);
@@ -75,13 +75,13 @@ export class Links {
     });
   }
 
-  #join(one: Through): void {
+  #join(one: Proxied): void {
     one.far = connect({ host: '127.0.0.1', port: this.#targets.get(one.to) as number, noDelay: true });
     this.#watch(one, one.far);
     flow(one.near, one.far);
   }
 
-  #watch(one: Through, socket: Socket): void {
+  #watch(one: Proxied, socket: Socket): void {
     socket.on('error', () => {});
     socket.on('close', () => {
       one.broken = true;
@@ -89,7 +89,7 @@ export class Links {
     });
   }
 
-  #end(one: Through): void {
+  #end(one: Proxied): void {
     this.#all.delete(one);
     one.near.destroy();
     one.far?.destroy();

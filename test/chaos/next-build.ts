@@ -3,7 +3,7 @@ import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } f
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-/** What a later release would change to give a task a new field, `trial`: exact texts of the compiled files. */
+/** Text replacements in the compiled files that add a task field, `trial`, as a later release might. */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
   ['dist/src/cluster/words/versions.js', "releases: ['0.1.0'], options: {}", "releases: ['0.1.0', '0.2.0'], options: { trial: 2 }"],
   ['dist/src/cluster/words/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
@@ -11,7 +11,7 @@ const CHANGES: readonly (readonly [file: string, text: string, changed: string])
   ['package.json', '"version": "0.1.0"', '"version": "0.2.0"'],
 ];
 
-/** Makes a copy of this build that knows a version of the cluster more. Gives its folder. */
+/** Makes a copy of this build that supports one more cluster version. Returns its folder. */
 export function makeNextBuild(): string {
   const root = packageRoot();
   const folder = join(root, '.out/next-build');
@@ -22,7 +22,7 @@ export function makeNextBuild(): string {
   for (const [file, text, changed] of CHANGES) {
     const path = join(folder, file);
     const before = readFileSync(path, 'utf8');
-    if (!before.includes(text)) throw new Error(`${file} does not hold ${JSON.stringify(text)} any more: make the texts in ${import.meta.filename} fit`);
+    if (!before.includes(text)) throw new Error(`${file} no longer contains ${JSON.stringify(text)}: update the replacements in ${import.meta.filename}`);
     writeFileSync(path, before.replace(text, changed));
   }
   execFileSync('npm', ['run', '--silent', 'bundle'], { cwd: folder, stdio: ['ignore', 'ignore', 'inherit'] });

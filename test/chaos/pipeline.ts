@@ -1,9 +1,8 @@
 import { connect, type Socket } from 'node:net';
 
 /**
- * GETs over one connection, each sent at once, answered in order (HTTP/1.1 pipelining). What is put into the socket of a process that is stopped is read in
- * one piece when it wakes: with the first request sent right after the stop, before anything else arrived there, all of them are read before what
- * others sent it later. Clients with one request a connection never meet that moment.
+ * GET requests over one connection with HTTP/1.1 pipelining. A frozen process reads a socket's whole backlog at once when it wakes. If the first request is
+ * sent right after the freeze, all requests are read before later data on other sockets. Clients that send one request per connection never hit this window.
  */
 export class Pipeline {
   readonly #socket: Socket;
@@ -25,7 +24,7 @@ export class Pipeline {
     });
   }
 
-  /** Null: no answer came. */
+  /** Resolves with null if there is no response. */
   get(path: string, timeoutMs: number): Promise<{ readonly status: number; readonly body: unknown } | null> {
     return new Promise((resolve) => {
       if (this.#socket.destroyed) {
@@ -41,7 +40,7 @@ export class Pipeline {
     });
   }
 
-  /** Everything that was asked stands in the sockets. */
+  /** Resolves once all requests have been written to the socket. */
   flushed(): Promise<void> {
     return new Promise((resolve) => {
       if (this.#socket.destroyed) resolve();

@@ -9,10 +9,10 @@ import { Slot } from '../mutants/slot.js';
 
 t.setTimeout(360_000);
 
-t.test('a stale read that was planted is told by the history of real processes, each time', { timeout: 300_000 }, async (t) => {
+t.test('the history check on real processes detects a planted stale read every time', { timeout: 300_000 }, async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-planted-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const slot = new Slot(directory);
   await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
-  t.match(await ask(slot, unit('a leader that slept, and is cut off when it wakes')), { kind: 'seen', text: 'linearizable' });
+  t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), { kind: 'seen', text: 'linearizable' });
 });

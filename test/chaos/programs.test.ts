@@ -5,7 +5,7 @@ const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const programs = Number(process.env['PROGRAMS'] ?? 25);
 t.setTimeout(300_000 + programs * 2000);
 
-t.test('programs of random shapes and ends: nothing of them is left, and what is told of them is true', async (t) => {
+t.test('random programs leave no processes behind, and their results are reported correctly', async (t) => {
   t.comment(`SEED=${seed} PROGRAMS=${programs}`);
   const { ends } = await runPrograms(programs, seed, (line) => t.comment(line));
   t.equal(

@@ -7,17 +7,18 @@ import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { SimRandom } from '../sim/random.js';
 
 /**
- * Programs of random shapes meet random ends, on a real worker of a real cluster. Afterwards nothing of an attempt is alive, no zombie is left, no last line
- * is lost, and the outcome that the cluster tells is the true one. `node dist/test/chaos/programs.js [programs] [seed]`
+ * Runs random process trees on a real worker and ends them in random ways. Checks that no process or zombie is left, that no final output line is lost, and
+ * that the reported outcome is correct.
+ * Usage: node dist/test/chaos/programs.js [programs] [seed]
  */
 
 const WAIT_MS = 120_000;
-/** What is left running and ignores SIGTERM costs a stopping worker all of it. */
+/** A leftover process that ignores SIGTERM makes a stopping worker wait this long. */
 const GRACE_MS = 10_000;
 const AT_ONCE = 25;
 const NODE = 'programs';
 
-/** What a program leaves running in the background: `SLEEP` is a sleep that can be found by its time. */
+/** Background processes that a program leaves running. `SLEEP` stands for a sleep that is identified by its duration. */
 const LEFTOVERS = [
   '(SLEEP &)',
   '(setsid SLEEP < /dev/null > /dev/null 2>&1 &)',
@@ -30,7 +31,7 @@ const LEFTOVERS = [
   'cat < <(SLEEP) &',
 ] as const;
 
-/** Where in a tree of processes the one that works stands. */
+/** The possible positions of the working process in the process tree. */
 const PLACES = [
   'eval "$WORK"',
   'bash -c "$WORK"; true',
@@ -40,7 +41,7 @@ const PLACES = [
   'timeout 1h bash -c "$WORK"; true',
 ] as const;
 
-/** itself: the program ends. The others end it. */
+/** `itself` means that the program exits. In the other cases it is terminated. */
 type End = 'itself' | 'timeout' | 'cancel' | 'workerStops' | 'workerIsKilled';
 
 interface Plan {
@@ -48,7 +49,7 @@ interface Plan {
   readonly end: End;
   readonly request: TaskRequest & { readonly id: string };
   /** Ignores SIGTERM: only SIGKILL ends it, and it writes no last line. */
-  readonly deaf: boolean;
+  readonly ignoresSigterm: boolean;
   readonly code: number;
   readonly signal: number;
   readonly lines: number;
@@ -62,7 +63,7 @@ export interface Campaign {
   readonly ends: Readonly<Record<End, number>>;
 }
 
-/** Throws at the first broken promise, with the script of the program. */
+/** Throws at the first violation. The error includes the program's script. */
 export async function runPrograms(programs: number, seed: number, note: (line: string) => void): Promise<Campaign> {
   const random = new SimRandom(seed, 'programs');
   const directory = mkdtempSync(join(tmpdir(), 'quorate-programs-'));
@@ -81,7 +82,7 @@ export async function runPrograms(programs: number, seed: number, note: (line: s
     return { programs, ends };
   } finally {
     await cluster.close();
-    // After a broken promise: of every program of this run.
+    // After a failure, kill the processes of all programs of this run.
     for (const pid of processes(`9${process.pid}.0`)) kill(pid);
     rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
   }
@@ -93,7 +94,7 @@ function pick<T>(random: SimRandom, from: readonly T[]): T {
 
 function draw(random: SimRandom, id: string, at: number, workerEnd: End, directory: string): Plan {
   const end = pick(random, ['itself', 'itself', 'itself', 'timeout', 'cancel', workerEnd] as const);
-  const deaf = end !== 'itself' && random.fraction() < 0.25;
+  const ignoresSigterm = end !== 'itself' && random.fraction() < 0.25;
   const code = random.fraction() < 0.5 ? 0 : 1 + Math.floor(random.fraction() * 255);
   const signal = end === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
   const lines = random.fraction() < 0.3 ? Math.floor(random.fraction() * 50_000) : 0;
@@ -101,7 +102,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () => pick(random, LEFTOVERS));
   const file = join(directory, id);
   const last = `seq ${lines}; echo "last ${id}"`;
-  const work = deaf
+  const work = ignoresSigterm
     ? `trap "" TERM; touch ${file}.up; while :; do sleep ${mark}; done`
     : `trap '${last} 2> /dev/null; echo > ${file}.saved; exit' TERM; touch ${file}.up; sleep ${mark} & wait`;
   const body =
@@ -112,7 +113,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   return {
     id,
     end,
-    deaf,
+    ignoresSigterm,
     code,
     signal,
     lines,
@@ -122,7 +123,7 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
       id,
       run: { type: 'exec', argv: ['bash', '-c', script], env: { WORK: work } },
       attemptsMax: 1,
-      graceMs: deaf ? 300 : GRACE_MS,
+      graceMs: ignoresSigterm ? 300 : GRACE_MS,
       resources: { cpuMillis: 0, memoryMiB: 0 },
       ...(end === 'timeout' ? { timeoutMs: 2000 } : {}),
     },
@@ -147,7 +148,7 @@ async function round(cluster: LocalCluster, plans: readonly Plan[], workerEnd: E
       // A timeout may come before the program was ready for it.
       judge(plan, task, plan.end !== 'timeout' || up(plan));
       const left = processes(plan.mark);
-      if (left.length > 0) throw broken(plan, `is over, and ${left.join(', ')} live`);
+      if (left.length > 0) throw broken(plan, `has ended, but left the processes ${left.join(', ')} running`);
     }),
   );
   const zombies = zombiesBelow(worker.pid);
@@ -156,18 +157,18 @@ async function round(cluster: LocalCluster, plans: readonly Plan[], workerEnd: E
   else await cluster.kill(worker);
   await until(`the programs of a worker that ${workerEnd}`, () => staying.every(({ mark }) => processes(mark).length === 0));
   for (const plan of staying) {
-    if (!plan.deaf && !existsSync(join(directory, `${plan.id}.saved`))) throw broken(plan, 'was not let save its work');
+    if (!plan.ignoresSigterm && !existsSync(join(directory, `${plan.id}.saved`))) throw broken(plan, 'was not given time to save its work');
     // It would run again on the next worker.
     if (workerEnd === 'workerStops')
       await client.cancel(plan.id).catch(async () => {
-        throw broken(plan, `was not given back: ${JSON.stringify(await client.getTask(plan.id))}`);
+        throw broken(plan, `was not returned: ${JSON.stringify(await client.getTask(plan.id))}`);
       });
   }
 }
 
-/** Whether what the cluster tells is what happened. */
+/** Checks that the cluster reports the actual outcome. */
 function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
-  const { end, deaf, code, signal, lines, id } = plan;
+  const { end, ignoresSigterm, code, signal, lines, id } = plan;
   const told = { state: task.state, end: task.attempts.at(-1)?.end, exitCode: task.result?.exitCode, signal: task.result?.signal };
   const wanted =
     end === 'timeout'
@@ -177,14 +178,14 @@ function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
         : signal > 0 || code > 0
           ? { state: 'failed', end: 'failed' }
           : { state: 'succeeded', end: 'succeeded' };
-  if (told.state !== wanted.state || told.end !== wanted.end) throw broken(plan, `is told as ${JSON.stringify(told)}`);
+  if (told.state !== wanted.state || told.end !== wanted.end) throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
   if (end === 'itself') {
     const number = told.signal == null ? 0 : NUMBERS[told.signal];
     const fits = signal === 0 ? told.exitCode === code && told.signal === null : signal >= 34 ? told.exitCode === 128 + signal : number === signal;
-    if (!fits) throw broken(plan, `is told as ${JSON.stringify(told)}`);
+    if (!fits) throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
   }
   const output = task.result?.output ?? '';
-  if (!deaf && lastLine && !output.includes(`${lines > 0 ? `${lines}\n` : ''}last ${id}\n`))
+  if (!ignoresSigterm && lastLine && !output.includes(`${lines > 0 ? `${lines}\n` : ''}last ${id}\n`))
     throw broken(plan, `lost its last line: ${JSON.stringify(output.slice(-200))}`);
 }
 
@@ -214,7 +215,7 @@ function all(): Process[] {
   });
 }
 
-/** Processes may end while they are looked at. */
+/** A process may exit while it is being inspected. */
 function readText(path: string): string {
   try {
     return readFileSync(path, 'utf8');

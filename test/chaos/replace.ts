@@ -10,8 +10,9 @@ import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../unit/client/manual-clock.js';
 
 /**
- * Each manager's disk is replaced in turn by an empty one, while clients submit and the leader is killed at random moments. Nothing that was acknowledged may be
- * missing on any manager at the end. node dist/test/chaos/replace.js ROUNDS [SEED]
+ * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is killed at random moments. In the end every manager must have
+ * every acknowledged task.
+ * Usage: node dist/test/chaos/replace.js ROUNDS [SEED]
  */
 export interface ReplaceRun {
   readonly acknowledged: number;
@@ -24,9 +25,9 @@ const WRITERS = 4;
 const PAUSE_MS = 5;
 const WAIT_MS = 90_000;
 
-/** How far the replacement has come when the leader is killed. */
-const MOMENTS = ['starts', 'is taken in', 'votes'] as const;
-/** And then so many submits more, at most. */
+/** The stages of the replacement at which the leader may be killed. */
+const MOMENTS = ['starts', 'is admitted', 'votes'] as const;
+/** The maximum number of further submits before the kill. */
 const MORE_SUBMITS = 100;
 
 export async function replaceDisks(rounds: number, seed: number, tell: (line: string) => void): Promise<ReplaceRun> {
@@ -90,7 +91,7 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
       rmSync(join(directory, `manager-${place}`), { recursive: true, force: true });
       cluster.startManager(place);
       const isNew = (manager: ManagerView): boolean => manager.name === name && manager.serverId !== lost;
-      if (moment === 'is taken in') await until(`${name} to be taken in`, () => managers((all) => all.some(isNew)));
+      if (moment === 'is admitted') await until(`${name} to be admitted`, () => managers((all) => all.some(isNew)));
       if (moment === 'votes') await until(`${name} to vote`, () => managers((all) => all.some((manager) => isNew(manager) && votes(manager))));
       await moreAcknowledged(what, Math.floor(fraction(random) * MORE_SUBMITS));
 

@@ -14,7 +14,7 @@ t.test('kill -9 at any moment loses no acknowledged batch', async (t) => {
 });
 
 t.test('a process that is killed before it has made its directory has written nothing', async (t) => {
-  // Its first draws: kill while opening; then read a copy.
+  // This seed first kills the process while it opens, then reads a copy.
   const campaign = await runStorageKill(1, 586961, (line) => t.comment(line), true);
   t.equal(campaign.writes, 0);
   t.equal(campaign.killedWhileOpening, 1);

@@ -10,25 +10,25 @@ import { OPTIONS, seeded } from '../unit/storage/kit.js';
 import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
 
 /**
- * A process writes batches and says which are acknowledged; it is killed by SIGKILL at a drawn moment, in the middle of an open too;
- * what is on disk must then be exactly the acknowledged batches, or these and the one under way. Over and over on one directory.
+ * A child process writes batches and reports the acknowledged ones. It gets SIGKILL at a random moment, sometimes while opening. The disk must then hold
+ * exactly the acknowledged batches, plus at most the one in flight. All cycles use the same directory.
  *
  *   node storage-kill.js [cycles] [seed]      (or CYCLES, SEED)
  */
 export interface Campaign {
   readonly cycles: number;
   readonly writes: number;
-  /** Batches that were on disk though they were never acknowledged: allowed, one a cycle at most. */
+  /** Batches found on disk that were never acknowledged. At most one per cycle is allowed. */
   readonly unacknowledged: number;
   readonly killedWhileOpening: number;
   readonly ms: number;
 }
 
 const CHILD = join(import.meta.dirname, 'storage-kill-child.js');
-/** Instead of a directory: the child opens none. */
+/** Passed instead of a directory, so that the child opens nothing. */
 const NOWHERE = '-';
 const OPENING_MS = 90;
-/** A process that has opened is killed when it has acknowledged up to so many batches, and a moment later: a slow disk is to write some, too. */
+/** The maximum number of batches to wait for before the kill. Counting batches rather than time lets a slow disk write some too. */
 const WRITES_MAX = 8;
 const WRITING_MS = 20;
 
@@ -54,10 +54,10 @@ export async function runStorageKill(cycles: number, seed: number, progress: (li
       if (copy !== null) rmSync(copy, { recursive: true });
       const where = `SEED=${seed}, cycle ${cycle}: acknowledged ${acknowledged}, found ${found.writes}`;
       if (found.writes < acknowledged) throw new Error(`${where}: acknowledged batches are lost`);
-      if (found.writes > acknowledged + 1) throw new Error(`${where}: more than the one under way`);
+      if (found.writes > acknowledged + 1) throw new Error(`${where}: more than one unacknowledged batch is on disk`);
       while (model.writes < found.writes) model = draw(model, seeded(seed + model.writes)).after;
       if (!isDeepStrictEqual(found.picture, model.picture()))
-        throw new Error(`${where}: the content differs: ${JSON.stringify(found.picture)} for ${JSON.stringify(model.picture())}`);
+        throw new Error(`${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`);
       unacknowledged += found.writes - acknowledged;
       if (cycle % 25 === 0 || cycle === cycles) {
         progress(

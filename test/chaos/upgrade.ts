@@ -11,13 +11,13 @@ import { type HistoryRun, runHistory, type Step } from './history.js';
 import { makeNextBuild } from './next-build.js';
 
 /**
- * Real managers, workers and command lines of two builds in one cluster, while clients submit, read and cancel the same few tasks at every manager. Managers are changed from one build to the
- * other and back, one by one. What clients were told is judged afterwards, as in history.ts.
+ * Runs real managers, workers and CLIs of two builds in one cluster, while clients submit, read and cancel the same few tasks at every manager. Managers switch
+ * builds back and forth, one by one. The client history is then checked as in history.ts.
  */
 
 interface Build {
   readonly name: string;
-  /** Its command line. */
+  /** The entry point of its CLI. */
   readonly main: string;
 }
 
@@ -32,21 +32,21 @@ export const buildIn = (name: string, folder: string): Build => {
   return { name, main };
 };
 
-/** What runs where. */
+/** Tracks which build each process runs. */
 class Fleet {
   readonly before: Build;
   readonly after: Build;
   readonly #managers = new Map<number, Build>();
-  readonly #tell: (line: string) => void;
+  readonly #log: (line: string) => void;
   #tasks = 0;
 
   constructor(before: Build, after: Build, tell: (line: string) => void) {
     this.before = before;
     this.after = after;
-    this.#tell = tell;
+    this.#log = tell;
   }
 
-  /** The command line with which the process of that name is started. */
+  /** The entry point used to start the named process. */
   readonly mainOf = (name: string): string => {
     const server = /^manager (\d)$/.exec(name)?.[1];
     return (server === undefined ? (name.endsWith('after') ? this.after : this.before) : this.of(Number(server))).main;
@@ -56,11 +56,11 @@ class Fleet {
     return this.#managers.get(serverId) ?? this.before;
   }
 
-  /** `kill`: it is not asked to stop. */
+  /** With `kill`, the manager is killed instead of stopped gracefully. */
   async change(stage: Stage, serverId: number, build: Build, kill = false): Promise<void> {
     const { cluster } = stage;
     const child = cluster.managers.get(serverId);
-    if (child === undefined) throw new Error(`manager ${serverId} does not run`);
+    if (child === undefined) throw new Error(`manager ${serverId} is not running`);
     if (kill) await cluster.kill(child);
     else if (!(await cluster.stopOne(child)).clean) throw new Error(`${child.name} (${this.of(serverId).name}) did not stop cleanly${child.lastLines()}`);
     this.#managers.set(serverId, build);
@@ -68,7 +68,7 @@ class Fleet {
     await stage.acknowledged(1, [serverId]);
   }
 
-  /** A manager of each build leads in turn, and everybody is served: clients of both builds have tasks run by workers of both. */
+  /** Lets a manager of each build lead in turn, and checks that clients of both builds can run tasks on workers of both. */
   async everybodyWorks(stage: Stage): Promise<void> {
     const client = new QuorateClient({ managers: stage.cluster.addresses, timeoutMs: 90_000 });
     try {
@@ -85,7 +85,7 @@ class Fleet {
     } finally {
       await client.close();
     }
-    this.#tell(`managers: ${MANAGERS.map((id) => this.of(id).name).join(', ')}: each build has led, and all are served`);
+    this.#log(`managers: ${MANAGERS.map((id) => this.of(id).name).join(', ')}: each build has led, and all are served`);
   }
 
   async #run({ cluster }: Stage, caller: Build, worker: string): Promise<void> {
@@ -95,18 +95,18 @@ class Fleet {
   }
 }
 
-interface Said {
+interface CliResult {
   readonly code: number;
   readonly stdout: string;
   readonly stderr: string;
 }
 
-async function quorate({ main }: Build, managers: readonly string[], args: readonly string[]): Promise<Said> {
+async function quorate({ main }: Build, managers: readonly string[], args: readonly string[]): Promise<CliResult> {
   const env = { ...process.env, NO_COLOR: '1', QUORATE_CONFIG: devNull, QUORATE_MANAGERS: managers.join(',') };
   try {
     return { code: 0, ...(await promisify(execFile)(process.execPath, [main, ...args], { env })) };
   } catch (error) {
-    const { code, stdout, stderr } = error as unknown as Said;
+    const { code, stdout, stderr } = error as unknown as CliResult;
     return { code, stdout, stderr };
   }
 }
@@ -116,7 +116,7 @@ const startWorkers: Step = async ({ cluster }) => {
   for (const build of ['before', 'after']) await cluster.startWorker(build, ['--label', `build=${build}`]).ready;
 };
 
-/** Forth, back, and forth again; the last time they are killed. */
+/** Upgrade, roll back, and upgrade again. The last round kills the managers. */
 const rolling = (fleet: Fleet): Step[] => [
   ...MANAGERS.map((id) => async (stage: Stage): Promise<void> => {
     await fleet.change(stage, id, fleet.after);
@@ -132,7 +132,7 @@ const rolling = (fleet: Fleet): Step[] => [
   },
 ];
 
-/** The newer build has a field more. It is taken when the upgrade is finished, and then the build before is refused. */
+/** The newer build has an extra field. Once the upgrade is finished, the field is accepted and the older build is refused. */
 const finishing = (fleet: Fleet): Step => {
   return async (stage) => {
     const { cluster } = stage;
@@ -145,19 +145,19 @@ const finishing = (fleet: Fleet): Step => {
     };
     expect('the new field before the upgrade is finished', await submit(), 'upgradeUnfinished');
     const status = await quorate(fleet.after, cluster.addresses, ['status']);
-    expect('what status says', /^upgrade .* can come back until /m.test(status.stdout), true, status.stdout);
+    expect('the output of status', /^upgrade .* can come back until /m.test(status.stdout), true, status.stdout);
     const finished = await quorate(fleet.after, cluster.addresses, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
-    await waitFor('the new field to be taken', async () => (await submit()) === 'taken');
+    await waitFor('the new field to be accepted', async () => (await submit()) === 'taken');
     await fleet.everybodyWorks(stage);
 
     const child = cluster.managers.get(3);
-    if (child === undefined) throw new Error('manager 3 does not run');
+    if (child === undefined) throw new Error('manager 3 is not running');
     await cluster.stopOne(child);
     const refused = cluster.startManager(3, fleet.before.main);
     const exit = await cluster.stopsItself(refused);
-    expect('the build before', exit.code, EXIT_OUT, refused.lastLines());
-    expect('its last words', refused.lastLines().includes('Start Quorate 0.2.0 or a newer release'), true, refused.lastLines());
+    expect('the older build', exit.code, EXIT_OUT, refused.lastLines());
+    expect('its final error message', refused.lastLines().includes('Start Quorate 0.2.0 or a newer release'), true, refused.lastLines());
     await cluster.startManager(3).ready;
     await stage.acknowledged(1, [3]);
   };

@@ -8,9 +8,9 @@ import { Engine, must } from './engine.js';
 import { commandsUnder } from './page.js';
 
 /**
- * Types the commands of docs/deploy.md for containers, or for Kubernetes (`containers.js kubernetes`), and turns all managers off and on again: parts of the campaign.
- * There is no Kubernetes: the pods of its manifest run as containers with the same image, commands, variables, names and volumes, and `kubectl` is a script that
- * does the same to them.
+ * Campaign parts that run the commands of docs/deploy.md for containers, or for Kubernetes (`containers.js kubernetes`), and then restart all managers.
+ * No real Kubernetes is used. The manifest's pods run as containers with the same image, commands, variables, names and volumes, and a script imitates
+ * `kubectl`.
  */
 
 const deploy = join(packageRoot(), 'deploy');
@@ -59,13 +59,13 @@ class Terminal {
 *) echo "kubectl $*: not known here" >&2; exit 1 ;;
 esac`,
     );
-    // As the pod's probe, once its second container runs.
+    // Imitates the pod's readiness probe, once its second container runs.
     const ask = "fetch('https://127.0.0.1:7101/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))";
     const ready = `[ "$(cat /proc/1/comm)" = tini ] && NODE_TLS_REJECT_UNAUTHORIZED=0 node --no-warnings -e "${ask}"`;
     this.#env = { ...engine.env, PATH: `${bin}:${process.env['PATH']}`, READY: ready };
   }
 
-  /** Types a line. Throws if it fails. */
+  /** Runs a shell command. Throws if it fails. */
   type(line: string): string {
     process.stdout.write(`$ ${line}\n`);
     return must('bash', ['-c', line], { env: this.#env, cwd: this.folder });
@@ -102,7 +102,7 @@ async function compose(terminal: Terminal): Promise<void> {
   terminal.type('docker compose down --volumes');
 }
 
-/** Starts what the manifest says as containers: the first container of a pod before the second, as Kubernetes does. */
+/** Starts the manifest's pods as containers. A pod's first container starts before its second, as in Kubernetes. */
 function startPods(terminal: Terminal): void {
   terminal.type('docker network create --subnet 10.99.0.0/24 pods');
   const manifests = parseAllDocuments(readFileSync(join(terminal.folder, 'quorate.yaml'), 'utf8')).map((document) => document.toJS() as StatefulSet);

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-/** Runs a program to its end. Throws with what it said if that was a failure. */
+/** Runs a program to completion. Throws with its output if it fails. */
 export function must(program: string, args: readonly string[], options: { readonly env?: NodeJS.ProcessEnv; readonly cwd?: string } = {}): string {
   const { status, stdout, stderr, error } = spawnSync(program, args, { encoding: 'utf8', maxBuffer: 1 << 28, ...options });
   if (status !== 0) throw new Error(`${program} ${args.join(' ')}: ${error?.message ?? `exit code ${status}`}\n${stdout}\n${stderr}`.slice(0, 8000));
@@ -12,8 +12,8 @@ export function must(program: string, args: readonly string[], options: { readon
 }
 
 /**
- * A Docker engine of the test's own, in a network namespace: its containers reach each other and nothing else. Root is needed. No registry is reached, so the image
- * that ours is made from is put together from Debian's packages and this Node.js, once, and kept in .out.
+ * A private Docker engine in a network namespace, whose containers reach only each other. Needs root. It uses no registry: the base image is built once from
+ * Debian's packages and this Node.js, and cached in .out.
  */
 export class Engine {
   readonly folder = mkdtempSync(join(tmpdir(), 'quorate-engine-'));
@@ -31,7 +31,7 @@ export class Engine {
   constructor() {
     const at = (name: string): string => join(this.folder, name);
     const dockerd = ['dockerd', '--data-root', at('data'), '--exec-root', at('exec'), '--pidfile', at('pid'), '--host', `unix://${at('socket')}`];
-    // The engine starts containerd and the containers' shims: they end with the namespace of processes.
+    // The pid namespace ensures that containerd and the container shims exit with the engine.
     const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh'];
     this.#daemon = spawn('unshare', [...apart, ...dockerd], { stdio: 'ignore' });
     for (const signal of ['SIGINT', 'SIGTERM'])
@@ -49,7 +49,7 @@ export class Engine {
     }
   }
 
-  /** Gives the engine an image under a name that it could not fetch. */
+  /** Imports the base image as `name`, because the engine cannot pull it. */
   importBase(name: string): void {
     const kept = join(packageRoot(), '.out/container-base.tar');
     if (!existsSync(kept)) makeBase(kept);
@@ -65,7 +65,10 @@ export class Engine {
   }
 }
 
-/** What the Dockerfile expects of an image of Node.js: Debian, node and npm under /usr/local, and the user `node`. With tini, which no container can fetch here. */
+/**
+ * Builds the Node.js image that the Dockerfile expects: Debian, node and npm under /usr/local, and the user `node`. Includes tini, which a container cannot
+ * download here.
+ */
 function makeBase(file: string): void {
   const root = `${file}.root`;
   rmSync(root, { recursive: true, force: true });

@@ -6,8 +6,8 @@ import { CANNOT_RUN } from '../campaign/run.js';
 import { packageRoot } from '../package-root.js';
 
 /**
- * Checks deploy/kubernetes against the types that are made from Kubernetes' own schemas: a part of the campaign. The compiler refuses fields that do not exist, too,
- * which a server ignores.
+ * A campaign part that checks deploy/kubernetes against types generated from Kubernetes' schemas. The compiler also rejects unknown fields, which a server
+ * ignores.
  */
 
 const TYPES = 'kubernetes-models@5.1.0';

@@ -5,12 +5,12 @@ import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
 /**
- * Machines for tests: each has an address, a home, a /var/lib and processes of its own, by namespaces of the kernel. Root is needed. Commands are typed into a
- * shell on the machine, so that `&` leaves something running there. `quorate` is this build; `scp` copies from home to home, because no machine runs sshd.
+ * Test machines built from kernel namespaces, each with its own address, home, /var/lib and processes. Needs root. Commands run in a shell on the machine, so
+ * `&` leaves a process running there. `quorate` is this build. `scp` copies between the homes, because no machine runs sshd.
  */
 export class Machines {
   readonly #folder = mkdtempSync(join(tmpdir(), 'quorate-machines-'));
-  /** Names of network namespaces are global: this process has its own. */
+  /** Network namespace names are global, so include the pid. */
   readonly #prefix = `quorate-${process.pid}`;
   readonly #shells = new Map<string, Shell>();
 
@@ -38,7 +38,7 @@ export class Machines {
     program('quorate', `exec '${process.execPath}' '${join(packageRoot(), 'dist/bin/quorate.js')}' "$@"`);
     program('scp', `for to; do :; done\nwhile [ $# -gt 1 ]; do cp "$1" '${this.#folder}'/"\${to%:}"/home/ || exit 1; shift; done`);
     const hub = `${this.#prefix}-hub`;
-    // The switch stands in a namespace, too: nothing of this is seen by the host.
+    // The switch has its own namespace too, so the host sees none of this.
     const lay = [`ip netns add ${hub}`, `ip -n ${hub} link add switch type bridge`, `ip -n ${hub} link set switch up`];
     for (const [at, address] of addresses.entries()) {
       const name = `${this.#prefix}-${at}`;
@@ -54,7 +54,7 @@ export class Machines {
     const { status, stderr } = spawnSync('sh', ['-ec', lay.join('\n')], { encoding: 'utf8' });
     if (status !== 0) {
       this.close();
-      throw new Error(`the network could not be laid: ${stderr}`);
+      throw new Error(`the network could not be set up: ${stderr}`);
     }
     for (const [at, address] of addresses.entries()) {
       const own = join(this.#folder, address);
@@ -69,7 +69,7 @@ export class Machines {
     return (this.#shells.get(on) as Shell).type(command);
   }
 
-  /** Ends all processes of the machines, and removes what they had. */
+  /** Kills all processes on the machines and removes their resources. */
   close(): void {
     for (const shell of this.#shells.values()) shell.end();
     const { stdout } = spawnSync('ip', ['netns', 'list'], { encoding: 'utf8' });
@@ -86,7 +86,7 @@ class Shell {
   constructor(namespace: string, own: string, bin: string) {
     const enter = `mount --bind '${own}/lib' /var/lib && cd '${own}/home' && exec bash`;
     const env = { PATH: `${bin}:${process.env['PATH']}`, HOME: join(own, 'home'), NO_COLOR: '1' };
-    // The first process of a pid namespace takes all others with it.
+    // When the first process of a pid namespace exits, all others are killed.
     const apart = ['--mount', '--pid', '--fork', '--kill-child', '--mount-proc', 'sh', '-c', enter];
     this.#process = spawn('ip', ['netns', 'exec', namespace, 'unshare', ...apart], { env, stdio: ['pipe', 'pipe', 'pipe'] });
     for (const stream of [this.#process.stdout, this.#process.stderr])

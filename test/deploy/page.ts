@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-/** What docs/deploy.md tells a reader to type. */
+/** Extracts the commands from docs/deploy.md. */
 
 export interface Typed {
   /** The machine's address. */

@@ -3,7 +3,7 @@ import { CANNOT_RUN } from '../campaign/run.js';
 import { Machines } from './machines.js';
 import { commandsOfMachines } from './page.js';
 
-/** Types the commands of docs/deploy.md as they stand there, on three machines, and looks at what came of it: a part of the campaign. */
+/** A campaign part that runs the commands of docs/deploy.md verbatim on three machines, and checks the result. */
 
 const PROMISED_MS = 5 * 60_000;
 const COMMANDS_MAX = 12;

@@ -1,4 +1,4 @@
-/** deploy/systemd: what systemd itself says of the units, and what managers and workers tell it while they run. */
+/** Verifies the units in deploy/systemd with systemd itself, and the notifications that managers and workers send to it. */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -17,7 +17,7 @@ t.test('the units and the user are what systemd expects', async (t) => {
   if (why !== null) return void t.pass('systemd-analyze verify', { skip: why });
   const units = ['manager', 'worker'].map((name) => join(UNITS, `quorate-${name}.service`));
   const { status, stderr } = spawnSync('systemd-analyze', ['verify', '--man=no', ...units], { encoding: 'utf8' });
-  // It looks at all units of the machine.
+  // The command checks all units on the machine, so filter for ours.
   t.strictSame([status, stderr.split('\n').filter((line) => line.includes('quorate'))], [0, []]);
   const root = mkdtempSync(join(tmpdir(), 'quorate-systemd-'));
   t.teardown(() => rmSync(root, { recursive: true, force: true }));
@@ -44,7 +44,7 @@ async function listen(t: Test): Promise<{ readonly socket: string; readonly mess
 }
 
 for (const verb of ['manager', 'worker'])
-  t.test(`a ${verb} tells systemd that it has started, that it turns, and that it stops`, async (t) => {
+  t.test(`a ${verb} notifies systemd that it has started, is alive, and is stopping`, async (t) => {
     const why = missing('systemd-notify') ?? (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0 ? null : 'NOT CHECKED: perl is not installed');
     if (why !== null) return void t.pass(verb, { skip: why });
     const { socket, messages } = await listen(t);

@@ -1,4 +1,4 @@
-/** Whatever comes in: a clear error with a stable code, the manager goes on serving, and nothing that was acknowledged is lost. */
+/** Any bad input gets a clear error with a stable code. The manager keeps serving, and no acknowledged data is lost. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
@@ -83,7 +83,7 @@ async function leads(manager: RunningManager): Promise<void> {
   await until(async () => (await ask(manager.apiAddress, 'GET', '/readyz')).status === 200, 'it leads');
 }
 
-t.test('requests that are wrong', async (t) => {
+t.test('invalid requests', async (t) => {
   const { options, directory } = await world(t);
   const manager = await start({ ...options, bodyBytesMax: String(4 << 20) });
   t.teardown(() => manager.stop());
@@ -97,10 +97,10 @@ t.test('requests that are wrong', async (t) => {
     ['malformed JSON', 'POST', '/v1/tasks', '{"run":{"type":"handler","name":"x"}', 400, 'invalidRequest', /not JSON/],
     ['no JSON at all', 'POST', '/v1/tasks', Buffer.from([0, 255, 254, 1]), 400, 'invalidRequest', /not JSON/],
     ['an unknown field', 'POST', '/v1/tasks', { ...TASK, retries: 3 }, 400, 'invalidRequest', /body\.retries: unknown field/],
-    ['an unknown field, deep', 'POST', '/v1/tasks', [{ ...TASK, resources: { gpu: 1 } }], 400, 'invalidRequest', /body\[0\]\.resources\.gpu: unknown field/],
+    ['an unknown nested field', 'POST', '/v1/tasks', [{ ...TASK, resources: { gpu: 1 } }], 400, 'invalidRequest', /body\[0\]\.resources\.gpu: unknown field/],
     ['an unknown query', 'GET', '/v1/tasks?all=1', '', 400, 'invalidRequest', /query\.all/],
     ['a wrong type', 'POST', '/v1/tasks', { ...TASK, priority: 'high' }, 400, 'invalidRequest', /body\.priority: expected an integer, got "high"/],
-    ['a wrong type for the whole', 'POST', '/v1/tasks', '"x"', 400, 'invalidRequest', /expected an object or an array/],
+    ['a body of the wrong type', 'POST', '/v1/tasks', '"x"', 400, 'invalidRequest', /expected an object or an array/],
     ['an id with strange characters', 'POST', '/v1/tasks', { ...TASK, id: 'a/../b' }, 400, 'invalidRequest', /body\.id: .* does not match/],
     ['an id with a line break', 'POST', '/v1/tasks', { ...TASK, id: 'a\nb' }, 400, 'invalidRequest', /body\.id/],
     ['an id with a trailing line break', 'POST', '/v1/tasks', { ...TASK, id: 'a\n' }, 400, 'invalidRequest', /body\.id/],
@@ -108,9 +108,9 @@ t.test('requests that are wrong', async (t) => {
     ['a strange id in the path', 'GET', '/v1/tasks/%00', '', 400, 'invalidRequest', /path\.id/],
     ['a negative number', 'POST', '/v1/tasks', { ...TASK, resources: { cpuMillis: -1 } }, 400, 'invalidRequest', /cpuMillis: expected an integer from 0/],
     ['an absurd number', 'POST', '/v1/tasks', { ...TASK, attemptsMax: 1e15 }, 400, 'invalidRequest', /attemptsMax: expected an integer from 1 to 1000/],
-    ['a number beyond numbers', 'POST', '/v1/tasks', '{"run":{"type":"handler","name":"x"},"priority":1e999}', 400, 'invalidRequest', /body\.priority/],
+    ['a number that overflows', 'POST', '/v1/tasks', '{"run":{"type":"handler","name":"x"},"priority":1e999}', 400, 'invalidRequest', /body\.priority/],
     [
-      'a number beyond numbers in the input',
+      'a number that overflows in the input',
       'POST',
       '/v1/tasks',
       '{"run":{"type":"handler","name":"x","input":1e999}}',
@@ -142,16 +142,16 @@ t.test('requests that are wrong', async (t) => {
   for (const [name, method, path, body, status, code, detail] of cases) {
     const headers: Record<string, string> = code === 'unsupportedMediaType' ? { 'content-type': 'text/plain' } : {};
     const answer = await ask(base, method, path, body === '' ? undefined : body, headers).catch((error: NodeJS.ErrnoException) => error);
-    // A body that is refused unread may break the line under a client that still writes: that is a refusal too.
+    // Refusing an unread body may reset the connection while the client is still writing. That counts as a refusal.
     if (answer instanceof Error) t.ok(name === 'a body that is too large' && /EPIPE|ECONNRESET/.test(String(answer)), `${name}: ${answer.message}`);
     else {
       t.equal(answer.status, status, `${name}: status`);
       t.match(answer.body, { code, status, detail, type: `urn:quorate:error:${code}` }, name);
     }
   }
-  t.match((await ask(base, 'GET', '/v1/tasks/before')).body, { id: 'before', state: 'pending' }, 'what was there before is there');
+  t.match((await ask(base, 'GET', '/v1/tasks/before')).body, { id: 'before', state: 'pending' }, 'existing data is intact');
   await submitted(base, 'after');
-  t.equal(((await ask(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length, 2, 'and none of the wrong ones got in');
+  t.equal(((await ask(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length, 2, 'no invalid task was accepted');
 
   await manager.stop();
   const again = await start(options);
@@ -162,7 +162,7 @@ t.test('requests that are wrong', async (t) => {
   t.ok(directory);
 });
 
-/** Opens the stream of assignments: a node without one is given nothing. */
+/** Opens the assignment stream. A node without one is assigned nothing. */
 function listen(t: { teardown(undo: () => void): void }, base: string, node: string, session: number): void {
   const over = new AbortController();
   t.teardown(() => over.abort());
@@ -171,7 +171,7 @@ function listen(t: { teardown(undo: () => void): void }, base: string, node: str
     .catch(() => {});
 }
 
-t.test('a worker that reports what it was never given', async (t) => {
+t.test('a worker that reports attempts it was never assigned', async (t) => {
   const { options } = await world(t);
   const manager = await start(options);
   t.teardown(() => manager.stop());
@@ -190,7 +190,7 @@ t.test('a worker that reports what it was never given', async (t) => {
   const report = async (node: string, session: number, items: object[]): Promise<Answer> => ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
 
   const { session, keep } = await register('n1');
-  t.same(keep, [], 'what it claims to hold is not kept');
+  t.same(keep, [], 'the attempts it claims to hold are not kept');
   listen(t, base, 'n1', session);
   await submitted(base, 'real');
   await until(async () => ((await ask(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned', 'the task is assigned');
@@ -218,7 +218,7 @@ t.test('a worker that reports what it was never given', async (t) => {
   t.match((await ask(base, 'GET', '/v1/tasks/real')).body, { state: 'succeeded', result: { value: 1 } });
 });
 
-t.test('strangers on the peer port', async (t) => {
+t.test('unknown callers on the peer port', async (t) => {
   const { options, peer } = await world(t);
   const manager = await start(options);
   t.teardown(() => manager.stop());
@@ -270,7 +270,7 @@ t.test('strangers on the peer port', async (t) => {
   await submitted(manager.apiAddress, 'after');
 });
 
-t.test('a start that cannot work says why, and leaves what runs alone', async (t) => {
+t.test('a failed start explains why, and does not disturb a running manager', async (t) => {
   const one = await world(t);
   const manager = await start(one.options);
   t.teardown(() => manager.stop());
@@ -314,7 +314,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   const { options } = await world(t);
   let offsetMs = 0;
   const clock: Clock = { ...systemClock, wallMs: () => Date.now() + offsetMs };
-  // Longer than any pause of this machine between two words of the node.
+  // Longer than any pause that this machine could cause between two heartbeats.
   const manager = await start({ ...options, leaseMs: '120000' }, clock);
   t.teardown(() => manager.stop());
   await leads(manager);
@@ -343,7 +343,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
     at += 1;
     t.equal((await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status, 200, `the session outlives a jump of ${jump / HOUR} h`);
     await submit(`t${at}`);
-    await until(async () => (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200, 'heartbeats go on');
+    await until(async () => (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200, 'heartbeats continue');
     t.match((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView, { state: 'ready', session });
   }
   t.ok(
@@ -353,7 +353,7 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   const { body } = await ask(base, 'GET', '/v1/cluster');
   t.match((body as ClusterView).tasks, { pending: 5, assigned: 1 });
 
-  // Silence is measured by the monotonic clock: a node that says nothing is lost, wherever the wall clock stands.
+  // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall clock.
   await manager.stop();
   const again = await start({ ...options, leaseMs: '1500', workerHeartbeatMs: '300' }, clock);
   t.teardown(() => again.stop());
@@ -380,7 +380,7 @@ t.test('a stop ends streams with their last line, and the port is free again', a
   const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?waitMs=60000');
   await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
   await Promise.all([manager.stop(), manager.stop()]);
-  t.match((await polling).status, /200|503/, 'the long poll was answered: a stop that had waited for it would have cut it off');
+  t.match((await polling).status, /200|503/, 'the long poll was answered, not cut off');
   const lines = ((await watching).body as string)
     .trim()
     .split('\n')

@@ -10,7 +10,7 @@ t.setTimeout(0);
 /** Every write to it fails with ENOSPC. */
 const FULL = '/dev/full';
 
-/** What it said when it ended: nobody waits for one that hangs. */
+/** Waits for the command's result, with a timeout. */
 async function within(what: string, call: CliCall): Promise<CliResult> {
   let ended: CliResult | null = null;
   void call.done.then((result) => {
@@ -23,7 +23,7 @@ async function within(what: string, call: CliCall): Promise<CliResult> {
   );
 }
 
-t.test('what the commands of a person do', async (t) => {
+t.test('the CLI commands', async (t) => {
   const cluster = await TestCluster.start(t, {
     managers: 1,
     workers: ['w1', 'w2'],
@@ -35,7 +35,7 @@ t.test('what the commands of a person do', async (t) => {
       .filter((line) => line !== '')
       .map((line) => JSON.parse(line) as Record<string, unknown>);
 
-  await t.test('schedules: made, shown, run, removed', async (t) => {
+  await t.test('schedules: create, show, run, remove', async (t) => {
     const made = await cluster.cli('schedules', 'add', 'tick', '--every', '1s', '--overlap', 'skip', '--', 'echo', 'tock');
     t.match(made, { code: 0, stdout: /^runs +echo tock$/m });
     t.match(await cluster.cli('schedules', 'add', 'never', '--cron', '0 0 30 2 *', '--', 'true'), { code: 2, stderr: /schedule\.cron: .*never comes due/ });
@@ -49,7 +49,7 @@ t.test('what the commands of a person do', async (t) => {
   await t.test('run: output, exit code, environment', async (t) => {
     const good = await cluster.cli('run', '--', 'sh', '-c', 'echo out; echo err >&2');
     t.match(good, { code: 0, stdout: 'out\n' });
-    t.match(good.stderr, /submitted\n[\s\S]*^err\n[\s\S]*succeeded after/m, 'its stderr, and its story');
+    t.match(good.stderr, /submitted\n[\s\S]*^err\n[\s\S]*succeeded after/m, 'its stderr and its progress messages');
     const turns = 'echo 1; sleep 0.1; echo 2 >&2; sleep 0.1; echo 3; sleep 0.1; printf "\\377" >&2';
     t.match(await cluster.cli('run', '--quiet', '--', 'sh', '-c', turns), { code: 0, stdout: '1\n3\n', stderr: '2\n\ufffd' });
     t.match(await cluster.cli('run', '--quiet', '--merge-output', '--', 'sh', '-c', 'echo 1; echo 2 >&2; echo 3'), {
@@ -80,23 +80,23 @@ t.test('what the commands of a person do', async (t) => {
     t.match(lines((await cluster.cli('run', '--json', '--', 'true')).stdout), [{ state: 'succeeded', result: { exitCode: 0 } }]);
   });
 
-  await t.test('run: all that it writes is printed, more than 64 KiB too', async (t) => {
+  await t.test('run: all output is printed, even beyond 64 KiB', async (t) => {
     const much = await cluster.cli('run', '--', 'sh', '-c', 'i=0; while [ $i -lt 20000 ]; do echo line $i; i=$((i+1)); done');
     t.equal(much.code, 0);
     t.equal(much.stdout, Array.from({ length: 20_000 }, (_, at) => `line ${at}\n`).join(''));
   });
 
-  await t.test('run: a timeout is 124', async (t) => {
+  await t.test('run: a timeout exits with 124', async (t) => {
     const late = await cluster.cli('run', '--timeout', '200ms', '--grace', '100ms', '--', 'sleep', '600');
     t.equal(late.code, 124);
     t.match(late.stderr, /timed out after 0\.20 s/);
   });
 
-  await t.test('run: Ctrl-C cancels the task, and it leaves when the task has ended, not after its grace', async (t) => {
+  await t.test('run: Ctrl-C cancels the task, and exits when the task ends rather than after the grace period', async (t) => {
     const call = cluster.startCli('run', '--id', 'interrupted', '--grace', '1h', '--', 'sh', '-c', 'exec sleep 600', '--cwd', '/');
     await waitFor('the task to run', () => /running on/.test(call.stderr()), call.stderr);
     call.process.kill('SIGINT');
-    const ended = await within('run to leave', call);
+    const ended = await within('run to exit', call);
     t.equal(ended.code, 130, ended.stderr);
     t.match(ended.stderr, /cancelled after/);
     t.match(await cluster.client.getTask('interrupted'), { state: 'cancelled', cancelRequested: true });
@@ -106,19 +106,19 @@ t.test('what the commands of a person do', async (t) => {
     const call = cluster.startCli('run', '--handler', 'ecko');
     await waitFor('the reason', () => /pending: no worker has the handler ecko;/.test(call.stderr()), call.stderr);
     call.process.kill('SIGINT');
-    t.equal((await within('run to leave', call)).code, 130);
+    t.equal((await within('run to exit', call)).code, 130);
   });
 
-  await t.test('submit --wait: Ctrl-C ends the wait, and says that the task goes on', async (t) => {
+  await t.test('submit --wait: Ctrl-C ends the wait, and reports that the task continues', async (t) => {
     const call = cluster.startCli('submit', '--wait', '--id', 'awaited', '--constraint', 'zone=nope', '--', 'true');
     await waitFor('it to wait', () => /waiting for awaited/.test(call.stderr()), call.stderr);
     call.process.kill('SIGINT');
-    t.match((await within('submit to leave', call)).stderr, /task awaited continues: .*'quorate cancel awaited' stops it\n$/);
+    t.match((await within('submit to exit', call)).stderr, /task awaited continues: .*'quorate cancel awaited' stops it\n$/);
     t.match(await cluster.client.getTask('awaited'), { state: 'pending' });
     await cluster.cli('cancel', 'awaited');
   });
 
-  await t.test('run: a second Ctrl-C leaves a task that does not end, and names it', async (t) => {
+  await t.test('run: a second Ctrl-C abandons a task that does not end, and prints its id', async (t) => {
     const file = join(temporary(t), 'end');
     const stubborn = `trap '' TERM; until [ -e ${file} ]; do sleep 0.05; done`;
     const call = cluster.startCli('run', '--id', 'stubborn', '--grace', '1h', '--', 'sh', '-c', stubborn);
@@ -126,34 +126,34 @@ t.test('what the commands of a person do', async (t) => {
     call.process.kill('SIGINT');
     await waitFor('the cancel', async () => (await cluster.client.getTask('stubborn')).cancelRequested);
     call.process.kill('SIGINT');
-    const left = await within('run to leave', call);
+    const left = await within('run to exit', call);
     t.match(left, { code: 130, stderr: /left before task stubborn was finished: 'quorate tasks stubborn' shows it/ });
     writeFileSync(file, '');
     t.match(await cluster.client.waitFor('stubborn', { timeoutMs: 90_000 }), { state: 'cancelled' });
   });
 
-  await t.test('run: a task that waits is cancelled without a word of an error', async (t) => {
+  await t.test('run: a pending task is cancelled without an error message', async (t) => {
     const door = await openDoor(t, cluster.local.addresses[0] as string);
     door.holdAnswers(/cancel$/);
     const call = startCli(t, ['run', '--id', 'waiting', '--constraint', 'zone=nope', '--', 'true'], { managers: [door.address] });
     await waitFor('the task to wait', () => /waiting pending/.test(call.stderr()), call.stderr);
     call.process.kill('SIGINT');
-    const ended = await within('run to leave', call);
+    const ended = await within('run to exit', call);
     t.match(ended, { code: 130, stderr: /waiting cancelled after/ });
     t.notMatch(ended.stderr, /error/);
   });
 
-  await t.test('run: Ctrl-C while the submit is under way cancels what comes of it; a second one names it', async (t) => {
+  await t.test('run: Ctrl-C during the submit cancels the resulting task; a second Ctrl-C prints its id', async (t) => {
     const door = await openDoor(t, cluster.local.addresses[0] as string);
     door.hold(/^POST \/v1\/tasks$/);
     const submitting = (): boolean => door.came.includes('POST /v1/tasks');
     const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [door.address] });
     await waitFor('the submit', submitting);
     first.process.kill('SIGINT');
-    await waitFor('it to be heard', () => /cancelling/.test(first.stderr()), first.stderr);
+    await waitFor('the signal to be handled', () => /cancelling/.test(first.stderr()), first.stderr);
     const taskId = /cancelling (\S+)/.exec(first.stderr())?.[1] as string;
     door.release();
-    t.match(await within('run to leave', first), { code: 130, stderr: new RegExp(`${taskId} cancelled after`) });
+    t.match(await within('run to exit', first), { code: 130, stderr: new RegExp(`${taskId} cancelled after`) });
     t.match(await cluster.client.getTask(taskId), { state: 'cancelled' });
 
     (door.came as string[]).length = 0;
@@ -162,7 +162,7 @@ t.test('what the commands of a person do', async (t) => {
     await waitFor('the submit', submitting);
     second.process.kill('SIGINT');
     second.process.kill('SIGTERM');
-    t.match(await within('run to leave', second), { code: 130, stderr: /^left before task [0-9a-f-]{36} was finished/ });
+    t.match(await within('run to exit', second), { code: 130, stderr: /^left before task [0-9a-f-]{36} was finished/ });
   });
 
   await t.test('cancel stops a running command', async (t) => {
@@ -175,12 +175,12 @@ t.test('what the commands of a person do', async (t) => {
     t.match(
       await cluster.cli('cancel', 'nobody', 'with-env'),
       { code: 4, stderr: /taskNotFound[\s\S]*taskFinished/ },
-      'all are tried; the first that failed gives the code',
+      'all are tried; the first failure determines the exit code',
     );
     t.match(await cluster.cli('cancel', 'with-env', 'nobody'), { code: 5 });
   });
 
-  await t.test('submit: one, the same again, another under its id', async (t) => {
+  await t.test('submit: a task, the same task again, and a different task with the same id', async (t) => {
     t.match(await cluster.cli('submit', '--id', 'once', '--', 'true'), { code: 0, stdout: 'once\n' });
     t.match(lines((await cluster.cli('submit', '--json', '--id', 'once', '--', 'true')).stdout), [{ id: 'once', existing: true }]);
     t.match(await cluster.cli('submit', '--id', 'once', '--', 'false'), { code: 5, stderr: /^error \[taskConflict\]: .*once/ });
@@ -230,7 +230,7 @@ t.test('what the commands of a person do', async (t) => {
     t.match(await cluster.cli('tasks', 'a b'), { code: 2, stderr: /^error \[usage\]: task "a b": not an id/ });
   });
 
-  await t.test('retry: all that a filter chooses, and one', async (t) => {
+  await t.test('retry: by filter and by id', async (t) => {
     const missing = join(temporary(t), 'missing');
     const ids = ['broken-1', 'broken-2', 'broken-3'];
     for (const id of ids) await cluster.cli('submit', '--wait', '--id', id, '--label', 'batch=7', '--attempts', '1', '--', 'test', '-e', missing);
@@ -247,7 +247,7 @@ t.test('what the commands of a person do', async (t) => {
     t.match(await cluster.cli('retry'), { code: 2, stderr: /no task to be tried again/ });
   });
 
-  await t.test('cancel: all that a filter chooses', async (t) => {
+  await t.test('cancel: by filter', async (t) => {
     for (const id of ['vain-1', 'vain-2']) await cluster.cli('submit', '--id', id, '--label', 'batch=8', '--constraint', 'zone=nope', '--', 'true');
     await cluster.cli('submit', '--id', 'spared', '--constraint', 'zone=nope', '--', 'true');
     const chosen = ['cancel', '--state', 'pending', '--label', 'batch=8', '--reason', 'in vain'];
@@ -293,7 +293,7 @@ t.test('what the commands of a person do', async (t) => {
   });
 
   await t.test(
-    'a stdout that cannot be written: one line says so, and what was done counts',
+    'an unwritable stdout is reported in one line, and the command still takes effect',
     { skip: existsSync(FULL) ? false : `no ${FULL} here` },
     async (t) => {
       const full = (...args: string[]): Promise<CliResult> => cli(t, args, { managers: cluster.local.addresses, stdout: FULL });
@@ -316,7 +316,7 @@ t.test('what the commands of a person do', async (t) => {
     },
   );
 
-  await t.test('a reader that leaves ends what only prints, and nothing else', async (t) => {
+  await t.test('a closed pipe ends only the commands that do nothing but print', async (t) => {
     const leftBy = (args: string[], input = ''): Promise<CliResult> => {
       const call = startCli(t, args, { managers: cluster.local.addresses, input });
       call.process.stdout?.destroy();
@@ -330,7 +330,7 @@ t.test('what the commands of a person do', async (t) => {
     );
     t.match(await leftBy(['submit', '--file', '-'], many.join('\n')), { code: 0, stderr: /3,000 tasks submitted/ });
     t.match(await leftBy(['submit', '--file', '-'], '{"run":1}'), { code: 1, stderr: /1 refused/ });
-    t.match(await leftBy(['cancel', 'with-env', 'nobody']), { code: /[45]/, stderr: /nobody/ }, 'the second is heard of, too');
+    t.match(await leftBy(['cancel', 'with-env', 'nobody']), { code: /[45]/, stderr: /nobody/ }, 'the second is reported too');
   });
 
   await t.test('backup, inspect, restore', async (t) => {
@@ -348,7 +348,7 @@ t.test('what the commands of a person do', async (t) => {
     t.notOk(existsSync(join(folder, 'other')), 'nothing was changed');
   });
 
-  await t.test('status for people', async (t) => {
+  await t.test('status: human-readable output', async (t) => {
     const status = await cluster.cli('status');
     t.equal(status.code, 0);
     t.match(status.stdout, /leader +m1\n/);
@@ -356,7 +356,7 @@ t.test('what the commands of a person do', async (t) => {
   });
 });
 
-t.test('wrong usage and a cluster that is not there', async (t) => {
+t.test('wrong usage and an unreachable cluster', async (t) => {
   const nobody = ['http://127.0.0.1:9'];
   const usage: [string[], RegExp][] = [
     [['frobnicate'], /^error \[usage\]: unknown command 'frobnicate'/],
@@ -426,7 +426,7 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
 
   const victim = events().find(({ event, manager }) => event === 'managerReady' && manager === 2);
   process.kill(victim?.['pid'] as number, 'SIGKILL');
-  await waitFor('dev to tell of the death', () => events().find(({ event, name }) => event === 'processDied' && name === 'manager 2'), dev.stdout);
+  await waitFor('dev to report the death', () => events().find(({ event, name }) => event === 'processDied' && name === 'manager 2'), dev.stdout);
   t.match(await cli(t, ['run', '--quiet', '--', 'echo', 'still here'], { managers }), { code: 0, stdout: 'still here\n' });
 
   dev.process.kill('SIGINT');
@@ -436,14 +436,14 @@ t.test('dev: a whole cluster with one command, and nothing left after Ctrl-C', a
   t.strictSame(pids.filter(isAlive), [], 'no process is left');
 });
 
-t.test('dev: its directory goes when its reader has gone', async (t) => {
+t.test('dev: its directory is removed even if its output pipe has closed', async (t) => {
   const TMPDIR = join(temporary(t), 'a place');
   mkdirSync(TMPDIR);
   const dev = startCli(t, ['dev', '--managers', '1', '--workers', '0', '--port', '31300'], { env: { TMPDIR } });
   await waitFor('it to serve', () => /ready: /.test(dev.stdout()), dev.stderr);
   process.kill(Number(/pid (\d+)/.exec(dev.stdout())?.[1]), 'SIGKILL');
-  await waitFor('dev to tell how to start it again', () => /start it again with: .*\n/.test(dev.stdout()), dev.stdout);
-  t.match(dev.stdout(), /start it again with: quorate manager .* --data '[^']*a place[^']*' --listen-peer/, 'as a shell takes it');
+  await waitFor('dev to print the restart command', () => /start it again with: .*\n/.test(dev.stdout()), dev.stdout);
+  t.match(dev.stdout(), /start it again with: quorate manager .* --data '[^']*a place[^']*' --listen-peer/, 'quoted for a shell');
   t.equal(readdirSync(TMPDIR).length, 1);
   dev.process.stdout?.destroy();
   dev.process.kill('SIGINT');
@@ -451,7 +451,7 @@ t.test('dev: its directory goes when its reader has gone', async (t) => {
   t.strictSame(readdirSync(TMPDIR), []);
 });
 
-t.test('dev: what is wrong goes to stderr and names its file', async (t) => {
+t.test('dev: an error goes to stderr and names its file', async (t) => {
   const wrong = await cli(t, ['dev', '--managers', '1', '--workers', '1', '--port', '31400', '--handlers', '/no/such.mjs']);
   t.match(wrong, { code: 1, stderr: /^error \[devFailed\]: worker node-1 ended before it was ready: [^\n]*\/no\/such\.mjs[^\n]*\n$/ });
   t.notMatch(wrong.stdout, /devFailed/);
@@ -464,8 +464,8 @@ t.test('dev: what is wrong goes to stderr and names its file', async (t) => {
   t.match(await dev(join(data, 'dev.json')), { code: 1, stdout: '', stderr: /^error \[storageOpenFailed\]: [^\n]*dev\.json[^\n]*\n$/ }, 'a file');
 });
 
-t.test('a directory that cannot be made is an error, not a wait', { skip: existsSync('/proc/self') ? false : 'no /proc here' }, async (t) => {
-  // There mkdir answers ENOENT although the parent is there.
+t.test('a directory that cannot be created causes an error, not a hang', { skip: existsSync('/proc/self') ? false : 'no /proc here' }, async (t) => {
+  // For these paths mkdir fails with ENOENT although the parent exists.
   for (const args of [
     ['manager', '--name', 'm1', '--expect', 'm1=127.0.0.1:31451'],
     ['dev', '--port', '31460'],
@@ -479,7 +479,7 @@ t.test('a directory that cannot be made is an error, not a wait', { skip: exists
   }
 });
 
-t.test('a manager and a worker live without a log that can be written', { skip: existsSync(FULL) ? false : `no ${FULL} here` }, async (t) => {
+t.test('a manager and a worker keep running when their log cannot be written', { skip: existsSync(FULL) ? false : `no ${FULL} here` }, async (t) => {
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
   const address = `http://127.0.0.1:${api}`;

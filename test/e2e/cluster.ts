@@ -11,15 +11,15 @@ import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { packageRoot } from '../package-root.js';
 
-/** The words end-to-end tests are written in: start, kill, restart, wait, judge. Everything is real: processes, disks, sockets. */
+/** Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are all real. */
 
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
-/** Ends a wait that will never end; no test is decided by it on a slow machine. */
+/** Only catches hangs. It is long enough that a slow machine does not reach it. */
 const WAIT_MS = 90_000;
-const LOOK_MS = 25;
+const POLL_MS = 25;
 
-/** The promises that were broken, each with the names behind it: {} is what a test wants to see. */
+/** The violated guarantees, each with the affected ids. A test expects {}. */
 export function faults(verdict: Verdict): Record<string, readonly string[]> {
   const { lost, completedTwice, wrongDigests, brokenEpochs, disagreements, unaccounted } = verdict;
   return Object.fromEntries(
@@ -34,7 +34,7 @@ export function temporary(t: Test): string {
   return directory;
 }
 
-/** Waits until `look` gives something; `seen` says what was there instead when the deadline ends it. */
+/** Polls `look` until it returns a value. On timeout, `seen` describes the last observation. */
 export async function waitFor<T>(
   what: string,
   look: () => Promise<T | null | false | undefined> | T | null | false | undefined,
@@ -45,8 +45,8 @@ export async function waitFor<T>(
   for (;;) {
     const found = await look();
     if (found !== null && found !== false && found !== undefined) return found;
-    if (systemClock.nowMs() > untilMs) throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'it did not come'}`);
-    await sleep(systemClock, LOOK_MS);
+    if (systemClock.nowMs() > untilMs) throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'timed out'}`);
+    await sleep(systemClock, POLL_MS);
   }
 }
 
@@ -81,10 +81,10 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
     env: {
       ...process.env,
       NO_COLOR: '1',
-      // Not the configuration of a manager or worker that this machine has.
+      // Ignore any configuration file on this machine.
       QUORATE_CONFIG: devNull,
       ...(options.managers === undefined ? {} : { QUORATE_MANAGERS: options.managers.join(',') }),
-      // Without it the worker's identity would stay in the home of whoever runs the tests.
+      // Otherwise the worker would store its identity in the user's home directory.
       ...(args[0] === 'worker' ? { QUORATE_STATE: temporary(t) } : {}),
       ...options.env,
     },
@@ -120,7 +120,7 @@ export function isAlive(pid: number): boolean {
   }
 }
 
-/** A cluster that ends with its test, whatever happens in it; and what was promised to its clients. */
+/** A cluster that always shuts down with its test. Tracks the tasks acknowledged to its clients. */
 export class TestCluster {
   readonly local: LocalCluster;
   readonly client: QuorateClient;
@@ -170,7 +170,7 @@ export class TestCluster {
     return startCli(this.#t, args, { managers: this.local.addresses });
   }
 
-  /** SIGKILL to whoever leads. Gives its id and when it was killed. */
+  /** Kills the leader with SIGKILL. Returns its id and the time of the kill. */
   async killLeader(): Promise<{ readonly serverId: number; readonly killedMs: number }> {
     const serverId = await this.local.leader();
     const child = this.local.managers.get(serverId);
@@ -189,7 +189,7 @@ export class TestCluster {
       `manager ${serverId} to catch up with revision ${revision}`,
       async () => {
         const view = await this.local.client.clusterOf(this.local.addressOf(serverId)).catch(() => null);
-        if (view !== null) last = `it stands at ${view.revision} as ${view.role}`;
+        if (view !== null) last = `it is at revision ${view.revision} as ${view.role}`;
         return view !== null && view.revision >= revision;
       },
       () => last,
@@ -220,9 +220,9 @@ export class TestCluster {
     );
   }
 
-  /** Every promise at once, from what each manager says for itself and what the workers wrote down. */
+  /** Checks all guarantees against each manager's own state and the workers' journals. */
   async verdict(before: Evidence['before'] = []): Promise<Verdict> {
-    await waitFor('all managers to stand at the same revision', () => sameRevision(this.local));
+    await waitFor('all managers to reach the same revision', () => sameRevision(this.local));
     return judge({
       acknowledged: this.acknowledged,
       expected: this.expected,
@@ -233,19 +233,19 @@ export class TestCluster {
     });
   }
 
-  /** SIGTERM to all. Names those that did not end with exit code 0 by themselves. */
+  /** Sends SIGTERM to all processes. Returns the names of those that did not exit with code 0. */
   async stop(): Promise<string[]> {
     return (await this.local.stop()).map(({ name, exit }) => `${name}: ${exitText(exit)}`);
   }
 
-  /** What workers have begun to run, by task. */
+  /** The ids of the tasks that workers have started. */
   begun(): string[] {
     return readJournals(this.#journal)
       .filter(({ what }) => what === 'begin')
       .map(({ taskId }) => taskId);
   }
 
-  /** What is left of the whole cluster. */
+  /** The pids of the cluster's processes that are still alive. */
   leftBehind(): number[] {
     return this.local.pids.filter(isAlive);
   }

@@ -50,7 +50,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     (await client.getTask(id)).state === 'running' && engine.docker('ps', '-q', '-f', `label=quorate.task=${id}`) !== '';
   const noneLeft = () => until('no container is left', () => engine.docker('ps', '-aq') === '');
 
-  await t.test('what a container gets, and how it ends', async (t) => {
+  await t.test('the environment, output and exit status of a container', async (t) => {
     mkdirSync(join(folder, 'data'));
     writeFileSync(join(folder, 'data', 'file'), 'from the node\n');
     const mounts = [{ source: join(folder, 'data'), target: '/in', readOnly: true }];
@@ -115,7 +115,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await noneLeft();
   });
 
-  await t.test('a worker that is killed and starts again goes on with its containers', async (t) => {
+  await t.test('a worker that is killed and restarted adopts its containers', async (t) => {
     await client.submitMany([
       sh('goes-on', 'echo first; while [ ! -e /in/go ]; do sleep 0.1; done; echo last', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }),
       sh('ends-alone', 'echo alone; sleep 1; exit 7'),
@@ -126,7 +126,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await cluster.kill(cluster.workers.get('n1') as never);
     await until('one ends without its worker', () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '');
     await cluster.startWorker('n1').ready;
-    t.not(nameOf('goes-on'), name, 'it is not for the guard of the dead worker any more');
+    t.not(nameOf('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
     const view = await client.waitFor('goes-on', WAIT);
     t.match(view, { state: 'succeeded', attempt: 1, result: { output: 'first\nlast\n' } });
@@ -135,8 +135,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await noneLeft();
   });
 
-  await t.test('an engine that is started again ends its containers: they run again, and it costs no try', async (t) => {
-    // It ends in good order when it is asked to, and has done nothing.
+  await t.test('an engine restart ends its containers; their tasks run again without using up an attempt', async (t) => {
+    // This program exits cleanly on SIGTERM without having done its work.
     await client.submit(
       sh('again', 'trap "exit 0" TERM; [ -e /in/second ] && exit 0; sleep 100 & wait', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }),
     );
@@ -156,7 +156,7 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
   });
 
-  await t.test('a worker that is stopped gives back what it ran, and leaves nothing', async (t) => {
+  await t.test('a stopped worker returns its attempts and leaves no container', async (t) => {
     await client.submit(sh('given-back', 'sleep 100'));
     await until('it runs', () => runs('given-back'));
     const { clean } = await cluster.stopOne(cluster.workers.get('n1') as never);
@@ -165,12 +165,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     t.equal(engine.docker('ps', '-aq'), '');
   });
 
-  await t.test('the containers of a worker that is killed and stays away are ended, and removed', async (t) => {
+  await t.test('the containers of a killed worker that does not return are stopped and removed', async (t) => {
     const worker = cluster.startWorker('n1');
     await worker.ready;
     await until('it runs again', () => runs('given-back'));
     await cluster.kill(worker);
-    t.not(engine.docker('ps', '-q'), '', 'it goes on at first');
+    t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
     await noneLeft();
   });
 });

@@ -5,7 +5,7 @@ import { TestCluster } from './cluster.js';
 
 t.setTimeout(300_000);
 
-t.test('somebody finds out what failed, and has it tried again', async (t) => {
+t.test('a user finds a failed task and retries it', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
   const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'], workerArgs: ['--allow', 'exec'] });
@@ -20,5 +20,5 @@ t.test('somebody finds out what failed, and has it tried again', async (t) => {
   await page.getByRole('button', { name: 'Try again' }).click();
   await page.locator('tbody tr').nth(1).waitFor();
   t.equal((await cluster.client.getTask('broken')).attempts.length, 2);
-  t.same(wrong, [], 'no script failed, and the policy of the page stopped nothing');
+  t.same(wrong, [], 'no script failed, and the content security policy blocked nothing');
 });

@@ -6,7 +6,7 @@ import { faults, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
-/** Turns a bit in the middle of a file. */
+/** Flips a bit in the middle of a file. */
 function flip(file: string): void {
   const fd = openSync(file, 'r+');
   const byte = Buffer.alloc(1);
@@ -36,7 +36,7 @@ t.test('a manager whose database was damaged while it was down comes back by its
   for (const name of files) flip(join(directory, 'db', name));
   await submit(200, 300);
   await cluster.restart(serverId);
-  t.ok(existsSync(join(directory, 'db.damaged')), 'the damaged database was put away');
+  t.ok(existsSync(join(directory, 'db.damaged')), 'the damaged database was moved aside');
   const address = cluster.local.addressOf(serverId);
   await waitFor(`manager ${serverId} to be ready`, async () => (await fetch(`${address}/readyz`)).ok);
   t.match(await (await fetch(`${address}/metrics`)).text(), /^quorate_raft_repairing 0$/m);

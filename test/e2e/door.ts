@@ -2,14 +2,14 @@ import { createServer, type IncomingMessage, request } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Test } from 'tap';
 
-/** A way to one manager on which calls, or their answers, can be held up. Whoever comes through it learns no other way. */
+/** A proxy to one manager that can hold back requests or responses. Its clients learn no other address. */
 export interface Door {
   readonly address: string;
-  /** Calls that came so far, as `POST /v1/tasks`. */
+  /** The requests received so far, such as `POST /v1/tasks`. */
   readonly came: readonly string[];
-  /** Calls like this wait at the door. */
+  /** Holds back matching requests. */
   hold(call: RegExp): void;
-  /** Calls like this go through; their answers wait at the door. */
+  /** Forwards matching requests, but holds back their responses. */
   holdAnswers(call: RegExp): void;
   release(): void;
 }

@@ -1,4 +1,4 @@
-/** Events over real kills of the leader, compared with what the record says happened. */
+/** Reads events while real leaders are killed, and compares them with the record of changes. */
 import t from 'tap';
 import { type ChangeView, type EventView, QuorateClient } from '../../src/client/index.js';
 import { TestCluster, waitFor } from './cluster.js';
@@ -7,7 +7,7 @@ t.setTimeout(300_000);
 
 const TASKS = 150;
 
-/** Reads from the beginning of the record. It breaks off now and then, as a program that is started again does, and goes on behind its last event. */
+/** Reads from the start of the record. Occasionally disconnects, like a restarted program, and resumes after its last event. */
 class Reader {
   readonly events: EventView[] = [];
   succeeded = 0;
@@ -65,7 +65,7 @@ t.test('readers on every manager miss no event and get none twice while leaders 
     await waitFor('every reader to be in the middle of it', () => readers.every(({ succeeded }) => succeeded >= enough));
     const { serverId } = await cluster.killLeader();
     await waitFor(
-      'every reader to go on behind the kill',
+      'every reader to resume after the kill',
       () => readers.every(({ succeeded }) => succeeded >= round * TASKS),
       () => readers.map(({ succeeded }) => succeeded).join(),
     );
@@ -87,7 +87,7 @@ t.test('readers on every manager miss no event and get none twice while leaders 
     t.strictSame(
       reader.events.slice(0, record.length).map(({ cursor: _, ...change }) => change),
       record,
-      `reader ${at}: all say the same`,
+      `reader ${at}: the events are identical`,
     );
   }
   const one = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');

@@ -7,9 +7,9 @@ import { CLI, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);
 
-/** A mount of its own, which ends with the processes in it. */
+/** The test needs a private mount namespace, which disappears with its processes. */
 const mayMount = process.platform === 'linux' && spawnSync('unshare', ['--mount', 'true']).status === 0;
-/** Runs the command on a disk that others have nearly filled. Each line on stdin is its new size, or starts the command once more when it has ended. */
+/** Runs the command on a nearly full disk. Each line on stdin resizes the disk, or restarts the command after it has exited. */
 const SCRIPT = `mount -t tmpfs -o size=400m quorate "$DISK" && head -c 150000000 /dev/zero > "$DISK/others"
 "$@" < /dev/null & run=$!
 while read -r word; do
@@ -23,7 +23,7 @@ wait $run`;
 const INPUT = 'x'.repeat(100_000);
 
 t.test(
-  'a real disk fills up: tasks are refused in time, and taken again by itself; on one that is full the manager says so and ends, and nothing is lost',
+  'on a nearly full disk tasks are refused until there is space again; on a full disk the manager exits with an error, and nothing is lost',
   { skip: mayMount ? false : 'needs the right to mount a file system (root on Linux)' },
   async (t) => {
     const disk = join(temporary(t), 'disk');
@@ -56,7 +56,7 @@ t.test(
       );
     const acknowledged: string[] = [];
     let last = '';
-    /** The status; 0: no answer. */
+    /** Resolves with the HTTP status, or 0 if there is no response. */
     const submit = async (): Promise<number> => {
       const id = `t${acknowledged.length}`;
       try {
@@ -81,7 +81,7 @@ t.test(
       );
     const taken = () =>
       waitFor(
-        'a task to be taken',
+        'a task to be accepted',
         async () => (await submit()) === 200,
         () => said,
       );
@@ -91,18 +91,18 @@ t.test(
     say('168m');
     await refused();
     t.match(last, /^10 .*"code":"storageNearlyFull".*quorate forget/);
-    t.equal((await fetch(`${address}/v1/tasks/t0`)).status, 200, 'reads go on');
+    t.equal((await fetch(`${address}/v1/tasks/t0`)).status, 200, 'reads still work');
     say('400m');
     await taken();
 
-    // A disk can fill faster than anybody looks.
+    // A disk can fill up between two checks.
     while (!said.includes('error [storageWriteFailed]')) {
       say('full');
       let status = 200;
       while (status === 200) status = await submit();
       if (status !== 507)
         await waitFor(
-          'its last words',
+          'its final error message',
           () => said.includes('error [storageWriteFailed]'),
           () => said,
         );

@@ -1,4 +1,4 @@
-/** Devices and secrets on a real worker: found, given to one attempt at a time also over the worker's death, and told to nobody. */
+/** Devices and secrets on a real worker. A device is discovered and held by one attempt at a time, even across a worker's death. A secret never leaks. */
 import { chmodSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -13,9 +13,9 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   const secrets = join(folder, 'secrets');
   mkdirSync(secrets, { mode: 0o700 });
   writeFileSync(join(secrets, 'TOKEN'), 'hunter2\n', { mode: 0o600 });
-  // Unlike those of the same test in another folder.
+  // The pid keeps the ids distinct from those of a concurrent run of this test.
   const [a, b] = [`GPU-a-${process.pid}`, `GPU-b-${process.pid}`];
-  // A machine with two GPUs, as far as anybody can see.
+  // A fake nvidia-smi that reports two GPUs.
   const smi = join(folder, 'nvidia-smi');
   writeFileSync(smi, `#!/bin/sh\necho "GPU 0: Some GPU (UUID: ${a})"\necho "GPU 1: Some GPU (UUID: ${b})"\n`);
   chmodSync(smi, 0o755);
@@ -46,7 +46,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   t.match(told, { code: 0, stdout: `${a} ${a} ***\n`, stderr: '***\n' });
   t.match(await run('--', 'sh', '-c', 'echo "[$CUDA_VISIBLE_DEVICES] [$TOKEN]"'), { code: 0, stdout: '[] []\n' });
 
-  // What is not there is said at once, and the task waits.
+  // A missing secret is reported at once, and the task waits.
   const wanting = startCli(t, ['run', '--secret', 'OTHER', '--', 'true'], { managers });
   await waitFor('to be told what is missing', () => /pending: no worker has the secret OTHER/.test(wanting.stderr()), wanting.stderr);
   writeFileSync(join(secrets, 'OTHER'), 'x', { mode: 0o600 });
@@ -60,13 +60,13 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
 
   const big = await cli(t, ['run', '--memory', '32MiB', '--', 'perl', '-e', 'my $x = "x" x (200 << 20)'], { managers });
   if ((await client.getNode('n')).limits) t.match(big, { code: 137, stderr: /failed \(outOfMemory: it took more than the 32 MiB/ });
-  else console.error('SKIPPED: no program was held to its memory: this machine gives a worker no control groups');
+  else console.error('SKIPPED: memory limits were not tested, because this machine gives a worker no control groups');
   t.match(await cli(t, ['worker', '--secrets', join(folder, 'nowhere')], { managers }), {
     code: 2,
     stderr: /^error \[invalidConfig\]: --secrets .*: not a directory/,
   });
 
-  // The program does not hear SIGTERM, so it outlives its worker for some seconds. Its lock ends with it.
+  // The program ignores SIGTERM, so it outlives its worker by a few seconds. Its lock is released when it exits.
   const log = join(folder, 'log');
   writeFileSync(log, '');
   const script = `trap "" TERM; flock -n ${folder}/lock sh -c 'echo alone >> ${log}; sleep 600' || echo beside another >> ${log}`;
@@ -86,11 +86,11 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   second.process.kill('SIGTERM');
   await second.done;
 
-  // The secret was in a command's environment, in its output, and asked for by name. Nobody but its worker knows it.
+  // The secret was requested by name, passed in a command's environment and printed. Still, only its worker may know the value.
   await local.close();
   const [manager] = local.places;
   const files = readdirSync(manager?.directory ?? '', { recursive: true, withFileTypes: true }).filter((each) => each.isFile());
   const holding = (text: string) => files.filter((each) => readFileSync(join(each.parentPath, each.name)).includes(text)).length;
-  t.ok(holding('TOKEN') > 0, 'its name stands on the disk of a manager');
-  t.equal(holding('hunter2'), 0, 'its value does not');
+  t.ok(holding('TOKEN') > 0, 'its name is on the disk of a manager');
+  t.equal(holding('hunter2'), 0, 'its value is not');
 });

@@ -19,7 +19,7 @@ const examplesOf = (document: string): [string, string][] =>
     text as string,
   ]);
 
-/** What stands around the other blocks: their documents speak of it. */
+/** Declarations that the other blocks assume from the surrounding text. */
 const AROUND = `
 import type { Static as StaticOf, TSchema as AnySchema } from 'typebox';
 import type { QuorateClient as Client, Worker as AnyWorker, JobRequest as Request, StandardSchema as Standard } from 'quorate';
@@ -68,7 +68,7 @@ function run(args: readonly string[]): { readonly child: ChildProcess; readonly 
   return { child, ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said }))) };
 }
 
-t.test('what documents show in TypeScript compiles; the programs of docs/from-bullmq.md and README.md run', async (t) => {
+t.test('the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md and README.md run', async (t) => {
   const [api, peer] = [await freePort(), await freePort()];
   const data = mkdtempSync(join(tmpdir(), 'quorate-guides-'));
   // Inside the package, so that `quorate` is this one.

@@ -6,7 +6,7 @@ import { FAULTS } from './handlers.js';
 
 t.setTimeout(0);
 
-t.test('what one handler does wrong ends its own attempt, and none beside it', async (t) => {
+t.test('a fault in one handler ends only its own attempt', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1', 'w2'] });
   const file = join(temporary(t), 'end');
   const innocent = ['a', 'b', 'c', 'd', 'e', 'f'];
@@ -17,15 +17,15 @@ t.test('what one handler does wrong ends its own attempt, and none beside it', a
 
   for (const [at, how] of Object.keys(FAULTS).entries()) {
     const id = `guilty-${at}`;
-    // Long enough for all faults but the one that its end sets off.
+    // Only the fault in the abort listener needs a timeout, which triggers it.
     await client.submit({ id, run: { type: 'handler', name: 'fault', input: { how } }, attemptsMax: 1, timeoutMs: how.endsWith('signal') ? 100 : 0 });
     const task = await waitFor(`${how} to fail`, async () => [await client.getTask(id)].find(({ state }) => state === 'failed'));
     t.match(task.result?.error, how === 'process.exit' ? /called process\.exit\(0\).*handlers\.js/s : /out of place|ECONNREFUSED|^timed out/, how);
     const alive = (): number => [...local.workers.values()].filter(({ pid }) => isAlive(pid as number)).length;
     if (how === 'process.exit') {
       await waitFor('one worker to end', () => alive() === 1);
-      t.match(await local.workers.get(task.attempts[0]?.nodeId as string)?.exited, { code: 1 }, 'no good end, whatever the handler says');
-    } else t.equal(alive(), 2, `both workers live on after ${how}`);
+      t.match(await local.workers.get(task.attempts[0]?.nodeId as string)?.exited, { code: 1 }, 'the worker exits with 1 although the handler passed 0');
+    } else t.equal(alive(), 2, `both workers survive ${how}`);
   }
 
   writeFileSync(file, '');
@@ -33,11 +33,11 @@ t.test('what one handler does wrong ends its own attempt, and none beside it', a
     const task = await waitFor(`${id} to end`, async () =>
       [await client.getTask(id)].find(({ state }) => state !== 'running' && state !== 'assigned' && state !== 'pending'),
     );
-    t.match(task, { state: 'succeeded', attempt: 1 }, `${id} lost no try`);
+    t.match(task, { state: 'succeeded', attempt: 1 }, `${id} lost no attempt`);
   }
 });
 
-t.test('a handler that holds the main loop beyond its timeout is named; the tasks beside it lose no try, and the worker ends', async (t) => {
+t.test('a handler that blocks the event loop past its timeout is identified; other tasks lose no attempt, and the worker exits', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
   const file = join(temporary(t), 'end');
   const running = (id: string) => waitFor(`${id} to run`, async () => (await client.getTask(id)).state === 'running');
@@ -54,7 +54,7 @@ t.test('a handler that holds the main loop beyond its timeout is named; the task
   t.match(await waitFor('the other task to end', async () => [await client.getTask('beside')].find(({ state }) => state === 'succeeded')), { attempt: 1 });
 });
 
-t.test('a task that kills its worker is found: those beside it lose one try, and run alone', async (t) => {
+t.test('a task that kills its worker is identified; the other tasks lose one attempt and then run alone', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
   const file = join(temporary(t), 'end');
   const beside = ['a', 'b'];
@@ -66,12 +66,12 @@ t.test('a task that kills its worker is found: those beside it lose one try, and
     writeFileSync(file, '');
     local.startWorker('w1');
   }
-  const poison = await waitFor('the guilty one to be stopped', async () => [await client.getTask('poison')].find(({ state }) => state === 'failed'));
+  const poison = await waitFor('the poisonous task to be stopped', async () => [await client.getTask('poison')].find(({ state }) => state === 'failed'));
   t.match(poison, { attempt: 2, result: { error: /^poisonous: / } });
   for (const id of beside) t.match(await client.waitFor(id, { timeoutMs: 90_000 }), { state: 'succeeded', attempt: 2 });
 });
 
-t.test('in threads, one that computes for ever takes nothing with it', async (t) => {
+t.test('with threads, a handler that computes forever affects no other task', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'], workerArgs: ['--threads', '2'] });
   const file = join(temporary(t), 'end');
   await client.submit({ id: 'beside', run: { type: 'handler', name: 'untilThere', input: { file } }, attemptsMax: 1 });

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { setTimeout as pause } from 'node:timers/promises';
 import { defineHandlers, type HandlerContext } from '../../src/worker/index.js';
 
-/** What the workers of the end-to-end tests run. */
+/** The handlers of the end-to-end tests. */
 
 const directory = process.env['QUORATE_TEST_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
@@ -15,7 +15,7 @@ function note(what: 'begin' | 'end', taskId: string, epoch: number): void {
   if (journal !== null) appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
 }
 
-/** What a handler can do wrong beside its own promise. */
+/** Ways in which a handler can fail outside its own promise. */
 export const FAULTS = {
   'a throw in a listener of its signal': ({ signal }: HandlerContext) =>
     signal.addEventListener('abort', () => {
@@ -51,7 +51,7 @@ export default defineHandlers({
     return { sha256 };
   },
 
-  /** Logs, and goes on when the file is there. */
+  /** Logs, then waits until the file exists. */
   logs: async ({ file }: { readonly file: string }, { log }) => {
     log('waits');
     while (!existsSync(file)) await pause(20);
@@ -65,7 +65,7 @@ export default defineHandlers({
     return new Promise(() => {});
   },
 
-  /** Computes without an await until the file is there: nothing else in this process's main thread gets a turn meanwhile. */
+  /** Blocks the main thread until the file exists. */
   compute: ({ file }: { readonly file: string }, { attempt }) => {
     while (!existsSync(file));
     return { attempt };
@@ -78,7 +78,7 @@ export default defineHandlers({
     return null;
   },
 
-  /** Tells its progress, then goes on until the file is there. */
+  /** Reports progress, then runs until the file exists. */
   untilThere: async ({ file }: { readonly file: string }, { progress, signal }) => {
     progress(0.5, 'half way');
     while (!existsSync(file)) await pause(10, undefined, { signal });

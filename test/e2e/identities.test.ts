@@ -25,7 +25,7 @@ function start(t: Test, managers: readonly string[], state: string): Program {
   return { child, said: () => said, ended: new Promise((resolve) => child.once('exit', (code, signal) => resolve({ code, signal }))) };
 }
 
-t.test('copies of one worker are workers of their own; one that starts again is the same; one that was stopped is gone', async (t) => {
+t.test('copies of a worker get separate nodes; a restarted worker keeps its node; a stopped worker removes it', async (t) => {
   const cluster = await TestCluster.start(t, { managers: 1, workers: [] });
   const { client, local } = cluster;
   const state = temporary(t);
@@ -59,31 +59,31 @@ t.test('copies of one worker are workers of their own; one that starts again is 
   await client.submitMany(ids.map((id) => ({ id, run: { type: 'handler', name: 'untilThere', input: { file } }, attemptsMax: 1 })));
   await waitFor('all to run', async () => (await Promise.all(ids.map((id) => client.getTask(id)))).every((task) => task.state === 'running'));
   for (const { child } of [again, second]) child.kill('SIGTERM');
-  await waitFor('both to take nothing new', async () =>
+  await waitFor('both to stop accepting tasks', async () =>
     (await Promise.all(['images-1', 'images-1-2'].map((id) => client.getNode(id)))).every((node) => node.capacity.slots === 0),
   );
   writeFileSync(file, '');
   for (const program of [again, second]) t.same(await program.ended, { code: null, signal: 'SIGTERM' }, program.said());
-  for (const id of ids) t.match(await client.getTask(id), { state: 'succeeded', attempt: 1 }, `${id} was let end`);
+  for (const id of ids) t.match(await client.getTask(id), { state: 'succeeded', attempt: 1 }, `${id} was allowed to finish`);
   t.same(
     (await client.listNodes()).map(({ id }) => id).filter((id) => id !== third),
     [],
-    'a worker that stopped well leaves no node behind',
+    'a worker that stopped cleanly leaves no node behind',
   );
 });
 
 t.test('a worker that finds no manager says so', async (t) => {
   const program = start(t, ['http://127.0.0.1:1'], temporary(t));
-  await waitFor('a word on stderr', () => /no leader is found.*ECONNREFUSED/.test(program.said()), program.said);
+  await waitFor('a message on stderr', () => /no leader is found.*ECONNREFUSED/.test(program.said()), program.said);
   program.child.kill('SIGTERM');
   t.same(await program.ended, { code: null, signal: 'SIGTERM' });
 });
 
-t.test('a worker whose node is taken from it says so, and its program ends with an exit code', async (t) => {
+t.test('a worker whose node is taken over reports it, and its program exits with an error code', async (t) => {
   const { client, local } = await TestCluster.start(t, { managers: 1, workers: [] });
   const program = start(t, local.addresses, temporary(t));
   await waitFor('its node', async () => (await client.listNodes()).length === 1, program.said);
-  // As a worker in another language registers, which does not say who it is.
+  // Register without an identity, as a worker in another language would.
   const body = JSON.stringify({ id: 'images-1', capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 }, incarnation: 'another', held: [] });
   const answer = await fetch(`${local.addresses[0]}/v1/nodes`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
   t.equal(answer.status, 200);

@@ -1,4 +1,4 @@
-/** Typed handlers as a program uses them: `quorate` by its name, a real manager, the schema libraries that people have. */
+/** Typed handlers as an application uses them: the `quorate` import, a real manager and common schema libraries. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,7 +16,7 @@ import { freePort } from '../unit/manager/shell-kit.js';
 
 t.setTimeout(300_000);
 
-/** As docs/worker.md says it. */
+/** The adapter shown in docs/worker.md. */
 const checked = <Schema extends TSchema>(schema: Schema): StandardSchema<Static<Schema>> => ({
   '~standard': {
     version: 1,
@@ -68,16 +68,16 @@ t.test('typed handlers, over a real manager', async (t) => {
   });
 
   await t.test('results come back as values, from every library', async (t) => {
-    t.equal(await client.run('zod', { path: 'a.jpg' }), 'a.jpg at 640', 'the worker fills in what the schema does');
+    t.equal(await client.run('zod', { path: 'a.jpg' }), 'a.jpg at 640', 'the worker applies the defaults of the schema');
     t.same(await client.run('valibot', { at: '2027-03-28T01:00:00Z' }), { year: 2027 });
     t.equal(await client.run('arktype', { size: 21 }), 42);
     t.equal(await client.run('typebox', { size: 1 }), 2);
-    t.equal(await client.run('late', 'yes'), 3, 'a schema may take its time');
+    t.equal(await client.run('late', 'yes'), 3, 'a schema may be asynchronous');
     t.same(await client.run('plain', [1, 2, 3]), { sum: 6, attempt: 1 });
     t.equal(await client.run('nothing'), null);
   });
 
-  await t.test('what a schema refuses ends as invalidInput, without another try, and the handler is not called', async (t) => {
+  await t.test('input that a schema rejects fails as invalidInput, without a retry or a call of the handler', async (t) => {
     const ended: [unknown, unknown, number][] = [];
     for (const run of [
       () => client.run('zod', { path: 7 } as never),
@@ -96,7 +96,7 @@ t.test('typed handlers, over a real manager', async (t) => {
     t.equal(refusedCalls, 0);
   });
 
-  await t.test('a client that has the jobs refuses before it sends', async (t) => {
+  await t.test('a client that has the job definitions validates before it sends', async (t) => {
     await t.rejects(careful.run('zod', { path: 7 } as never, { id: 'unsent' }), {
       name: 'InvalidInputError',
       code: 'invalidInput',
@@ -107,7 +107,7 @@ t.test('typed handlers, over a real manager', async (t) => {
     t.equal(await careful.run('arktype', { size: 2 }), 4);
   });
 
-  await t.test('run throws as the handler threw: message, code, cause, and its stack first', async (t) => {
+  await t.test("run rethrows the handler's error with its message, code, cause and stack", async (t) => {
     const error = (await client.run('breaks', { final: false }, { attemptsMax: 2, backoffMs: 0 }).catch((thrown: unknown) => thrown)) as TaskFailedError;
     t.match(error, { message: 'the file did not open', code: 'E_FILE', cause: { message: 'no such disk', code: 'ENOENT' }, task: { attempt: 2 } });
     const lines = (error.stack ?? '').split('\n');
@@ -115,7 +115,7 @@ t.test('typed handlers, over a real manager', async (t) => {
     t.match(lines[1], /openTheFile .*jobs\.test/);
     t.ok(
       lines.findIndex((line) => line.includes('on node w')) > lines.findIndex((line) => line.includes('openTheFile')),
-      `the place of the call stands behind: ${error.stack}`,
+      `the caller's stack follows: ${error.stack}`,
     );
     t.match(await client.run('breaks', { final: true }, { attemptsMax: 5, backoffMs: 0 }).catch((thrown: unknown) => thrown), {
       message: 'this file will never open',

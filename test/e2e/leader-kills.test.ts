@@ -10,14 +10,14 @@ t.setTimeout(0);
 
 /** The leader is killed again and again while clients submit and workers work. `make campaign` kills 20. */
 const KILLS = Number(process.env['KILLS'] ?? '2');
-const PORTION = 20;
+const BATCH = 20;
 const OPEN_MAX = 300;
 /** New completions that must be seen between a restart and the next kill: every kill hits a cluster at work. */
 const WORK_BETWEEN = 100;
 
 const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex');
 
-/** Submits without end, in portions, and one by one: what was acknowledged is what the cluster owes. */
+/** Submits continuously, in batches and singly. The cluster must complete every acknowledged task. */
 class Load {
   readonly probes: Acknowledgement[] = [];
   readonly #cluster: TestCluster;
@@ -34,7 +34,7 @@ class Load {
   }
 
   start(): Promise<never> {
-    const all = Promise.all([this.#portions(), this.#probes(), this.#look()]);
+    const all = Promise.all([this.#batches(), this.#probes(), this.#look()]);
     this.#running = all;
     // Rejects with the first error of any part; otherwise it never ends.
     return all.then(() => new Promise<never>(() => {}));
@@ -52,13 +52,13 @@ class Load {
     return { id, run: { type: 'handler' as const, name: 'digest', input: { text: id } }, attemptsMax: 1000, backoffMs: 10 };
   }
 
-  async #portions(): Promise<void> {
+  async #batches(): Promise<void> {
     for (let next = 1; !this.#over; ) {
       if (this.#cluster.acknowledged.size - this.completed > OPEN_MAX) {
         await sleep(systemClock, 10);
         continue;
       }
-      const portion = Array.from({ length: PORTION }, () => this.#task(`task-${next++}`));
+      const portion = Array.from({ length: BATCH }, () => this.#task(`task-${next++}`));
       for (const result of await this.#client.submitMany(portion)) {
         if (result.error !== null) throw new Error(`${result.id} was refused: [${result.error.code}] ${result.error.detail}`);
         this.#cluster.acknowledged.add(result.id);
@@ -97,7 +97,7 @@ async function campaign(t: Test, cluster: TestCluster, load: Load): Promise<{ pa
       () => load.completed >= enough,
       () => `${load.completed} of ${enough}`,
     );
-    // What was told as finished before this kill must still be told in the same way at the end.
+    // Tasks reported as finished before this kill must be unchanged at the end.
     for (const task of (await cluster.client.listTasks({ state: 'succeeded', limit: 200 })).tasks) if (!seen.has(task.id)) seen.set(task.id, recordOf(task));
     const { serverId, killedMs } = await cluster.killLeader();
     await waitFor('an acknowledged submit after the kill', () => (load.probes.at(-1)?.sentMs ?? 0) > killedMs);
@@ -113,7 +113,7 @@ async function campaign(t: Test, cluster: TestCluster, load: Load): Promise<{ pa
   return { pauses, before: [...seen.values()] };
 }
 
-t.test(`${KILLS} leaders are killed under load: what was acknowledged is done once, and epochs only grow (P1)`, { timeout: 0 }, async (t) => {
+t.test(`${KILLS} leaders are killed under load: every acknowledged task completes once, and epochs only grow (P1)`, { timeout: 0 }, async (t) => {
   const cluster = await TestCluster.start(t);
   const load = new Load(cluster);
   const broken = load.start();
@@ -130,7 +130,7 @@ t.test(`${KILLS} leaders are killed under load: what was acknowledged is done on
     `${verdict.acknowledged} acknowledged, all completed once; ${verdict.attemptedAgain} needed more than one attempt, ${verdict.endedAgain} ran to their end more than once; ` +
       `failover as a client saw it over ${KILLS} kills: median ${Math.round(sorted[sorted.length >> 1] as number)} ms, worst ${Math.round(sorted.at(-1) as number)} ms`,
   );
-  // A bound that only a cluster which hangs exceeds: a slow machine must not decide a test.
+  // Only a hung cluster exceeds this bound, so a slow machine cannot fail the test.
   t.ok((sorted.at(-1) as number) < 30_000, 'every failover ended');
   t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
   t.strictSame(cluster.leftBehind(), [], 'no process is left');

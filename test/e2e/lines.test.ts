@@ -14,12 +14,12 @@ t.test('a handler that computes for longer than the lease: its node is busy, not
     managerArgs: ['--lease-ms', String(LEASE_MS), '--worker-heartbeat-ms', '500'],
   });
   const { client } = cluster;
-  // Beside it on the same worker: it must not pay for its neighbour.
+  // Another task on the same worker, which must not be penalized.
   const beside = await client.submit({ id: 'beside', run: { type: 'handler', name: 'stuckFirst' }, attemptsMax: 1 });
   await waitFor('the neighbour to run', async () => (await client.getTask(beside.id)).state === 'running');
   const file = join(temporary(t), 'end');
   const { id } = await client.submit({ id: 'long', run: { type: 'handler', name: 'compute', input: { file } }, attemptsMax: 1 });
-  await waitFor('the node to be told as busy', async () => ((await client.getNode('w1')).busyMs ?? 0) > 3 * LEASE_MS);
+  await waitFor('the node to be reported as busy', async () => ((await client.getNode('w1')).busyMs ?? 0) > 3 * LEASE_MS);
   t.match((await cluster.cli('nodes')).stdout, /w1 +ready, busy for \d/);
   writeFileSync(file, '');
   t.match(await client.waitFor(id), { state: 'succeeded', attempt: 1, result: { value: { attempt: 1 } } });

@@ -1,4 +1,4 @@
-/** Logs of real programs on real workers, read over the death of a leader, of a worker, and by readers that are slow. */
+/** Logs of real programs on real workers, with dying leaders, dying workers and slow readers. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
@@ -9,7 +9,7 @@ import { TestCluster, temporary, waitFor } from './cluster.js';
 t.setTimeout(300_000);
 
 const sh = (script: string, env: Record<string, string> = {}) => ({ type: 'exec' as const, argv: ['/bin/sh', '-c', script], env });
-/** A program that goes on when the test says so. */
+/** A shell function that waits until the test creates a file. */
 const UNTIL = 'until_there() { until [ -e "$DIR/$1" ]; do sleep 0.05; done; }; ';
 
 async function all(pieces: AsyncIterable<LogPiece>): Promise<LogPiece[]> {
@@ -17,7 +17,7 @@ async function all(pieces: AsyncIterable<LogPiece>): Promise<LogPiece[]> {
   for await (const piece of pieces) found.push(piece);
   return found;
 }
-/** The most memory that a process had so far, in MiB. */
+/** The peak memory of a process so far, in MiB. */
 const peakMiB = (pid: number): number => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024;
 
 function signs(t: Test) {
@@ -29,7 +29,7 @@ t.test('logs of tasks', async (t) => {
   const cluster = await TestCluster.start(t, { workers: ['w1'], workerArgs: ['--log-space', '8MiB'] });
   const { client, local } = cluster;
 
-  await t.test('are followed live, whoever leads meanwhile', async (t) => {
+  await t.test('can be followed live across leader changes', async (t) => {
     const { env, give } = signs(t);
     await client.submit({ id: 'live', run: sh(`${UNTIL}echo one; until_there two; echo two; until_there three; echo three >&2`, env) });
     const following = cluster.startCli('logs', '-f', 'live');
@@ -51,7 +51,7 @@ t.test('logs of tasks', async (t) => {
     await waitFor('another reader', () => leaving.stdout() === 'one\ntwo\n', leaving.stderr);
     leaving.process.kill('SIGINT');
     t.match(await leaving.done, { signal: 'SIGINT', stderr: '' });
-    t.match(await client.getTask('live'), { state: 'running' }, 'who leaves leaves the task alone');
+    t.match(await client.getTask('live'), { state: 'running' }, 'a reader that disconnects does not affect the task');
     give('three');
     t.match(await following.done, { code: 0, stdout: 'one\ntwo\n', stderr: 'three\n' });
     t.match(await tail.done, { code: 0, stdout: 'two\n', stderr: 'three\n' }, 'from the last line on');
@@ -82,7 +82,7 @@ t.test('logs of tasks', async (t) => {
     );
   });
 
-  await t.test('go on over the attempts', async (t) => {
+  await t.test('continue across attempts', async (t) => {
     const { env, give } = signs(t);
     const script = `${UNTIL}if [ "$QUORATE_ATTEMPT" = 1 ]; then echo first; until_there read; echo no more; exit 1; fi; echo second`;
     await client.submit({ id: 'retried', run: sh(script, env), attemptsMax: 2, backoffMs: 0 });
@@ -102,7 +102,7 @@ t.test('logs of tasks', async (t) => {
     t.match(await cluster.cli('logs', '--all', 'silent'), { code: 0, stdout: '', stderr: 'silent has written nothing (failed)\n' });
   });
 
-  await t.test('run prints as it comes', async (t) => {
+  await t.test('run prints output as it arrives', async (t) => {
     const { env, give } = signs(t);
     const running = cluster.startCli(
       'run',
@@ -130,7 +130,7 @@ t.test('logs of tasks', async (t) => {
     t.match(await running.done, { code: 0, stdout: '7\n', stderr: 'waits\ngoes on\n' });
   });
 
-  await t.test('a slow reader holds up nobody, takes no memory, and hears what it has missed', async (t) => {
+  await t.test('a slow reader blocks nothing, uses bounded memory, and learns how much it missed', async (t) => {
     const pids = [...local.managers.values(), ...local.workers.values()].filter(({ alive }) => alive).map(({ pid }) => pid);
     const before = pids.map(peakMiB);
     const size = 300_000_000;
@@ -159,7 +159,7 @@ t.test('logs of tasks', async (t) => {
     t.match(await client.getTask('kept'), { keepLog: 3_600_000, result: { outputTruncated: true } });
     await cluster.killWorker('w1');
     const gone = await cluster.cli('logs', 'kept');
-    t.ok(lines.endsWith(gone.stdout) && gone.stdout.length > 60_000, 'without its node the last of it is there');
+    t.ok(lines.endsWith(gone.stdout) && gone.stdout.length > 60_000, 'the tail is available without the node');
     t.match(gone.stderr, /kept: \d{3},\d{3} bytes before this are missing/);
     await local.startWorker('w1').ready;
     t.equal((await cluster.cli('logs', 'kept')).stdout, lines, 'and all of it when the node is back');

@@ -1,4 +1,4 @@
-/** The life of a cluster's managers as an operator sees it: found, join, ask before a stop, hand over, take out, come back. */
+/** Manager membership as an operator sees it: found, join, check before a stop, transfer leadership, remove, rejoin. */
 import type { ChildProcess } from 'node:child_process';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
@@ -42,7 +42,7 @@ class Operator {
     return cli(this.#t, args, { managers: this.addresses });
   }
 
-  /** With the data of `of`, if that is another one. */
+  /** Starts manager `name` on the data directory of manager `of`. */
   start(name: string, of = name): CliCall {
     const [api, peer] = this.#ports.get(of) as readonly [number, number];
     const call = startCli(this.#t, [

@@ -1,6 +1,6 @@
 /**
- * The majority was lost, and the cluster goes on from a survivor. Then the two old disks start after all: where they reach each other and the workers, but not the
- * survivor. They are a quorum of the era before, and only a worker can tell them that it is over.
+ * The majority is lost and the cluster is recovered from a survivor. Then the two old disks start again, and reach each other and the workers but not the
+ * survivor. They form a quorum of the previous era, and can learn of the new era only from a worker.
  */
 import t from 'tap';
 import { sameRevision } from '../../bench/demo/evidence.js';
@@ -36,7 +36,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
     await client.submit(digest('new'));
     await client.waitFor('new');
 
-    // While the worker stands still nobody can tell the old ones: they elect a leader and take work.
+    // While the worker is frozen, the old managers cannot learn of the new era. They elect a leader and accept work.
     const worker = local.workers.get('w1') as Child;
     worker.signal('SIGSTOP');
     const old = others.map((id) => local.startManager(id));

@@ -7,7 +7,7 @@ t.setTimeout(300_000);
 /** Managers restarted one after the other on purpose, on real processes, while clients submit. */
 t.test('a rolling restart: each leader hands over, and nothing is lost', async (t) => {
   const said: string[] = [];
-  // A hand-over may take two election timeouts: with these no slow machine is late, and none elects another leader meanwhile.
+  // A transfer may take two election timeouts. Long timeouts keep a slow machine from missing that limit or starting an election.
   const cluster = await TestCluster.start(t, { managerArgs: ['--election-ticks', '40'], onLog: (name, line) => said.push(`${name}: ${line}`) });
   const { local, client } = cluster;
   let over = false;
@@ -19,7 +19,7 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
       const result = await client.submit({ id, run: { type: 'handler', name: 'digest', input: { text: id } }, attemptsMax: 1000, backoffMs: 10 });
       longestMs = Math.max(longestMs, systemClock.nowMs() - sentMs);
       cluster.acknowledged.add(result.id);
-      // A load, not a race for the processor.
+      // Keep the load light, so that it does not compete for the CPU.
       await sleep(systemClock, 10);
     }
   })();

@@ -1,4 +1,4 @@
-/** A real Prometheus with the rules of deploy/: it finds the whole cluster through one manager, and tells of a leader that was killed. */
+/** A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and alerts when the leader is killed. */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -18,7 +18,7 @@ t.test(
   async (t) => {
     const cluster = await TestCluster.start(t, { workerArgs: ['--listen-metrics', '127.0.0.1:0'] });
     const folder = temporary(t);
-    // The same rules, with less patience.
+    // The same rules, with shorter delays.
     writeFileSync(join(folder, 'rules.yml'), readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'));
     const urls = cluster.local.addresses.map((address) => `      - { url: '${address}/v1/prometheus/targets', refresh_interval: 1s }\n`).join('');
     writeFileSync(

@@ -1,4 +1,4 @@
-/** What docs/runbook.md says of a bad day is typed as it stands there, with names in place of its placeholders. */
+/** Runs the commands in docs/runbook.md verbatim, with the placeholders filled in. */
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
@@ -12,7 +12,7 @@ const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
 /** A wall clock that is eight days ahead, for a whole process. */
 const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${8 * 86_400_000};`;
 
-/** The commands of a section, without `quorate`. What is not named is left out with its flag: these clusters have no tokens. */
+/** The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are dropped, because these clusters have no tokens. */
 function commandsOf(section: string, names: Readonly<Record<string, string>>): string[][] {
   const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
   const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) => (block as string).trim().split('\n'));
@@ -21,7 +21,7 @@ function commandsOf(section: string, names: Readonly<Record<string, string>>): s
       .replace(/ {2,}#.*/, '')
       .trim()
       .split(' ');
-    if (words.shift() !== 'quorate') throw new Error(`${section}: ${line} is no command of ours`);
+    if (words.shift() !== 'quorate') throw new Error(`${section}: ${line} is not a quorate command`);
     return words.flatMap((word, at) => {
       const isLeftOut = (each: string | undefined): boolean => each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
       return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1])) ? [] : [names[word] ?? word];
@@ -32,7 +32,7 @@ function commandsOf(section: string, names: Readonly<Record<string, string>>): s
 /** Managers that were started by hand, by their names. */
 const byHand = new Map<string, CliCall>();
 
-/** Types them one after the other; a manager goes on running. */
+/** Runs the commands in order. A manager keeps running in the background. */
 async function type(t: Test, cluster: TestCluster, place: ManagerPlace, commands: readonly string[][], more: readonly string[] = []): Promise<CliResult[]> {
   const said: CliResult[] = [];
   for (const words of commands) {
@@ -67,7 +67,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
     if (child?.alive === true) await local.kill(child);
     rmSync(directory, { recursive: true });
   };
-  /** `quorate join` asks a manager that runs; the manager listens where it always did. */
+  /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: ManagerPlace, by: ManagerPlace): Promise<void> => {
     const [join, manager] = commandsOf('QuorateManagerDown', namesOf(place, by)) as [string[], string[]];
     const own = manager.map((word, at) => (manager[at - 1] === '--listen' ? place.address.replace('http://', '') : word));

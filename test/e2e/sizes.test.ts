@@ -5,7 +5,7 @@ import { faults, TestCluster } from './cluster.js';
 t.setTimeout(0);
 const TASKS = 300;
 
-/** One and three managers are in every other test. */
+/** Other tests cover clusters of one and three managers. */
 for (const managers of [5]) {
   t.test(`a cluster of ${managers} does real work`, async (t) => {
     const cluster = await TestCluster.start(t, { managers });

@@ -1,4 +1,4 @@
-/** A cluster over TLS, from the command line: founded, joined in both ways, worked in; its authority changes meanwhile. */
+/** Founds, joins (in both ways) and uses a TLS cluster from the command line, and rotates its certificate authority. */
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -7,7 +7,7 @@ import { type CliCall, cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(400_000);
 
-t.test('three managers and a worker with certificates of their own authority, which is changed', async (t) => {
+t.test("three managers and a worker use the cluster's own certificate authority, which is then rotated", async (t) => {
   const folder = temporary(t);
   const taken = new Set<number>();
   const port = async (): Promise<string> => `127.0.0.1:${await freePort(taken, null)}`;
@@ -30,7 +30,7 @@ t.test('three managers and a worker with certificates of their own authority, wh
   t.match(await cli(t, ['init', '--data', data(1), '--out', join(folder, 'admin')]), { code: 0 });
   const admin = { managers, env: { QUORATE_TOKEN_FILE: join(folder, 'admin') } };
   await start(1);
-  t.equal(statSync(data(1)).mode & 0o777, 0o700, "the authority's key is in there");
+  t.equal(statSync(data(1)).mode & 0o777, 0o700, 'it contains the key of the certificate authority');
   await waitFor('the first token', async () => (await cli(t, ['tokens'], admin)).code === 0);
   const make = async (role: string, name = role): Promise<string> => {
     const out = join(folder, name);
@@ -52,7 +52,7 @@ t.test('three managers and a worker with certificates of their own authority, wh
     'stranger',
     (JSON.parse((await cli(t, ['init', '--data', join(folder, 'other'), '--json'])).stdout) as { adminToken: string }).adminToken,
   );
-  // None of these may pass by itself, so none is tried for an hour.
+  // None of these errors is transient, so none is retried.
   const refused = async (code: string, exit: number, args: readonly string[], env: Record<string, string> = {}): Promise<boolean> =>
     t.match(await cli(t, args, { managers, env }), { code: exit, stderr: new RegExp(`^error \\[${code}\\]: `) }, `${args.join(' ')}: ${code}`);
   const blank = ['--data', join(folder, 'm4')];
@@ -77,7 +77,7 @@ t.test('three managers and a worker with certificates of their own authority, wh
     work,
   ]);
   const answer = await fetch(plain);
-  t.match([answer.status, await answer.json()], [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }], 'curl is told, too');
+  t.match([answer.status, await answer.json()], [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }], 'curl gets the explanation too');
   const lost = [[stranger, 'certificateForeign'] as const, [lead, 'roleMissing'] as const].map(async ([token, code], at) => {
     const { code: exit, stderr } = await cli(t, ['worker', '--node', `x${at}`, '--managers', api.join(','), '--token-file', token]);
     t.match([exit, stderr], [1, new RegExp(`\\nerror \\[${code}\\]: the managers refuse this worker`)]);
@@ -92,10 +92,10 @@ t.test('three managers and a worker with certificates of their own authority, wh
   t.match(await cli(t, ['authority', 'change'], admin), { code: 0, stdout: /\nno .*\nyes / });
   const ringOf = (at: number): string => readFileSync(join(data(at), 'keys', 'ring'), 'utf8');
   const newest = JSON.parse((await cli(t, ['authority', '--json'], admin)).stdout.trim().split('\n').at(-1) as string) as { certificate: string };
-  await waitFor('every manager to have a certificate of the new authority', () =>
+  await waitFor('every manager to have a certificate from the new certificate authority', () =>
     [1, 2, 3].every((at) => ringOf(at).includes(JSON.stringify(newest.certificate).slice(1, -1)) && (ringOf(at).match(/"authorities"/g) ?? []).length === 1),
   );
-  await works('with another authority');
+  await works('with a different certificate authority');
   third.process.kill('SIGTERM');
   await third.done;
   t.match(await cli(t, ['status'], me), { code: 0 }, 'the manager that was named at login is down, the others are remembered');
@@ -107,15 +107,15 @@ t.test('three managers and a worker with certificates of their own authority, wh
   t.match(await cli(t, ['authority', 'drop'], admin), { code: 2, stderr: /your token names an authority that would be removed/ });
   const newer = { managers, env: { QUORATE_TOKEN_FILE: await make('admin', 'newer') } };
   t.match(await cli(t, ['authority', 'drop'], newer), { code: 0 });
-  t.match(await worker.done, { code: 1, stderr: /\nerror \[certificateForeign\]: the managers refuse this worker/ }, 'it knows the old authority only');
+  t.match(
+    await worker.done,
+    { code: 1, stderr: /\nerror \[certificateForeign\]: the managers refuse this worker/ },
+    'it trusts only the old certificate authority',
+  );
   const leads = (await cli(t, ['managers', '--json'], newer)).stdout.split('\n').find((line) => line.includes('"role":"leader"')) ?? '';
   const reset = await cli(t, ['tokens', 'reset', '--data', join(folder, /"name":"(m\d)"/.exec(leads)?.[1] ?? '')]);
   t.equal(reset.code, 0, reset.stderr);
-  t.match(
-    await cli(t, ['tokens'], { managers, env: { QUORATE_TOKEN_FILE: file('reset', reset.stdout) } }),
-    { code: 0 },
-    'the way in without a token is still there',
-  );
-  for (const { process } of [second, third, worker]) t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token stands in a list of processes');
+  t.match(await cli(t, ['tokens'], { managers, env: { QUORATE_TOKEN_FILE: file('reset', reset.stdout) } }), { code: 0 }, 'access without a token still works');
+  for (const { process } of [second, third, worker]) t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');
   for (const { stderr } of [second, third, worker]) t.notMatch(stderr(), /[a-z0-9]{40}|PRIVATE/, 'nor in a log');
 });

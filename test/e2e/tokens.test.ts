@@ -1,4 +1,4 @@
-/** A cluster that asks for tokens, from the command line: founded, joined, worked in. */
+/** Founds, joins and uses a cluster that requires tokens, from the command line. */
 import { statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -7,7 +7,7 @@ import { cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);
 
-t.test('init gives the first token; with it come a worker, a second manager, and people who may do less', async (t) => {
+t.test('init creates the first token, which is used to add a worker, a second manager and users with fewer rights', async (t) => {
   const folder = temporary(t);
   const taken = new Set<number>();
   const [first, second] = [await freePort(taken, null), await freePort(taken, null)];
@@ -44,12 +44,12 @@ t.test('init gives the first token; with it come a worker, a second manager, and
   const make = async (role: string): Promise<string> => {
     const out = join(folder, role);
     t.match(await cli(t, ['tokens', 'make', `a-${role}`, '--role', role, '--out', out], as(admin)), { code: 0, stderr: '' });
-    t.equal(statSync(out).mode & 0o777, 0o600, 'for its owner alone');
+    t.equal(statSync(out).mode & 0o777, 0o600, 'readable only by its owner');
     return out;
   };
   const [work, lead, see, run] = [await make('worker'), await make('manager'), await make('read'), await make('execute')];
   t.match(await cli(t, ['tokens', 'make', 'unseen', '--role', 'read', '--out', work], as(admin)), { code: 2, stderr: /exists already/ });
-  t.notMatch((await cli(t, ['tokens'], as(admin))).stdout, /unseen/, 'no token that nobody has seen');
+  t.notMatch((await cli(t, ['tokens'], as(admin))).stdout, /unseen/, 'no token is created if it cannot be written');
   const worker = startCli(t, ['worker', '--node', 'n1', '--managers', managers[0] as string, '--state', join(folder, 'w'), '--token-file', work, '--json']);
   await waitFor('the worker', () => worker.stdout().includes('"ready"'), worker.stderr);
   t.match(await cli(t, ['run', '--', 'echo', 'hello'], as(run)), { code: 0, stdout: 'hello\n' });
@@ -87,11 +87,11 @@ t.test('init gives the first token; with it come a worker, a second manager, and
   writeFileSync(stranger, reset.stdout);
   t.match(await cli(t, ['tokens', 'revoke', 'a-worker'], as(stranger)), { code: 0 });
   t.match(await worker.done, { code: 1, stderr: /\nerror \[tokenUnknown\]: the managers refuse this worker: [^\n]*revoked/ });
-  for (const { process } of [manager, more, worker]) t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token stands in a list of processes');
+  for (const { process } of [manager, more, worker]) t.notMatch(process.spawnargs.join(' '), /quorate_/, 'no token appears in the process list');
   for (const { stderr } of [manager, more, worker]) t.notMatch(stderr(), /[a-z0-9]{40}/, 'nor in a log');
 });
 
-t.test('quorate login remembers a cluster, and shows its token to no other', async (t) => {
+t.test('quorate login remembers a cluster, and never sends its token to another', async (t) => {
   const folder = temporary(t);
   const port = await freePort(new Set(), null);
   const [data, admin] = [join(folder, 'm1'), join(folder, 'admin')];

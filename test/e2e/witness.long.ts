@@ -9,21 +9,21 @@ import { faults, TestCluster, waitFor } from './cluster.js';
 t.setTimeout(0);
 
 const WITNESS = 3;
-/** What one portion of submits brings along, about. */
+/** The approximate size of one task. */
 const TASK_BYTES = 50_000;
-const PORTION = 60;
-/** LevelDB's own files are the most of it (its write-ahead file alone may hold 4 MiB); a copy of what passes here is many times that. */
+const BATCH = 60;
+/** Mostly LevelDB's own files (its write-ahead log alone may reach 4 MiB). A copy of the submitted data would be many times larger. */
 const DIRECTORY_BYTES_MAX = 4 << 20;
 
 function bytesIn(directory: string): number {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).reduce((sum, name) => {
-    // LevelDB may take a file away between the two calls.
+    // LevelDB may delete a file between the two calls.
     const stat = statSync(join(directory, name), { throwIfNoEntry: false });
     return sum + (stat?.isFile() === true ? stat.size : 0);
   }, 0);
 }
 
-/** Two machines and a small third, for real: every one of them is killed in turn, and nothing that was acknowledged is lost. */
+/** Two full managers and a witness as real processes. Each is killed in turn, and no acknowledged task is lost. */
 t.test('two full managers and a witness: any one of them may die', async (t) => {
   const cluster = await TestCluster.start(t, { witnesses: [WITNESS], managerArgs: ['--log-bytes-kept', String(1 << 20)] });
   const { local } = cluster;
@@ -45,7 +45,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   let passed = 0;
   let next = 0;
   const submit = async (client: QuorateClient): Promise<void> => {
-    const tasks = Array.from({ length: PORTION }, () => {
+    const tasks = Array.from({ length: BATCH }, () => {
       const id = `task-${next++}`;
       const text = id.padEnd(TASK_BYTES, '.');
       cluster.expected.set(id, createHash('sha256').update(text).digest('hex'));
@@ -55,11 +55,11 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
       if (error !== null) throw new Error(`${id} was refused: [${error.code}] ${error.detail}`);
       cluster.acknowledged.add(id);
     }
-    passed += PORTION * TASK_BYTES;
+    passed += BATCH * TASK_BYTES;
   };
   const small = (when: string): void => {
     const bytes = bytesIn(directoryOf(WITNESS));
-    t.ok(bytes < DIRECTORY_BYTES_MAX, `${when}: ${bytes} bytes in the witness's directory, ${passed} have passed`);
+    t.ok(bytes < DIRECTORY_BYTES_MAX, `${when}: ${bytes} bytes in the witness's directory, ${passed} bytes submitted`);
   };
 
   // Every request goes to the witness's address.
@@ -88,9 +88,9 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   await waitFor('it to be ready', async () => (await fetch(`${witness}/readyz`)).status === 200);
   const metrics = await (await fetch(`${witness}/metrics`)).text();
   t.match(metrics, /^quorate_raft_is_witness 1$/m);
-  t.notMatch(metrics, /^quorate_tasks\{/m, 'it has no tasks to count, not even none');
+  t.notMatch(metrics, /^quorate_tasks\{/m, 'it reports no task count, not even zero');
 
-  // The leading full one dies: the other one leads with the witness's vote.
+  // Kill the leader. The other full manager takes over with the witness's vote.
   const { serverId: killed } = await cluster.killLeader();
   t.not(killed, WITNESS);
   const killedMs = systemClock.nowMs();
@@ -102,7 +102,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   small('one full manager is gone');
   await cluster.restart(killed);
 
-  // The witness dies: the two full ones go on, so far that its log is not theirs any more. What they keep of it depends on when they write their state.
+  // Kill the witness. The full managers continue until they have compacted past the end of its log, which depends on when they flush their state.
   await local.kill(child(WITNESS));
   const stood = await metric(await local.leader(), 'raft_last_index');
   for (let turn = 0; turn < 4; turn += 1) {
@@ -115,25 +115,25 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
       first = await metric(serverId, 'raft_first_index');
       return first > stood + 1;
     };
-    await waitFor(`manager ${serverId} to let go of its log up to ${stood}`, compacted, () => `its log begins with ${first}`);
+    await waitFor(`manager ${serverId} to compact its log up to ${stood}`, compacted, () => `its log begins with ${first}`);
   }
   await cluster.restart(WITNESS);
-  // More than once where the leadership moves meanwhile.
+  // This may happen more than once if the leader changes meanwhile.
   let told = '';
   const installed = async (): Promise<boolean> => {
     const text = await (await fetch(`${witness}/metrics`)).text();
     told = (text.match(/^quorate_(snapshots_total|raft_(first|last|commit|applied)\w*)\b.*$/gm) ?? []).join('; ');
     return /^quorate_snapshots_total\{outcome="received"\} [1-9]/m.test(text);
   };
-  await waitFor('the witness to be given where the log stands', installed, () => told);
-  small('it was given the state of a log that is gone');
+  await waitFor('the witness to receive a snapshot', installed, () => told);
+  small('it received a snapshot in place of the compacted log');
 
-  // What it has been given makes a quorum again, with either of them.
+  // The witness can now form a quorum with either full manager.
   const second = await cluster.killLeader();
   await submit(throughWitness);
   await cluster.settle();
   await cluster.restart(second.serverId);
-  t.ok(passed > 4 * DIRECTORY_BYTES_MAX, `${passed} bytes of tasks have passed`);
+  t.ok(passed > 4 * DIRECTORY_BYTES_MAX, `${passed} bytes of tasks were submitted`);
   small('at the end');
   t.ok(bytesIn(directoryOf(killed)) > DIRECTORY_BYTES_MAX, 'a full manager holds them');
 

@@ -5,7 +5,7 @@ t.setTimeout(0);
 
 const WITNESS = 3;
 
-t.test('alone a witness tells nothing of the cluster; it stays what it was at its first start', async (t) => {
+t.test('a witness alone serves no cluster data, and it keeps the role of its first start', async (t) => {
   const cluster = await TestCluster.start(t, { witnesses: [WITNESS], workers: [] });
   const { local } = cluster;
   await cluster.client.submit({ id: 'a', run: { type: 'handler', name: 'digest', input: { text: 'a' } } });
@@ -19,7 +19,7 @@ t.test('alone a witness tells nothing of the cluster; it stays what it was at it
   t.equal((await fetch(`${witness}/v1/openapi.json`)).status, 200);
   t.equal((await cluster.cli('status')).code, 3);
 
-  // Both: who is told to stop before it listens to signals is killed by them.
+  // Wait for both: a process that is signalled before it has installed its handlers is killed.
   await Promise.all([1, 2].map((serverId) => local.startManager(serverId).ready));
   await local.leader();
   t.match(await cluster.client.getTask('a'), { id: 'a', state: 'pending' });

@@ -7,9 +7,12 @@ import { isAlive, temporary, TestCluster, waitFor } from './cluster.js';
 t.setTimeout(0);
 
 const TASKS = 8;
-/** When the leader dies, in ms after the worker; a list for the long form, as LEADER_DIES_MS=0,1500,3000,4500,5500, which judges the time as well. */
+/**
+ * The delays in ms between the deaths of the worker and the leader. Setting LEADER_DIES_MS=0,1500,3000,4500,5500 selects the long form, which also checks
+ * timing.
+ */
 const LEADER_DIES_MS = process.env['LEADER_DIES_MS']?.split(',').map(Number);
-/** Until the tasks of a dead worker run elsewhere (docs/decisions/0013). Only the long form holds a machine to it. */
+/** The time within which a dead worker's tasks run elsewhere (docs/decisions/0013). Only the long form enforces it. */
 const PROMISED_MS = 12_000;
 
 t.test('tasks of a dead worker run elsewhere, whether or not the leader dies too', { timeout: 0 }, async (t) => {
@@ -56,11 +59,11 @@ t.test('tasks of a dead worker run elsewhere, whether or not the leader dies too
   );
   t.ok(
     Object.values(took).every((ms) => ms < (LEADER_DIES_MS === undefined ? 60_000 : PROMISED_MS)),
-    LEADER_DIES_MS === undefined ? 'a bound that only a cluster which hangs exceeds' : 'the promise',
+    LEADER_DIES_MS === undefined ? 'the cluster did not hang' : 'the promise',
   );
 });
 
-t.test('SIGTERM: workers let end what ends, hand back the rest at no price, managers end with nothing half done', async (t) => {
+t.test('SIGTERM: workers finish what they can and return the rest without using up an attempt; managers exit cleanly', async (t) => {
   const cluster = await TestCluster.start(t, { workers: ['w1'], workerArgs: ['--grace', '5s'] });
   const { client, local } = cluster;
   // A real command, so that a real process must be gone.
@@ -76,7 +79,7 @@ t.test('SIGTERM: workers let end what ends, hand back the rest at no price, mana
   const first = local.workers.get('w1');
   if (first === undefined) throw new Error('w1 was never started');
   const stopping = local.stopOne(first);
-  await waitFor('w1 to say that it leaves', async () => (await client.getNode('w1')).capacity.slots === 0);
+  await waitFor('w1 to announce its shutdown', async () => (await client.getNode('w1')).capacity.slots === 0);
   writeFileSync(file, '');
   const ended = await stopping;
   t.match(ended, { exit: { code: 0, signal: null }, clean: true }, `the worker ended by itself${first.lastLines()}`);
@@ -86,10 +89,10 @@ t.test('SIGTERM: workers let end what ends, hand back the rest at no price, mana
     { state: 'pending', attempt: 0, attempts: [{ attempt: 1, nodeId: 'w1', end: 'returned', reason: 'worker shutting down' }] },
     'no lease had to run out',
   );
-  t.match(await client.getTask(quick.id), { state: 'succeeded', nodeId: 'w1' }, 'what could end within the grace did');
+  t.match(await client.getTask(quick.id), { state: 'succeeded', nodeId: 'w1' }, 'the task that could finish within the grace period did');
   await local.startWorker('w2').ready;
   const task = await client.waitFor(id, { timeoutMs: 90_000 });
-  t.match(task, { state: 'succeeded', nodeId: 'w2', attempt: 1, result: { output: 'again\n' } }, 'its only try was not spent, and it did not wait');
+  t.match(task, { state: 'succeeded', nodeId: 'w2', attempt: 1, result: { output: 'again\n' } }, 'its only attempt was not used up, and it did not back off');
 
   const submitted = await client.submitMany(
     Array.from({ length: 200 }, (_, at) => ({ id: `last-${at}`, run: { type: 'handler' as const, name: 'digest', input: { text: 'x' } } })),

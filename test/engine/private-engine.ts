@@ -4,20 +4,20 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
 
-/** What containers of the tests can run: programs of this machine, each with its libraries. */
+/** The host programs that are copied into the test image, with their libraries. */
 const PROGRAMS = ['sh', 'cat', 'env', 'head', 'id', 'ls', 'sleep', 'tail', 'touch'];
 export const IMAGE = 'tiny:1';
-/** Others go on meanwhile: the engine takes its time to end. */
+/** Asynchronous, because the engine is slow to stop and other work must continue. */
 const run = promisify(execFile);
 
 /**
- * A Docker engine of the test's own, in namespaces of its own: its containers reach no network, and whatever is left of it ends with close(). Root is needed, and Debian's
- * package docker.io; no registry is reached.
+ * A private Docker engine in its own namespaces. Its containers have no network access, and close() kills everything it started. Needs root and Debian's
+ * docker.io package, but no registry.
  */
 export class PrivateEngine {
   readonly folder = mkdtempSync(join(tmpdir(), 'quorate-engine-'));
   readonly socket = join(this.folder, 'socket');
-  /** Process 1 of its namespace, which outlives the engine. It ends with our end of its stdin, and everything in the namespace with it. */
+  /** Process 1 of the namespace, which outlives the engine. When its stdin closes, it exits and everything in the namespace is killed. */
   readonly #home: ChildProcess;
 
   /** Why this machine cannot run one, or null. */
@@ -34,7 +34,7 @@ export class PrivateEngine {
     });
   }
 
-  /** With the image IMAGE. Rejects if it does not answer within a minute. */
+  /** Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. */
   static async start(): Promise<PrivateEngine> {
     const engine = new PrivateEngine();
     try {
@@ -48,12 +48,12 @@ export class PrivateEngine {
     }
   }
 
-  /** Starts the daemon, which must not run. */
+  /** Starts the daemon, which must not be running yet. */
   async begin(): Promise<void> {
     const at = (name: string): string => join(this.folder, name);
     const places = ['--data-root', at('data'), '--exec-root', at('exec'), '--pidfile', at('pid'), '--host', `unix://${this.socket}`];
     const alone = ['--iptables=false', '--ip6tables=false', '--bridge=none'];
-    // Its own start is what a file says; an engine that was killed leaves it behind, and would refuse to start.
+    // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
     await this.#inside(['sh', '-c', `exec dockerd "$@" > ${at('log')} 2>&1 &`, 'sh', ...places, ...alone]);
     const answers = (): Promise<boolean> =>
@@ -67,7 +67,7 @@ export class PrivateEngine {
     }
   }
 
-  /** SIGTERM: in good order, as at an upgrade. Resolves when the daemon is gone; what it had started may live on. */
+  /** Stops the daemon, gracefully with SIGTERM as during an upgrade. Resolves when it has exited. Its children may keep running. */
   async end(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
     const pid = readFileSync(join(this.folder, 'pid'), 'utf8').trim();
     await this.#inside([
@@ -77,7 +77,7 @@ export class PrivateEngine {
     ]);
   }
 
-  /** For the programs of the package. */
+  /** The environment that points programs at this engine. */
   get env(): NodeJS.ProcessEnv {
     return { ...process.env, DOCKER_HOST: `unix://${this.socket}` };
   }
@@ -86,12 +86,12 @@ export class PrivateEngine {
     return execFileSync('docker', args, { env: this.env, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }).trim();
   }
 
-  /** The same where it may fail. */
+  /** Runs a docker command and ignores failure. */
   try(...args: string[]): void {
     spawnSync('docker', args, { env: this.env });
   }
 
-  /** With everything that it has started. */
+  /** Kills the engine and everything it started. */
   close(): void {
     this.#home.kill('SIGKILL');
     rmSync(this.folder, { recursive: true, force: true, maxRetries: 20, retryDelay: 100 });

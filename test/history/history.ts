@@ -1,11 +1,9 @@
 import { createReadStream } from 'node:fs';
 import { createInterface } from 'node:readline';
 
-/**
- * An operation history: what clients asked, what they were told, and when. One JSON object a line; the format is in test/chaos/README.md.
- */
+/** An operation history: client requests, their responses and their times. One JSON object per line; the format is in test/chaos/README.md. */
 export interface Operation {
-  /** Operations of one process follow each other; one whose outcome is unknown is its last. */
+  /** The operations of one process are sequential. An operation with an unknown outcome is its last. */
   readonly process: number;
   readonly op: 'submit' | 'get' | 'cancel' | 'revision';
   readonly input: { readonly id: string; readonly payload?: string } | null;
@@ -14,14 +12,14 @@ export interface Operation {
   /** Microseconds of one monotonic clock. */
   readonly start: number;
   readonly end: number;
-  /** true: it happened, with this output. false: it did not happen, and never will. null: nobody knows; it may also happen after `end`. */
+  /** true: it happened, with this output. false: it did not happen and never will. null: unknown, and it may even happen after `end`. */
   readonly ok: boolean | null;
 }
 
-/** created: the id was free. existing: the same task was there. conflict: another one was. */
+/** created: the id was free. existing: the same task already existed. conflict: a different task had the id. */
 export interface SubmitOutput {
   readonly result: 'created' | 'existing' | 'conflict';
-  /** Of the task that was there, where the answer says so. */
+  /** Whether the existing task was cancelled, if the response includes that. */
   readonly cancelled?: boolean;
 }
 export interface GetOutput {
@@ -32,17 +30,17 @@ export interface GetOutput {
 export interface CancelOutput {
   readonly found: boolean;
 }
-/** The version of the cluster state, as a linearizable list told it. */
+/** The cluster revision returned by a linearizable list. */
 export interface RevisionOutput {
   readonly revision: number;
 }
 
 export const toLine = (operation: Operation): string => `${JSON.stringify(operation)}\n`;
 
-/** Throws with the line's number where it is no operation. */
+/** Throws, with the line number, if the line is not a valid operation. */
 export function fromLine(line: string, number: number): Operation {
   const wrong = (what: string): never => {
-    throw new Error(`line ${number} of the history is no operation: ${what}`);
+    throw new Error(`line ${number} of the history is not a valid operation: ${what}`);
   };
   let value: Operation;
   try {
@@ -57,7 +55,7 @@ export function fromLine(line: string, number: number): Operation {
   if (op === 'submit' && typeof input?.payload !== 'string') wrong('input has no payload');
   if (!(start <= end)) wrong(`start ${start}, end ${end}`);
   if (ok !== true && ok !== false && ok !== null) wrong(`ok is ${JSON.stringify(ok)}`);
-  if ((ok === true) !== (output !== null && output !== undefined)) wrong('output belongs to ok: true, and to nothing else');
+  if ((ok === true) !== (output !== null && output !== undefined)) wrong('output must be present if and only if ok is true');
   return value;
 }
 

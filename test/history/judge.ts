@@ -3,7 +3,7 @@ import { check } from './linearizable.js';
 import { TASK, type TaskOutput } from './task-model.js';
 
 export interface Judgement {
-  /** Empty: the history is linearizable. */
+  /** Empty if the history is linearizable. */
   readonly faults: readonly string[];
   readonly operations: number;
   readonly known: number;
@@ -14,7 +14,7 @@ export interface Judgement {
   readonly looked: number;
 }
 
-/** Each task id by itself (linearizability is local: Herlihy and Wing, 1990), and the revision of the cluster over all of them. */
+/** Checks each task id separately (linearizability is local: Herlihy and Wing, 1990), and the cluster revision across all of them. */
 export function judge(history: readonly Operation[]): Judgement {
   const faults: string[] = [];
   const byTask = new Map<string, Operation[]>();
@@ -28,7 +28,7 @@ export function judge(history: readonly Operation[]): Judgement {
   let looked = 0;
   for (const [id, operations] of byTask) {
     const calls = operations
-      // Who only read and was told nothing changed nothing.
+      // A read without a response has no effect.
       .filter(({ op, ok }) => !(op === 'get' && ok === null))
       .map((operation) => ({ input: operation, output: operation.output as TaskOutput | null, start: operation.start, end: operation.end }));
     const verdict = check(calls, TASK);
@@ -41,7 +41,7 @@ export function judge(history: readonly Operation[]): Judgement {
   return { faults, operations: history.length, known: count(true), unknown: count(null), failed: count(false), tasks: byTask.size, looked };
 }
 
-/** What a list says of the revision never goes back in real time. */
+/** Checks that the revisions returned by lists never decrease in real time. */
 function revisions(history: readonly Operation[]): string[] {
   const known = history.filter((operation) => operation.op === 'revision' && operation.ok === true);
   const byEnd = [...known].sort((a, b) => a.end - b.end);
@@ -65,11 +65,11 @@ function revisions(history: readonly Operation[]): string[] {
 function story(id: string, operations: readonly Operation[], longest: readonly Operation[], stuckAt: Operation): string {
   const byStart = [...operations].sort((a, b) => a.start - b.start);
   return [
-    `task ${id} is not linearizable: no order of its ${operations.length} operations explains what was told`,
+    `task ${id} is not linearizable: no order of its ${operations.length} operations explains the responses`,
     '  in order of their start:',
     ...byStart.map((operation) => `    ${operation === stuckAt ? '>' : ' '} ${text(operation)}`),
-    `  the longest order that does (${longest.length} of them): ${longest.map((operation) => `${operation.process}:${operation.op}`).join(' ')}`,
-    `  what cannot follow: ${text(stuckAt)}`,
+    `  the longest valid order (${longest.length} operations): ${longest.map((operation) => `${operation.process}:${operation.op}`).join(' ')}`,
+    `  the operation that cannot follow: ${text(stuckAt)}`,
   ].join('\n');
 }
 

@@ -8,7 +8,7 @@ import { judge } from './judge.js';
 import { type Call, check } from './linearizable.js';
 import { TASK, type TaskInput, type TaskOutput, type TaskState } from './task-model.js';
 
-/** `from` and `to` in microseconds; `told` undefined: unknown. */
+/** `from` and `to` are in microseconds. Omit the output for an unknown outcome. */
 const op = (process: number, name: Operation['op'], payload: string | null, from: number, to: number, told?: Operation['output'], id = 'a'): Operation => ({
   process,
   op: name,
@@ -29,34 +29,40 @@ const yes = { found: true } as const;
 
 const GOOD: readonly [string, Operation[]][] = [
   ['nothing happened', []],
-  ['one after the other', [op(1, 'get', null, 0, 1, none), op(1, 'submit', 'x', 2, 3, created), op(1, 'get', null, 4, 5, x)]],
-  ['a read at the same time may see it or not', [op(1, 'submit', 'x', 0, 10, created), op(2, 'get', null, 1, 2, none), op(3, 'get', null, 3, 4, x)]],
-  ['the later answer was first', [op(1, 'submit', 'x', 0, 10, conflict), op(2, 'submit', 'y', 5, 12, created), op(3, 'get', null, 13, 14, y)]],
+  ['sequential operations', [op(1, 'get', null, 0, 1, none), op(1, 'submit', 'x', 2, 3, created), op(1, 'get', null, 4, 5, x)]],
+  ['a concurrent read may or may not see the write', [op(1, 'submit', 'x', 0, 10, created), op(2, 'get', null, 1, 2, none), op(3, 'get', null, 3, 4, x)]],
+  [
+    'the operation answered later took effect first',
+    [op(1, 'submit', 'x', 0, 10, conflict), op(2, 'submit', 'y', 5, 12, created), op(3, 'get', null, 13, 14, y)],
+  ],
   ['an unknown outcome that takes effect later', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'get', null, 8, 9, x)]],
   ['an unknown outcome that never takes effect', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'submit', 'y', 8, 9, created)]],
   [
     'an unknown cancel, seen long after',
     [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3), op(1, 'get', null, 4, 5, x), op(1, 'get', null, 50, 60, xCancelled)],
   ],
-  ['the same again, and another', [op(1, 'submit', 'x', 0, 1, created), op(1, 'submit', 'x', 2, 3, existing), op(1, 'submit', 'y', 4, 5, conflict)]],
-  ['what did not happen says nothing', [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, none)]],
-  ['touching ends may be at once', [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, none)]],
+  [
+    'a repeated submit and a conflicting one',
+    [op(1, 'submit', 'x', 0, 1, created), op(1, 'submit', 'x', 2, 3, existing), op(1, 'submit', 'y', 4, 5, conflict)],
+  ],
+  ['a failed operation has no effect', [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, none)]],
+  ['operations whose ends touch may be concurrent', [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, none)]],
   ['revisions at the same time, in any order', [op(1, 'revision', null, 0, 10, { revision: 7 }), op(2, 'revision', null, 1, 9, { revision: 6 })]],
 ];
 
 const BAD: readonly [string, Operation[]][] = [
   ['a lost write', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none)]],
-  ['a stale read behind a fresh one', [op(1, 'submit', 'x', 0, 20, created), op(2, 'get', null, 1, 2, x), op(3, 'get', null, 3, 4, none)]],
+  ['a stale read after a current one', [op(1, 'submit', 'x', 0, 20, created), op(2, 'get', null, 1, 2, x), op(3, 'get', null, 3, 4, none)]],
   ['two created', [op(1, 'submit', 'x', 0, 5, created), op(2, 'submit', 'y', 1, 6, created)]],
   ['an id that changes its task', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, x), op(2, 'get', null, 4, 5, y)]],
   ['a cancel that is forgotten', [op(1, 'submit', 'x', 0, 1, created), op(1, 'cancel', null, 2, 3, yes), op(2, 'get', null, 4, 5, x)]],
-  ['a read of what nobody wrote', [op(1, 'get', null, 0, 1, x)]],
+  ['a read of a value that was never written', [op(1, 'get', null, 0, 1, x)]],
   ['a conflict with nothing', [op(1, 'submit', 'x', 0, 1, conflict), op(2, 'submit', 'y', 2, 3, created)]],
   ['an unknown submit seen, gone, and another one created', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, x), op(2, 'submit', 'y', 8, 9, created)]],
   ['an unknown outcome that takes effect before it was asked', [op(2, 'get', null, 0, 1, x), op(1, 'submit', 'x', 2, 3)]],
-  ['a cancel that says there is nothing', [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, none)]],
+  ['a cancel that misses an existing task', [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, none)]],
   [
-    'a cancelled task told as alive',
+    'a cancelled task reported as alive',
     [op(1, 'submit', 'x', 0, 1, created), op(1, 'cancel', null, 2, 3, yes), op(2, 'submit', 'x', 4, 5, { result: 'existing', cancelled: false })],
   ],
   ['a revision that goes back', [op(1, 'revision', null, 0, 1, { revision: 7 }), op(2, 'revision', null, 2, 3, { revision: 6 })]],
@@ -67,11 +73,11 @@ t.test('histories that are linearizable, and histories that are not', async (t) 
   for (const [what, history] of BAD) t.equal(judge(history).faults.length, 1, what);
   t.match(
     judge((BAD[0] as [string, Operation[]])[1]).faults[0],
-    /task a is not linearizable[\s\S]*> .*process 2 get a -> {"found":false}[\s\S]*what cannot follow/,
+    /task a is not linearizable[\s\S]*> .*process 2 get a -> {"found":false}[\s\S]*the operation that cannot follow/,
   );
 });
 
-t.test('another task is another history', async (t) => {
+t.test('each task is checked separately', async (t) => {
   const history = [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none, 'b')];
   t.same(judge(history).faults, []);
   t.match(judge([...history, op(2, 'get', null, 4, 5, none)]), { faults: [/task a/], operations: 3, known: 3, tasks: 2 });
@@ -100,12 +106,12 @@ t.test('the search agrees with trying every order', async (t) => {
     });
     const found = check(calls, TASK).linearizable;
     counts[found ? 'yes' : 'no'] += 1;
-    if (found !== byEveryOrder(calls, TASK.initial)) t.fail(`round ${round}: ${JSON.stringify(calls)} is told as ${found}`);
+    if (found !== byEveryOrder(calls, TASK.initial)) t.fail(`round ${round}: the search judged ${JSON.stringify(calls)} as ${found}`);
   }
   t.ok(counts.yes > 200 && counts.no > 200, JSON.stringify(counts));
 });
 
-/** Takes any call that no other known one has ended before, in every way. */
+/** Brute force: tries next each call that did not start after another known call ended. */
 function byEveryOrder(left: readonly Call<TaskInput, TaskOutput>[], state: TaskState): boolean {
   if (left.every((call) => call.output === null)) return true;
   return left.some((call) => {
@@ -121,7 +127,7 @@ function byEveryOrder(left: readonly Call<TaskInput, TaskOutput>[], state: TaskS
   });
 }
 
-t.test('a long contended history with one lie in it is found out, and quickly', async (t) => {
+t.test('one wrong response in a long, contended history is found quickly', async (t) => {
   const random = seededRandom(3);
   const history: Operation[] = [];
   let nowUs = 0;
@@ -151,7 +157,7 @@ function tell(state: TaskState, name: string, payload: string): TaskOutput {
   return state === null ? created : state.payload === payload ? { ...existing, cancelled: state.cancelled } : conflict;
 }
 
-t.test('a history is read back as it was written, and what is none is told by its line', async (t) => {
+t.test('a history is read back as written, and an invalid line is reported by number', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-history-'));
   t.teardown(() => rmSync(folder, { recursive: true }));
   const path = join(folder, 'h.jsonl');
@@ -163,7 +169,7 @@ t.test('a history is read back as it was written, and what is none is told by it
     ['{', /line 7/],
     [line.replace('"get"', '"put"'), /op is "put"/],
     [line.replace('"ok":true', '"ok":1'), /ok is 1/],
-    [line.replace('"ok":true', '"ok":null'), /output belongs/],
+    [line.replace('"ok":true', '"ok":null'), /output must be present/],
     [line.replace('"start":0', '"start":9'), /start 9, end 1/],
     [line.replace('"id":"a"', '"id":1'), /no id/],
   ] as const)

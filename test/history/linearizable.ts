@@ -1,10 +1,10 @@
 /**
- * Is there an order of operations, one after the other, that every process would have seen the same way, and that keeps to real time? The search of Wing and Gong
- * ("Testing and Verifying Concurrent Objects", 1993) with Lowe's memory of what was tried ("Testing for linearizability", 2017).
+ * Searches for a sequential order of the operations that explains every response and respects real time. Uses the algorithm of Wing and Gong ("Testing and
+ * Verifying Concurrent Objects", 1993) with Lowe's memoization ("Testing for linearizability", 2017).
  */
 export interface Call<Input, Output> {
   readonly input: Input;
-  /** Null: nobody knows whether it happened; it may, at any time after `start`, or never. */
+  /** Null if the outcome is unknown: the call may take effect at any time after `start`, or never. */
   readonly output: Output | null;
   readonly start: number;
   readonly end: number;
@@ -12,7 +12,7 @@ export interface Call<Input, Output> {
 
 export interface Model<State, Input, Output> {
   readonly initial: State;
-  /** The state behind it, or undefined where this output cannot come of this state. `output` null: any. */
+  /** Returns the next state, or undefined if this state cannot produce `output`. A null `output` matches anything. */
   step(state: State, input: Input, output: Output | null): State | undefined;
   /** Equal for equal states. */
   key(state: State): string;
@@ -20,11 +20,11 @@ export interface Model<State, Input, Output> {
 
 export interface Verdict<Input, Output> {
   readonly linearizable: boolean;
-  /** States of the search that were looked at. */
+  /** The number of search states visited. */
   readonly looked: number;
-  /** The longest way that was found: for people, where it is not linearizable. */
+  /** The longest valid order found, for diagnosing a failure. */
   readonly longest: readonly Call<Input, Output>[];
-  /** What could not follow it, though it had ended before anything else could begin. */
+  /** The call that had to follow `longest` in real time, but could not. */
   readonly stuckAt: Call<Input, Output> | null;
 }
 
@@ -34,15 +34,15 @@ interface Node {
   readonly time: number;
   previous: Node | null;
   next: Node | null;
-  /** Of a call: its return. */
+  /** For a call, its matching return. */
   match: Node | null;
 }
 
 export function check<State, Input, Output>(calls: readonly Call<Input, Output>[], model: Model<State, Input, Output>): Verdict<Input, Output> {
-  const head = line(calls);
+  const head = linkInTimeOrder(calls);
   const done = new Uint32Array((calls.length + 31) >> 5);
   const seen = new Set<string>();
-  const way: { readonly node: Node; readonly before: State }[] = [];
+  const order: { readonly node: Node; readonly before: State }[] = [];
   let known = 0;
   for (const call of calls) if (call.output !== null) known += 1;
   let state = model.initial;
@@ -63,7 +63,7 @@ export function check<State, Input, Output>(calls: readonly Call<Input, Output>[
           flip(done, node.at);
         } else {
           seen.add(key);
-          way.push({ node, before: state });
+          order.push({ node, before: state });
           state = after;
           lift(node);
           if (output !== null) known -= 1;
@@ -74,12 +74,12 @@ export function check<State, Input, Output>(calls: readonly Call<Input, Output>[
       node = node.next;
       continue;
     }
-    // A return whose call has no place yet: something before was put in the wrong place.
-    if (way.length >= longest.length && node !== null) {
-      longest = way.map((step) => callOf(step.node));
+    // Reached the return of a call that is not linearized yet, so backtrack.
+    if (order.length >= longest.length && node !== null) {
+      longest = order.map((step) => callOf(step.node));
       stuckAt = callOf(node);
     }
-    const last = way.pop();
+    const last = order.pop();
     if (last === undefined) return { linearizable: false, looked, longest, stuckAt };
     state = last.before;
     flip(done, last.node.at);
@@ -87,11 +87,11 @@ export function check<State, Input, Output>(calls: readonly Call<Input, Output>[
     unlift(last.node);
     node = last.node.next;
   }
-  return { linearizable: true, looked, longest: way.map((step) => callOf(step.node)), stuckAt: null };
+  return { linearizable: true, looked, longest: order.map((step) => callOf(step.node)), stuckAt: null };
 }
 
-/** Calls and returns in the order of time; a return of the same moment comes behind the call: they may have been at once. Unknown ones return at the end of time. */
-function line<Input, Output>(calls: readonly Call<Input, Output>[]): Node {
+/** Links calls and returns in time order. At equal times calls come first, because the operations may be concurrent. Unknown outcomes return last. */
+function linkInTimeOrder<Input, Output>(calls: readonly Call<Input, Output>[]): Node {
   const nodes: Node[] = [];
   calls.forEach((call, at) => {
     const back: Node = { at, call: false, time: call.output === null ? Number.POSITIVE_INFINITY : call.end, previous: null, next: null, match: null };
@@ -108,7 +108,7 @@ function line<Input, Output>(calls: readonly Call<Input, Output>[]): Node {
   return head;
 }
 
-/** Takes a call and its return out of the line. They remember where they stood. */
+/** Unlinks a call and its return. They keep their own links, for `unlift`. */
 function lift(node: Node): void {
   for (const one of [node, node.match as Node]) {
     (one.previous as Node).next = one.next;
@@ -116,7 +116,7 @@ function lift(node: Node): void {
   }
 }
 
-/** In the opposite order, so that each finds its neighbours. */
+/** Relinks them in reverse order, so that each finds its neighbours. */
 function unlift(node: Node): void {
   for (const one of [node.match as Node, node]) {
     (one.previous as Node).next = one;

@@ -1,7 +1,7 @@
 import { judge } from './judge.js';
 import { readHistory } from './history.js';
 
-/** Judges a history that stands in a file: node dist/test/history/main.js history.jsonl. Exit code 1: it is not linearizable. */
+/** Checks a history file: node dist/test/history/main.js history.jsonl. Exits with 1 if it is not linearizable. */
 const [path] = process.argv.slice(2);
 if (path === undefined) {
   process.stderr.write('usage: node dist/test/history/main.js HISTORY.jsonl\n');

@@ -18,7 +18,7 @@ export const TASK: Model<TaskState, TaskInput, TaskOutput> = {
       case 'get':
         return get(state, output as GetOutput | null);
       default:
-        throw new Error(`${op} is about no task`);
+        throw new Error(`${op} is not an operation on a task`);
     }
   },
 };

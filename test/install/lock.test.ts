@@ -17,7 +17,7 @@ const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
 const shipped = Object.entries(packages).filter(([path, { dev }]) => path !== '' && dev !== true);
 
-t.test('every package that ours brings along accepts each supported release of Node.js: npm warns otherwise, and refuses with --engine-strict', async (t) => {
+t.test('every bundled package accepts each supported Node.js release: otherwise npm warns, or refuses with --engine-strict', async (t) => {
   t.ok(shipped.length > 30, `${shipped.length} packages`);
   for (const release of NODES) {
     const refusing = shipped.filter(([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`));
@@ -25,14 +25,14 @@ t.test('every package that ours brings along accepts each supported release of N
   }
 });
 
-t.test('they are in the packed file: what is installed is what was tested, and npm asks for no install script', async (t) => {
+t.test('dependencies are bundled, so the tested versions are installed and no install script is needed', async (t) => {
   t.same(
     shipped.filter(([, { inBundle }]) => inBundle !== true),
     [],
   );
 });
 
-t.test('the lock names no registry: it works behind any', async (t) => {
+t.test('the lockfile names no registry, so it works with any', async (t) => {
   t.same(
     Object.entries(packages).filter(([, { resolved }]) => resolved !== undefined),
     [],

@@ -17,7 +17,7 @@ interface Ended {
   readonly stderr: string;
 }
 
-/** Runs a program with `bin` first on its PATH: what is started as `node` is the one in it. */
+/** Runs a program with `bin` first on its PATH, so that `node` resolves to the binary there. */
 function start(bin: string, directory: string, command: string, ...args: string[]): { readonly child: ChildProcess; readonly ended: Promise<Ended> } {
   const inherited = Object.entries(process.env).filter(([name]) => !/^npm_|^NODE_|^TAP|^QUORATE_/i.test(name));
   const env = { ...Object.fromEntries(inherited), NO_COLOR: '1', PATH: `${bin}${delimiter}${process.env['PATH']}` };
@@ -37,7 +37,7 @@ function start(bin: string, directory: string, command: string, ...args: string[
   return { child, ended };
 }
 
-/** Ends with 0, says what it should, and not a word on stderr: npm writes its warnings there. */
+/** Expects exit code 0, matching stdout and an empty stderr, where npm writes its warnings. */
 async function expect(what: string, running: { readonly ended: Promise<Ended> }, wanted: RegExp): Promise<string> {
   const { code, stdout, stderr } = await running.ended;
   if (code === 0 && wanted.test(stdout) && stderr === '') return stdout;
@@ -77,7 +77,7 @@ try {
   const project = join(directory, 'project');
   mkdirSync(project);
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
-  // Without a network and a cache: all that it needs must be in the file.
+  // Install offline with an empty cache, so the tarball must contain everything.
   const install = ['install', '--engine-strict', '--offline', '--cache', join(directory, 'cache'), join(directory, file?.filename as string)];
   await expect('npm install', start(here, project, 'npm', ...install), /added 1 package/);
   process.stdout.write('installed without a warning\n');

@@ -3,10 +3,10 @@ import type { Core } from './core.js';
 import type { Numbers } from './numbers.js';
 import { honestShell, type Order, type Shell, writeOrder } from './server.js';
 
-/** Known mistakes around the honest core: a model that does not see them sees nothing. */
+/** Known bugs, wrapped around the correct core. The model check must find each of them. */
 
-/** A core that passes everything on; a bug changes one thing. */
-class Around implements Core {
+/** A core that delegates every call. Each bug overrides one behaviour. */
+class Wrapper implements Core {
   readonly inner: Core;
   constructor(inner: Core) {
     this.inner = inner;
@@ -18,7 +18,7 @@ class Around implements Core {
     return this.inner.drain(effects);
   }
   clone(): Core {
-    return new (this.constructor as new (inner: Core) => Around)(this.inner.clone());
+    return new (this.constructor as new (inner: Core) => Wrapper)(this.inner.clone());
   }
   encodeTo(numbers: Numbers): void {
     this.inner.encodeTo(numbers);
@@ -43,8 +43,8 @@ class Around implements Core {
   }
 }
 
-/** "Written" is said when the write is given to the disk, not when it is synced (traps A1, A4). */
-class TellsEarly extends Around {
+/** Reports a write as durable when it is issued, not when it is synced (traps A1, A4). */
+class ReportsDurableEarly extends Wrapper {
   override drain(effects: Effects): boolean {
     const filled = this.inner.drain(effects);
     const last = effects.writes[effects.writes.length - 1];
@@ -53,8 +53,8 @@ class TellsEarly extends Around {
   }
 }
 
-/** Takes every vote for its own: a quorum counted without looking at the answers. */
-class CountsRefusals extends Around {
+/** Counts every vote response as granted. */
+class CountsRefusals extends Wrapper {
   override step(event: Event): Outcome {
     if (event.type === 'message' && event.message.type === 'voteResponse') {
       return this.inner.step({ type: 'message', message: { ...event.message, granted: true } });
@@ -64,7 +64,7 @@ class CountsRefusals extends Around {
 }
 
 /** Answers reads from the leader's own commit index, without asking whether it still leads (trap A44). */
-class ReadsAlone extends Around {
+class ReadsAlone extends Wrapper {
   #context = 0;
   override step(event: Event): Outcome {
     if (event.type !== 'read' || !this.inner.isLeader) return this.inner.step(event);
@@ -87,13 +87,13 @@ const around = (name: string, make: (inner: Core) => Core): Shell => ({
 });
 
 export const BUGS: readonly Shell[] = [
-  around('tells-early', (inner) => new TellsEarly(inner)),
+  around('tells-early', (inner) => new ReportsDurableEarly(inner)),
   around('counts-refusals', (inner) => new CountsRefusals(inner)),
   around('reads-alone', (inner) => new ReadsAlone(inner)),
   {
     ...honestShell,
     name: 'forgets-votes',
-    // The term is on the disk, the vote for another is not (term and vote in two writes, trap A3): after a crash it is given again.
+    // Persists the term but not a vote for another server (trap A3), so the server can vote again after a crash.
     write: (disk, { order, state }: Order, server) => {
       const { hardState } = order;
       const forgotten = hardState !== null && hardState.vote !== server ? { ...hardState, vote: 0 as ServerId } : hardState;
@@ -103,7 +103,7 @@ export const BUGS: readonly Shell[] = [
   {
     ...honestShell,
     name: 'loses-entries',
-    // The cut and the entries behind it are two writes, and only the first is synced: the newest entry of an order that appends is gone.
+    // The truncation and the entries after it are two writes, and only the first is synced. The last appended entry is lost.
     write: (disk, { order, state }: Order) => writeOrder(disk, { order: { ...order, entries: order.entries.slice(0, -1) }, state }),
   },
 ];

@@ -1,17 +1,17 @@
 import { Numbers } from './numbers.js';
 
 /**
- * What encode.ts says, as 64 bits (two words) under a permutation of the server ids. What cannot matter within a model is left out, so that
- * more states are known to be one:
+ * Hashes the output of encode.ts to 64 bits (two words) under a permutation of the server ids. Details that cannot matter in a model are omitted, so that more
+ * states are recognized as equal:
  *
- * - order numbers go in as distances from the last durable one (the core only compares them);
- * - ages go in as "an election timeout old or not": a model moves a server's time by whole election timeouts, or by a few heartbeats that
- *   together stay below one (model: world.ts), so nothing lies between;
- * - the random word and the election timer it drew: a model starts elections itself.
+ * - Order numbers are hashed as distances from the last durable one, because the core only compares them.
+ * - An age is hashed as whether it has reached the election timeout. The model (world.ts) advances time by whole timeouts, or by a few
+ *   heartbeats that add up to less than one.
+ * - The random word and the election timer are omitted, because the model starts elections itself.
  *
- * Where leases are on, time is what it is about: there it goes tick by tick (ledger.ts), and ages, timers and the random word go in as they are.
+ * With leases, time advances tick by tick (ledger.ts), and ages, timers and the random word are hashed exactly.
  *
- * The reader below follows test/model/encode.ts number by number, and says so when the two have drifted apart.
+ * The reader below mirrors test/model/encode.ts number by number, and throws if the two have diverged.
  */
 export const PERMUTATIONS: readonly Uint8Array[] = [
   [0, 1, 2, 3],
@@ -32,7 +32,7 @@ export class Hasher {
   #at = 0;
   readonly #electionTicks: number;
 
-  /** The number of forwarded reads starts at random: it is left out where `reads` is false. */
+  /** The counter of forwarded reads starts at a random value, so it is omitted unless `reads` is true. */
   readonly #reads: boolean;
 
   readonly #leases: boolean;
@@ -56,12 +56,12 @@ export class Hasher {
     } else this.#word(value);
   }
 
-  /** A server id: as the permutation names it. */
+  /** Hashes a server id, mapped through the permutation. */
   id(server: number): void {
     this.#word(this.#permutation[server] as number);
   }
 
-  /** Begin a part whose place among its like does not matter (peers, votes); end it by `join`. */
+  /** Begins one element of an unordered set (peers, votes). End it with `join`. */
   split(): [number, number] {
     const outer: [number, number] = [this.a, this.b];
     this.a = 0x1b873593;
@@ -69,7 +69,7 @@ export class Hasher {
     return outer;
   }
 
-  /** Adds what was hashed since `split` to `outer`: the same in any order. */
+  /** Adds the hash since `split` to `outer`. The result does not depend on order. */
   join(outer: [number, number]): void {
     const a = this.#finish(this.a);
     const b = this.#finish(this.b);
@@ -96,7 +96,7 @@ export class Hasher {
     return mixed ^ (mixed >>> 16);
   }
 
-  /** All that one core encodes. */
+  /** Hashes the encoded state of one core. */
   core(numbers: Numbers): void {
     this.#numbers = numbers;
     this.#at = 0;
@@ -111,7 +111,7 @@ export class Hasher {
     if (this.#reads) this.#plain(2);
     else this.#skip(2);
     this.#plain(4); // the log
-    const persisted = this.#lane();
+    const persisted = this.#writeQueue();
     for (let left = this.#count(); left > 0; left -= 1) {
       this.#plain(1);
       this.#configuration();
@@ -122,7 +122,7 @@ export class Hasher {
     this.#end();
   }
 
-  /** What `encodeMessageTo` says. */
+  /** Hashes the output of `encodeMessageTo`. */
   message(numbers: Numbers): void {
     this.#numbers = numbers;
     this.#at = 0;
@@ -132,13 +132,12 @@ export class Hasher {
 
   #end(): void {
     if (this.#at !== this.#numbers.length) {
-      throw new Error(`test/model/canonical.ts read ${this.#at} numbers of ${this.#numbers.length}: test/model/encode.ts has changed, follow it there`);
+      throw new Error(`test/model/canonical.ts read ${this.#at} numbers of ${this.#numbers.length}: update it to match test/model/encode.ts`);
     }
   }
 
   #next(): number {
-    if (this.#at === this.#numbers.length)
-      throw new Error('test/model/canonical.ts reads on behind the end: test/model/encode.ts has changed, follow it there');
+    if (this.#at === this.#numbers.length) throw new Error('test/model/canonical.ts read past the end: update it to match test/model/encode.ts');
     const value = this.#numbers.values[this.#at] as number;
     this.#at += 1;
     return value;
@@ -193,7 +192,7 @@ export class Hasher {
   #entries(): void {
     for (let left = this.#count(); left > 0; left -= 1) this.#entry();
   }
-  #lane(): number {
+  #writeQueue(): number {
     const next = this.#next();
     const persisted = this.#next();
     const hard = this.#next();
@@ -202,7 +201,7 @@ export class Hasher {
     this.#plain(2);
     return persisted;
   }
-  /** What is there sometimes: the bits say what. */
+  /** Hashes the optional parts. The bits of `present` indicate which ones follow. */
   #rest(present: number, persisted: number): void {
     const has = (bit: number): boolean => (present & (1 << bit)) !== 0;
     if (has(3)) this.#plain(4); // where the log begins
@@ -212,7 +211,7 @@ export class Hasher {
     }
     if (has(5)) this.#plain(2); // repair
     if (has(19)) this.#plain(1); // removed
-    if (has(6)) this.#plain(1); // where a cut begins
+    if (has(6)) this.#plain(1); // where a truncation begins
     if (has(7)) this.#entries();
     if (has(8)) this.#snapshot();
     if (has(9))
@@ -226,7 +225,7 @@ export class Hasher {
         this.put(this.#next() - persisted);
         this.#message();
       }
-    if (has(11)) this.#plain(2); // fetches under way
+    if (has(11)) this.#plain(2); // fetches in flight
     if (has(12)) this.#entries();
     if (has(13)) this.#list(3, 0);
     if (has(14)) for (let left = this.#count(); left > 0; left -= 1) this.#message();
@@ -267,7 +266,7 @@ export class Hasher {
   }
   #leader(): void {
     this.#plain(3);
-    this.#time(1); // since the last round that time asked for
+    this.#time(1); // ticks since the last periodic heartbeat round
     this.#plain(1);
     const peers = this.#count();
     const reads = this.#count();
@@ -291,7 +290,7 @@ export class Hasher {
     this.#plain(2);
     const took = this.#next();
     this.put(took < 0 ? -1 : this.#leases ? took : took < this.#electionTicks ? 1 : 0);
-    if ((has & 3) === 2) this.#time(1); // how long a snapshot is under way: a model does not wait for twenty timeouts
+    if ((has & 3) === 2) this.#time(1); // the age of a snapshot in flight; a model never waits twenty timeouts
     if ((has & 8) !== 0) this.#plain(2);
     if ((has & 16) !== 0) {
       this.#plain(1);
@@ -351,7 +350,7 @@ export class Hasher {
         this.#plain(2);
         return;
       default:
-        throw new Error(`test/model/canonical.ts does not know message ${type}: test/model/encode.ts has changed, follow it there`);
+        throw new Error(`test/model/canonical.ts does not know message type ${type}: update it to match test/model/encode.ts`);
     }
   }
 }

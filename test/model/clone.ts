@@ -3,7 +3,10 @@ import type { Log } from '../../raft/log.js';
 import type { Progress, Window } from '../../raft/progress.js';
 import type { WriteQueue, Role, State } from '../../raft/state.js';
 
-/** An independent copy of a core. Entries and messages are immutable, and shared. A planted bug has classes of its own, so the copy is made by the original's. */
+/**
+ * Returns an independent copy of a core. Entries and messages are immutable and shared. Uses the original's classes, because a core with a planted bug has its
+ * own.
+ */
 export function cloneRaft(raft: Raft): Raft {
   const { state } = raft;
   return new (raft.constructor as new (state: RaftInit, options: State['options']) => Raft)(cloneState(state) as unknown as RaftInit, state.options);
@@ -128,6 +131,6 @@ function cloneProgress(peer: Progress): Progress {
   };
 }
 
-/** What an empty window has room for does not matter. */
+/** The capacity of an empty window does not matter. */
 const cloneWindow = ({ last, cost, head, count, bytes }: Window): Window =>
   count === 0 ? { last: [], cost: [], head: 0, count: 0, bytes: 0 } : { last: last.slice(), cost: cost.slice(), head, count, bytes };

@@ -3,13 +3,13 @@ import { cloneRaft } from './clone.js';
 import { encodeState } from './encode.js';
 import { Numbers } from './numbers.js';
 
-/** What a model needs of a core. `CheckedRaft` is one; a planted bug is another around it (bugs.ts). */
+/** The interface that a model needs from a core. Implemented by `CheckedRaft` and by the planted bugs that wrap it (bugs.ts). */
 export interface Core {
   step(event: Event): Outcome;
   drain(effects: Effects): boolean;
   /** Independent of the original. */
   clone(): Core;
-  /** The whole state as numbers, behind those that stand in `numbers`: two cores behave alike if and only if theirs are the same. */
+  /** Appends the whole state to `numbers`. Two cores behave alike if and only if their encodings are equal. */
   encodeTo(numbers: Numbers): void;
   status(): Status;
   readonly isLeader: boolean;

@@ -3,7 +3,7 @@ import type { Core } from './core.js';
 import { type Disk, type Grant, keyOf, newestConfiguration, type Order, type Parcel, type Server, termOf } from './server.js';
 import type { Workshop } from './workshop.js';
 
-/** A server while an action is at work on it. */
+/** A mutable server, used while an action is applied to it. */
 export class Draft {
   core: Core | null;
   disk: Disk | null;
@@ -13,7 +13,7 @@ export class Draft {
   restarts: number;
   lapsed: boolean;
   fault: string | null = null;
-  /** The network loses what is sent now. */
+  /** While true, the network drops everything that this server sends. */
   muted = false;
   readonly sent: Parcel[] = [];
   readonly grants: Grant[] = [];
@@ -44,7 +44,7 @@ export class Draft {
       const before = this.sent.length;
       this.event({ type: 'tick' });
       // A round of heartbeats goes to every peer at once.
-      if (this.sent.length === before + 1 && this.sent[before]?.message.type === 'heartbeat') this.#workshop.marks.add('a commit was told with a tick');
+      if (this.sent.length === before + 1 && this.sent[before]?.message.type === 'heartbeat') this.#workshop.marks.add('a commit was announced on a tick');
     }
   }
 
@@ -65,7 +65,7 @@ export class Draft {
     this.#send(this.#workshop.wrap('sent', { ...message, from: message.to, to: message.from } as Message, null, true));
   }
 
-  /** The first `count` orders are on the disk, and the core is told. */
+  /** Persists the first `count` orders and notifies the core. */
   persist(count: number): void {
     const done = this.orders.splice(0, count);
     for (const order of done) {
@@ -75,7 +75,7 @@ export class Draft {
     this.event({ type: 'persisted', seq: (done[done.length - 1] as Order).order.seq });
   }
 
-  /** The log is compacted up to what is applied. */
+  /** Compacts the log up to the applied index. */
   compact(): void {
     const index = this.machine.length as LogIndex;
     const disk = this.disk as Disk;
@@ -98,7 +98,7 @@ export class Draft {
       const { apply } = effects;
       const last = apply[apply.length - 1]?.index;
       for (const entry of apply) {
-        if (entry.index !== this.machine.length + 1) this.fault ??= `applied in order: entry ${entry.index} behind ${this.machine.length}`;
+        if (entry.index !== this.machine.length + 1) this.fault ??= `applied in order: entry ${entry.index} follows entry ${this.machine.length}`;
         this.machine = [...this.machine, keyOf(entry)];
       }
       for (const read of effects.reads) this.grants.push({ context: read.context, granted: read.granted, index: read.index });

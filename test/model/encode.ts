@@ -7,11 +7,11 @@ import type { Numbers } from './numbers.js';
 import type { Leader, Role, State } from '../../raft/state.js';
 
 /**
- * The state as numbers. Canonical: equal states give equal numbers. Ticks go in as distances from now, so that two cores that differ only in
- * how long they have run are equal. Options do not: they never change.
- * Different states give different numbers, but for the log: it goes in by its identity (identity.ts), everything else as it is.
- * PERF: what is empty nearly always is one bit of PRESENT, and follows only where that is set; what is always there is written in one go. Three servers
- * make some 120 numbers, whatever their logs hold.
+ * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now, so uptime alone does not distinguish two cores. Options are
+ * omitted because they never change.
+ * Different states give different numbers, except that the log is represented by its hash (identity.ts).
+ * PERF: parts that are usually empty take one presence bit, and follow only if it is set. The other parts are written in one go. Three servers take about 120
+ * numbers, regardless of their logs.
  */
 export function encodeState(state: State, out: Numbers): void {
   const { tick, log, writes, role } = state;
@@ -53,7 +53,7 @@ export function encodeState(state: State, out: Numbers): void {
   if (state.options.leaseTicks > 0) lease(state, out);
 }
 
-/** Bits of the first number: what follows the role, in this order. The first three are all that they say. */
+/** Bits of the first number. They indicate which parts follow the role, in this order. The first three are plain flags. */
 const HALTED = 1 << 0;
 const DIRTY = 1 << 1;
 const HARD_DIRTY = 1 << 2;
@@ -152,7 +152,7 @@ function rest(state: State, present: number, out: Numbers): void {
   if (present >= OUTBOX) undrained(state, present, out);
 }
 
-/** For the next drain. */
+/** Encodes the effects that wait for the next drain. */
 function undrained(state: State, present: number, out: Numbers): void {
   if ((present & OUTBOX) !== 0) {
     out.put(state.outbox.length);
@@ -192,7 +192,7 @@ function undrained(state: State, present: number, out: Numbers): void {
   }
 }
 
-/** Only where leases are on: options never change. Older than an election timeout is all the same. */
+/** Encoded only when leases are enabled. All ages beyond an election timeout are equivalent. */
 function lease({ role, tick, leaderHeardAt, options }: State, out: Numbers): void {
   out.put(Math.min(tick - leaderHeardAt, options.electionTicks));
   if (role.name !== 'leader') return;
@@ -202,10 +202,10 @@ function lease({ role, tick, leaderHeardAt, options }: State, out: Numbers): voi
 }
 
 const PROGRESS: readonly ProgressState[] = ['probe', 'replicate', 'snapshot'];
-// PERF: what stands there nearly always, found without a search.
+// PERF: the most common kind, precomputed to avoid a search.
 const COMMAND = ENTRY_KINDS.indexOf('command');
 const REPLICATE = PROGRESS.indexOf('replicate');
-/** A message as numbers, by the same rules (its entries byte by byte): for checkers that hold messages in flight. */
+/** Encodes a message by the same rules, with its entries byte by byte. For checkers that hold messages in flight. */
 export function encodeMessageTo(message: Message, out: Numbers): void {
   out.put(MESSAGE_TYPES.indexOf(message.type));
   out.put(message.from);
@@ -275,7 +275,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
 }
 
 function encodeRole(role: Role, tick: number, out: Numbers): void {
-  // Its number comes first: follower 0, pre-candidate 1, candidate 2, leader 3.
+  // The role's number comes first: follower 0, pre-candidate 1, candidate 2, leader 3.
   switch (role.name) {
     case 'follower':
       out.put(0);
@@ -335,7 +335,7 @@ function leader(role: Leader, tick: number, out: Numbers): void {
   }
 }
 
-/** Behind the state of a peer, in the same number: what else is there. */
+/** Flags packed into the same number as a peer's state. */
 const PROBE_SENT = 4;
 const PEER_FETCHING = 8;
 const CATCHES_UP = 16;
@@ -413,7 +413,7 @@ function snapshot(meta: SnapshotMeta, out: Numbers): void {
   configuration(meta.configuration, out);
 }
 
-/** Behind the number of voters: what else a configuration has. */
+/** Flags for the optional parts of a configuration, packed with the number of voters. */
 const OUTGOING = 1;
 const LEARNERS = 2;
 const WITNESSES = 4;

@@ -2,7 +2,7 @@ import { Violation } from './ledger.js';
 import { Frontier, Rows, Seen } from './tables.js';
 import type { Action, Model, World } from './world.js';
 
-/** Breadth first over worlds: every world is looked at once, by its hash; parents are kept, so that a violation comes with the shortest way to it. */
+/** Breadth-first search over worlds. Each world is visited once, identified by its hash. Parents are kept to report the shortest path to a violation. */
 
 export interface Found {
   readonly rule: string;
@@ -14,9 +14,9 @@ export interface Found {
 export interface Result {
   readonly states: number;
   readonly steps: number;
-  /** All worlds of this many actions were looked at. */
+  /** All worlds up to this many actions deep were explored. */
   readonly depth: number;
-  /** Worlds that were reached and not looked at any more. 0: the family is exhausted. */
+  /** Worlds reached but not explored. 0 means that the family is exhausted. */
   readonly left: number;
   readonly cpuMs: number;
   readonly wireMax: number;
@@ -28,22 +28,22 @@ export interface Result {
 export interface Progress {
   readonly states: number;
   readonly depth: number;
-  /** Of the worlds of this depth, how many were looked at, and how many there are. */
+  /** The number of worlds explored at this depth, and their total. */
   readonly at: number;
   readonly layer: number;
   readonly next: number;
 }
 
-/** How many worlds are looked at between two words on how far it is. */
-const PACE = 1 << 14;
+/** The number of worlds explored between two progress reports. */
+const PROGRESS_EVERY = 1 << 14;
 
-/** Ends when everything was looked at, with `statesMax` worlds reached, or when `tell` says so by false. */
-export function explore(model: Model, first: Int32Array, statesMax: number, tell: (progress: Progress) => boolean = () => true): Result {
+/** Stops when all worlds are explored, `statesMax` worlds are reached, or `onProgress` returns false. */
+export function explore(model: Model, first: Int32Array, statesMax: number, onProgress: (progress: Progress) => boolean = () => true): Result {
   const started = process.cpuUsage();
   const seen = new Seen();
   model.open(first, 0, first.length);
   seen.add(model.a, model.b);
-  // The parent of each world, and which of the parent's ways on led to it.
+  // The parent of each world, and the ordinal of the action that led to it.
   const parents = new Rows(4);
   const ordinals = new Rows(1);
   parents.push(0);
@@ -62,22 +62,22 @@ export function explore(model: Model, first: Int32Array, statesMax: number, tell
     const next = new Frontier(free);
     const nextFrom = parents.length;
     for (let at = 0; at < layer.count; at += 1) {
-      const goOn = (at & (PACE - 1)) !== 0 || tell({ states: parents.length, depth, at, layer: layer.count, next: next.count });
-      if (parents.length >= statesMax || !goOn) {
+      const proceed = (at & (PROGRESS_EVERY - 1)) !== 0 || onProgress({ states: parents.length, depth, at, layer: layer.count, next: next.count });
+      if (parents.length >= statesMax || !proceed) {
         left = layer.count - at + next.count;
         break walk;
       }
       const { chunk, at: from } = layer.next();
       model.open(chunk, from, chunk[from - 1] as number);
       const ways = model.count();
-      if (ways > 256) throw new Error('model: more ways on than a trace can name');
+      if (ways > 256) throw new Error('model: too many actions to record in a trace');
       for (let ordinal = 0; ordinal < ways; ordinal += 1) {
         steps += 1;
         try {
           if (!model.take(ordinal)) continue;
         } catch (error) {
           if (!(error instanceof Violation)) throw error;
-          found = { rule: error.rule, text: error.message, path: wayTo(model, first, parents, ordinals, layerFrom + at, ordinal) };
+          found = { rule: error.rule, text: error.message, path: pathTo(model, first, parents, ordinals, layerFrom + at, ordinal) };
           break walk;
         }
         if (!seen.add(model.a, model.b)) continue;
@@ -98,8 +98,8 @@ export function explore(model: Model, first: Int32Array, statesMax: number, tell
   return { states: parents.length, steps, depth, left, cpuMs, wireMax: Math.max(0, wireMax - model.bare), widest, found };
 }
 
-/** The way to world `to`, and one step on. */
-function wayTo(model: Model, first: Int32Array, parents: Rows, ordinals: Rows, to: number, last: number): { world: World; action: Action }[] {
+/** The path to world `to`, plus one more step. */
+function pathTo(model: Model, first: Int32Array, parents: Rows, ordinals: Rows, to: number, last: number): { world: World; action: Action }[] {
   const way: number[] = [last];
   for (let at = to; at > 0; at = parents.at(at)) way.push(ordinals.at(at));
   const path: { world: World; action: Action }[] = [];

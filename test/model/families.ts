@@ -3,27 +3,27 @@ import type { Budget, Choice } from './ledger.js';
 import type { Shell } from './server.js';
 import { type Action, Model } from './world.js';
 
-/** What is explored: from where, with how much choice, and what must have happened on the way, so that it cannot pass by being empty. */
+/** One exploration: its starting point, its budgets, and the events it must reach so that it cannot pass vacuously. */
 export interface Family {
   readonly name: string;
   readonly what: string;
-  /** Exhausted in some hundred thousand worlds. */
+  /** Exhausted after a few hundred thousand worlds. */
   readonly budget: Partial<Budget>;
-  /** Less choice, for every run of the tests: exhausted in some ten thousand worlds. */
+  /** A smaller budget for every test run, exhausted after tens of thousands of worlds. */
   readonly short: Partial<Budget>;
-  /** One after the other: exhausted in some millions or ten millions of worlds, if there is time for it. */
+  /** Budgets run in sequence as time allows, each exhausted after millions or tens of millions of worlds. */
   readonly long: readonly Partial<Budget>[];
   readonly symmetric: boolean;
   readonly promptDisk: boolean;
   readonly options?: Partial<RaftOptions>;
-  /** Who belongs to the cluster at first; server 1, 2 and 3, and no witness, where it is not said. What a membership change may be asked to lead to. */
+  /** The initial members (by default servers 1, 2 and 3, without a witness), and the possible targets of a membership change. */
   readonly voters?: readonly number[];
   readonly witnesses?: readonly number[];
   readonly learners?: readonly number[];
   readonly targets?: readonly (readonly number[])[];
   /** Played before the exploration begins; its choices are not counted. */
   readonly start: (stage: Stage) => void;
-  /** Reached by `short` and by `budget`. */
+  /** Events that both `short` and `budget` must reach. */
   readonly sometimes: readonly string[];
 }
 
@@ -56,7 +56,7 @@ const PLENTY: Budget = {
   ticks: 99,
 };
 
-/** Plays the beginning of a family: one thing after the other, everything else comes to rest in between. */
+/** Plays a family's opening one action at a time, letting the cluster settle after each. */
 export class Stage {
   readonly model: Model;
   row: Int32Array;
@@ -66,7 +66,7 @@ export class Stage {
     this.row = model.first(PLENTY);
   }
 
-  /** Does it, and delivers and writes until nothing is left to do. `without`: a server that gets and sends nothing meanwhile, or the messages that are lost. */
+  /** Performs the action, then delivers and writes until the cluster is idle. `without` is a server to isolate meanwhile, or selects messages to drop. */
   play(type: Choice, server: number, without: number | ((message: Message) => boolean) = 0): void {
     this.#take((action) => action.type === type && action.server === server);
     for (let steps = 0; steps < 1000; steps += 1) {
@@ -79,10 +79,10 @@ export class Stage {
       const { bare } = this.model;
       this.row = Int32Array.from([...this.row.subarray(0, bare), ...this.row.subarray(bare + 1)]);
     }
-    throw new Error('model: the beginning does not come to rest');
+    throw new Error('model: the opening does not settle');
   }
 
-  /** False: there is no such way on, or nothing comes of it. */
+  /** Returns false if no such action is possible, or if it has no effect. */
   #take(wanted: (action: Action) => boolean): boolean {
     const { model } = this;
     model.open(this.row, 0, this.row.length);
@@ -96,7 +96,7 @@ export class Stage {
   }
 }
 
-/** Server 1 leads, the others have not heard it for an election timeout. */
+/** Server 1 leads, but the others have not heard from it for an election timeout. */
 function leadsUnheard(stage: Stage): void {
   stage.play('elections', 1);
   stage.play('silences', 2);
@@ -106,7 +106,7 @@ function leadsUnheard(stage: Stage): void {
 export const FAMILIES: readonly Family[] = [
   {
     name: 'election',
-    what: 'three new servers; who votes, leads and crashes when; disks take their time',
+    what: 'three new servers; every order of votes, elections and crashes; asynchronous writes',
     budget: { elections: 2, crashes: 1 },
     short: { elections: 2 },
     long: [{ elections: 2, silences: 1, crashes: 1 }, { elections: 3 }, { elections: 2, crashes: 2, duplicates: 1 }],
@@ -117,7 +117,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'replication',
-    what: 'server 1 leads, the others have not heard it for an election timeout; entries, crashes and another election; disks take their time',
+    what: 'server 1 leads but has been silent for an election timeout; entries, crashes and another election; asynchronous writes',
     budget: { elections: 1, proposals: 1, crashes: 1 },
     short: { elections: 1, proposals: 1 },
     long: [
@@ -127,11 +127,11 @@ export const FAMILIES: readonly Family[] = [
     symmetric: true,
     promptDisk: false,
     start: leadsUnheard,
-    sometimes: ['two leaders of different terms at once', 'a log was cut and written anew', 'a leader stepped down'],
+    sometimes: ['two leaders of different terms at once', 'a log was truncated and rewritten', 'a leader stepped down'],
   },
   {
     name: 'late-commit',
-    what: 'a commit is told with the tick, as the managers have it; server 1 leads, the others have not heard it for an election timeout; entries, ticks and another election',
+    what: 'commits are announced on ticks, as in the managers; server 1 leads but has been silent for an election timeout; entries, ticks and another election',
     budget: { elections: 1, proposals: 1, ticks: 1, crashes: 1 },
     short: { elections: 1, proposals: 1, ticks: 1 },
     long: [
@@ -142,11 +142,11 @@ export const FAMILIES: readonly Family[] = [
     promptDisk: false,
     options: { commitWithTick: true },
     start: leadsUnheard,
-    sometimes: ['a commit was told with a tick', 'two leaders of different terms at once', 'a log was cut and written anew'],
+    sometimes: ['a commit was announced on a tick', 'two leaders of different terms at once', 'a log was truncated and rewritten'],
   },
   {
     name: 'conflict',
-    what: 'server 1 led term 1 alone with an entry nobody else has, server 2 leads term 2 and has not reached it; what is cut, repaired and committed',
+    what: 'server 1 has an unreplicated entry of term 1, and server 2 leads term 2 but has not reached it; truncation, repair and commit',
     budget: { elections: 1, silences: 1, proposals: 1, crashes: 1 },
     short: { proposals: 1, heartbeats: 1, crashes: 1, duplicates: 1 },
     long: [
@@ -162,11 +162,11 @@ export const FAMILIES: readonly Family[] = [
       stage.play('silences', 3);
       stage.play('elections', 2, 1);
     },
-    sometimes: ['a log was cut and written anew', 'two leaders of different terms at once', 'a leader stepped down'],
+    sometimes: ['a log was truncated and rewritten', 'two leaders of different terms at once', 'a leader stepped down'],
   },
   {
     name: 'reads',
-    what: 'server 1 leads, the others have not heard it for an election timeout; reads on leader and followers while another takes over and writes',
+    what: 'server 1 leads but has been silent for an election timeout; reads on leader and followers while another server takes over and writes',
     budget: { elections: 1, reads: 1, crashes: 1 },
     short: { elections: 1, reads: 1 },
     long: [
@@ -180,7 +180,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'snapshot',
-    what: 'server 1 leads and has compacted what server 3 never got; states under way, broken off, repeated, with crashes and another leader',
+    what: 'server 1 leads and has compacted entries that server 3 lacks; snapshots in flight, interrupted and repeated, with crashes and another leader',
     budget: { elections: 1, heartbeats: 1, crashes: 1, duplicates: 1 },
     short: { elections: 1, heartbeats: 1, crashes: 1 },
     long: [
@@ -198,7 +198,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'tight',
-    what: 'one append at a time, one entry in it, one handed out, no tail in memory: server 3 is three entries behind, and is given them by fetch',
+    what: 'all windows and batches have size one, and no tail is in memory; server 3 is three entries behind, so they must be fetched',
     budget: { elections: 1, heartbeats: 1, crashes: 1 },
     short: { elections: 1, heartbeats: 1 },
     long: [{ elections: 1, proposals: 1, heartbeats: 1, crashes: 1 }],
@@ -214,7 +214,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'figure-8',
-    what: 'paper figure 8 with three servers: 1 has an entry of term 1 alone, 3 leads term 2 alone with one of its own; one entry in an append; who leads next, and what is committed',
+    what: 'paper figure 8 with three servers: only server 1 has an entry of term 1, and only server 3 one of term 2; one entry per append; further elections and commits',
     budget: { elections: 2, silences: 1 },
     short: { elections: 2 },
     long: [
@@ -232,11 +232,11 @@ export const FAMILIES: readonly Family[] = [
       stage.play('silences', 3);
       stage.play('elections', 3, ({ type }) => type === 'appendRequest');
     },
-    sometimes: ['an entry of an older term was committed by a newer one', 'a log was cut and written anew'],
+    sometimes: ['an entry of an older term was committed by a newer one', 'a log was truncated and rewritten'],
   },
   {
     name: 'transfer',
-    what: 'server 1 leads and is told to hand over, to one or the other; the word is lost, late or doubled, servers crash, somebody else campaigns',
+    what: 'server 1 transfers leadership to either peer; the message is lost, late or duplicated, servers crash, and another server campaigns',
     budget: { transfers: 1, elections: 1, crashes: 1 },
     short: { transfers: 1, elections: 1 },
     long: [
@@ -252,7 +252,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'grow',
-    what: 'server 1 leads server 2, which has not heard it for an election timeout; a third is added, as a learner first, while somebody crashes or campaigns',
+    what: 'server 1 leads server 2 but has been silent for an election timeout; a third is added, first as a learner, during crashes and elections',
     budget: { changes: 1, heartbeats: 1, crashes: 1 },
     short: { changes: 1, heartbeats: 1 },
     long: [
@@ -271,7 +271,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'replace',
-    what: 'server 1 leads server 2, which has not heard it for an election timeout; server 3 takes the place of one of them',
+    what: 'server 1 leads server 2 but has been silent for an election timeout; server 3 replaces one of them',
     budget: { changes: 1, heartbeats: 1, crashes: 1 },
     short: { changes: 1, heartbeats: 1 },
     long: [
@@ -293,7 +293,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'swap',
-    what: 'server 1 leads server 2, and server 3 is a learner that has caught up; one joint change puts it in the place of one of them, while somebody crashes or campaigns',
+    what: 'server 1 leads server 2, and learner 3 has caught up; one joint change makes it replace one of them, during crashes and elections',
     budget: { changes: 1, elections: 1, heartbeats: 1 },
     short: { changes: 1, elections: 1 },
     long: [
@@ -316,7 +316,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'shrink',
-    what: 'server 1 leads two others; it, or another, or both others are removed, while somebody crashes or campaigns',
+    what: 'server 1 leads two followers; the leader, one follower or both followers are removed, during crashes and elections',
     budget: { changes: 1, elections: 1, crashes: 1 },
     short: { changes: 1, elections: 1 },
     long: [
@@ -329,14 +329,14 @@ export const FAMILIES: readonly Family[] = [
     start: leadsUnheard,
     sometimes: [
       'a joint configuration was left',
-      'a configuration was cut from a log',
+      'a configuration was truncated from a log',
       'a leader that leaves handed over',
       'a leader was elected by two majorities',
     ],
   },
   {
     name: 'move',
-    what: 'server 1 is alone; leadership and data move to servers 2 and 3, which nobody knew before',
+    what: 'server 1 is alone; leadership and data move to the new servers 2 and 3',
     budget: { changes: 1, heartbeats: 1, elections: 1, crashes: 1 },
     short: { changes: 1, heartbeats: 1, elections: 1 },
     long: [
@@ -354,7 +354,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'damage',
-    what: 'server 1 leads, the others have not heard it for an election timeout; a disk loses what it had acknowledged, and takes part again without a vote',
+    what: 'server 1 leads but has been silent for an election timeout; a disk loses acknowledged entries, and its server returns without voting',
     budget: { damages: 1, elections: 1, heartbeats: 1, crashes: 1 },
     short: { damages: 1, elections: 1, heartbeats: 1 },
     long: [
@@ -373,7 +373,7 @@ export const FAMILIES: readonly Family[] = [
   },
   {
     name: 'witness',
-    what: 'servers 1 and 2 are full and server 3 is a witness; 1 leads, the others have not heard it for an election timeout; entries, crashes and another election; disks take their time',
+    what: 'server 3 is a witness; server 1 leads but has been silent for an election timeout; entries, crashes and another election; asynchronous writes',
     budget: { elections: 1, proposals: 1, crashes: 1 },
     short: { elections: 1, proposals: 1 },
     long: [
@@ -384,11 +384,11 @@ export const FAMILIES: readonly Family[] = [
     promptDisk: false,
     witnesses: [3],
     start: leadsUnheard,
-    sometimes: ['one full server and the witness held what is committed', 'two leaders of different terms at once', 'a log was cut and written anew'],
+    sometimes: ['a commit relied on one full server and the witness', 'two leaders of different terms at once', 'a log was truncated and rewritten'],
   },
   {
     name: 'change-reads',
-    what: 'server 1 has begun to leave two others out, which do not know of it and have not heard it for an election timeout; reads while another takes over',
+    what: 'server 1 has begun to remove both followers, which have not heard from it for an election timeout; reads while another server takes over',
     budget: { elections: 1, reads: 1, heartbeats: 1 },
     short: { elections: 1, reads: 1 },
     long: [
@@ -403,7 +403,7 @@ export const FAMILIES: readonly Family[] = [
       stage.play('changes', 1, () => true);
     },
     sometimes: [
-      'a read was granted while two majorities counted',
+      'a read was granted in a joint configuration',
       'a read was granted on a follower',
       'a joint configuration was left',
       'two leaders of different terms at once',
@@ -423,7 +423,7 @@ export const FAMILIES: readonly Family[] = [
     promptDisk: true,
     options: { electionTicks: 3, heartbeatTicks: 1, leaseTicks: 1 },
     start: (stage) => {
-      // Servers that have just started hold their promise to whom they may have heard before.
+      // A server that has just started honours any lease that it may have granted before.
       for (let round = 0; round < 3; round += 1) for (const server of [1, 2, 3]) stage.play('ticks', server);
       stage.play('elections', 1);
       for (const server of [1, 2, 3]) stage.play('ticks', server);
@@ -439,7 +439,7 @@ const configuration = ({ voters = [1, 2, 3], witnesses = [], learners = [] }: Fa
   learners: learners as ServerId[],
 });
 
-/** The family's first world, its choices not spent yet. */
+/** Returns the family's first world, with its full budget. */
 export function begin(family: Family, budget: Partial<Budget>, shell?: Shell): { model: Model; first: Int32Array } {
   const model = new Model({
     ...(shell === undefined ? {} : { shell }),

@@ -3,8 +3,8 @@ import { plus } from '../../raft/ids.js';
 import type { Log } from '../../raft/log.js';
 
 /**
- * What entries say, one after the other, as two words of 32 bits: equal for equal terms, kinds and data. Two lists that differ have the same words by a
- * chance of 2^-64 for each pair of lists: mixed well (MurmurHash3's rounds, and others beside them), but no defence against who looks for such a pair.
+ * A 64-bit hash (two words) of the terms, kinds and data of a list of entries. Two different lists collide with probability 2^-64. It is based on MurmurHash3
+ * and does not resist deliberate collisions.
  */
 export class Identity {
   a = 0x2545f491;
@@ -14,7 +14,7 @@ export class Identity {
     const size = data.length;
     this.#word(term | 0);
     this.#word(Math.floor(term / 0x1_0000_0000) * ENTRY_KINDS.length + ENTRY_KINDS.indexOf(kind));
-    // The length tells where an entry ends, and its last bytes from zeros.
+    // The length marks the end of an entry and distinguishes trailing zeros from padding.
     this.#word(size);
     // PERF: four bytes at once, both words in registers: some 100 ns for an entry of 100 bytes.
     const whole = size & ~3;
@@ -36,7 +36,7 @@ export class Identity {
   }
 }
 
-/** Of the entries that a log holds in memory. */
+/** Hashes the entries that a log holds in memory. */
 export function identityOf(log: Log): Identity {
   const identity = new Identity();
   for (let index = log.first; index <= log.last; index = plus(index, 1)) identity.add(log.entryAt(index));

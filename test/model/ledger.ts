@@ -5,8 +5,8 @@ import { Column, PairMap } from './tables.js';
 import type { Workshop } from './workshop.js';
 
 /**
- * The ledger of a world: what may still be chosen, and what remains of the history that the promises speak of. Ledgers are values with a number;
- * what a choice or an event makes of one is worked out once.
+ * A world's ledger holds the remaining budget and the history that the safety rules refer to. Ledgers are immutable and interned by number. Each transition
+ * between ledgers is computed once.
  */
 
 export const CHOICES = [
@@ -29,7 +29,7 @@ export type Budget = Readonly<Record<Choice, number>>;
 export interface Read {
   readonly context: number;
   readonly server: number;
-  /** What was committed when it was asked: an older answer is wrong. */
+  /** The commit index when the read was requested. An older answer is wrong. */
   readonly floor: number;
 }
 
@@ -38,9 +38,9 @@ export interface Ledger {
   readonly proposals: number;
   readonly readCount: number;
   readonly reads: readonly Read[];
-  /** By term: who led it, 0 for nobody. */
+  /** The leader of each term, or 0 if there was none. */
   readonly leaders: readonly number[];
-  /** By index from 1: what was committed, and in which term that was known first. */
+  /** The committed entries from index 1, and the term in which each was first known to be committed. */
   readonly committed: readonly number[];
   readonly committedIn: readonly number[];
   /** How many ticks each server's clock is ahead of the slowest. They run at the same rate, so no more than one: see `tick`. */
@@ -56,7 +56,7 @@ export class Violation extends Error {
   }
 }
 
-/** Kinds of change, in the upper bits of what a change is known by. */
+/** Kinds of change, stored in the upper bits of a change's cache key. */
 const SPEND = 0;
 const ASK = 1;
 const FORGET = 2;
@@ -72,19 +72,19 @@ export class Ledgers {
   readonly #numbers = new Map<string, number>();
   readonly #changes = new PairMap();
   readonly #histories = new Map<string, number>();
-  /** What is left of each choice, `CHOICES.length` numbers for each ledger. */
+  /** The remaining budget, as `CHOICES.length` numbers per ledger. */
   readonly left = new Column();
   readonly hash = new Column();
-  /** The number of the list of what was committed, and how long it is; the number of that together with committedIn; commands proposed; reads asked. */
+  /** Per ledger: the committed list's number and length, a number for that list plus committedIn, and the counts of proposals and reads. */
   readonly committed = new Column();
   readonly committedCount = new Column();
   readonly history = new Column();
   readonly proposals = new Column();
   readonly readCount = new Column();
-  /** Bit n: the clock of server n + 1 may go on. */
+  /** Bit n is set if the clock of server n + 1 may advance. */
   readonly mayTick = new Column();
   readonly leadersOf: (readonly number[])[] = [];
-  /** Checks of pairs that came out well. */
+  /** Cached results of pairwise checks. */
   readonly #matching = new PairMap();
   readonly #prefix = new PairMap();
   readonly #complete = new PairMap();
@@ -138,8 +138,8 @@ export class Ledgers {
   }
 
   /**
-   * A server's clock goes on by one tick. Clocks tick at the same rate and at any phase, so a server may be one tick ahead of another, and not two: whoever is
-   * behind ticks before it. (A little more is allowed than phases that stay as they are.)
+   * Advances a server's clock by one tick. Clocks run at the same rate in any phase, so a server is at most one tick ahead of another. This allows slightly
+   * more than fixed phases would.
    */
   tick(number: number, server: number): number {
     return this.#change(number, TICK, server, (ledger) => {
@@ -149,7 +149,7 @@ export class Ledgers {
     });
   }
 
-  /** A server is asked for a read. */
+  /** Records a read request at a server. */
   ask(number: number, server: number): number {
     return this.#change(number, ASK, server, (ledger) => {
       const context = ledger.readCount + 1;
@@ -157,12 +157,12 @@ export class Ledgers {
     });
   }
 
-  /** A server crashes: who asked it gets no answer. */
+  /** Drops the pending reads of a crashed server. */
   forget(number: number, server: number): number {
     return this.#change(number, FORGET, server, (ledger) => ({ ...ledger, reads: ledger.reads.filter((read) => read.server !== server) }));
   }
 
-  /** Reads end. */
+  /** Completes reads and checks their indexes. */
   settle(number: number, grants: number, server: number, leads: boolean): number {
     return this.#change(number, SETTLE, grants * 16 + server * 2 + (leads ? 1 : 0), (ledger) => {
       const left = [...ledger.reads];
@@ -198,12 +198,12 @@ export class Ledgers {
     });
   }
 
-  /** A server knows more to be committed than anybody did. `prefix` goes on where `committed` ends. */
+  /** Records newly committed entries. `prefix` extends `committed`. */
   commit(number: number, prefix: number, term: number): number {
     return this.#change(number, COMMIT, prefix * 64 + term, (ledger) => {
       const committed = this.#list(prefix);
-      const news = committed.length - ledger.committed.length;
-      return { ...ledger, committed, committedIn: ledger.committedIn.concat(Array.from({ length: news }, () => term)) };
+      const added = committed.length - ledger.committed.length;
+      return { ...ledger, committed, committedIn: ledger.committedIn.concat(Array.from({ length: added }, () => term)) };
     });
   }
 
@@ -225,7 +225,7 @@ export class Ledgers {
     return good;
   }
 
-  /** Is the one list the beginning of the other? */
+  /** Whether list `one` is a prefix of list `other`. */
   begins(one: number, other: number): boolean {
     const known = this.#prefix.get(one, other);
     if (known >= 0) return known === 1;
@@ -248,7 +248,7 @@ export class Ledgers {
     return good;
   }
 
-  /** Bit n: entry n + 1 of what is committed is on this disk. */
+  /** Bit n is set if committed entry n + 1 is on this disk. */
   #holds(disk: number, committed: number): number {
     const known = this.#held.get(disk, committed);
     if (known >= 0) return known;
@@ -262,8 +262,8 @@ export class Ledgers {
   }
 
   /**
-   * What is committed is durable on a quorum, and stays so. The quorum is of the newest committed configuration; what follows a joint one may
-   * be counted by the next already, so there only the incoming voters are asked. A disk that is being repaired has lost it for a while: -1, counted as if not.
+   * Checks that every committed entry is durable on a quorum of the latest committed configuration. Entries after a joint configuration may already fall under
+   * the next one, so they need only the incoming voters. A disk under repair (-1) counts as holding everything.
    */
   onQuorum(number: number, disks: readonly number[]): boolean {
     const committed = this.committed.words[number] as number;
@@ -275,7 +275,7 @@ export class Ledgers {
   }
 }
 
-/** One may be what a witness holds of the other. Who may hold such a thing is another rule (local-rules.ts). */
+/** Also matches an entry with its witness form. local-rules.ts checks that only witnesses hold that form. */
 const same = (one: number, other: number): boolean => standsFor(one, other) || standsFor(other, one);
 
 const bitsOf = (servers: readonly number[]): number => servers.reduce((bits, server) => bits | (1 << (server - 1)), 0);

@@ -1,7 +1,7 @@
 import { isVoter, type ServerId } from '../../raft/index.js';
 import { configurationOf, isCommand, isOmitted, newestConfiguration, type Server, showConfiguration, showKey, termOf } from './server.js';
 
-/** What one server alone must never show. `from` null: it has just started. */
+/** Checks the rules that concern a single server. `from` is null if it has just started. */
 export function localFault(from: Server | null, to: Server, witness: boolean): string | null {
   if (to.core.lastIndex !== to.log.length) return `write orders: the core's log ends at ${to.core.lastIndex}, its orders make ${to.log.length}`;
   const { hardState } = to.disk;
@@ -13,12 +13,12 @@ export function localFault(from: Server | null, to: Server, witness: boolean): s
     return `applied is durable: server ${to.id} applied ${to.machine.length}, its disk ends at ${to.disk.keys.length}`;
   const newest = newestConfiguration(to.log.slice(to.disk.base.index), to.disk.base.configuration);
   const inEffect = showConfiguration(to.core.status().configuration);
-  // An order that installs a snapshot is not on the disk yet: then the log does not say it.
+  // While a snapshot install is pending, the log does not reflect its configuration.
   if (to.orders.every(({ state }) => state === null) && showConfiguration(newest) !== inEffect) {
-    return `a configuration is in effect from when it is appended until it is cut: server ${to.id} goes by ${inEffect}, its log says ${showConfiguration(newest)}`;
+    return `a configuration is in effect from when it is appended until it is cut: server ${to.id} uses ${inEffect}, but its log has ${showConfiguration(newest)}`;
   }
   const wrong = [...to.log, ...to.disk.keys].find(witness ? isCommand : isOmitted);
-  if (wrong !== undefined) return `a witness holds no data, and nobody else is without: server ${to.id} holds ${showKey(wrong)}`;
+  if (wrong !== undefined) return `entries lack their data on witnesses and only there: server ${to.id} holds ${showKey(wrong)}`;
   if (witness && to.role !== 'follower') return `a witness never campaigns: server ${to.id} is a ${to.role}`;
   if (to.leads && !isVoter(to.core.status().configuration, to.id as ServerId))
     return `a leader is a voter of its newest configuration: server ${to.id} leads under ${inEffect}`;
@@ -42,7 +42,7 @@ function changeFault(from: Server, to: Server): string | null {
     if (configurationOf(key) === null || termOf(key) !== to.term) continue;
     open += 1;
     if (at >= from.log.length && to.commit <= own)
-      return `no change before a commit in the own term: server ${to.id} appended ${showKey(key)}, commit is ${to.commit}`;
+      return `no change before a commit in the current term: server ${to.id} appended ${showKey(key)}, commit is ${to.commit}`;
   }
   return open > 1 ? `one change at a time: server ${to.id} has ${to.log.map(showKey).join(' ')}, commit is ${to.commit}` : null;
 }

@@ -14,21 +14,21 @@ import { story } from './words.js';
 import type { Model } from './world.js';
 
 const USAGE = `usage: node dist/test/model/main.js [--family F,F] [--short | --long] [--states N] [--minutes M] [--bug B] [--budget JSON] [--write]
-  --short    budgets that are exhausted in some ten thousand states; --long: in some ten millions
-  --states   at most so many states in all; what one family does not need is left to the next
-  --minutes  at most so long
-  --write    each family's result into bench/results/model.json as soon as it is there`;
+  --short    budgets of tens of thousands of states; --long: tens of millions
+  --states   at most N states in total; a family's unused share goes to the next
+  --minutes  at most M minutes
+  --write    write each family's result to bench/results/model.json as soon as it finishes`;
 
 const NOT_COVERED = [
   'clusters of more than three servers; more choices than the budgets name; a witness in a membership change, or sent a snapshot',
-  'a message that is altered (one that is lost is one that is late for ever)',
-  'time within an election timeout, but in lease and late-commit: a server is either within it or past it; timers that fire by themselves (an election is a choice of the model)',
-  'lease: clocks further apart than one tick, or that stand still (what they may do is a promise of the shell); timeouts of other lengths than 3 ticks; a stall',
-  'writes under way in conflict, reads, figure-8, grow, replace, shrink, move, change-reads, damage, lease: there every order is done at once; the other families take them apart',
+  'corrupted messages (a lost message is covered as one that is never delivered)',
+  'time within an election timeout, except in lease and late-commit; timers that fire by themselves (the model chooses when elections start)',
+  'lease: clocks that stop or are more than one tick apart (the shell must bound the drift); timeouts other than 3 ticks; stalls',
+  'writes in flight in conflict, reads, figure-8, grow, replace, shrink, move, change-reads, damage and lease, where every write completes at once',
   'a fetch that is answered late; windows and bounds of other sizes than one (tight, figure-8) and many (the others)',
   'a write that fails (the core halts: a unit test); a disk that has lost something and does not know it',
   'a snapshot, a transfer or a damaged disk in the same family as a membership change',
-  "liveness: what must happen at last is the simulation's",
+  'liveness (the simulation checks it)',
 ];
 
 const { values } = parseArgs({
@@ -54,12 +54,12 @@ const inside = values.bug === undefined ? undefined : INSIDE[values.bug];
 const bug = inside !== undefined ? await plant(values.bug as string, inside) : BUGS.find((one) => one.name === values.bug);
 const wanted = values.family?.split(',');
 const families = FAMILIES.filter((family) => wanted === undefined || wanted.includes(family.name));
-if (wanted !== undefined && families.length < wanted.length) fail(`--family is some of: ${FAMILIES.map((family) => family.name).join(', ')}`);
-if (values.bug !== undefined && bug === undefined) fail(`--bug is one of: ${[...BUGS.map((one) => one.name), ...Object.keys(INSIDE)].join(', ')}`);
+if (wanted !== undefined && families.length < wanted.length) fail(`--family must be one or more of: ${FAMILIES.map((family) => family.name).join(', ')}`);
+if (values.bug !== undefined && bug === undefined) fail(`--bug must be one of: ${[...BUGS.map((one) => one.name), ...Object.keys(INSIDE)].join(', ')}`);
 
 function number(name: 'states' | 'minutes'): number {
   const value = Number(values[name]);
-  if (!(value > 0)) fail(`--${name} wants a number above 0, got ${values[name]}`);
+  if (!(value > 0)) fail(`--${name} must be a number above 0, got ${values[name]}`);
   return value;
 }
 
@@ -68,7 +68,7 @@ function fail(text: string): never {
   process.exit(2);
 }
 
-// As it is now: a long run is not of the commit that is there when it ends.
+// Read the commit now, because HEAD may move during a long run.
 const commit = git('rev-parse', 'HEAD');
 const uncommitted = git('status', '--porcelain', '--', 'raft', 'test/model') !== '';
 const count = (value: number): string => Math.round(value).toLocaleString('en');
@@ -86,7 +86,7 @@ let statesLeft = statesMax;
 let broken = false;
 runs.forEach((run, at) => {
   process.stdout.write(`\n${run.family.name}: ${run.family.what}\n  ${budgetWords(run.budget)}\n`);
-  // What one does not need is left to those behind it: more than a share each, and the last ones would get nothing.
+  // Each run gets an equal share of the remainder, so that the last runs are not starved.
   const share = runs.length - at;
   const mayEndMs = performance.now() + (untilMs - performance.now()) / share;
   const report = check(run, Math.max(1, Math.ceil(statesLeft / share)), mayEndMs);
@@ -130,7 +130,7 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
   const marks = [...model.workshop.marks].sort();
   const never = family.sometimes.filter((mark) => !model.workshop.marks.has(mark));
   const exhausted = result.left === 0 && result.found === null;
-  tell(model, result, seconds);
+  printResult(model, result, seconds);
   for (const mark of marks) process.stdout.write(`  sometimes: ${mark}\n`);
   for (const mark of never) process.stdout.write(`  ${exhausted ? 'NEVER' : 'not yet'}: ${mark}\n`);
   if (result.found !== null) process.stdout.write(`\n${story(result.found)}\n`);
@@ -152,13 +152,13 @@ function progressWords({ states, depth, at, layer, next }: Progress, most: numbe
   return `${count(states)} states, ${where}, ${count(rate)} a second, ${left < 1 ? 'under a minute' : `${count(left)} min`} left at most`;
 }
 
-function tell(model: Model, result: Result, seconds: number): void {
+function printResult(model: Model, result: Result, seconds: number): void {
   const { workshop } = model;
   process.stdout.write(
     `  ${count(result.states)} states, ${count(result.steps)} steps, depth ${result.depth}, ${count(result.states / seconds)} states a second (${count(perCpuSecond(result))} per CPU second)\n` +
-      `  ${count(workshop.servers.length)} states of one server, ${count(workshop.transitionCount)} steps of the core, at most ${result.wireMax} messages under way; ` +
-      `two states taken for one: ${collision(model, result.states).toExponential(1)}\n` +
-      `  ${result.left === 0 && result.found === null ? 'exhausted' : `${count(result.left)} states reached and not looked at`}\n`,
+      `  ${count(workshop.servers.length)} states of one server, ${count(workshop.transitionCount)} steps of the core, at most ${result.wireMax} messages in flight; ` +
+      `probability of a hash collision: ${collision(model, result.states).toExponential(1)}\n` +
+      `  ${result.left === 0 && result.found === null ? 'exhausted' : `${count(result.left)} states reached but not explored`}\n`,
   );
 }
 
@@ -167,14 +167,14 @@ function perCpuSecond(result: Result): number {
 }
 
 /**
- * The chance that any two states share a hash of 64 bits: n^2 / 2^65. The least of six hashes is not spread evenly: 36/11 times that. That a core's log goes
- * in by its own identity of 64 bits (identity.ts) adds nothing: beside it stands the log entry by entry, as its orders made it (workshop.ts).
+ * The probability that any two states share a 64-bit hash is n^2 / 2^65. The minimum of six hashes is not uniform, which multiplies that by 36/11. The log's
+ * own hash (identity.ts) adds no risk, because the log is also hashed entry by entry (workshop.ts).
  */
 function collision(model: Model, states: number): number {
   return (states * states * (model.workshop.permutations.length === 6 ? 36 / 11 : 1)) / 2 ** 65;
 }
 
-/** In place of what an earlier run of the same commit says of this family and budget; what other commits said is dropped. */
+/** Replaces this commit's earlier result for the same family and budget. Drops the results of other commits. */
 function write(report: Report): void {
   const folder = join(packageRoot(), 'bench', 'results');
   const path = join(folder, 'model.json');

@@ -7,7 +7,7 @@ import type { Shell } from './server.js';
 import type { Budget } from './ledger.js';
 import { story } from './words.js';
 
-/** The shortest form of the model check: every family with the smallest budget, to its end. Longer ones: make model. */
+/** The shortest model check: exhausts every family with its smallest budget. For longer runs, use `make model`. */
 t.setTimeout(240_000);
 
 const family = (name: string): Family => FAMILIES.find((one) => one.name === name) as Family;
@@ -29,17 +29,17 @@ for (const one of FAMILIES) {
     console.log(`${result.states} states, depth ${result.depth}, ${Math.round(result.cpuMs)} ms of CPU`);
     if (result.found !== null) console.log(story(result.found));
     t.equal(result.found?.text ?? 'nothing is broken', 'nothing is broken');
-    t.equal(result.left, 0, 'every world within the budget was looked at');
+    t.equal(result.left, 0, 'every world within the budget was explored');
     t.same(
       one.sometimes.filter((mark) => !marks.has(mark)),
       [],
-      'what must happen sometimes, happened',
+      'every expected event was reached',
     );
     t.end();
   });
 }
 
-t.test('a planted bug is found, named, and told as a story', (t) => {
+t.test('a planted bug is found and reported with the violated rule and a trace', (t) => {
   const planted: readonly [string, string, Partial<Budget>, string][] = [
     ['tells-early', 'election', { elections: 2 }, 'durable vote before leading'],
     ['tells-early', 'replication', { elections: 1, proposals: 1 }, 'applied is durable'],
@@ -72,10 +72,10 @@ t.test('a bug planted inside the core is found and named', async (t) => {
     ['one-majority', 'shrink', { changes: 1, elections: 1 }, 'leader completeness'],
     ['one-majority', 'grow', { changes: 1, heartbeats: 1 }, 'commit is durable on a quorum'],
     ['late-configuration', 'grow', { changes: 1 }, 'a configuration is in effect from when it is appended until it is cut'],
-    ['kept-configuration', 'shrink', { changes: 1, elections: 1 }, 'what encodes alike is alike'],
+    ['kept-configuration', 'shrink', { changes: 1, elections: 1 }, 'equal encodings mean equal states'],
     ['told-too-soon', 'swap', { changes: 1, elections: 1 }, 'only a removed server believes that it is out'],
     ['two-changes', 'shrink', { changes: 2 }, 'one change at a time'],
-    ['early-change', 'shrink', { changes: 1, elections: 1 }, 'no change before a commit in the own term'],
+    ['early-change', 'shrink', { changes: 1, elections: 1 }, 'no change before a commit in the current term'],
     ['reads-one-majority', 'change-reads', { elections: 1, reads: 1 }, 'no read older than an acknowledged write'],
     ['witness-ahead', 'witness', { elections: 1, proposals: 1 }, 'a witness holds nothing that no full voter holds'],
     ['witness-votes-blindly', 'witness', { elections: 1, proposals: 1, crashes: 1 }, 'leader completeness'],
@@ -85,21 +85,21 @@ t.test('a bug planted inside the core is found and named', async (t) => {
     ['tells-beyond-match', 'conflict', { proposals: 1, heartbeats: 1, crashes: 1, duplicates: 1 }, 'state machine safety'],
     ['no-joint', 'change-reads', { elections: 1 }, 'leader completeness'],
   ];
-  t.same([...new Set(planted.map(([name]) => name))].sort(), Object.keys(INSIDE).sort(), 'each is tried');
+  t.same([...new Set(planted.map(([name]) => name))].sort(), Object.keys(INSIDE).sort(), 'every planted bug is covered');
   for (const [name, where, budget, rule] of planted) {
     const { result } = run(family(where), budget, await plant(name, INSIDE[name] ?? []));
     t.equal(result.found?.rule, rule, `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`);
   }
 });
 
-t.test('a bound on states ends it, and says what is left', (t) => {
+t.test('the exploration stops at the state limit and reports the unexplored states', (t) => {
   const { model, first } = begin(family('election'), { elections: 2 });
   const result = explore(model, first, 1000);
   t.ok(result.states >= 1000 && result.states < 1100 && result.left > 0, `${result.states} states, ${result.left} left`);
   t.end();
 });
 
-t.test('the hash that is carried on from world to world is the hash of the world', (t) => {
+t.test('the incrementally updated hash equals the hash of the whole world', (t) => {
   for (const one of FAMILIES) {
     const { model, first } = begin(one, one.short);
     let row = first;
@@ -121,12 +121,12 @@ t.test('the hash that is carried on from world to world is the hash of the world
   t.end();
 });
 
-t.test('servers that differ in their names only are one world, and nothing else is', (t) => {
+t.test('worlds are merged if and only if they differ only in server ids', (t) => {
   const whole = run({ ...family('election'), symmetric: false }, { elections: 1, crashes: 1 });
   const folded = run(family('election'), { elections: 1, crashes: 1 });
   t.equal(whole.result.depth, folded.result.depth);
   t.same([...whole.marks].sort(), [...folded.marks].sort());
   const ratio = whole.result.states / folded.result.states;
-  t.ok(ratio > 2.5 && ratio <= 6, `${whole.result.states} worlds, ${folded.result.states} without names`);
+  t.ok(ratio > 2.5 && ratio <= 6, `${whole.result.states} worlds, ${folded.result.states} after symmetry reduction`);
   t.end();
 });

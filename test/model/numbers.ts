@@ -1,6 +1,6 @@
 /**
- * A list of numbers that is filled from the front and used again: what `encode` writes into. `values` up to `length` counts, what stands behind it does not.
- * PERF: who writes many asks for room once, and writes into the array itself; a call a number costs three times as much.
+ * A reusable buffer of numbers for `encode` to write into. Only the first `length` values are valid.
+ * PERF: to write many numbers, reserve room once and write directly into the array. One call per number costs three times as much.
  */
 export class Numbers {
   values = new Float64Array(1024);
@@ -15,7 +15,7 @@ export class Numbers {
     this.length += 1;
   }
 
-  /** `values`, with room for `count` more behind `length`. */
+  /** Returns `values`, with room for `count` more numbers after `length`. */
   room(count: number): Float64Array {
     if (this.length + count > this.values.length) this.#grow(this.length + count);
     return this.values;

@@ -6,14 +6,14 @@ import type { Raft } from '../../raft/index.js';
 import { CheckedRaft } from './core.js';
 import { honestShell, type Shell } from './server.js';
 
-/** A text of the compiled core and what stands there instead. */
+/** A text replacement in the compiled core. */
 export interface Edit {
   readonly file: string;
   readonly find: string;
   readonly replace: string;
 }
 
-/** Mistakes inside the core: a copy of it with some words changed. Error: the words are not there (any more), or more than once. */
+/** Plants a bug in a copy of the core by replacing text. Throws unless each text occurs exactly once. */
 export async function plant(name: string, edits: readonly Edit[]): Promise<Shell> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-model-'));
   try {
@@ -22,7 +22,10 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
     for (const { file, find, replace } of edits) {
       const path = join(folder, file);
       const parts = readFileSync(path, 'utf8').split(find);
-      if (parts.length !== 2) throw new Error(`${name}: ${file} holds ${JSON.stringify(find)} ${parts.length - 1} times, not once: follow the core`);
+      if (parts.length !== 2)
+        throw new Error(
+          `${name}: ${file} contains ${JSON.stringify(find)} ${parts.length - 1} times instead of once; update the planted bug to match the core`,
+        );
       writeFileSync(path, parts.join(replace));
     }
     const module = (await import(pathToFileURL(join(folder, 'raft.js')).href)) as { Raft: typeof Raft };
@@ -33,11 +36,11 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
 }
 
 export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
-  // Paper figure 2, AppendEntries, rule 2: the entry before is not looked at.
+  // Paper figure 2, AppendEntries, rule 2: the preceding entry is not checked.
   'no-consistency-check': [{ file: 'follower.js', find: 'else if (log.termAt(prevIndex) !== prevTerm)', replace: 'else if (log.termAt(prevIndex) === null)' }],
   // Paper section 5.4.2 and figure 8: an entry of an older term is committed by counting.
   'commits-old-terms': [{ file: 'commit.js', find: 'if (reached <= state.commit || reached < leader.first)', replace: 'if (reached <= state.commit)' }],
-  // Paper section 5.3: a leader that cuts what it has proposed.
+  // Paper section 5.3: a leader truncates its own entries.
   'leader-cuts': [
     {
       file: 'leader.js',
@@ -61,7 +64,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Paper section 5.4.1: a vote for a candidate whose log is older.
   'votes-for-older-logs': [{ file: 'vote.js', find: 'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))', replace: 'if (!free)' }],
-  // Trap A23: a commit is told that the peer may not hold.
+  // Trap A23: a peer is sent a commit index that it may not have reached.
   'tells-beyond-match': [{ file: 'heartbeat.js', find: 'const commit = lesser(state.commit, peer.match);', replace: 'const commit = state.commit;' }],
   // Trap A44: a read before the first commit of the leader's term.
   'reads-too-soon': [{ file: 'reads.js', find: 'if (state.commit < leader.first)\n        return;', replace: '' }],
@@ -75,16 +78,16 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
       replace: 'const reached = reachedByQuorum({ ...state.configuration, outgoing: null },',
     },
   ],
-  // raft/commit.ts: a witness gets what the leader has, before anybody holds it durably.
+  // raft/commit.ts: a witness receives entries before any full voter holds them durably.
   'witness-ahead': [
     {
       file: 'leader.js',
       find: 'peer.witness ? heldByFullVoter(state) : state.log.last',
-      // Not the very first entry: the family begins behind it.
+      // Spare the very first entry, which the family's opening needs.
       replace: 'peer.witness && state.commit === 0 ? heldByFullVoter(state) : state.log.last',
     },
   ],
-  // It holds no state, so why should it compare: a witness votes for anybody.
+  // A witness votes without comparing logs.
   'witness-votes-blindly': [
     { file: 'vote.js', find: 'if (!free || !isUpToDate(', replace: 'if (!free || !state.witness && !isUpToDate(' },
     {
@@ -93,19 +96,19 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
       replace: 'message.term > state.term && (state.witness || isUpToDate(state, message.lastIndex, message.lastTerm))',
     },
   ],
-  // raft/lease.ts: the leader counts on more than its followers promise.
+  // raft/lease.ts: the leader's lease is longer than its followers guarantee.
   'long-lease': [
     { file: 'lease.js', find: 'if (leader.roundsBefore.length > leaseTicks)', replace: 'if (leader.roundsBefore.length > leaseTicks + 1)' },
     { file: 'lease.js', find: 'leader.roundsBefore.length < leaseTicks ?', replace: 'leader.roundsBefore.length < leaseTicks + 1 ?' },
   ],
-  // Trap A47: a lease goes on while leadership is handed over, though that election passes every promise.
+  // Trap A47: the lease stays valid during a leadership transfer, although that election bypasses it.
   'lease-in-transfer': [
     { file: 'lease.js', find: 'if (leaseTicks === 0 || leader.transferTo !== NO_SERVER)', replace: 'if (leaseTicks === 0)' },
     { file: 'lease.js', find: 'leader.leaseAfter = Number.MAX_SAFE_INTEGER;', replace: '' },
   ],
-  // A server that has just started has heard nobody, so it promises nothing.
+  // A restarted server ignores any lease that it granted before.
   'starts-free': [{ file: 'start.js', find: 'leaderHeardAt: 0', replace: 'leaderHeardAt: -options.electionTicks' }],
-  // A1: a vote leaves before it is durable.
+  // Trap A1: a vote is sent before it is durable.
   'votes-early': [
     {
       file: 'write-queue.js',
@@ -131,7 +134,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
       replace: 'state.commit = index; for (const one of state.configurations) if (one.index <= index) state.configuration = one.configuration;',
     },
   ],
-  // Trap A36: a configuration that was cut from the log stays in effect.
+  // Trap A36: a configuration that was truncated from the log stays in effect.
   'kept-configuration': [
     {
       file: 'history.js',
@@ -139,15 +142,15 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
       replace: 'configurations.pop();',
     },
   ],
-  // Trap A58: a server gets the configuration that leaves it out before that is committed.
+  // Trap A58: a server receives the configuration that removes it before that is committed.
   'told-too-soon': [{ file: 'leader.js', find: 'if (!isVoter(state.configuration, peer.server))\n        return state.commit;', replace: '' }],
   // Paper section 6: the next change begins before the one before is committed.
   'two-changes': [{ file: 'change.js', find: 'configuration.outgoing !== null || index > commit', replace: 'configuration.outgoing !== null' }],
-  // Trap A34: a new leader takes a change before it knows what is committed.
+  // Trap A34: a new leader accepts a change before it knows the commit index.
   'early-change': [{ file: 'change.js', find: 'if (commit < role.first)', replace: 'if (false)' }],
   // No joint configuration at all: straight to the new one.
   'no-joint': [{ file: 'membership.js', find: 'outgoing: waiting.voters', replace: 'outgoing: null' }],
-  // raft/repair.ts: a server that has lost what it acknowledged gives its vote all the same.
+  // raft/repair.ts: a server that has lost acknowledged entries still votes.
   'damaged-votes': [
     { file: 'vote.js', find: "if (state.role.name === 'leader' || state.repair !== null)", replace: "if (state.role.name === 'leader')" },
     { file: 'vote.js', find: 'const granted = state.repair === null && ', replace: 'const granted = ' },

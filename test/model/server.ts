@@ -16,10 +16,10 @@ import { CheckedRaft, type Core } from './core.js';
 
 /** One server of a model: the production core, its disk and its state machine, as an immutable value that many worlds share. */
 
-/** An election timeout is long against the few heartbeats a model has (see canonical.ts on ages), and hardly any timer is drawn to end exactly with it. */
+/** The election timeout is much longer than a model's few heartbeats (see canonical.ts on ages), so a random timer rarely equals it exactly. */
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, heartbeatTicks: 64 };
 
-/** An entry as one number: its term, and what it says. 0: the noop of a new leader; 1 to 62: a command; 63: one without its data; from 64 on: a configuration. */
+/** Encodes an entry's term and content as one number. Content 0 is a noop, 1 to 62 a command, 63 a command without data, 64 and up a configuration. */
 export const keyOf = (entry: Entry): number => entry.term * 256 + whatOf(entry);
 function whatOf({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
@@ -29,7 +29,7 @@ function whatOf({ kind, data }: Entry): number {
 const OMITTED = 63;
 export const isOmitted = (key: number): boolean => key % 256 === OMITTED;
 export const isCommand = (key: number): boolean => key % 256 > 0 && key % 256 < OMITTED;
-/** Is `held` the entry `whole`, or what a witness holds of it? */
+/** Whether `held` is the entry `whole` or its witness form. */
 export const standsFor = (held: number, whole: number): boolean => held === whole || (isOmitted(held) && isCommand(whole) && termOf(held) === termOf(whole));
 export const termOf = (key: number): number => Math.floor(key / 256);
 export const showKey = (key: number): string => {
@@ -38,7 +38,7 @@ export const showKey = (key: number): string => {
   return `${termOf(key)}.${isOmitted(key) ? '-' : what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
 };
 
-/** Every configuration that stood in an entry, so that a key can name it. */
+/** Every configuration seen in an entry, so that a key can refer to it. */
 const CONFIGURATIONS: Configuration[] = [];
 const configurationNumbers = new Map<string, number>();
 function configurationNumber(data: Uint8Array): number {
@@ -51,7 +51,7 @@ function configurationNumber(data: Uint8Array): number {
   configurationNumbers.set(name, number);
   return number;
 }
-/** Null: the key is not that of a configuration. */
+/** Returns null if the key is not a configuration entry. */
 export const configurationOf = (key: number): Configuration | null => (key % 256 < 64 ? null : (CONFIGURATIONS[(key % 256) - 64] as Configuration));
 /** The newest configuration in a log; `bootstrap` where it holds none. */
 export function newestConfiguration(keys: readonly number[], bootstrap: Configuration): Configuration {
@@ -66,7 +66,7 @@ export const showConfiguration = ({ voters, outgoing, learners, witnesses }: Con
   return `{${outgoing === null ? '' : `${outgoing.join('')}>`}${voters.join('')}${others}}`;
 };
 
-/** How a shell makes its core and treats its disk: the honest one below, or one with a planted bug (bugs.ts). */
+/** Creates the core and writes to the disk. The correct shell is below, and bugs.ts has faulty ones. */
 export interface Shell {
   readonly name: string;
   make(init: RaftInit, options: RaftOptions): Core;
@@ -76,13 +76,13 @@ export interface Shell {
 export interface Disk {
   readonly hardState: HardState;
   readonly base: SnapshotMeta;
-  /** The keys of entries 1 .. last: up to base.index they are what the state holds, from there on the log. */
+  /** The keys of entries 1 .. last. Those up to base.index are in the snapshot, the rest in the log. */
   readonly keys: readonly number[];
   /** The log: base.index + 1 .. last. */
   readonly entries: readonly Entry[];
 }
 
-/** `state`: the state machine of a snapshot that is made live by this order. */
+/** `state` is the state machine of the snapshot that this order installs. */
 export interface Order {
   readonly order: WriteOrder;
   readonly state: readonly number[] | null;
@@ -93,14 +93,14 @@ export interface Server {
   readonly id: number;
   readonly core: Core;
   readonly disk: Disk;
-  /** Orders that the core has given and the disk has not finished, oldest first. */
+  /** Write orders issued by the core but not yet durable, oldest first. */
   readonly orders: readonly Order[];
-  /** What the core believes its log to be: the disk once every order is done. */
+  /** The log as the core sees it, which the disk will hold once all orders complete. */
   readonly log: readonly number[];
-  /** What was applied. */
+  /** The keys of the applied entries. */
   readonly machine: readonly number[];
   readonly restarts: number;
-  /** An election timeout has passed since it last heard anything. */
+  /** An election timeout has passed since it last received a message. */
   readonly lapsed: boolean;
   readonly term: number;
   readonly vote: number;
@@ -110,7 +110,7 @@ export interface Server {
   readonly commit: number;
 }
 
-/** Something on the wire. `state`: a snapshot, streamed by the shells. `sent`: what the sender's shell learns of that stream. */
+/** An item in transit. Kind `state` is a snapshot stream, and kind `sent` reports the stream's outcome to its sender. */
 export interface Parcel {
   readonly number: number;
   readonly kind: 'message' | 'state' | 'sent';
@@ -127,13 +127,13 @@ export interface Grant {
 
 export const honestShell: Shell = { name: 'honest', make: (init, options) => new CheckedRaft(new Raft(init, options)), write: writeOrder };
 
-/** Carries out one order, whole: hard state, snapshot, cut, entries. */
+/** Applies one order atomically: hard state, snapshot, truncation, entries. */
 export function writeOrder(disk: Disk, { order, state }: Order): Disk {
   const hardState = order.hardState ?? disk.hardState;
   let { base, keys, entries } = disk;
   if (order.snapshot !== null) {
     const { index } = order.snapshot;
-    if (state === null || state.length !== index) throw new Error('model: a snapshot is made live that was not staged');
+    if (state === null || state.length !== index) throw new Error('model: a snapshot was installed without being staged');
     const agrees = keys.length >= index && termOf(keys[index - 1] as number) === order.snapshot.term;
     entries = agrees ? entries.filter((entry) => entry.index > index) : [];
     keys = agrees ? keys : state;
@@ -145,7 +145,7 @@ export function writeOrder(disk: Disk, { order, state }: Order): Disk {
   }
   if (order.entries.length > 0) {
     if ((order.entries[0] as Entry).index !== keys.length + 1)
-      throw new Error(`model: entry ${(order.entries[0] as Entry).index} written behind ${keys.length}`);
+      throw new Error(`model: entry ${(order.entries[0] as Entry).index} was written after entry ${keys.length}`);
     keys = keys.concat(order.entries.map(keyOf));
     entries = entries.concat(order.entries);
   }

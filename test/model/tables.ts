@@ -1,6 +1,6 @@
-/** What the exploration keeps, in typed arrays: hundreds of millions of worlds, and nothing for the garbage collector to do. */
+/** The exploration's data structures. Typed arrays hold hundreds of millions of worlds without work for the garbage collector. */
 
-/** Numbers in a row; grows. */
+/** A growable array of numbers. */
 export class Column {
   words = new Int32Array(1024);
   length = 0;
@@ -19,7 +19,7 @@ export class Column {
 
 const CHUNK = 1 << 20;
 
-/** Numbers in a row, by the hundred million: grows without copying. */
+/** An array for hundreds of millions of numbers, which grows without copying. */
 export class Rows {
   readonly #make: () => Int32Array | Uint8Array;
   readonly #chunks: (Int32Array | Uint8Array)[] = [];
@@ -41,14 +41,14 @@ export class Rows {
   }
 }
 
-/** (number, number) to a number of 0 or more; open addressing. */
+/** Maps a pair of numbers to a non-negative number, using open addressing. */
 export class PairMap {
   // [first, second, value + 1]; value 0 marks a free place
   #words = new Int32Array(3 * 1024);
   #mask = 1023;
   size = 0;
 
-  /** -1: not there. */
+  /** Returns -1 if the key is absent. */
   get(first: number, second: number): number {
     const words = this.#words;
     let at = slot(first, second) & this.#mask;
@@ -60,7 +60,7 @@ export class PairMap {
     }
   }
 
-  /** It is not there yet. */
+  /** The key must not be present yet. */
   set(first: number, second: number, value: number): void {
     this.#put(first, second, value + 1);
     this.size += 1;
@@ -94,7 +94,7 @@ export class Seen {
   #mask = (1 << 16) - 1;
   count = 0;
 
-  /** False: it was there. */
+  /** Returns false if the hash was already present. */
   add(a: number, b: number): boolean {
     // Two zeros mark a free place.
     const first = a === 0 && b === 0 ? 1 : a;
@@ -133,9 +133,7 @@ export class Seen {
   }
 }
 
-/**
- * The worlds of one depth, in a row, each with its length in front. What was read is given back, chunk by chunk, and holds the next depth.
- */
+/** The worlds of one depth, each prefixed with its length. Chunks that have been read are reused for the next depth. */
 export class Frontier {
   readonly #free: Int32Array[];
   readonly #chunks: Int32Array[] = [];
@@ -166,7 +164,7 @@ export class Frontier {
     this.count += 1;
   }
 
-  /** Gives the worlds one by one, each once; `at` is where the next begins. Not to be called more often than `count`. */
+  /** Returns the chunk and offset of the next world. Call it at most `count` times. */
   next(): { chunk: Int32Array; at: number } {
     let chunk = this.#chunks[this.#chunkAt] as Int32Array;
     let length = chunk[this.#from] as number;
@@ -184,7 +182,7 @@ export class Frontier {
   }
   readonly #place: { chunk: Int32Array; at: number } = { chunk: new Int32Array(0), at: 0 };
 
-  /** All was read. */
+  /** Call after all worlds have been read. */
   release(): void {
     for (; this.#chunkAt < this.#chunks.length; this.#chunkAt += 1) this.#free.push(this.#chunks[this.#chunkAt] as Int32Array);
   }

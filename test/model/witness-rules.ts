@@ -1,11 +1,11 @@
 import { keyOf, type Parcel, type Server, showKey, standsFor } from './server.js';
 import type { Workshop } from './workshop.js';
 
-/** What holds of witnesses, over all servers of a world (their numbers, server 1 first). */
+/** Rules about witnesses that span all servers of a world. `servers` holds their numbers, server 1 first. */
 
 /**
- * raft/commit.ts, heldByFullVoter: what is sent to a witness is committed, or on the disk of somebody who holds the data (a disk that is being repaired may
- * have held it). Otherwise it could be lost with a crash and stay on the witness, whose vote nobody could win any more. Null: so it is.
+ * Checks heldByFullVoter (raft/commit.ts): an entry sent to a witness must be committed or on a full server's disk. A disk under repair counts. Otherwise a
+ * crash could leave the entry only on the witness, whose vote no server could then win. Returns the violation, or null.
  */
 export function sentAhead(workshop: Workshop, servers: Int32Array, transition: number, committedCount: number): string | null {
   const from = workshop.transition.sentAt.words[transition] as number;
@@ -22,7 +22,7 @@ export function sentAhead(workshop: Workshop, servers: Int32Array, transition: n
   return null;
 }
 
-/** Is the newest committed entry on the witness's disk and on one other, as it stands in `committed`? Then the witness made the quorum. */
+/** Whether the witness completed the quorum: the latest committed entry is on its disk and exactly one other. */
 export function witnessCounts(workshop: Workshop, servers: Int32Array, committed: readonly number[]): boolean {
   const holders = servers.filter((number) => {
     const key = (workshop.servers[number] as Server).disk.keys[committed.length - 1];

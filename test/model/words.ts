@@ -3,9 +3,9 @@ import type { Found } from './explore.js';
 import { keyOf, type Parcel, type Server, showKey } from './server.js';
 import type { Action, World } from './world.js';
 
-/** A violation in words: one line for what happened, one for each server it changed. */
+/** Formats a violation as a trace, with one line per action and one per changed server. */
 export function story(found: Found): string {
-  const lines = [`BROKEN  ${found.text}`, '', `The shortest way there, ${found.path.length} steps:`];
+  const lines = [`BROKEN  ${found.text}`, '', `Shortest path to the violation, ${found.path.length} steps:`];
   const first = found.path[0]?.world;
   if (first !== undefined) for (const server of first.servers) lines.push(`        ${serverLine(server)}`);
   found.path.forEach(({ action, world }, at) => {
@@ -21,7 +21,7 @@ function serverLine(server: Server): string {
   const { hardState, base } = server.disk;
   const status = server.core.status();
   const disk = `disk: term ${hardState.term} vote ${hardState.vote} log ${logWords(server.disk.keys, base.index)}`;
-  const orders = server.orders.length === 0 ? '' : `, ${server.orders.length} orders under way`;
+  const orders = server.orders.length === 0 ? '' : `, ${server.orders.length} orders in flight`;
   return `server ${server.id}: ${status.role}, term ${status.term}, vote ${status.vote}, log ${logWords(server.log, base.index)}, commit ${status.commit} | ${disk}${orders}`;
 }
 
@@ -38,7 +38,7 @@ function actionLine(action: Action, world: World): string {
     case 'elections':
       return `server ${action.server} starts an election`;
     case 'silences':
-      return `server ${action.server} hears nothing for an election timeout`;
+      return `server ${action.server} receives nothing for an election timeout`;
     case 'proposals':
       return `server ${action.server} is given command ${String.fromCharCode(97 + world.ledger.proposals)}`;
     case 'reads':
@@ -50,9 +50,9 @@ function actionLine(action: Action, world: World): string {
     case 'compactions':
       return `server ${action.server} compacts its log`;
     case 'crash':
-      return `server ${action.server} crashes and starts again; ${action.kept} of its ${world.servers[action.server - 1]?.orders.length} orders under way were on the disk`;
+      return `server ${action.server} crashes and restarts; ${action.kept} of its ${world.servers[action.server - 1]?.orders.length} orders in flight reached the disk`;
     case 'deliver':
-      return `${parcelWords(action.parcel)}${action.keep ? ', and will come once more' : ''}`;
+      return `${parcelWords(action.parcel)}${action.keep ? ', and will be delivered again' : ''}`;
     case 'break':
       return `the stream of the snapshot from ${action.server} to ${action.parcel.message.to} breaks`;
     case 'transfers':
@@ -60,9 +60,9 @@ function actionLine(action: Action, world: World): string {
     case 'changes':
       return `server ${action.server} is asked for membership change ${action.argument}`;
     case 'damages':
-      return `server ${action.server} crashes, and its disk has lost all behind entry ${action.argument}`;
+      return `server ${action.server} crashes, and its disk loses everything after entry ${action.argument}`;
     default:
-      throw new Error(`model: no words for ${action.type}`);
+      throw new Error(`model: no description for ${action.type}`);
   }
 }
 
@@ -73,7 +73,7 @@ function parcelWords(parcel: Parcel): string {
   return `${way} ${messageWords(message)}`;
 }
 
-/** A message as people write it; for the traces and for the scenario scripts. */
+/** Formats a message for traces and scenario scripts. */
 export function messageWords(message: Message, showEntry: (entry: Parameters<typeof keyOf>[0]) => string = (entry) => showKey(keyOf(entry))): string {
   const { term } = message;
   switch (message.type) {

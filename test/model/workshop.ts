@@ -23,14 +23,14 @@ import { configurationOf, type Disk, type Grant, honestShell, keyOf, OPTIONS, ty
 import { Numbers } from './numbers.js';
 import { Column, PairMap } from './tables.js';
 
-/** What one model is about. */
+/** The parameters of one model. */
 export interface Setting {
   readonly shell?: Shell;
   readonly servers: number;
   readonly bootstrap: Configuration;
-  /** Servers that differ in their names only are one. */
+  /** Merge worlds that differ only in server ids. */
   readonly symmetric: boolean;
-  /** Orders are done at once, in every turn: for models that are not about the disk. */
+  /** Writes complete immediately. For models that do not explore disk timing. */
   readonly promptDisk: boolean;
   readonly reads: boolean;
   readonly options?: Partial<RaftOptions>;
@@ -40,11 +40,11 @@ export interface Setting {
 const UNKNOWN: Configuration = { voters: [], outgoing: null, learners: [], witnesses: [], next: null, book: '' };
 const members = ({ voters, outgoing, learners }: Configuration): readonly number[] => [...voters, ...(outgoing ?? []), ...learners];
 
-/** Transitions are known by a code: choices below this (16 of each kind), then crashes by the orders they keep, then parcels by their number. */
+/** Transition codes: choices come first (16 of each kind), then crashes by the number of orders kept, then parcels by number. */
 export const CRASH_CODE = 256;
 export const PARCEL_CODE = 512;
 
-/** What a transition did, as bits. */
+/** Flags for the effects of a transition. */
 export const IDLE = 1; // it changed nothing and sent nothing
 export const LOG = 2;
 export const COMMIT = 4;
@@ -63,8 +63,8 @@ const columns = <Name extends string>(...names: Name[]): Record<Name, Column> =>
   Object.fromEntries(names.map((name) => [name, new Column()])) as Record<Name, Column>;
 
 /**
- * Makes servers, parcels and transitions, each once: equal ones have the same number, and what an event does to a server is done by the production
- * core once and then known. The columns hold what an exploration asks of them by the hundred million.
+ * Interns servers, parcels and transitions, so that equal ones share a number. The production core computes each transition once, and the result is cached. The
+ * columns hold the fields that an exploration reads most often.
  */
 export class Workshop {
   readonly shell: Shell;
@@ -78,7 +78,7 @@ export class Workshop {
   readonly lists: (readonly number[])[] = [];
   readonly grants: (readonly Grant[])[] = [];
   readonly faults: string[] = [];
-  /** `prefix`: the log up to commit. `log`, `machine`, `disk`, `prefix` are numbers of lists. `room`: may its log be compacted? */
+  /** `log`, `machine`, `disk` and `prefix` (the committed part of the log) are list numbers. `room` is 1 if the log can be compacted. */
   readonly server = columns(
     'term',
     'role',
@@ -116,7 +116,7 @@ export class Workshop {
     this.#hasher = new Hasher(OPTIONS.electionTicks, setting.reads, this.#options.leaseTicks > 0);
   }
 
-  /** Marks are set when a transition is made: so these are made anew. */
+  /** Also clears the cached transitions, because marks are set only when a transition is computed. */
   forgetMarks(): void {
     this.marks.clear();
     this.#transitions = new PairMap();
@@ -128,20 +128,20 @@ export class Workshop {
 
   isWitness = (id: number): boolean => this.bootstrap.witnesses.includes(id as ServerId);
 
-  fresh(id: number): number {
+  emptyServer(id: number): number {
     const none = { term: 0, vote: 0, commit: 0 } as HardState;
-    // Who does not belong to the cluster yet knows nothing of it.
+    // A server that has not joined yet has no configuration.
     const configuration = members(this.bootstrap).includes(id) ? this.bootstrap : UNKNOWN;
     const base: SnapshotMeta = { index: 0 as LogIndex, term: 0 as Term, configuration };
     return this.#intern(this.#boot(id, { hardState: none, base, keys: [], entries: [] }, 0));
   }
 
-  /** The number of the transition of a server under `code`; -1 where it has to be made. */
+  /** Returns the number of the server's cached transition for `code`, or -1 if it has not been computed. */
   known(server: number, code: number): number {
     return this.#transitions.get(server, code);
   }
 
-  /** The process dies and starts again. Of the orders under way the first `kept` are on the disk. */
+  /** Crashes and restarts a server. The first `kept` orders in flight reach the disk. */
   crash(number: number, kept: number): number {
     const server = this.servers[number] as Server;
     let { disk } = server;
@@ -149,11 +149,14 @@ export class Workshop {
     const lost = server.orders.slice(kept);
     if (lost.some(({ order }) => order.hardState !== null && order.hardState.vote !== 0)) this.marks.add('a crash lost a vote that was not synced');
     if (lost.some(({ order }) => order.entries.length > 0)) this.marks.add('a crash lost an entry that was not synced');
-    if (kept > 0) this.marks.add('a crash kept a write that nobody was told of');
+    if (kept > 0) this.marks.add('a crash kept an unacknowledged write');
     return this.#finish(number, CRASH_CODE + kept, this.#boot(server.id, disk, server.restarts + 1), null, true);
   }
 
-  /** It dies, and its disk has lost all entries behind `kept`, synced or not, but knows that it has (storage: term, vote and the end of the log stand elsewhere too). */
+  /**
+   * Crashes a server and drops all entries after `kept`, synced or not. The server detects the loss, because storage keeps a second copy of the term, the vote
+   * and the end of the log.
+   */
   damage(number: number, code: number, kept: number): number {
     const server = this.servers[number] as Server;
     const { hardState, base, keys, entries } = server.disk;
@@ -170,14 +173,14 @@ export class Workshop {
     return this.#finish(number, code, this.#boot(server.id, left, server.restarts + 1), null, true);
   }
 
-  /** What `act` (known by `code`) does to a server. */
+  /** Computes the transition that `act` causes on a server, and caches it under `code`. */
   make(number: number, code: number, act: (draft: Draft) => void): number {
     const draft = new Draft(this, this.servers[number] as Server, this.#effects);
     let thrown: string | null = null;
     try {
       act(draft);
     } catch (error) {
-      // By its name: a planted bug has modules of its own.
+      // Compare by name, because a planted bug loads its own copy of the class.
       if (!(error instanceof Error) || error.name !== 'InvariantError') throw error;
       thrown = `the core stops: ${error.message}`;
     }
@@ -230,7 +233,7 @@ export class Workshop {
     if (draft.grants.length > 0) flags |= GRANTS;
     if (after.core.status().removedAt > from.core.status().removedAt) flags |= REMOVED;
     if (draft.grants.some(({ granted }) => granted) && from.leads && from.core.status().configuration.outgoing !== null) {
-      this.marks.add('a read was granted while two majorities counted');
+      this.marks.add('a read was granted in a joint configuration');
     }
     if (draft.sent.some(({ message }) => message.type === 'appendRequest' && message.entries.length > 0 && this.isWitness(message.to))) flags |= WITNESSED;
     const { transition } = this;
@@ -262,8 +265,8 @@ export class Workshop {
     if ((from.disk.hardState.repair ?? null) !== null && (to.disk.hardState.repair ?? null) === null) this.marks.add('a damaged disk was repaired');
     let same = 0;
     while (same < to.log.length && same < from.log.length && from.log[same] === to.log[same]) same += 1;
-    if (same < to.log.length && same < from.log.length) this.marks.add('a log was cut and written anew');
-    if (from.log.slice(same).some((key) => configurationOf(key) !== null)) this.marks.add('a configuration was cut from a log');
+    if (same < to.log.length && same < from.log.length) this.marks.add('a log was truncated and rewritten');
+    if (from.log.slice(same).some((key) => configurationOf(key) !== null)) this.marks.add('a configuration was truncated from a log');
     const before = from.core.status().configuration;
     if (status.configuration === before) return;
     const { voters, outgoing } = status.configuration;
@@ -271,7 +274,7 @@ export class Workshop {
     if (voters.some((server) => before.learners.includes(server))) this.marks.add('a learner became a voter');
   }
 
-  /** The number of a list of keys. */
+  /** Interns a list of keys and returns its number. */
   list(keys: readonly number[]): number {
     const name = keys.join(' ');
     const known = this.#listNumbers.get(name);
@@ -307,7 +310,7 @@ export class Workshop {
     if (known !== undefined) {
       const one = picture(status);
       const other = picture((this.servers[known] as Server).core.status());
-      if (one !== other) draft.fault ??= `what encodes alike is alike: server ${status.id} is ${one}, and ${other}`;
+      if (one !== other) draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
       return known;
     }
     const made: Server = {
@@ -327,7 +330,7 @@ export class Workshop {
       follows: status.role === 'follower' ? status.leader : 0,
       commit: status.commit,
     };
-    if (made.orders.length > 15) throw new Error('model: more orders under way than a transition can name');
+    if (made.orders.length > 15) throw new Error('model: too many orders in flight to encode in a transition');
     this.servers.push(made);
     this.#serverNumbers.set(name, made.number);
     const { server } = this;
@@ -374,7 +377,7 @@ export class Workshop {
     return made;
   }
 
-  /** Two words for each permutation, fit to be added up. */
+  /** Returns two hash words per permutation, mixed so that they can be summed. */
   hashes(salt: number, put: (hasher: Hasher) => void): Int32Array {
     const words = new Int32Array(2 * this.permutations.length);
     this.permutations.forEach((permutation, at) => {
@@ -392,7 +395,7 @@ function mix(word: number): number {
   mixed = Math.imul(mixed ^ (mixed >>> 12), 0x297a2d39);
   return mixed ^ (mixed >>> 15);
 }
-/** What the core says of itself, but for what a model leaves out (see canonical.ts). */
+/** The core's status, without the details that a model omits (see canonical.ts). */
 function picture({ id, role, term, vote, leader, commit, applied, lastIndex, durableIndex, configuration, removedAt, halted }: Status): string {
   return JSON.stringify({ id, role, term, vote, leader, commit, applied, lastIndex, durableIndex, configuration, removedAt, halted });
 }

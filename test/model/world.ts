@@ -23,15 +23,15 @@ import {
 import { sentAhead, witnessCounts } from './witness-rules.js';
 
 /**
- * Three servers, what is on the wire between them, and a ledger. `open` takes a world, `count` says how many things may happen next, `take` makes one
- * happen: it gives the world that comes of it, or throws a Violation.
+ * A world is three servers, the parcels in transit between them, and a ledger. `open` loads a world and `count` returns the number of possible actions. `take`
+ * performs one, and produces the next world or throws a Violation.
  *
- * What introduces choice has a budget (ledger.ts); what answers it has none. A message that is lost is one that is never delivered.
+ * Spontaneous actions have a budget (ledger.ts). Reactions to them do not. A lost message is one that is never delivered.
  *
- * A world is a row of numbers: its servers, its ledger, and the parcels on the wire, ascending.
+ * A world is stored as a row of numbers: its servers, its ledger, and its parcels in ascending order.
  */
 
-/** Ways to go on. Those of a budget come last, each with the choice it spends. */
+/** Kinds of action. Those with a budget come last, each with the choice that it spends. */
 const PERSIST = 0;
 const DELIVER = 1;
 const DELIVER_KEEP = 2;
@@ -45,10 +45,10 @@ export type Action =
   | { readonly type: 'deliver'; readonly server: number; readonly parcel: Parcel; readonly keep: boolean }
   /** The stream of a snapshot breaks: its sender learns of it. */
   | { readonly type: 'break'; readonly server: number; readonly parcel: Parcel }
-  /** `argument`: the server that is to lead, the number of the target that is to be reached, or how many entries the disk keeps. */
+  /** `argument` is the next leader, the index of the membership target, or the number of entries that the disk keeps. */
   | { readonly type: Choice; readonly server: number; readonly argument: number };
 
-/** A world to look at. */
+/** A decoded world, for inspection. */
 export interface World {
   readonly servers: readonly Server[];
   readonly wire: readonly Parcel[];
@@ -83,10 +83,10 @@ const TIMEOUT_NOW = MESSAGE_TYPES.indexOf('timeoutNow');
 export class Model {
   readonly workshop: Workshop;
   readonly ledgers: Ledgers;
-  /** What a membership change may be asked to lead to. */
+  /** The possible targets of a membership change. */
   readonly targets: readonly Target[];
   readonly #count: number;
-  // PERF: the world at hand and the one that comes of it stand in arrays of this object; nothing is made for a step.
+  // PERF: the current and the next world live in reused arrays, so a step allocates nothing.
   readonly #servers: Int32Array;
   #ledger = 0;
   readonly #wire = new Int32Array(WIRE_MAX);
@@ -96,13 +96,13 @@ export class Model {
   readonly #ways = new Int32Array(4096);
   readonly #arguments = new Int32Array(4096);
   readonly #ats = new Int32Array(4096);
-  /** What `take` made: its length, its row, and the two words of its hash, equal for worlds that differ in the servers' names only. */
+  /** The result of `take`: the row, its length and its two hash words. Worlds that differ only in server ids have the same hash. */
   nextLength = 0;
   readonly next: Int32Array;
   a = 0;
   b = 0;
   readonly #hash: Int32Array;
-  readonly #told: number[] = [];
+  readonly #breakNotices: number[] = [];
   #twoLeadersSeen = false;
   #witnessCounted: boolean;
 
@@ -118,7 +118,7 @@ export class Model {
     this.next = new Int32Array(setting.servers + 1 + WIRE_MAX);
   }
 
-  /** What was seen so far is forgotten: the beginning of a family proves nothing about its exploration. */
+  /** Clears the marks, so that events in a family's opening do not count for its exploration. */
   forgetMarks(): void {
     this.workshop.forgetMarks();
     this.#twoLeadersSeen = false;
@@ -132,7 +132,7 @@ export class Model {
 
   /** The world in which every server starts for the first time. */
   first(budget: Ledger['budget']): Int32Array {
-    const servers = Array.from({ length: this.#count }, (_, at) => this.workshop.fresh(at + 1));
+    const servers = Array.from({ length: this.#count }, (_, at) => this.workshop.emptyServer(at + 1));
     const ledger = this.ledgers.add({
       budget,
       proposals: 0,
@@ -146,7 +146,7 @@ export class Model {
     return Int32Array.from([...servers, ledger]);
   }
 
-  /** The same world with other choices left. */
+  /** The same world with a different budget. */
   withBudget(world: Int32Array, budget: Ledger['budget']): Int32Array {
     const copy = world.slice();
     copy[this.#count] = this.ledgers.add({ ...this.ledgers.at(copy[this.#count] as number), budget });
@@ -162,7 +162,7 @@ export class Model {
     };
   }
 
-  /** Takes the world that begins at `at`. */
+  /** Loads the world that begins at offset `at`. */
   open(row: Int32Array, at: number, length: number): void {
     const { workshop } = this;
     const words = this.#sums.length;
@@ -185,7 +185,7 @@ export class Model {
     this.#least();
   }
 
-  /** How many ways there are on. */
+  /** The number of possible actions. */
   count(): number {
     const { server: column, parcel } = this.workshop;
     const servers = this.#servers;
@@ -241,7 +241,7 @@ export class Model {
     this.#waysCount += 1;
   }
 
-  /** In words. */
+  /** Decodes an action. */
   action(ordinal: number): Action {
     const way = this.#ways[ordinal] as number;
     const server = (this.#ats[ordinal] as number) + 1;
@@ -253,7 +253,7 @@ export class Model {
     return way === BREAK ? { type: 'break', server, parcel } : { type: 'deliver', server, parcel, keep: way === DELIVER_KEEP };
   }
 
-  /** False: nothing comes of it. Whatever could follow could follow without it: a message stays where it is, a choice is not spent. */
+  /** Returns false if the action has no effect. Skipping it loses no behaviour, because the message or the budget stays available. */
   take(ordinal: number): boolean {
     const { workshop, ledgers } = this;
     const way = this.#ways[ordinal] as number;
@@ -304,7 +304,7 @@ export class Model {
     if (way === DELIVER || way === DELIVER_KEEP) code = PARCEL_CODE + (this.#wire[argument] as number);
     else if (way === PERSIST) code = 240 + Math.min(argument, 15);
     else if (way === CRASH) code = CRASH_CODE + argument;
-    else if (way === BREAK) code = PARCEL_CODE + this.#toldOf(this.#wire[argument] as number);
+    else if (way === BREAK) code = PARCEL_CODE + this.#breakNoticeOf(this.#wire[argument] as number);
     else {
       code = (way - CHOOSE) * 16 + argument;
       if (way === CHOOSE + PROPOSALS) code += Math.min(this.#proposal(), 15);
@@ -318,12 +318,12 @@ export class Model {
 
   #proposal = (): number => (this.ledgers.proposals.words[this.#ledger] as number) + 1;
 
-  /** What a way on is for the server. */
+  /** Applies an action to the server. */
   #act(draft: Draft, way: number, argument: number): void {
     const { parcels } = this.workshop;
     if (way === PERSIST) draft.persist(argument);
     else if (way === DELIVER || way === DELIVER_KEEP) draft.deliver(parcels[this.#wire[argument] as number] as Parcel);
-    else if (way === BREAK) draft.deliver(parcels[this.#toldOf(this.#wire[argument] as number)] as Parcel);
+    else if (way === BREAK) draft.deliver(parcels[this.#breakNoticeOf(this.#wire[argument] as number)] as Parcel);
     else {
       const chosen = way - CHOOSE;
       if (chosen === ELECTIONS) draft.event({ type: 'campaign' });
@@ -338,17 +338,17 @@ export class Model {
     }
   }
 
-  /** A snapshot that breaks off: what its sender is told. */
-  #toldOf(number: number): number {
-    const known = this.#told[number];
+  /** The parcel that reports a broken snapshot stream to its sender. */
+  #breakNoticeOf(number: number): number {
+    const known = this.#breakNotices[number];
     if (known !== undefined) return known;
     const { message } = this.workshop.parcels[number] as Parcel;
     const told = this.workshop.wrap('sent', { ...message, from: message.to, to: message.from } as Parcel['message'], null, false).number;
-    this.#told[number] = told;
+    this.#breakNotices[number] = told;
     return told;
   }
 
-  /** The promises that take more than one server to see. The server at `at` is `to` now. Gives the ledger with what became known. */
+  /** Checks the rules that span several servers, after the server at `at` has become `to`. Returns the updated ledger. */
   #check(old: number, at: number, to: number, flags: number): number {
     const { workshop, ledgers } = this;
     const { server: column } = workshop;
@@ -363,14 +363,14 @@ export class Model {
         if (other !== at && !ledgers.match(log, column.log.words[servers[other] as number] as number)) throw this.#mismatch(at, other);
       }
     }
-    let news = false;
+    let commitAdvanced = false;
     if ((flags & COMMIT) !== 0) {
       const prefix = column.prefix.words[to] as number;
       const committed = ledgers.committed.words[ledger] as number;
       if ((column.commit.words[to] as number) > (ledgers.committedCount.words[ledger] as number)) {
         if (!ledgers.begins(committed, prefix)) throw this.#contradiction('state machine safety', ledger, to);
         ledger = ledgers.commit(ledger, prefix, term);
-        news = true;
+        commitAdvanced = true;
       } else if (!ledgers.begins(prefix, committed)) throw this.#contradiction('state machine safety', ledger, to);
     }
     const committed = ledgers.committed.words[ledger] as number;
@@ -379,8 +379,8 @@ export class Model {
       throw this.#contradiction('state machine safety', ledger, to, machine);
     }
     if ((flags & REMOVED) !== 0) this.#removed(ledger, to);
-    if (news || (flags & DISK) !== 0) this.#quorum(ledger);
-    if (news || (flags & TOOK_LEAD) !== 0) {
+    if (commitAdvanced || (flags & DISK) !== 0) this.#quorum(ledger);
+    if (commitAdvanced || (flags & TOOK_LEAD) !== 0) {
       for (let one = 0; one < this.#count; one += 1) {
         const number = servers[one] as number;
         if (column.role.words[number] !== LEADER) continue;
@@ -401,7 +401,7 @@ export class Model {
     }
   }
 
-  /** What a removed server believes is committed, and leaves it out (trap A58). */
+  /** A server may consider itself removed only if a committed configuration excludes it (trap A58). */
   #removed(ledger: number, number: number): void {
     const { id, core } = this.workshop.servers[number] as Server;
     const { removedAt } = core.status();
@@ -421,7 +421,7 @@ export class Model {
     if (this.ledgers.onQuorum(ledger, this.#disks)) {
       if (!this.#witnessCounted && witnessCounts(this.workshop, this.#servers, this.ledgers.at(ledger).committed)) {
         this.#witnessCounted = true;
-        this.workshop.marks.add('one full server and the witness held what is committed');
+        this.workshop.marks.add('a commit relied on one full server and the witness');
       }
       return;
     }
@@ -443,7 +443,7 @@ export class Model {
     return new Violation(`${rule}: committed is ${keys(committed)}, server ${server.id} (term ${server.term}) has ${keys(held ?? server.log)}`);
   }
 
-  /** The row of the world that is reached, and its hash. The changed server is in its place already. */
+  /** Builds the next world's row and hash. The changed server is already in place. */
   #build(ledger: number, transition: number, gone: number, from: number, to: number): void {
     const { workshop, ledgers } = this;
     const { next } = this;
@@ -485,12 +485,12 @@ export class Model {
       next[hole] = number;
       length += 1;
     }
-    if (length > next.length - 8) throw new Error('model: too much on the wire');
+    if (length > next.length - 8) throw new Error('model: too many parcels in transit');
     this.nextLength = length;
     this.#least();
   }
 
-  /** The least of the hashes under all permutations. */
+  /** The minimum of the hashes under all permutations. */
   #least(): void {
     const hash = this.#hash;
     let a = hash[0] as number;
@@ -506,9 +506,9 @@ export class Model {
   }
 
   /**
-   * Can it never have an effect again? Such a parcel is taken off the wire: worlds that differ in it only are one. What is on the disk counts here, not
-   * what a crash could undo. An answer of an older term is dropped by its receiver; one to a candidacy or a leadership ends with that, because nobody is
-   * a candidate twice in a term that its disk holds; and a pre-vote moves nothing when nobody asks any more.
+   * Whether a parcel can never have an effect again. Such parcels are dropped, so that more worlds are equal. Only durable state is considered, since a crash
+   * could undo the rest. A receiver ignores responses from older terms. A response to a candidate or leader expires with that role, because no server campaigns
+   * twice in a durable term. A pre-vote has no effect once no server can campaign.
    */
   #isSpent(number: number, campaigns: boolean): boolean {
     const { parcel, server: column } = this.workshop;
@@ -544,7 +544,7 @@ function subtract(sums: Int32Array, words: Int32Array, from: number): void {
   for (let at = 0; at < sums.length; at += 1) sums[at] = ((sums[at] as number) - (words[from + at] as number)) | 0;
 }
 
-/** A follower stops believing in its leader; a leader that hears nobody steps down. What a leader sends meanwhile is lost. */
+/** A follower forgets its leader, and a leader without responses steps down. Messages that a leader sends meanwhile are lost. */
 function passElectionTimeout(draft: Draft): void {
   draft.muted = draft.core?.isLeader === true;
   draft.lapsed = true;

@@ -1,6 +1,6 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
-/** Bugs in what tasks ask for beside their work, one for each rule of the simulation's checker of it (test/sim/checkers/asked.ts). */
+/** Bugs in task options, one for each rule in test/sim/checkers/asked.ts. */
 export const ASKED: readonly Mutant[] = [
   mutant(
     'delay-forgotten',
@@ -12,7 +12,7 @@ export const ASKED: readonly Mutant[] = [
   ),
   mutant(
     'begins-too-late',
-    'a task begins though its startBefore is over',
+    'a task starts although its startBefore has passed',
     'src/cluster/state/deadlines.ts',
     'const mustBegin = startBefore !== 0 && ',
     'const mustBegin = startBefore < 0 && ',
@@ -20,7 +20,7 @@ export const ASKED: readonly Mutant[] = [
   ),
   mutant(
     'begun-only-if-it-said-so',
-    'a task whose first attempt was over before its worker said that it runs counts as one that has not begun',
+    'a task counts as not started if its first attempt ended before it was reported as running',
     'src/cluster/state/deadlines.ts',
     "startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned')",
     'startedAtMs !== null',
@@ -38,7 +38,7 @@ export const ASKED: readonly Mutant[] = [
   },
   mutant(
     'key-free-too-early',
-    'a unique key that stays taken for a time is free when its task has ended',
+    'a unique key with a hold time is freed as soon as its task finishes',
     'src/cluster/state/uniques.ts',
     '(holder.kept !== null && holder.kept.untilMs <= nowMs)',
     'holder.kept !== null',
@@ -46,7 +46,7 @@ export const ASKED: readonly Mutant[] = [
   ),
   mutant(
     'retry-does-nothing',
-    'a retry of a failed task is answered, and nothing follows',
+    'a retry of a failed task is acknowledged but has no effect',
     'src/cluster/rules/retry.ts',
     '  state.counts[finished.state]--;\n',
     "  if (finished.state === 'failed') return { code: 'ok', revision: index };\n  state.counts[finished.state]--;\n",
@@ -54,7 +54,7 @@ export const ASKED: readonly Mutant[] = [
   ),
   mutant(
     'list-misses-what-is-tried-again',
-    'a task that somebody has tried again while a list reads the alive ones is in neither part of it',
+    'a task that is retried while a list reads the unfinished tasks is missing from the list',
     'src/manager/api/handlers/list-tasks.ts',
     'queuedSeq: position.queuedSeq, finishedSeq',
     'queuedSeq: source.live().queuedSeq, finishedSeq',

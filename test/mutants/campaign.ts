@@ -9,21 +9,21 @@ export interface Asked extends Verdict {
 
 export interface Result {
   readonly mutant: Mutant;
-  /** The first named checker that saw it; null: it survived. */
+  /** The first of its checkers that detected it, or null if it survived. */
   readonly killedBy: string | null;
   readonly asked: readonly Asked[];
-  /** From putting it in to the verdict that killed it. */
+  /** The time from applying the mutant to the verdict that killed it. */
   readonly ms: number;
 }
 
 export interface CampaignOptions {
-  /** Scratch: one folder a job is made in it. */
+  /** A scratch directory, which gets one folder per job. */
   readonly directory: string;
   readonly jobs: number;
-  /** Asks every checker of a mutant, not only until the first has seen it. */
+  /** Run all of a mutant's checkers instead of stopping at the first that detects it. */
   readonly every: boolean;
   readonly control: boolean;
-  readonly tell: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 export interface Campaign {
@@ -34,8 +34,8 @@ export interface Campaign {
 }
 
 /**
- * Every mutant, each in a copy of the compiled tree. First the control: the same checkers in the same harness with nothing broken must be green.
- * Throws where a mutant does not apply, a checker does not exist, or the control is not green: then the run proves nothing.
+ * Runs every mutant in a copy of the compiled tree. A control run comes first: the same checkers must pass on unmodified code.
+ * Throws if a mutant does not apply, a checker does not exist or the control fails, because the run would then prove nothing.
  */
 export async function campaign(mutants: readonly Mutant[], options: CampaignOptions): Promise<Campaign> {
   const startedMs = performance.now();
@@ -47,14 +47,14 @@ export async function campaign(mutants: readonly Mutant[], options: CampaignOpti
     const result = await judge(slot, mutant, options.every);
     const said = result.asked.map((one) => `[${one.checker}: ${one.kind}${one.text === '' ? '' : `, ${one.text}`}]`).join(' ');
     const by = result.killedBy === null ? `SURVIVED ${said}` : `killed by ${result.killedBy}${options.every ? ` ${said}` : ''}`;
-    options.tell(`${done}/${mutants.length} ${mutant.id}: ${by}, ${(result.ms / 1000).toFixed(1)} s`);
+    options.log(`${done}/${mutants.length} ${mutant.id}: ${by}, ${(result.ms / 1000).toFixed(1)} s`);
     return result;
   });
   const survivors = results.filter((result) => result.killedBy === null).map((result) => result.mutant.id);
   return { control, results, survivors, ms: Math.round(performance.now() - startedMs) };
 }
 
-/** What does not fit the tree any more: texts that are not there, checkers that are not. */
+/** Lists the mutants whose source text or checkers no longer exist. */
 export function faultsOf(mutants: readonly Mutant[]): string[] {
   const wrong: string[] = [];
   const attempt = (look: () => unknown): void => {
@@ -75,15 +75,17 @@ export function faultsOf(mutants: readonly Mutant[]): string[] {
   return wrong;
 }
 
-async function controlRun(slots: readonly Slot[], checkers: readonly Checker[], { tell }: CampaignOptions): Promise<Asked[]> {
+async function controlRun(slots: readonly Slot[], checkers: readonly Checker[], { log }: CampaignOptions): Promise<Asked[]> {
   const asked = await inSlots(slots, checkers, async (slot, checker, done) => {
     const verdict = await ask(slot, checker);
-    tell(`control ${done}/${checkers.length} ${checkerText(checker)}: ${verdict.kind}, ${(verdict.ms / 1000).toFixed(1)} s`);
+    log(`control ${done}/${checkers.length} ${checkerText(checker)}: ${verdict.kind}, ${(verdict.ms / 1000).toFixed(1)} s`);
     return { checker: checkerText(checker), ...verdict };
   });
   const red = asked.filter((one) => one.kind !== 'green');
   if (red.length > 0)
-    throw new Error(`the control is not green, so no mutant can be judged: ${red.map((one) => `${one.checker}: ${one.kind} ${one.text}`).join('; ')}`);
+    throw new Error(
+      `the checkers fail on unmodified code, so no mutant can be tested: ${red.map((one) => `${one.checker}: ${one.kind} ${one.text}`).join('; ')}`,
+    );
   return asked;
 }
 
@@ -98,10 +100,10 @@ async function judge(slot: Slot, mutant: Mutant, every: boolean): Promise<Result
     const verdict = await ask(slot, checker);
     asked.push({ checker: checkerText(checker), ...verdict });
     if (killedBy === null) ms = Math.round(performance.now() - startedMs);
-    // What hangs under the named check does not pass it: that is a verdict too, and is told as such.
+    // A hang also counts as a kill, and is reported as a hang.
     if (killedBy === null && (verdict.kind === 'seen' || verdict.kind === 'hung')) killedBy = checkerText(checker);
   }
-  slot.mend();
+  slot.restore();
   return { mutant, killedBy, asked, ms };
 }
 

@@ -1,7 +1,7 @@
 import type { ProfileName } from '../sim/profiles.js';
 import { runSeed } from '../sim/run.js';
 
-/** Seeds 1..n of a profile until a checker complains; the last line names it. A child process of the mutants. */
+/** A child process of the mutation run. Runs seeds 1..n of a profile until a checker fails. The last line of output names that checker. */
 const [profile, seeds] = process.argv.slice(2) as [ProfileName, string];
 let said: { named: string | null; text: string } = { named: null, text: `${seeds} seeds` };
 for (let seed = 1; seed <= Number(seeds) && said.named === null; seed += 1) {

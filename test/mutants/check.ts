@@ -6,25 +6,25 @@ import { type Checker, checkerText, type ModelChecker, type SimChecker, type Uni
 import type { Slot } from './slot.js';
 
 export interface Verdict {
-  /** green: it saw nothing. seen: the checker itself named the bug. hung: it never came to an end. other: something else broke. */
+  /** green: the checker passed. seen: it detected the bug. hung: it timed out. other: something else failed. */
   readonly kind: 'green' | 'seen' | 'hung' | 'other';
-  /** What it said, in a line. */
+  /** A one-line summary of its output. */
   readonly text: string;
   readonly ms: number;
 }
 
 const LIMIT_MS: Record<Checker['kind'], number> = { unit: 180_000, model: 180_000, sim: 240_000 };
 
-/** Asks one checker about the tree in `slot`. */
+/** Runs one checker on the tree in `slot`. */
 export async function ask(slot: Slot, checker: Checker): Promise<Verdict> {
   const startedMs = performance.now();
   const verdict = await (checker.kind === 'unit' ? askUnit(slot, checker) : checker.kind === 'model' ? askModel(slot, checker) : askSim(slot, checker));
   return { ...verdict, ms: Math.round(performance.now() - startedMs) };
 }
 
-type Said = Omit<Verdict, 'ms'>;
+type Finding = Omit<Verdict, 'ms'>;
 
-async function askUnit(slot: Slot, checker: UnitChecker): Promise<Said> {
+async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
   const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, { TAP_GREP: `/^${escaped(checker.name)}/` });
   if (run === null) return HUNG;
   const results = [...run.stdout.matchAll(/^(ok|not ok) \d+ - (.*)$/gm)].filter((line) => (line[2] as string).startsWith(checker.name));
@@ -33,16 +33,16 @@ async function askUnit(slot: Slot, checker: UnitChecker): Promise<Said> {
   return run.code === 0 ? { kind: 'green', text: '' } : { kind: 'other', text: lastLine(run.stderr || run.stdout) };
 }
 
-async function askModel(slot: Slot, checker: ModelChecker): Promise<Said> {
+async function askModel(slot: Slot, checker: ModelChecker): Promise<Finding> {
   return judged(await child(slot.script('test/mutants/check-model.js'), [checker.family], LIMIT_MS.model), checker.rules);
 }
 
-async function askSim(slot: Slot, checker: SimChecker): Promise<Said> {
+async function askSim(slot: Slot, checker: SimChecker): Promise<Finding> {
   return judged(await child(slot.script('test/mutants/check-sim.js'), [checker.profile, String(checker.seeds)], LIMIT_MS.sim), checker.checkers);
 }
 
-/** The last line of such a child is {"named": ..., "text": ...}; named null: nothing was found. */
-function judged(run: Run | null, expected: readonly string[]): Said {
+/** The child's last line is {"named": ..., "text": ...}, where `named` is null if nothing was found. */
+function judged(run: Run | null, expected: readonly string[]): Finding {
   if (run === null) return HUNG;
   const line = run.stdout.trimEnd().split('\n').at(-1) ?? '';
   let said: { readonly named: string | null; readonly text: string };
@@ -56,7 +56,7 @@ function judged(run: Run | null, expected: readonly string[]): Said {
   return { kind: expected.includes(said.named) ? 'seen' : 'other', text };
 }
 
-const HUNG: Said = { kind: 'hung', text: 'it did not come to an end' };
+const HUNG: Finding = { kind: 'hung', text: 'timed out' };
 
 interface Run {
   readonly code: number | null;
@@ -64,7 +64,7 @@ interface Run {
   readonly stderr: string;
 }
 
-/** Null: it was ended after `limitMs`. */
+/** Resolves with null if the child was killed after `limitMs`. */
 function child(script: string, args: readonly string[], limitMs: number, env: Record<string, string> = {}): Promise<Run | null> {
   return new Promise((resolve, reject) => {
     const running = spawn(process.execPath, [script, ...args], { stdio: ['ignore', 'pipe', 'pipe'], env: { ...cleanEnv(), ...env } });
@@ -89,26 +89,26 @@ function child(script: string, args: readonly string[], limitMs: number, env: Re
   });
 }
 
-/** What a test runner above us has set is not for our children. */
+/** The environment without the variables set by an enclosing test runner. */
 function cleanEnv(): NodeJS.ProcessEnv {
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^TAP|^NODE_TEST|^NODE_V8|^SEEDS$/.test(name)));
 }
 
 const titles: { readonly file: string; readonly name: string }[] = [];
 
-/** The compiled file of the one test whose name begins so. */
+/** The compiled file of the only test whose title starts with the checker's name. */
 export function fileOf(checker: UnitChecker): string {
   if (checker.file !== null) return checker.file.replace(/\.ts$/, '.js');
   if (titles.length === 0) titles.push(...testTitles());
   const found = titles.filter(({ name }) => name.startsWith(checker.name));
   if (found.length !== 1) {
     const where = found.map(({ file, name }) => `${file}: ${name}`).join('; ') || 'none';
-    throw new Error(`a checker is named by the beginning of one test's name; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`);
+    throw new Error(`a checker's name must be the beginning of exactly one test title; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`);
   }
   return (found[0] as { file: string }).file.replace(/\.ts$/, '.js');
 }
 
-/** Every test of the sources, as far as its name is a plain text. */
+/** Every test in the sources whose title is a literal. */
 export function testTitles(): { readonly file: string; readonly name: string }[] {
   const root = packageRoot();
   const files = readdirSync(join(root, 'test'), { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.test.ts'));
@@ -123,13 +123,13 @@ export function testTitles(): { readonly file: string; readonly name: string }[]
 const escaped = (text: string): string => text.replace(/[.*+?^${}()|[\]\\/]/g, '\\$&');
 const lastLine = (text: string): string => text.trimEnd().split('\n').slice(-6).join(' | ').slice(0, 300);
 
-/** The innermost thing that was not as it should be. */
+/** The innermost failed assertion. */
 function firstReason(tap: string): string {
   const lines = [...tap.matchAll(/^ +not ok \d+ - (.*)$/gm)].map((match) => match[1] as string);
   return (lines[0] ?? '').replace(/ # time=.*$/, '').slice(0, 200);
 }
 
-/** What the whole run needs, each once, for the control. */
+/** The distinct checkers of the whole run, for the control. */
 export function distinct(checkers: Iterable<Checker>): Checker[] {
   const seen = new Map<string, Checker>();
   for (const checker of checkers) {

@@ -1,10 +1,10 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
-/** Bugs in who is let in by the dashboard, and in what it tells. */
+/** Bugs in the dashboard's access control and figures. */
 export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'cookie-for-any-port',
-    'a page of another port of the same host reads with the cookie of whoever looks at it',
+    "a page on another port of the same host can read data with the viewer's cookie",
     'src/manager/api/http/session.ts',
     "(site !== undefined && site !== 'same-origin' && site !== 'none')",
     'false',
@@ -12,7 +12,7 @@ export const DASHBOARD: readonly Mutant[] = [
   ),
   mutant(
     'doorway-without-a-cookie',
-    'everybody on this machine can use the token of whoever runs quorate dashboard',
+    'any local user can use the token of the user who runs quorate dashboard',
     'src/cli/watch/doorway.ts',
     'if (!this.#isAllowed(headers))',
     'if (headers.host === undefined)',
@@ -20,7 +20,7 @@ export const DASHBOARD: readonly Mutant[] = [
   ),
   mutant(
     'ended-twice',
-    'tasks that ended are counted again whenever somebody looks',
+    'finished tasks are counted again on every request',
     'src/manager/api/handlers/overview/ended-counts.ts',
     '      this.#last = Math.max(to, this.#last + 1);',
     '      this.#last = Math.max(to, this.#last + 1);\n      this.#first = this.#last + 1;',
@@ -28,7 +28,7 @@ export const DASHBOARD: readonly Mutant[] = [
   ),
   mutant(
     'start-by-the-whole-backlog',
-    'the estimate of a start takes a task for the last of its like',
+    'the start estimate assumes that a task is the last among similar tasks',
     'src/scheduler/estimate.ts',
     'countBefore(requirement, spec.priority, queuedSeq) + 1',
     'requirement.placeable',
@@ -36,7 +36,7 @@ export const DASHBOARD: readonly Mutant[] = [
   ),
   mutant(
     'quiet-hours-slow-a-queue',
-    'the estimate of a start counts the time in which nothing waited',
+    'the start estimate includes time in which no task was waiting',
     'src/scheduler/estimate.ts',
     'busyMs(counted, waitingSinceMs(like), nowMs)',
     'nowMs - (counted.at(-1) as Run).startedMs',

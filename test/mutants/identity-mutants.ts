@@ -1,6 +1,6 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
-/** Bugs of who a manager is: founding, replacing a disk, old copies of disks, eras (docs/decisions/0011-who-a-manager-is.md). */
+/** Bugs in manager identity: founding, disk replacement, old copies of disks, eras (docs/decisions/0011-who-a-manager-is.md). */
 
 const DECIDE = 'src/manager/founding/decide.ts';
 const REQUESTS = 'src/manager/members/requests.ts';
@@ -11,7 +11,7 @@ const STARTS = 'src/manager/peers/starts.ts';
 const founding: readonly Mutant[] = [
   mutant(
     'founds-beside-a-silent-manager',
-    'a cluster is founded before all have answered: the silent one may remember another',
+    'a cluster is founded before all managers have answered, although the silent one may belong to another cluster',
     DECIDE,
     'if (silent.length > 0)',
     'if (silent.length > 1)',
@@ -43,7 +43,7 @@ const founding: readonly Mutant[] = [
   ),
   mutant(
     'work-before-three-vote',
-    'the founder takes tasks while its disk is the only one that holds them',
+    'the founder accepts tasks while only its own disk holds them',
     'src/manager/replica/replica.ts',
     'if (votersWanted > 0)',
     'if (votersWanted > 3)',
@@ -79,7 +79,7 @@ const replacing: readonly Mutant[] = [
   ),
   mutant(
     'replaced-with-too-few-voters',
-    'a disk is replaced while the voters that are left are no majority',
+    'a disk is replaced although the remaining voters are not a majority',
     REQUESTS,
     'if (configuration.voters.includes(id) && reachable < majority(configuration.voters.length))',
     'if (configuration.voters.includes(id) && reachable < 1)',
@@ -87,7 +87,7 @@ const replacing: readonly Mutant[] = [
   ),
   mutant(
     'counts-on-a-voter-that-lags',
-    'a rolling restart goes on while the manager that was restarted last still copies the state: nothing is acknowledged until it has it',
+    'a rolling restart continues while the last restarted manager is still copying the state, which blocks all writes',
     REQUESTS,
     'id !== entry.id && facts.isCaughtUp(id)',
     'id !== entry.id && facts.isReachable(id)',
@@ -95,7 +95,7 @@ const replacing: readonly Mutant[] = [
   ),
   mutant(
     'server-id-used-again',
-    'a new disk gets the id of one that was removed, whose word still counts',
+    'a new disk reuses the id of a removed one, whose votes and acknowledgements still count',
     REQUESTS,
     'nextId: expected ? book.nextId : serverId(id + 1)',
     'nextId: book.nextId',
@@ -103,7 +103,7 @@ const replacing: readonly Mutant[] = [
   ),
   mutant(
     'even-number-of-voters',
-    'the second manager votes at once: if either of the two is down, nothing goes on',
+    'the second manager becomes a voter at once, so the cluster stalls if either of the two is down',
     RECONCILE,
     'const missing = result.length % 2 === 0 ? 1 : 2;',
     'const missing = 1;',
@@ -111,7 +111,7 @@ const replacing: readonly Mutant[] = [
   ),
   mutant(
     'replaced-disk-keeps-its-place',
-    'a disk whose place was taken stays in the address book, and is let in again',
+    'a replaced disk stays in the address book and is admitted again',
     RECONCILE,
     'const stay = managers.filter(({ id }) => !isReplaced(id));',
     'const stay = managers;',
@@ -122,7 +122,7 @@ const replacing: readonly Mutant[] = [
 const meeting: readonly Mutant[] = [
   mutant(
     'replaced-server-let-in',
-    'a server that was replaced or removed is taken for a member when it comes back',
+    'a replaced or removed server is treated as a member when it returns',
     CHECK_PEER,
     'if (members.entry(server) === null) {',
     'if (members.entry(server) === null && !wasRemoved(members.book, server)) {',
@@ -130,7 +130,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'rolled-back-disk-let-in',
-    'a disk that was put back from an old copy votes and acknowledges again',
+    'a disk restored from an old copy votes and acknowledges again',
     STARTS,
     "if (start.number < known.number) return 'older';",
     '',
@@ -148,7 +148,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'later-starts-kept-to-itself',
-    'a manager that missed the later start of a disk is told of it, and lets an old copy in all the same',
+    "a manager learns of a disk's later start from a peer, but still admits an old copy",
     STARTS,
     'const isNewer = known === undefined || start.number > known.number;',
     'const isNewer = known === undefined;',
@@ -156,7 +156,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'two-copies-stay-connected',
-    'two managers have each let in another copy of one disk, hear of it, and keep them',
+    'two managers learn that they have admitted different copies of one disk, but keep them',
     STARTS,
     'if (!isNewer && !isOther) continue;',
     'if (!isNewer) continue;',
@@ -164,7 +164,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'cursor-of-another-era',
-    'a list goes on at a place that meant something else before the recovery',
+    'a list resumes from a cursor that meant something else before the recovery',
     'src/manager/api/handlers/cursors.ts',
     'const ours = eraText(era);',
     "const ours = cursor.split(':', 1)[0] ?? '';",
@@ -172,7 +172,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'workers-keep-the-new-era-to-themselves',
-    'managers of an old era, cut off from the new one, are not told of it by the workers that know',
+    'workers do not report the new era to isolated managers of an old era',
     'src/worker/line/lines.ts',
     'this.cluster = cluster;',
     '',
@@ -180,7 +180,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'older-era-let-in',
-    'a manager of the era before the recovery is taken for a member',
+    'a manager from the era before the recovery is treated as a member',
     CHECK_PEER,
     "if (order === 'older')",
     "if (order === 'older' && era.number === 0)",
@@ -188,7 +188,7 @@ const meeting: readonly Mutant[] = [
   ),
   mutant(
     'newer-era-ignored',
-    'a manager hears that its era is over, and goes on',
+    'a manager learns that its era is over, but keeps running',
     CHECK_PEER,
     "if (order === 'newer') {",
     "if (order === 'newer' && era.number === 0) {",

@@ -1,6 +1,6 @@
 import { type Mutant, mutant, unit } from './mutant.js';
 
-/** Bugs in what only a leader does, and in what it answers to writers and readers. */
+/** Bugs in the leader's duties and in its responses to writes and reads. */
 export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'outcome-of-another',
@@ -21,7 +21,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   ),
   mutant(
     'heard-in-the-future',
-    'what is read behind a stall, before the stall is noticed, makes a lease longer by the length of the stall',
+    'a heartbeat read after a stall, before the stall is detected, extends a lease by the length of the stall',
     'src/manager/leadership/liveness.ts',
     'if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;',
     'if (lease.heardMs > hearingMs) break;',
@@ -37,7 +37,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   ),
   mutant(
     'time-stands-still-between-leaders',
-    'a new leader goes on from the last entry of the log, however old it is',
+    'a new leader continues from the time of the last log entry, however old it is',
     'src/manager/leadership/cluster-clock.ts',
     'Math.max(stateMs, inheritedMs ?? 0)',
     'stateMs',
@@ -61,7 +61,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   ),
   mutant(
     'silence-dies-with-the-leader',
-    'a new leader knows of no node that had fallen silent',
+    'a new leader does not know which nodes had already fallen silent',
     'src/manager/leadership/inheritance.ts',
     'nowMs - this.receivedMs > withinMs ? NONE',
     'nowMs - this.receivedMs >= 0 ? NONE',

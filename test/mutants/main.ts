@@ -8,8 +8,8 @@ import { MUTANTS } from './mutants.js';
 
 const USAGE = `usage: node dist/test/mutants/main.js [--only ID,ID] [--every] [--jobs 2] [--no-control] [--write] [--list]
   --only        mutants whose id contains one of these
-  --every       ask all checkers of a mutant, not only until the first has seen it
-  --no-control  do not run the checkers on the honest tree first
+  --every       run all checkers of a mutant, even after one has detected it
+  --no-control  do not run the checkers on unmodified code first
   --write       write bench/results/mutants.json`;
 
 async function main(): Promise<number> {
@@ -36,10 +36,10 @@ async function main(): Promise<number> {
     return 0;
   }
   const jobs = Number(values.jobs);
-  if (!Number.isInteger(jobs) || jobs < 1) throw new Error(`--jobs wants a whole number, got ${values.jobs}`);
+  if (!Number.isInteger(jobs) || jobs < 1) throw new Error(`--jobs must be a whole number, got ${values.jobs}`);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   try {
-    const done = await campaign(mutants, { directory, jobs, every: values.every, control: !values['no-control'], tell: progress });
+    const done = await campaign(mutants, { directory, jobs, every: values.every, control: !values['no-control'], log: progress });
     report(done);
     if (values.write) writeResult('mutants', json(done));
     return done.survivors.length === 0 ? 0 : 1;
@@ -51,7 +51,7 @@ async function main(): Promise<number> {
 function report({ control, results, survivors, ms }: Campaign): void {
   printTable(
     'mutants',
-    ['mutant', 'killed by', 's', 'what it said'],
+    ['mutant', 'killed by', 's', 'message'],
     results.map(({ mutant, killedBy, asked, ms: took }) => {
       const killer = asked.find((one) => one.checker === killedBy);
       return [mutant.id, killedBy?.slice(0, 60) ?? 'NOBODY', (took / 1000).toFixed(1), (killer?.text ?? '').slice(0, 70)];
@@ -59,7 +59,7 @@ function report({ control, results, survivors, ms }: Campaign): void {
   );
   const controlMs = control.reduce((sum, one) => sum + one.ms, 0);
   process.stdout.write(
-    `${results.length - survivors.length} of ${results.length} mutants killed; control: ${control.length} checkers green in ${(controlMs / 1000).toFixed(0)} s of their own; ` +
+    `${results.length - survivors.length} of ${results.length} mutants killed; control: ${control.length} checkers passed in ${(controlMs / 1000).toFixed(0)} s; ` +
       `${(ms / 1000).toFixed(0)} s in all${survivors.length === 0 ? '' : `; SURVIVED: ${survivors.join(', ')}`}\n`,
   );
 }

@@ -1,6 +1,6 @@
 import { type Mutant, model, mutant, unit } from './mutant.js';
 
-/** Bugs of membership changes, of handing leadership over, and of servers whose disk has lost something. */
+/** Bugs in membership changes, leadership transfers and the repair of damaged disks. */
 
 const BROKEN = [
   'election safety',
@@ -15,7 +15,7 @@ const BROKEN = [
 const membership: readonly Mutant[] = [
   {
     id: 'configuration-effective-late',
-    why: 'A35: a configuration counts when it is committed, not when it is appended',
+    why: 'A35: a configuration takes effect when it is committed, not when it is appended',
     edits: [
       {
         file: 'raft/history.ts',
@@ -67,16 +67,16 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'truncation-does-not-restore',
-    'R6: a configuration whose entry was cut goes on counting',
+    'R6: a configuration stays in effect after its entry is truncated',
     'raft/history.ts',
     'configurations.pop();\n  applyNewest(state);\n',
     'configurations.pop();\n',
     unit('6 a log that is cut brings the configuration before back'),
-    model('shrink', 'what encodes alike is alike', ...BROKEN),
+    model('shrink', 'equal encodings mean equal states', ...BROKEN),
   ),
   mutant(
     'removed-leader-stays',
-    'A41: a leader appends the configuration that leaves it out, and leads on',
+    'A41: a leader appends the configuration that removes it, and keeps leading',
     'raft/change.ts',
     'if (configuration.voters.includes(state.id)) appendConfiguration',
     'if (state.term > 0) appendConfiguration',
@@ -85,7 +85,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'second-change-while-one-is-under-way',
-    'section 6: a change is taken while the one before is not committed',
+    'section 6: a change is accepted before the previous one is committed',
     'raft/change.ts',
     'if (configuration.outgoing !== null || index > commit) return',
     'if (index < 0) return',
@@ -93,7 +93,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'change-before-an-entry-of-the-term',
-    'A34: a new leader takes a change before it knows what is committed',
+    'A34: a new leader accepts a change before it knows the commit index',
     'raft/change.ts',
     'if (commit < role.first) return',
     'if (commit < 0) return',
@@ -101,7 +101,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'learners-count',
-    'section 6: who only catches up counts for commits',
+    'section 6: a learner counts towards commits',
     'raft/membership.ts',
     'const incoming = reachedByMajority(configuration.voters, context, read);',
     'const incoming = reachedByMajority([...configuration.voters, ...configuration.learners], context, read);',
@@ -118,7 +118,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'removed-server-campaigns',
-    'A21: who belongs to no configuration any more campaigns on',
+    'A21: a server that is in no configuration keeps campaigning',
     'raft/candidate.ts',
     "  if (state.removedAt !== 0) return 'it was removed from the cluster';\n  if (!mayCampaign(state)) return 'only voters campaign';\n",
     '',
@@ -126,7 +126,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'removed-before-it-is-committed',
-    'A58: a server gets the configuration that leaves it out while that may still be lost',
+    'A58: a server receives the configuration that removes it while that entry may still be lost',
     'raft/leader.ts',
     '  if (!isVoter(state.configuration, peer.server)) return state.commit;\n',
     '',
@@ -135,7 +135,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'removed-server-gets-no-answer',
-    'A58: nobody tells a server that missed its removal',
+    'A58: a server that missed its removal is never notified',
     'raft/removal.ts',
     '  if (indexTerm === null || !isLeftOut(state, server)) return;\n',
     '  if (indexTerm === null || state.term >= 0) return;\n',
@@ -144,7 +144,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'removed-by-an-old-word',
-    'A58: a server that was added again believes a member that has not heard of it yet',
+    'A58: a re-added server accepts a removal notice from an outdated member',
     'raft/removal.ts',
     '  const isNewer = message.index >= index || ',
     '  const isNewer = message.index >= 0 || ',
@@ -152,7 +152,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'snapshot-with-a-newer-configuration',
-    'A42: a snapshot whose configuration is not the one at its index is taken',
+    'A42: a snapshot is accepted although its configuration is not the one at its index',
     'raft/follower.ts',
     'if (known !== null && !sameConfiguration(known, snapshot.configuration)) return',
     'if (known !== null && snapshot.index < 0) return',
@@ -160,7 +160,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'vote-refused-to-strangers',
-    'A40: a voter that does not know yet that it is one, or that the candidate is, does not answer',
+    'A40: a voter does not respond until it knows that both it and the candidate are voters',
     'raft/vote.ts',
     "if (state.role.name === 'leader' || state.repair !== null) return refuseVote(state, message);",
     "if (state.role.name === 'leader' || state.repair !== null || !state.configuration.voters.includes(message.from)) return refuseVote(state, message);",
@@ -168,7 +168,7 @@ const membership: readonly Mutant[] = [
   ),
   mutant(
     'witness-campaigns',
-    'a witness that holds no data campaigns like everybody',
+    'a witness campaigns although it holds no data',
     'raft/candidate.ts',
     "  if (state.witness || isWitness(state.configuration, state.id)) return 'a witness does not campaign';\n",
     '',
@@ -179,7 +179,7 @@ const membership: readonly Mutant[] = [
 const transfer: readonly Mutant[] = [
   mutant(
     'transfer-never-ends',
-    'A48: a successor that never answers keeps the leader from taking proposals for ever',
+    'A48: a successor that never responds blocks proposals forever',
     'raft/transfer.ts',
     'leader.transferTo !== NO_SERVER && state.tick >= leader.transferDeadline',
     'leader.transferTo !== NO_SERVER && state.tick < 0',
@@ -211,7 +211,7 @@ const transfer: readonly Mutant[] = [
   ),
   mutant(
     'handed-to-one-that-leaves',
-    'A49: leadership is handed to a server that is about to be no voter any more',
+    'A49: leadership is transferred to a server that is about to lose its vote',
     'raft/transfer.ts',
     'if (peer === null || !mayLead(state.configuration, to)) return',
     'if (peer === null) return',
@@ -230,7 +230,7 @@ const transfer: readonly Mutant[] = [
 const leases: readonly Mutant[] = [
   mutant(
     'lease-outlives-a-stall',
-    'A46: what was sent before the loop stood still goes on counting',
+    'A46: heartbeats sent before a stall still count towards the lease',
     'raft/lease.ts',
     '  if (stalled) voidLease(leader);\n',
     '',
@@ -238,7 +238,7 @@ const leases: readonly Mutant[] = [
   ),
   mutant(
     'lease-outlives-a-transfer',
-    'A47: the lease goes on after the word to a successor has left',
+    'A47: the lease stays valid after timeoutNow was sent to a successor',
     'raft/lease.ts',
     '  leader.leaseAfter = Number.MAX_SAFE_INTEGER;\n',
     '',
@@ -254,7 +254,7 @@ const leases: readonly Mutant[] = [
   ),
   mutant(
     'lease-broken-by-a-vote',
-    'thesis 6.4.1: who has just heard a leader campaigns all the same',
+    'thesis 6.4.1: a server campaigns although it has just heard from a leader',
     'raft/candidate.ts',
     "const fault = isBoundByLease(state) ? 'a leader may still have a lease from this server' : campaignFault(state);",
     'const fault = campaignFault(state);',
@@ -267,7 +267,7 @@ const leases: readonly Mutant[] = [
 const repair: readonly Mutant[] = [
   mutant(
     'vote-of-a-forgetful-server',
-    'A6, A10: a server whose disk has lost what it acknowledged votes all the same',
+    'A6, A10: a server votes although its disk has lost acknowledged entries',
     'raft/vote.ts',
     "if (state.role.name === 'leader' || state.repair !== null) return refuseVote(state, message);",
     "if (state.role.name === 'leader') return refuseVote(state, message);",
@@ -276,7 +276,7 @@ const repair: readonly Mutant[] = [
   ),
   mutant(
     'repaired-by-an-entry-of-the-same-term',
-    'A6: the repair ends before everything that was acknowledged is there again',
+    'A6: the repair ends before all acknowledged entries are restored',
     'raft/repair.ts',
     'commit >= repair.index || lastTerm > repair.term;',
     'commit >= repair.index || lastTerm >= repair.term;',
@@ -286,7 +286,7 @@ const repair: readonly Mutant[] = [
   ),
   mutant(
     'lost-word-still-counts',
-    'A6: a leader goes on counting what a peer said before its disk lost it',
+    'A6: a leader keeps counting acknowledgements for entries that a peer has lost',
     'raft/leader.ts',
     '  peer.match = NO_INDEX;\n  peer.matchAtBeat = NO_INDEX;\n',
     '',

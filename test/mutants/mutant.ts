@@ -1,8 +1,8 @@
 import type { ProfileName } from '../sim/profiles.js';
 
-/** A known bug, as the text that puts it back, and the checkers that must see it. */
+/** A known bug, as the edits that reintroduce it and the checkers that must detect it. */
 
-/** `find` stands in `file` exactly once, or the mutant does not apply any more. */
+/** `find` must occur exactly once in `file`, or the mutant no longer applies. */
 export interface Edit {
   readonly file: string;
   readonly find: string;
@@ -11,7 +11,7 @@ export interface Edit {
 
 export type Checker = UnitChecker | ModelChecker | SimChecker;
 
-/** One test, by the beginning of its name. `file`: only where the name is made at run time and cannot be found in the sources. */
+/** One test, identified by the beginning of its title. `file` is needed only if the title is built at run time. */
 export interface UnitChecker {
   readonly kind: 'unit';
   readonly name: string;
@@ -23,7 +23,7 @@ export interface ModelChecker {
   readonly family: string;
   readonly rules: readonly string[];
 }
-/** One of these checkers of the simulation, within so many seeds of a profile. */
+/** One of these simulation checkers must fail within `seeds` seeds of the profile. */
 export interface SimChecker {
   readonly kind: 'sim';
   readonly profile: ProfileName;
@@ -33,10 +33,10 @@ export interface SimChecker {
 
 export interface Mutant {
   readonly id: string;
-  /** What is wrong with it, and where that is known from. */
+  /** A description of the bug and its source. */
   readonly why: string;
   readonly edits: readonly Edit[];
-  /** In the order in which they are asked. The first that sees the bug has killed it. */
+  /** Run in this order. The first to detect the bug kills the mutant. */
   readonly checkers: readonly Checker[];
 }
 

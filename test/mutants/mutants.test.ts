@@ -7,7 +7,7 @@ import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';
 import { MUTANTS } from './mutants.js';
 
-/** The harness of the mutants must not rot: all of them fit the tree, and a few of them run. All of them: make mutants. */
+/** Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make mutants` runs them all. */
 
 t.setTimeout(300_000);
 
@@ -16,16 +16,16 @@ const FEW = ['lead-before-own-vote-durable', 'stale-epoch-accepted'];
 function run(t: Test, mutants: readonly Mutant[], control: boolean): ReturnType<typeof campaign> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  return campaign(mutants, { directory, jobs: 1, every: false, control, tell: (line) => t.comment(line) });
+  return campaign(mutants, { directory, jobs: 1, every: false, control, log: (line) => t.comment(line) });
 }
 
-t.test('every mutant fits the tree: its text stands there once, and its checkers exist', async (t) => {
+t.test('every mutant applies: its text occurs exactly once, and its checkers exist', async (t) => {
   t.same(faultsOf(MUTANTS), []);
   t.ok(MUTANTS.length >= 30, `${MUTANTS.length} mutants`);
 });
 
 t.test('a few mutants are killed by the checkers they name, and the same checkers are green without them', { timeout: 240_000 }, async (t) => {
-  // Without the simulation: it takes its time, and make mutants asks it.
+  // Skip the simulation, which is slow. `make mutants` runs it.
   const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map((one) => ({
     ...one,
     checkers: one.checkers.filter((checker) => checker.kind !== 'sim'),
@@ -38,18 +38,18 @@ t.test('a few mutants are killed by the checkers they name, and the same checker
   t.same(
     few.flatMap(({ edits }) => edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8'))),
     before,
-    'the sources are as they were',
+    'the sources are unchanged',
   );
 });
 
-t.test('what no checker sees is told as a survivor', { timeout: 120_000 }, async (t) => {
+t.test('a mutant that no checker detects is reported as a survivor', { timeout: 120_000 }, async (t) => {
   const harmless = mutant('harmless', 'other words', 'raft/leader.ts', "'nothing was proposed'", "'there was nothing'", unit('A24 figure 8'));
   const { survivors, results } = await run(t, [harmless], false);
   t.same(survivors, ['harmless']);
   t.match(results, [{ killedBy: null, asked: [{ kind: 'green' }] }]);
 });
 
-t.test('a mutant whose code is gone, or whose checker is, is told before anything runs', async (t) => {
+t.test('a mutant whose code or checker no longer exists is reported before anything runs', async (t) => {
   const wrong = [
     mutant('gone', '', 'raft/leader.ts', 'no such text', '', unit('A24 figure 8')),
     mutant('twice', '', 'raft/leader.ts', 'state', '', unit('A24 figure 8')),
@@ -67,7 +67,7 @@ t.test('a mutant whose code is gone, or whose checker is, is told before anythin
   await t.rejects(run(t, wrong, false), { message: /gone does not apply any more/ });
 });
 
-t.test('a mutant that is no program is told as such', { timeout: 60_000 }, async (t) => {
+t.test('a mutant that does not compile is reported as such', { timeout: 60_000 }, async (t) => {
   const broken = mutant('broken', '', 'raft/leader.ts', "return ignored('nothing was proposed');", 'return return;', unit('A24 figure 8'));
   await t.rejects(run(t, [broken], false), { message: /broken does not compile/ });
 });

@@ -1,11 +1,11 @@
 import { type Mutant, model, mutant, sim, unit } from './mutant.js';
 
-/** Bugs of consensus cores, put back. `A…` are the traps of real systems that test/unit/raft knows by number. */
+/** Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/raft-traps.md. */
 
 const elections: readonly Mutant[] = [
   {
     id: 'lead-before-own-vote-durable',
-    why: 'A0: asks for votes and counts them while its own term and vote are not on its disk; after a crash it leads the same term again',
+    why: 'A0: a candidate counts votes before its own term and vote are durable, so it can lead the same term again after a crash',
     edits: [
       {
         file: 'raft/candidate.ts',
@@ -19,7 +19,7 @@ const elections: readonly Mutant[] = [
   },
   mutant(
     'ask-before-own-vote-durable',
-    'A0: votes that were given to a longer log are counted after a crash took its tail',
+    'A0: votes granted for a longer log are counted after a crash lost its tail',
     'raft/candidate.ts',
     "sendWhenDurable(state, { type: 'voteRequest'",
     "state.outbox.push({ type: 'voteRequest'",
@@ -27,7 +27,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'vote-told-before-durable',
-    'A1: the vote is answered while it is still on its way to the disk',
+    'A1: a vote is sent before it is durable',
     'raft/vote.ts',
     "sendWhenDurable(state, { type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
     "state.outbox.push({ type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
@@ -35,7 +35,7 @@ const elections: readonly Mutant[] = [
   ),
   {
     id: 'vote-in-two-writes',
-    why: 'A3, A14: the term goes to the disk first, the vote in the next write; what waited for the vote leaves after the first',
+    why: 'A3, A14: term and vote are written separately, and messages that wait for the vote are sent after the first write',
     edits: [
       {
         file: 'raft/write-queue.ts',
@@ -61,7 +61,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'same-vote-given-unseen',
-    'A14: a candidate that had the vote before gets it again, though it came back with less',
+    'A14: a candidate is granted the same vote again, although it restarted with a shorter log',
     'raft/vote.ts',
     'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm)) return refuseVote(state, message);',
     'if (!free || (state.vote === NO_SERVER && !isUpToDate(state, message.lastIndex, message.lastTerm))) return refuseVote(state, message);',
@@ -77,7 +77,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'vote-forgotten-in-the-term',
-    'A20: who steps down within its term may vote again',
+    'A20: a server that steps down within its term may vote again',
     'raft/roles.ts',
     '  if (term === state.term) return;\n',
     '  if (term === state.term) {\n    (state as Mutable).vote = NO_SERVER;\n    return;\n  }\n',
@@ -86,7 +86,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'pre-vote-counts-as-vote',
-    'A19: an answer to a pre-vote is taken for a vote',
+    'A19: a pre-vote response is counted as a vote',
     'raft/candidate.ts',
     "if (role.name !== 'preCandidate') return ignored('there is no pre-vote');",
     "if (role.name === 'candidate') return onVoteResponse(state, { ...message, type: 'voteResponse' });\n  if (role.name !== 'preCandidate') return ignored('there is no pre-vote');",
@@ -104,7 +104,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'lease-without-end',
-    'A18: a leader that was heard once blocks elections for ever',
+    'A18: one message from a leader blocks elections forever',
     'raft/vote.ts',
     'state.role.leader !== NO_SERVER && state.tick - state.timerAt < state.options.electionTicks);',
     'state.role.leader !== NO_SERVER);',
@@ -113,7 +113,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'partitioned-server-disturbs',
-    'A18: a vote request with a higher term deposes a leader that is well',
+    'A18: a vote request with a higher term deposes a healthy leader',
     'raft/raft.ts',
     "if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state)) return ignored('a leader is alive');",
     '',
@@ -121,7 +121,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'leader-with-a-dead-disk',
-    'A22: heartbeats go on while the oldest write is older than an election timeout',
+    'A22: heartbeats continue while a write has been pending for more than an election timeout',
     'raft/leader.ts',
     'if (oldestWriteTicks(state) >= options.electionTicks) {',
     'if (oldestWriteTicks(state) < 0) {',
@@ -129,7 +129,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'no-check-quorum',
-    'thesis 6.2: a leader that hears nobody leads on',
+    'thesis 6.2: a leader that gets no responses keeps leading',
     'raft/leader.ts',
     'if (tick - reachedByQuorum(state.configuration, state, heardAtOf) >= options.electionTicks) {',
     'if (tick < 0) {',
@@ -137,7 +137,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'majority-one-short',
-    'A26: half is taken for a majority',
+    'A26: half counts as a majority',
     'raft/quorum.ts',
     '(count >> 1) + 1',
     'count >> 1',
@@ -147,7 +147,7 @@ const elections: readonly Mutant[] = [
   ),
   mutant(
     'majority-of-an-even-number',
-    'A26: two of four are taken for a majority; odd numbers are right',
+    'A26: two of four count as a majority; odd sizes are correct',
     'raft/quorum.ts',
     '(count >> 1) + 1',
     '(count + 1) >> 1',
@@ -167,7 +167,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'leader-counts-itself-before-fsync',
-    'A4: the own entry counts when it is appended, not when it is on the disk',
+    'A4: the leader counts its own entry when it is appended, not when it is durable',
     'raft/commit.ts',
     'if (server === state.id) return state.writes.durableIndex;',
     'if (server === state.id) return state.log.last;',
@@ -177,7 +177,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'append-acknowledged-before-durable',
-    'A1: an append is answered while it is still on its way to the disk',
+    'A1: an append is acknowledged before it is durable',
     'raft/write-queue.ts',
     'if (match <= writes.durableIndex && hardStateDurable(writes) && state.installing === null) {',
     'if (match <= state.log.last) {',
@@ -187,7 +187,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'aba-of-two-writes',
-    'A5: an entry that was cut counts as durable, because a write of the same index was on its way',
+    'A5: a truncated entry counts as durable because a write of the same index was in flight',
     'raft/write-queue.ts',
     '  for (const order of writes.issued) order.last = lesser(order.last, last);\n',
     '',
@@ -195,7 +195,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'applied-before-durable-here',
-    'A13: committed entries are given to the state machine before the own disk holds them',
+    'A13: committed entries are applied before they are on the local disk',
     'raft/commit.ts',
     'const to = lesser(state.commit, state.writes.durableIndex);',
     'const to = state.commit;',
@@ -204,7 +204,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'stale-append-truncates',
-    'A25: an append cuts the log where its entries begin, whether they are new or not',
+    'A25: an append truncates the log where its entries begin, whether they are new or not',
     'raft/follower.ts',
     '      if (log.termAt(entry.index) === entry.term) continue;\n',
     '',
@@ -213,7 +213,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'append-ends-the-log',
-    'A25: whatever stands behind the last entry of an append is cut, an old append too',
+    'A25: everything after the last entry of an append is truncated, even if the append is stale',
     'raft/follower.ts',
     '  acknowledge(state, leader, last);\n',
     '  if (last < log.last && last >= state.commit) {\n    log.truncate(plus(last, 1));\n    writeTruncation(state.writes, plus(last, 1));\n  }\n  acknowledge(state, leader, last);\n',
@@ -221,7 +221,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'commit-beyond-what-agrees',
-    'figure 2, AppendEntries 5: the commit index is taken up to the end of the own log, not of what was sent',
+    'figure 2, AppendEntries 5: the commit index is capped at the end of the local log, not at the last entry sent',
     'raft/follower.ts',
     'followCommit(state, message.commit, last);',
     'followCommit(state, message.commit, log.last);',
@@ -229,7 +229,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'heartbeat-commit-beyond-match',
-    'A23: a heartbeat names the commit index to a peer that may not hold it',
+    'A23: a heartbeat carries a commit index that the peer may not have reached',
     'raft/heartbeat.ts',
     'const commit = lesser(state.commit, peer.match);',
     'const { commit } = state;',
@@ -238,7 +238,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'in-flight-bytes-leak',
-    'A28: acknowledged appends go on counting as bytes under way',
+    'A28: acknowledged appends still count as bytes in flight',
     'raft/progress.ts',
     '    window.bytes -= window.cost[window.head] as number;\n',
     '',
@@ -246,7 +246,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'in-flight-bytes-kept-by-a-new-window',
-    'A28: a window that is thrown away leaves its bytes behind',
+    'A28: resetting a window does not reset its byte count',
     'raft/progress.ts',
     '  window.count = 0;\n  window.bytes = 0;\n',
     '  window.count = 0;\n',
@@ -254,7 +254,7 @@ const log: readonly Mutant[] = [
   ),
   {
     id: 'next-at-or-below-match',
-    why: 'A27: a stale refusal takes the leader back behind what is acknowledged',
+    why: 'A27: a stale refusal rewinds the leader to entries that were already acknowledged',
     edits: [
       {
         file: 'raft/leader.ts',
@@ -267,7 +267,7 @@ const log: readonly Mutant[] = [
   },
   mutant(
     'full-window-stalls',
-    'A29: when all appends of a full window are lost, nothing finds it out',
+    'A29: the loss of all appends in a full window is never detected',
     'raft/leader.ts',
     "if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtBeat) {",
     "if (peer.state === 'replicate' && peer.window.count < 0) {",
@@ -275,7 +275,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'snapshot-state-never-left',
-    'A30: a state that was lost on the way is waited for for ever',
+    'A30: the leader waits forever for a lost snapshot',
     'raft/leader.ts',
     'tick - peer.snapshotAt >= SNAPSHOT_TIMEOUTS * options.electionTicks',
     'tick - peer.snapshotAt < 0',
@@ -283,7 +283,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'compacted-index-is-a-conflict',
-    'A31: an append that begins before the own base is refused',
+    'A31: an append that begins before the base of the local log is refused',
     'raft/follower.ts',
     'if (prevIndex < state.commit) {',
     'if (prevIndex > NUMBER_MAX) {',
@@ -300,7 +300,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'uncommitted-bytes-never-fall',
-    'A33: what was committed goes on counting against the bound on what is not',
+    'A33: committed entries still count against the limit on uncommitted entries',
     'raft/commit.ts',
     'leader.uncommittedBytes -= entryCost(state.log.entryAt(index));',
     'entryCost(state.log.entryAt(index));',
@@ -308,23 +308,16 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'no-noop',
-    'section 8: a new leader waits for a client before it commits what it found',
+    'section 8: a new leader does not commit inherited entries until a client writes',
     'raft/leader.ts',
     "  const leader = becomeLeader(state);\n  appendOwn(state, leader, 'noop', NO_DATA);\n",
     '  becomeLeader(state);\n',
     unit('8 a new leader commits a noop'),
   ),
-  mutant(
-    'failed-write-goes-on',
-    'A8: after a failed write the core goes on as if it had not been',
-    'raft/raft.ts',
-    '      state.halted = true;\n',
-    '',
-    unit('A8 '),
-  ),
+  mutant('failed-write-goes-on', 'A8: the core ignores a failed write', 'raft/raft.ts', '      state.halted = true;\n', '', unit('A8 ')),
   mutant(
     'snapshot-leaves-the-old-log',
-    'A11: a snapshot that the log does not agree with is made live without cutting that log',
+    'A11: a snapshot that conflicts with the log is installed without truncating the log',
     'raft/write-queue.ts',
     '    writes.truncateFrom = after;\n',
     '',
@@ -333,7 +326,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'old-snapshot-taken',
-    'section 7: a snapshot that says less than what is committed takes the state back',
+    'section 7: a snapshot older than the commit index rolls the state back',
     'raft/follower.ts',
     'if (snapshot.index <= state.commit) {',
     'if (snapshot.index < 0) {',
@@ -341,7 +334,7 @@ const log: readonly Mutant[] = [
   ),
   mutant(
     'length-beyond-commit-not-seen',
-    'A6: a heartbeat that names more than the log holds is answered as if all were well',
+    'A6: a heartbeat with a commit index beyond the end of the log gets a normal response',
     'raft/follower.ts',
     'if (message.commit > state.log.last) {',
     'if (message.commit < 0) {',
@@ -352,7 +345,7 @@ const log: readonly Mutant[] = [
 const reads: readonly Mutant[] = [
   mutant(
     'read-before-first-commit',
-    'A44: a new leader grants a read before it knows what is committed',
+    'A44: a new leader grants a read before it knows the commit index',
     'raft/reads.ts',
     '  if (state.commit < leader.first) return;\n',
     '',
@@ -360,7 +353,7 @@ const reads: readonly Mutant[] = [
   ),
   mutant(
     'read-granted-by-an-old-round',
-    'A45: an answer to a heartbeat that was sent before the read proves leadership to it',
+    'A45: the response to a heartbeat sent before a read confirms leadership for that read',
     'raft/reads.ts',
     '  startRound(state, leader);\n',
     '  if (leader.round === 0) startRound(state, leader);\n',
@@ -368,7 +361,7 @@ const reads: readonly Mutant[] = [
   ),
   mutant(
     'read-context-reused',
-    'A45: the numbers of forwarded reads begin anew after a restart, so an answer meant for the run before fits',
+    'A45: the ids of forwarded reads are reused after a restart, so a response to the previous process matches',
     'raft/start.ts',
     '  state.forward = randomBits(state) * 2 ** 20;\n',
     '',
@@ -387,7 +380,7 @@ const core: readonly Mutant[] = [
   ),
   mutant(
     'chance-from-outside',
-    'A53: the core draws its timeouts from the machine',
+    'A53: the core draws its timeouts from an unseeded random source',
     'raft/state.ts',
     'return (word ^ (word >>> 14)) >>> 0;',
     'return Math.floor(Math.random() * 2 ** 32);',

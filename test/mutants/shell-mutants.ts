@@ -23,7 +23,7 @@ const storage: readonly Mutant[] = [
   ),
   {
     id: 'applied-index-in-another-batch',
-    why: 'A12: the state goes to disk before the index that says where it stands',
+    why: 'A12: the state is written before its applied index',
     edits: [
       {
         file: 'storage/engine.ts',
@@ -46,7 +46,7 @@ const storage: readonly Mutant[] = [
   },
   mutant(
     'failed-write-tried-again',
-    'A8: after a write that failed the next one is let through',
+    'A8: a write is accepted after an earlier one failed',
     'storage/engine.ts',
     '    return this.#failure;\n  }\n\n  #refuse(): void {',
     '    return null;\n  }\n\n  #refuse(): void {',
@@ -62,7 +62,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'chain-not-followed',
-    'A10: a log record that stands in the place of another is taken as if it belonged there',
+    'A10: a log record stored under the wrong key is accepted',
     'storage/recover.ts',
     'if (record.previousHash !== hash)',
     'if (record.previousHash !== hash && record.index < 0)',
@@ -70,7 +70,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'newest-slot-written-over',
-    'the first slot after a restart goes over the newest one: a machine that dies in it has only the older word',
+    'the first slot write after a restart overwrites the newest slot, so a crash during it leaves only the older one',
     'storage/position.ts',
     'a.slotSequence < b.slotSequence) ? 0 : 1',
     'a.slotSequence < b.slotSequence) ? 1 : 0',
@@ -86,7 +86,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'vote-in-a-note',
-    'a vote goes into the note, which the machine may forget: when the database is lost too, the vote is given twice',
+    'a vote is written to the unsynced note, so the server can vote twice if the database is lost too',
     'storage/position.ts',
     '  position.vote === slot.vote &&\n',
     '',
@@ -94,7 +94,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'slot-that-reaches-for-ever',
-    'no slot is written while the term stands: a note that is lost takes the end of the log with it',
+    'no slot is written while the term is unchanged, so losing the note loses the end of the log',
     'storage/position.ts',
     '  position.next.sequence <= slot.reach.sequence &&\n  position.lastIndex <= slot.reach.index;',
     '  position.next.sequence > 0;',
@@ -103,7 +103,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'note-taken-as-exact',
-    'an older note of a machine that died is taken for the newest',
+    'after a machine crash, an outdated note is trusted as the newest',
     'storage/position.ts',
     'if (!damagedNote && boot !== 0 && newest.boot === boot) return true;',
     'if (!damagedNote) return true;',
@@ -112,7 +112,7 @@ const storage: readonly Mutant[] = [
   ),
   mutant(
     'note-never-exact',
-    'an old database is taken for one whose notes were lost, though the machine lives',
+    'an old database is mistaken for one whose notes were lost, although the machine did not crash',
     'storage/position.ts',
     'if (!damagedNote && boot !== 0 && newest.boot === boot) return true;',
     'if (damagedNote) return false;',
@@ -131,7 +131,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'schedule-twice-an-hour',
-    'in the night in which the clock is set back a fixed time runs twice, and what follows the clock misses an hour',
+    'when daylight saving time ends, a fixed time runs twice and a repeating schedule skips an hour',
     'src/manager/leadership/next-run.ts',
     'if (fixed && here.since !== null) from',
     'if (!fixed && here.since !== null) from',
@@ -139,7 +139,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'alike-but-for-the-options',
-    'tasks with other options are one run of a pack: all get those of the first',
+    'tasks with different options share one run of a pack, so all get the options of the first',
     'src/cluster/format/packing.ts',
     ' && sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
     ';',
@@ -147,7 +147,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'run-over-two-blocks',
-    'tasks of two blocks are one run of a pack: those of the second get the revision of the first',
+    'tasks of two blocks share one run of a pack, so all get the revision of the first',
     'src/cluster/format/untouched-pack.ts',
     ' || next.submittedRevision !== first.submittedRevision',
     '',
@@ -172,7 +172,7 @@ const cluster: readonly Mutant[] = [
   },
   mutant(
     'returned-costs-a-try',
-    'an attempt that its worker gave back counts as one of the tries',
+    'an attempt that its worker returned counts against the attempt limit',
     'src/cluster/rules/tasks.ts',
     '    task.attempt--;\n    retry(turn, task, 0);',
     '    retry(turn, task, 0);',
@@ -181,7 +181,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'stale-epoch-accepted',
-    'a report counts for the task on its node, whatever attempt it speaks of',
+    'a report is accepted for a task on its node, whichever attempt it refers to',
     'src/cluster/rules/reports.ts',
     'if (task !== undefined && task.epoch === item.epoch) {',
     'if (task !== undefined) {',
@@ -215,7 +215,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'old-session-heard',
-    'a report under a session that is over counts',
+    'a report from an expired session is accepted',
     'src/cluster/rules/reports.ts',
     "if (node.session !== session || node.state === 'lost')",
     "if (node.state === 'lost')",
@@ -223,7 +223,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'id-taken-over',
-    'a submit under an id that another task has is told that its task is there',
+    'a different task submitted under an existing id is treated as a resubmission',
     'src/cluster/rules/submit.ts',
     "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec)) return { code: 'taskConflict', taskId: spec.id };\n",
     '',
@@ -232,7 +232,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'time-runs-backwards',
-    'the time of a block counts though the one before it was later',
+    'a block sets the time back although the previous block was later',
     'src/cluster/rules/apply.ts',
     'if (block.atMs > state.nowMs) state.nowMs = block.atMs;',
     'state.nowMs = block.atMs;',
@@ -264,7 +264,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'folds-over-a-stranger',
-    'tasks are folded into one place although another stands between them',
+    'tasks are folded together although another task is queued between them',
     'src/cluster/state/folding.ts',
     "let into = previous?.queued === 'folded' && previous.pack === pack ? previous : null;",
     "let into = folds.at(-1) ?? (previous?.queued === 'folded' && previous.pack === pack ? previous : null);",
@@ -272,7 +272,7 @@ const cluster: readonly Mutant[] = [
   ),
   mutant(
     'folded-under-another-id',
-    'a folded pack is taken for every task whose hash one of its own has',
+    'a folded pack matches any task whose hash collides with one of its own',
     'src/cluster/state/task-table.ts',
     '(isPack(held) ? aliveIds((held.folded as Folded).record).includes(id) : held.spec.id === id)',
     '(isPack(held) || held.spec.id === id)',
@@ -292,7 +292,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'state-written-while-replaced',
-    'while a snapshot takes the place of the state, the old state goes on being written, into the new one',
+    'while a snapshot is installed, writes of the old state continue and land in the new state',
     'src/manager/replica/state-machine.ts',
     'return this.replacing === null ? this.writer.take(this.state, this.index, this.term) : null;',
     'return this.writer.take(this.state, this.index, this.term);',
@@ -308,17 +308,17 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'leader-reads-alone',
-    'a manager that believes to lead answers reads from what it has, without asking the others',
+    'a manager that believes it leads serves reads without confirming with its peers',
     'src/manager/replica/replica.ts',
     '    const granted = this.loop.reads.add(this.clock.nowMs());\n',
     '    if (this.loop.isLeader) return Promise.resolve();\n    const granted = this.loop.reads.add(this.clock.nowMs());\n',
     unit('a leader that was away asks before it answers'),
     sim('pauses', 20, 'linearizable reads'),
-    unit('a leader that slept, and is cut off when it wakes'),
+    unit('a frozen leader that wakes up partitioned'),
   ),
   mutant(
     'queued-after-leadership',
-    'what waited before the log when the leadership went is told nothing',
+    'writes that are not in the log yet get no response when leadership is lost',
     'src/manager/replica/loop.ts',
     'if (raft.isLeader || this.proposals.queued === 0) return;',
     'if (this.proposals.queued >= 0) return;',
@@ -326,7 +326,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'handed-over-is-refused',
-    'a write that waits for the hand-over is refused as soon as the leadership is gone, when there is nobody to go to yet',
+    'a write that waits for a transfer is refused as soon as leadership ends, before there is a new leader',
     'src/manager/replica/loop.ts',
     "return outcome.code === 'busy' || outcome.code === 'transferring' || this.transfer.successor !== NO_SERVER ? 'busy' : 'refused';",
     "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'refused';",
@@ -334,7 +334,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'guess-kept-for-ever',
-    'what a block was to take from a node stays taken when the block has been applied',
+    'node capacity reserved for a block stays reserved after the block is applied',
     'src/manager/leadership/leadership.ts',
     'this.ahead.remove(commands);',
     '',
@@ -342,7 +342,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'guess-given-twice',
-    'a task that a block on its way gives to a node is planned again for the next one',
+    'a task assigned by a block in flight is planned again for the next block',
     'src/scheduler/plan.ts',
     'if (!inFlight.assigns(value.queuedSeq)) return value;',
     'return value;',
@@ -350,7 +350,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'assign-trusts-the-plan',
-    'assign takes a pair of a plan without asking again whether the node has room',
+    'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/rules/tasks.ts',
     'isDue(task, state.nowMs) && mayRun(node, task.requirement)',
     'isDue(task, state.nowMs)',
@@ -358,7 +358,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'suspect-beside-others',
-    'a task under which a worker died is put beside others, or others beside it, if a plan says so',
+    'a task suspected of killing a worker shares a node with others if a plan puts it there',
     'src/cluster/rules/tasks.ts',
     'fits && mayJoin(node, task, state.nowMs)',
     'fits',
@@ -366,7 +366,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'suspects-side-by-side',
-    'tasks under which a worker died are tried again side by side, and take the next one down',
+    'tasks that were running when a worker died are retried together and kill the next worker',
     'src/cluster/state/queue.ts',
     'if (task.aloneUntilMs > nowMs) {',
     'if (task.aloneUntilMs < 0) {',
@@ -382,7 +382,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'hole-hides-a-task',
-    'a task that left the table takes the way to those behind it along',
+    'deleting a task from the hash table makes later colliding tasks unreachable',
     'src/cluster/state/task-table.ts',
     'if (((at - home) & mask) < ((at - to) & mask)) continue;',
     'if (((at - home) & mask) <= ((at - to) & mask)) continue;',
@@ -390,7 +390,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'same-hash-same-task',
-    'whoever has the hash of an id is taken for its task',
+    'a lookup returns any task whose id has the same hash',
     'src/cluster/state/task-table.ts',
     'slots[at] === hash && isOf(this.held[place - 1] as TaskOrPack, id)',
     'slots[at] === hash',
@@ -398,7 +398,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'requirement-outlives-its-tasks',
-    'a requirement that its last task took away is given to the next one',
+    'a requirement that was removed with its last task is reused for the next task',
     'src/cluster/state/queue.ts',
     ' && latest.tasks > 0',
     '',
@@ -406,7 +406,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'queue-refused-between-leaders',
-    'the same for what never came as far as a block',
+    'a write that waits for a leadership transfer is refused before a new leader is known',
     'src/manager/replica/loop.ts',
     'if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER) this.proposals',
     'if (this.proposals.queued > 0) this.proposals',
@@ -414,7 +414,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'stopping-takes-over',
-    'a manager that is stopping campaigns when the leader hands over to it, and is gone when it has won',
+    'a stopping manager accepts a leadership transfer, and exits after it has won',
     'src/manager/replica/loop.ts',
     "if (message.type !== 'timeoutNow' || this.phase === 'running') this.step",
     "if (message.type !== 'timeoutNow' || this.alive) this.step",
@@ -422,7 +422,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'turn-before-time',
-    'A46: after a stall a turn grants reads by a lease that is over, because the time has not been told yet',
+    'A46: after a stall, reads are granted under an expired lease because the core has not been ticked yet',
     'src/manager/replica/loop.ts',
     '    this.catchUpTicks();\n    const startedMs',
     '    const startedMs',
@@ -430,7 +430,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'silence-while-deaf',
-    'a leader that stood still takes its own silence for that of the nodes',
+    'a stalled leader mistakes its own stall for silence of the nodes',
     'src/manager/leadership/liveness.ts',
     'this.stalledMs += ms;',
     'this.stalledMs += 0 * ms;',
@@ -438,7 +438,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'list-forgets-the-unwritten',
-    'a task that has finished and is in no record yet is in no list',
+    'a finished task that is not yet in a record is missing from lists',
     'src/manager/api/handlers/list-tasks.ts',
     'finished.unread.get(head.first)?.encode() ?? lookup(',
     'lookup(',
@@ -454,7 +454,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'cursor-stands-still',
-    'a page that is full of tasks that are there no more gives its own cursor again',
+    'a page of only removed tasks returns its own cursor again',
     'src/manager/api/handlers/list-tasks.ts',
     'if (group >= 0) last = ',
     'if (group < 0) last = ',
@@ -470,7 +470,7 @@ const manager: readonly Mutant[] = [
   ),
   mutant(
     'set-without-what-is-later',
-    'a set that does not fit into its line does not name the rest, so the worker stops it',
+    'an assignment set too large for one message omits the remaining attempts, so the worker stops them',
     'src/manager/leadership/watches.ts',
     'return later.length === 0 ? { assignments, stop }',
     'return later.length >= 0 ? { assignments, stop }',
@@ -497,7 +497,7 @@ const manager: readonly Mutant[] = [
 const worker: readonly Mutant[] = [
   mutant(
     'forgets-what-ended',
-    'an older line that was still under way starts an attempt that has ended here',
+    'a delayed, older message starts an attempt that has already ended on this worker',
     'src/worker/report-sender.ts',
     "      if (state !== 'running') this.endedEpochs.add(epoch, revision);\n",
     '',
@@ -505,7 +505,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'superseded-goes-on',
-    'an attempt that was told to count no more runs on',
+    'a superseded attempt keeps running',
     'src/worker/report-sender.ts',
     "      if (state === 'running') attempts.stop(epoch, 'superseded');\n",
     '',
@@ -513,7 +513,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'stopped-counts-as-failed',
-    'what a worker did not finish before it was stopped is reported as failed',
+    'attempts left unfinished by a stopping worker are reported as failed',
     'src/worker/executors/executor.ts',
     "return 'returned';",
     "return 'failed';",
@@ -521,7 +521,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'older-view-acted-upon',
-    'a line that is older than what was seen changes what runs',
+    'an outdated message changes which attempts run',
     'src/worker/session.ts',
     '        if (!isOlder(line, this.seen)) this.apply(line);\n',
     '        this.apply(line);\n',
@@ -529,7 +529,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'listener-ends-the-worker',
-    'what a handler throws in a listener of its signal ends the worker, because nobody knows whose it is',
+    "an error thrown in a handler's abort listener kills the worker, because it is not attributed to the attempt",
     'src/worker/executors/handler.ts',
     'runFor(this, () => controller.abort(why))',
     'controller.abort(why)',
@@ -553,7 +553,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'secret-in-a-result',
-    'what a handler returns is reported as it is, secrets included',
+    "a handler's result is reported without redacting secrets",
     'src/worker/attempts.ts',
     'attempt.mask === null ? how :',
     'attempt.mask !== null ? how :',
@@ -569,7 +569,7 @@ const worker: readonly Mutant[] = [
   ),
   mutant(
     'unanswered-end-lost',
-    'an end whose answer was lost is not reported again',
+    'the end of an attempt is not reported again after a lost response',
     'src/worker/reports.ts',
     'if (isEnd(item) ? this.ends.get(item.epoch) === entry : ',
     'if (isEnd(item) ? false : ',
@@ -580,7 +580,7 @@ const worker: readonly Mutant[] = [
 const logs: readonly Mutant[] = [
   mutant(
     'log-ends-where-a-manager-is-behind',
-    'a follower that has not heard that a task is tried again says that its log is over',
+    "a follower that has not seen a task's retry reports its log as complete",
     'src/manager/api/handlers/logs.ts',
     '(from <= 0 || epoch <= known.epoch)',
     'epoch >= 0',
@@ -588,7 +588,7 @@ const logs: readonly Mutant[] = [
   ),
   mutant(
     'log-needs-the-line-of-this-manager',
-    'a manager without a line to the worker asks no other one',
+    'a manager without a line to the worker does not ask the other managers',
     'src/manager/api/handlers/logs.ts',
     "if (answer !== 'unconnected' || forwarded) return answer;",
     "if (answer !== 'unconnected' || forwarded || clock !== null) return answer;",
@@ -596,7 +596,7 @@ const logs: readonly Mutant[] = [
   ),
   mutant(
     'log-without-its-beginning',
-    'what memory had when the log went to the disk is not written there',
+    'output buffered in memory is not written when the log moves to disk',
     'src/worker/executors/output.ts',
     'withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total))',
     'withOutputSoFar(shelf.open(assignment), ring.slice(ring.total, ring.total))',
@@ -604,7 +604,7 @@ const logs: readonly Mutant[] = [
   ),
   mutant(
     'log-over-its-share',
-    'logs take more of the disk than they may',
+    'logs exceed their disk limit',
     'src/worker/logs/shelf.ts',
     'return this.bytes + bytes <= this.bytesMax;',
     'return bytes <= this.bytesMax;',

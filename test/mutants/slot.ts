@@ -8,19 +8,17 @@ import type { Edit, Mutant } from './mutant.js';
 const COMPILED = join(import.meta.dirname, '../..');
 const ROOMS = ['raft', 'storage', 'src', 'test', 'bench'];
 
-/** The source with the bug in it. Throws where the text is not there exactly once. */
+/** Returns the source with the bug applied. Throws unless the text occurs exactly once. */
 export function mutated(source: string, { file, find, replace }: Edit, id: string): string {
   const count = source.split(find).length - 1;
   if (count !== 1)
-    throw new Error(
-      `mutant ${id} does not apply any more: in ${file} its text stands ${count} times, not once. Look at what became of that code, and follow it`,
-    );
+    throw new Error(`mutant ${id} does not apply any more: in ${file} its text occurs ${count} times instead of once. Update the mutant to match the code`);
   return source.replace(find, () => replace);
 }
 
 export const readSource = (file: string): string => readFileSync(join(packageRoot(), file), 'utf8');
 
-/** Throws unless every edit of the mutant applies. Gives the changed sources by file. */
+/** Returns the changed sources by file. Throws unless every edit of the mutant applies. */
 export function applied(mutant: Mutant): Map<string, string> {
   const changed = new Map<string, string>();
   for (const edit of mutant.edits) changed.set(edit.file, mutated(changed.get(edit.file) ?? readSource(edit.file), edit, mutant.id));
@@ -38,7 +36,7 @@ export class Slot {
     mkdirSync(directory, { recursive: true });
     const root = packageRoot();
     cpSync(join(root, 'package.json'), join(directory, 'package.json'));
-    // For what the tests read, and for packages.
+    // Link the packages and the files that tests read.
     for (const name of ['node_modules', ...ROOMS]) symlinkSync(join(root, name), join(directory, name));
     for (const room of ROOMS) {
       cpSync(join(COMPILED, room), join(directory, 'dist', room), {
@@ -46,14 +44,14 @@ export class Slot {
         filter: (path) => !/\.d\.ts$|\.map$/.test(path) && !path.includes('node_modules'),
       });
     }
-    // The program without the bundle, which would not have the bug.
+    // Run the unbundled program, because the bundle would not contain the bug.
     mkdirSync(join(directory, 'dist/bin'));
     writeFileSync(join(directory, 'dist/bin/quorate.js'), "import '../src/cli/main.js';\n");
   }
 
-  /** Puts the bug in: only what it changes is compiled, without a look at types. */
+  /** Applies the mutant. Compiles only the changed files, without type checking. */
   async break(mutant: Mutant): Promise<void> {
-    this.mend();
+    this.restore();
     const changed = applied(mutant);
     this.#broken = [...changed.keys()];
     const patched = join(this.directory, 'patched');
@@ -72,7 +70,7 @@ export class Slot {
     }
   }
 
-  mend(): void {
+  restore(): void {
     for (const file of this.#broken) cpSync(join(COMPILED, scriptOf(file)), this.#emitted(file));
     this.#broken = [];
   }

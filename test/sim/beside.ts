@@ -3,13 +3,13 @@ import type { Intent } from '../../src/manager/founding/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
 import type { Start, StartBook } from '../../src/manager/peers/starts.js';
 
-/** The small files beside the database in a data directory: who this disk is, and whom it has met. */
+/** The small files next to the database in a data directory: this disk's identity, and the peers it has met. */
 export class Beside implements StartBook {
-  /** `joining`: only until the disk has its place. */
+  /** The `joining` file. Exists only until the disk has joined. */
   intent: Intent | null = null;
-  /** `start` */
+  /** The `start` file. */
   start: Start = { number: 0, word: 'none' };
-  /** `peers` */
+  /** The `peers` file. */
   seen: ReadonlyMap<ServerId, Start> = new Map();
   known: KnownBook;
 

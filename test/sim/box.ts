@@ -17,44 +17,44 @@ import type { World } from './world.js';
 /** One disk of one manager, and the process that runs on it. */
 export interface ManagerBox {
   readonly endpoint: string;
-  /** What the build knows that is started on it next, and the one that runs. */
+  /** The versions supported by the build that starts next, and by the running build. */
   build: Versions;
   running: Versions;
-  /** Of a disk without a place in the cluster yet, the server id counts for nothing. */
+  /** The server id is meaningless until the disk has joined the cluster. */
   config: ManagerConfig;
   readonly server: Server;
   readonly beside: Beside;
   readonly disk: SimDisk;
   readonly record: DiskRecord;
-  /** What its first start begins with. Null: the disk has no place in the cluster yet. */
+  /** The configuration for its first start, or null if the disk has not joined the cluster yet. */
   bootstrap: Configuration | null;
-  /** stale: an old disk, which nobody may let in. out: it was removed or refused for good, and knows. gone: another disk is in its place. */
+  /** stale: an old disk that no peer may admit. out: removed or permanently refused, and aware of it. gone: replaced by another disk. */
   fate: 'fine' | 'stale' | 'out' | 'gone';
   boot: number;
   process: Process | null;
   replica: Replica | null;
-  /** It was told to stop, and has not yet. */
+  /** A stop was requested but has not completed. */
   stopping: boolean;
-  /** How much room its disk has. Null: nobody knows. */
+  /** The space on its disk, or null if unknown. */
   room: DiskRoom | null;
-  /** Up to this time writes take longer. */
+  /** Writes are slow until this time. */
   stalledUntilMs: number;
-  /** The managers as it finds them. */
+  /** The transports that this manager can connect to. */
   reaches: TransportTable;
   events: number;
 }
 
-/** Ways to break the world on purpose: a checker has to name each (see planted.test.ts). */
+/** Hooks for planting bugs. A checker must detect each one (see planted.test.ts). */
 export interface Planted {
-  /** Between the disk and its tap. */
+  /** Wraps the disk, below its tap. */
   readonly storage?: (inner: Storage, box: ManagerBox, world: World) => Storage;
-  /** Take over what a lying disk has left, so that the other checkers see what follows from it. */
+  /** Accept the contents of a lying disk, so that the other checkers see the consequences. */
   readonly lenientDisk?: boolean;
-  /** Changes a message between managers on its way, after the checks on what its sender may say. */
+  /** Alters a message between managers in transit, after the checks on its sender. */
   readonly message?: (message: Message) => Message;
-  /** Between the API and its callers. */
+  /** Wraps the API handlers. */
   readonly handlers?: (inner: Handlers, box: ManagerBox) => Handlers;
-  /** Changes what a manager answers, on its way. */
+  /** Alters a manager's response in transit. */
   readonly answer?: (route: string, answer: unknown) => unknown;
   /** The handlers of workers run every attempt a second time. */
   readonly runTwice?: boolean;

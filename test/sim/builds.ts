@@ -5,9 +5,9 @@ import type { Handlers } from '../../src/manager/api/api.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 
-/** The build of now, which takes `keepLog` for a field that came later: it knows nothing of it. */
+/** The current build. The simulation pretends that `keepLog` was added later, so this build does not support it. */
 export const THIS_BUILD: Versions = VERSIONS;
-/** The build after it, with a newer version of the cluster that has `keepLog`. */
+/** The next build, with a newer cluster version that adds `keepLog`. */
 export const NEXT_BUILD: Versions = {
   releases: [...VERSIONS.releases, 'the next release'],
   options: { keepLog: VERSIONS.releases.length + 1 },
@@ -15,8 +15,8 @@ export const NEXT_BUILD: Versions = {
   results: {},
 };
 
-/** The API of this build, as long as it is the older one of two: it refuses fields that it does not know. */
-export const withoutNews = (handlers: Handlers): Handlers => ({
+/** The API of the older build, which refuses unknown fields. */
+export const withoutNewFields = (handlers: Handlers): Handlers => ({
   ...handlers,
   submitTasks: async (input, context) => {
     for (const task of Array.isArray(input.body) ? input.body : [input.body])
@@ -25,10 +25,11 @@ export const withoutNews = (handlers: Handlers): Handlers => ({
   },
 });
 
-/** Every build that may be in the cluster can read this block: `number` is the version that counted before it. */
+/** Checks that every build allowed in the cluster can read this block. `number` is the cluster version before the block. */
 export function checkReadable({ commands }: Block, number: number, index: number): void {
   for (const command of commands) {
     const early = command.type === 'submit' ? tooEarly(command.task, number, NEXT_BUILD) : null;
-    if (early !== null) fail('cluster version', `entry ${index} holds ${early.option}, which needs version ${early.version}, while ${number} counts`);
+    if (early !== null)
+      fail('cluster version', `entry ${index} contains ${early.option}, which needs version ${early.version}, but the cluster version is ${number}`);
   }
 }

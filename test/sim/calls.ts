@@ -11,31 +11,31 @@ import type { AssignmentLine } from '../../src/protocol/worker-schemas.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
-import { answerComplaint, inputComplaint } from './validation.js';
+import { responseViolation, requestViolation } from './validation.js';
 
-/** What listens at an address now. `handlers` is null while the manager starts or has stopped serving. */
+/** The manager currently listening at an address. `handlers` is null while it starts and after it stops serving. */
 export interface Server {
   process: Process;
   readonly endpoint: string;
   handlers: Handlers | null;
-  /** Where workers' lines end; null with the handlers. */
+  /** Accepts workers' lines. Null whenever `handlers` is null. */
   lines: LineServer | null;
 }
 export type ServerTable = Map<string, Server>;
 
 export interface CallHooks {
-  /** The server threw something that is no QuorateError. */
+  /** The server threw something other than a QuorateError. */
   unexpected(endpoint: string, route: RouteName, error: unknown): void;
   refused(endpoint: string, route: RouteName, code: string): void;
-  /** A rule was broken: the run ends with it. */
+  /** Ends the run because a rule was violated. */
   broken(failure: SimFailure): SimFailure;
-  /** Any answer that a manager gives, before it travels; gives back what travels. */
+  /** Called with every response of a manager. Returns the response to send. */
   answered(endpoint: string, route: RouteName, answer: unknown): unknown;
 }
 
 type AnyHandler = (input: unknown, context: { forwarded: boolean; signal: AbortSignal }) => Promise<unknown>;
 
-/** One machine's way to the managers: the JSON round trip of HTTP, and everything that can go wrong with a connection. */
+/** One machine's access to the managers. Simulates HTTP's JSON round trip and connection faults. */
 export class SimCallPort implements CallPort {
   readonly #network: Network;
   readonly #process: Process;
@@ -79,8 +79,8 @@ export class SimCallPort implements CallPort {
         run(() => handler(parsed, connection.context(options.forwarded ?? false)))
           .then(
             (answer) => {
-              const complaint = answerComplaint(route, answer);
-              if (complaint !== null) throw new SimFailure('protocol', `${server.endpoint} answers ${route} with what its schema does not allow: ${complaint}`);
+              const complaint = responseViolation(route, answer);
+              if (complaint !== null) throw new SimFailure('protocol', `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`);
               connection.answer(JSON.stringify(this.#hooks.answered(server.endpoint, route, answer)), (text) => {
                 timer?.cancel();
                 resolve({ kind: 'ok', answer: JSON.parse(text) } as CallResult<Name>);
@@ -117,14 +117,14 @@ export class SimCallPort implements CallPort {
     return this.#stream(address, 'watchEvents', input, options, (handlers, parsed, context) => handlers.watchEvents(parsed, context), JSON.stringify, parse);
   }
 
-  /** `Told`: what the manager gives at once. */
-  #stream<Name extends 'watchAssignments' | 'watchEvents', Told, Line>(
+  /** `Opened` is the value that the manager returns immediately. */
+  #stream<Name extends 'watchAssignments' | 'watchEvents', Opened, Line>(
     address: string,
     route: Name,
     input: CallInput<Name>,
     options: WatchOptions,
-    open: (handlers: Handlers, input: CallInput<Name>, context: CallContext) => Promise<AsyncIterable<Told>>,
-    textOf: (told: Told) => string,
+    open: (handlers: Handlers, input: CallInput<Name>, context: CallContext) => Promise<AsyncIterable<Opened>>,
+    textOf: (opened: Opened) => string,
     parse: (text: string) => Line[],
   ): Promise<Watched<Line>> {
     return new Promise((resolve) => {
@@ -142,7 +142,7 @@ export class SimCallPort implements CallPort {
       lines.heard();
       connection.request(route, input, (server, parsed) => {
         const serve = async (): Promise<void> => {
-          let source: AsyncIterable<Told>;
+          let source: AsyncIterable<Opened>;
           try {
             source = await open(server.handlers as Handlers, parsed as CallInput<Name>, connection.context(false));
           } catch (error) {
@@ -154,9 +154,9 @@ export class SimCallPort implements CallPort {
           }
           connection.push('', () => resolve({ kind: 'ok', lines }));
           try {
-            for await (const told of source) {
+            for await (const opened of source) {
               if (connection.over && connection.serverSignal.aborted) break;
-              connection.push(textOf(told), (text) => {
+              connection.push(textOf(opened), (text) => {
                 for (const line of parse(text)) lines.add(line);
               });
             }
@@ -183,18 +183,18 @@ export class SimCallPort implements CallPort {
 
 const run = async <Value>(call: () => Promise<Value>): Promise<Value> => call();
 
-/** One connection from a caller's process to a server's: the request once, answers in order, and both ends' ways to lose it. */
+/** A connection from a caller to a server. Carries one request and its ordered responses. Either end can lose it. */
 class Connection {
   /** Whether the request may have arrived. */
   sent = false;
-  /** The caller is done with it. */
+  /** The caller has finished with the connection. */
   over = false;
   readonly #network: Network;
   readonly #caller: Process;
   readonly #from: string;
   readonly #server: Server | null;
   readonly #broken: (reason: string, sent: boolean) => void;
-  /** Made when somebody asks for its signal: most calls never do, and they are costly. */
+  /** Created lazily: an AbortController is expensive, and most calls never need the signal. */
   #abort: AbortController | null = null;
   #aborted = false;
   #lastArrivalMs = 0;
@@ -228,7 +228,7 @@ class Connection {
     this.#forget.push(caller.onEnd(() => this.#closeServerSide()));
   }
 
-  /** Aborted when the caller went away, as far as the server can know. */
+  /** Aborted when the server notices that the caller is gone. */
   get serverSignal(): AbortSignal {
     if (this.#abort === null) {
       this.#abort = new AbortController();
@@ -288,8 +288,8 @@ class Connection {
         return;
       }
       const parsed = JSON.parse(text) as { params: unknown; query: unknown; body: unknown };
-      const complaint = inputComplaint(route, parsed);
-      if (complaint !== null) throw new SimFailure('protocol', `${this.#from} calls ${route} at ${to} with what its schema does not allow: ${complaint}`);
+      const complaint = requestViolation(route, parsed);
+      if (complaint !== null) throw new SimFailure('protocol', `the request of ${this.#from} for ${route} at ${to} violates the schema: ${complaint}`);
       if (server.handlers === null) {
         this.push('', () => this.breakNow('connection closed'));
         return;
@@ -298,7 +298,7 @@ class Connection {
     });
   }
 
-  /** Something on its way to the caller, in order. */
+  /** Sends `text` to the caller, in order. */
   push(text: string, arrived: (text: string) => void): void {
     const server = this.#server as Server;
     const network = this.#network;
@@ -326,7 +326,7 @@ class Connection {
     });
   }
 
-  /** The last thing on this connection. */
+  /** Sends the last message of this connection. */
   answer(text: string, arrived: (text: string) => void): void {
     this.#answered = true;
     this.push(text, (got) => {
@@ -336,7 +336,7 @@ class Connection {
     });
   }
 
-  /** The caller's side ends it now. */
+  /** Closes the connection from the caller's side. */
   breakNow(reason: string): void {
     if (this.over) return;
     this.over = true;
@@ -345,7 +345,7 @@ class Connection {
     this.#broken(reason, this.sent);
   }
 
-  /** Nothing comes through any more: what was lost on a stream cannot be followed by what came after it. The server notices late. */
+  /** Stops all delivery, because a stream cannot continue past lost data. The server notices only later. */
   #stall(): void {
     this.#stalled = true;
     const server = this.#server as Server;

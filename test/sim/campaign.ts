@@ -64,7 +64,7 @@ export class Campaign {
     };
   }
 
-  /** What has to happen at least once in a campaign of this size, or it proved nothing. Empty: all did. */
+  /** The events that never occurred, but must occur at least once for a large campaign to be meaningful. */
   missing(hasty: boolean): string[] {
     return SOMETIMES.filter(({ counter, slow }) => this.sum(counter) === 0 && !(hasty && slow === true)).map(({ what, counter }) => `${what} (${counter})`);
   }
@@ -72,55 +72,55 @@ export class Campaign {
 
 const round = (value: number): number => Math.round(value * 1000) / 1000;
 
-/** slow: takes longer than a hasty seed lasts. */
+/** `slow` marks events that take longer than a hasty seed runs. */
 export const SOMETIMES: readonly { readonly what: string; readonly counter: string; readonly slow?: true }[] = [
   { what: 'leadership moved', counter: 'raft.leaderChanges' },
   { what: 'a log was truncated', counter: 'raft.truncations' },
   { what: 'a manager crashed', counter: 'crashes' },
-  { what: 'a manager came back', counter: 'restarts' },
+  { what: 'a manager restarted', counter: 'restarts' },
   { what: 'a manager stopped cleanly', counter: 'cleanStops' },
   { what: 'a manager was paused', counter: 'pauses' },
   { what: 'a manager stopped itself after a failed write', counter: 'fatals' },
   { what: 'a disk was damaged', counter: 'damages' },
-  { what: 'a damaged disk was given back what it had lost', counter: 'repairs' },
+  { what: 'a damaged disk was repaired by its peers', counter: 'repairs' },
   { what: 'empty disks founded a cluster', counter: 'foundings' },
   { what: 'a lost disk was replaced by an empty one', counter: 'newDisks' },
   { what: 'an old copy of a disk was started', counter: 'oldCopies' },
-  { what: 'a cluster went on from one disk', counter: 'recoveries' },
+  { what: 'a cluster was recovered from one disk', counter: 'recoveries' },
   { what: 'a snapshot was sent', counter: 'snapshotsSent' },
   { what: 'a snapshot was installed', counter: 'snapshotsInstalled' },
   { what: 'a state was compared with the log', counter: 'stateDigests' },
   { what: 'a disk was compared with the log', counter: 'diskDigests' },
   { what: 'a worker crashed', counter: 'workerCrashes' },
   { what: 'a worker stopped cleanly', counter: 'workerStops' },
-  { what: 'an attempt was given back by its worker', counter: 'tasks.returned' },
+  { what: 'an attempt was returned by its worker', counter: 'tasks.returned' },
   { what: 'a report was superseded', counter: 'tasks.superseded' },
-  { what: 'a worker spoke under a session that was over', counter: 'refused.sessionSuperseded' },
-  { what: 'an end was reported twice', counter: 'tasks.repeatedEnds' },
+  { what: 'a worker used an expired session', counter: 'refused.sessionSuperseded' },
+  { what: 'the end of an attempt was reported twice', counter: 'tasks.repeatedEnds' },
   { what: 'an attempt was lost', counter: 'tasks.losses' },
   { what: 'an attempt timed out', counter: 'tasks.timeouts', slow: true },
   { what: 'a task was cancelled', counter: 'tasks.cancels' },
   { what: 'a finished task was forgotten', counter: 'tasks.forgotten' },
   { what: 'a task was submitted twice', counter: 'tasks.existing' },
   { what: 'a task id was refused', counter: 'tasks.conflicts' },
-  { what: 'a task waited for its time', counter: 'asked.waited' },
-  { what: 'a task did not begin in time', counter: 'asked.startMissed' },
-  { what: 'a task did not end in time', counter: 'asked.endMissed' },
+  { what: 'a task was delayed', counter: 'asked.waited' },
+  { what: 'a task missed its startBefore', counter: 'asked.startMissed' },
+  { what: 'a task missed its endBefore', counter: 'asked.endMissed' },
   { what: 'a unique key was taken', counter: 'asked.keysTaken' },
-  { what: 'a task waited for the end of the one that it replaces', counter: 'asked.replaced' },
-  { what: 'a task was tried again after its end', counter: 'asked.retried' },
+  { what: 'a task waited for the task it replaces to finish', counter: 'asked.replaced' },
+  { what: 'a finished task was retried', counter: 'asked.retried' },
   { what: 'tasks were paused', counter: 'asked.pauses' },
   { what: 'a client did not know the outcome', counter: 'workload.unknown', slow: true },
   { what: 'a caller was told to slow down', counter: 'refused.overloaded' },
   { what: 'a schedule submitted a task', counter: 'schedules.runs', slow: true },
-  { what: 'a reader of events went on behind a cursor', counter: 'events.continued' },
+  { what: 'an event reader resumed from a cursor', counter: 'events.continued' },
   { what: 'a schedule had missed runs', counter: 'schedules.madeUpFor', slow: true },
   { what: 'a schedule was paused', counter: 'schedules.pauses', slow: true },
   { what: 'a read found nothing', counter: 'reads.notFound' },
   { what: 'a message was lost', counter: 'network.dropped' },
-  { what: 'a message came twice', counter: 'network.duplicated' },
-  { what: 'a message was overtaken', counter: 'network.reordered' },
-  { what: 'a message met a cut', counter: 'network.cut' },
+  { what: 'a message was duplicated', counter: 'network.duplicated' },
+  { what: 'a message was reordered', counter: 'network.reordered' },
+  { what: 'a message was dropped by a partition', counter: 'network.cut' },
   { what: 'a connection was reset', counter: 'network.resets' },
   { what: 'a snapshot chunk was damaged', counter: 'network.damaged' },
   { what: 'two attempts of a task ran at once', counter: 'runs.overlaps' },

@@ -1,7 +1,7 @@
 import type { Answer, Task } from './pool.js';
 import { runSeed } from './run.js';
 
-/** A process of a campaign: runs the seeds that it is told, one after the other. */
+/** A child process of a campaign. Runs the seeds it receives, one at a time. */
 process.on('message', (message) => {
   const { seed, options } = message as Task;
   void runSeed(seed, options).then((result) => {

@@ -6,7 +6,7 @@ t.setTimeout(0);
 
 const TASK = 'orphan';
 
-/** One cluster in which a worker dies, and leaders after it: each at its time, in ms after the worker or, for the second, after the second leader began. */
+/** Kills a worker, then one or two leaders. The first delay counts from the worker's death, the second from the new leader's start. */
 function msUntilItRunsElsewhere(seed: number, managers: number, leadersDieAtMs: readonly number[]): Promise<number> {
   const story = new Story('dead worker', seed, { managers, workers: 4 });
   const { world, random } = story;
@@ -22,7 +22,7 @@ function msUntilItRunsElsewhere(seed: number, managers: number, leadersDieAtMs: 
     for (const atMs of leadersDieAtMs) {
       const leader = await story.until('a leader', () => story.leader);
       await world.scheduler.sleep(atMs);
-      // A leader that has placed the task already may live.
+      // No need to kill a leader that has already reassigned the task.
       if (!runsElsewhere()) world.crashManager(leader);
     }
     await story.until('the task runs elsewhere', runsElsewhere);
@@ -39,7 +39,7 @@ t.test("a dead worker's task runs elsewhere within 12 s, whenever the leader die
   }
 });
 
-t.test('two leaders that die one after the other: within 18 s', async (t) => {
+t.test("a dead worker's task runs elsewhere within 18 s if two leaders die in a row", async (t) => {
   for (const [at, atMs] of HALF_SECONDS.entries()) {
     const secondMs = at % 2 === 0 ? 5500 : 2500;
     const tookMs = await msUntilItRunsElsewhere(at + 1, 5, [atMs, secondMs]);

@@ -1,4 +1,4 @@
-/** A promise settled from outside, once; later tries are nothing. */
+/** A promise that is settled from outside. Only the first call has an effect. */
 export interface Deferred<Value> {
   readonly promise: Promise<Value>;
   readonly settled: boolean;

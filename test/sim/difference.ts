@@ -1,9 +1,9 @@
 import { everyTask, peekTask } from '../../src/cluster/state/alive.js';
 import type { ClusterState } from '../../src/cluster/state/state.js';
 
-/** For people: where a manager's state differs from the oracle's (which may have gone on). */
+/** Describes how a manager's state differs from the oracle's, which may be at a later revision. */
 export function differenceOf(state: ClusterState, expected: ClusterState): string {
-  if (state.revision !== expected.revision) return `(the oracle stands at ${expected.revision})`;
+  if (state.revision !== expected.revision) return `(the oracle is at revision ${expected.revision})`;
   for (const task of everyTask(expected)) {
     const { id } = task.spec;
     const own = peekTask(state, id);
@@ -11,7 +11,7 @@ export function differenceOf(state: ClusterState, expected: ClusterState): strin
     if (own.state !== task.state || own.epoch !== task.epoch || own.revision !== task.revision)
       return `${id} is ${own.state} epoch ${own.epoch} revision ${own.revision}, not ${task.state} ${task.epoch} ${task.revision}`;
   }
-  for (const { spec } of everyTask(state)) if (!expected.tasks.has(spec.id)) return `${spec.id} is too much`;
+  for (const { spec } of everyTask(state)) if (!expected.tasks.has(spec.id)) return `${spec.id} should not exist`;
   for (const [id, node] of expected.nodes) if (state.nodes.get(id)?.revision !== node.revision) return `node ${id} differs`;
   return 'in the counters';
 }

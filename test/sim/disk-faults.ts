@@ -10,7 +10,7 @@ import type { World } from './world.js';
 
 export type DiskFault = Extract<FaultName, 'loseDisk' | 'rollBackDisk' | 'copyDisk' | 'loseMajority' | 'leaveAndJoin' | 'moveManager'>;
 
-/** A data directory as it was. */
+/** An earlier copy of a data directory. */
 interface OldDisk {
   readonly disk: unknown;
   readonly beside: Beside;
@@ -18,16 +18,16 @@ interface OldDisk {
 
 const RETRY_MS = 500;
 
-/** What happens to who the managers are: disks that are lost, copied or put back from an old copy, and managers that leave, join and move. */
+/** Faults in identity and membership: disks are lost, copied or rolled back, and managers leave, join and move. */
 export class DiskFaults {
   readonly #world: World;
   readonly #random: SimRandom;
-  /** Mends after a while, but not when the world has been healed as a whole meanwhile. */
-  readonly #later: (ms: number, mend: () => void) => void;
-  /** Of each disk, from an earlier time: to be put back. */
+  /** Undoes a fault after a delay, unless the whole world has been healed by then. */
+  readonly #later: (ms: number, undo: () => void) => void;
+  /** An earlier copy of each disk, for rollbacks. */
   readonly #oldDisks = new Map<ManagerBox, OldDisk>();
 
-  constructor(world: World, random: SimRandom, later: (ms: number, mend: () => void) => void) {
+  constructor(world: World, random: SimRandom, later: (ms: number, undo: () => void) => void) {
     this.#world = world;
     this.#random = random;
     this.#later = later;
@@ -54,9 +54,9 @@ export class DiskFaults {
       }
       case 'leaveAndJoin': {
         if (incomplete(world) !== null) return;
-        world.note(`${box.endpoint} is to leave`);
+        world.note(`${box.endpoint} is being removed`);
         world.leaving = box;
-        // This one knows all managers: others may know only the one that leaves.
+        // The first client knows all managers. The others may know only the one that leaves.
         this.#leave(box, (world.clients[0] as Workload).client);
         return;
       }
@@ -81,7 +81,7 @@ export class DiskFaults {
     this.#startSoon(this.#world.newDisk(box), 3000);
   }
 
-  /** Asks until it is known whether the manager is out; then it joins again with an empty disk. After the heal too. */
+  /** Retries the removal until its outcome is known. A removed manager rejoins with an empty disk. Continues after the heal. */
   #leave(box: ManagerBox, client: QuorateClient): void {
     const world = this.#world;
     const left = (): void => {
@@ -96,18 +96,18 @@ export class DiskFaults {
     });
   }
 
-  /** Whom nobody has met since cannot be told from an honest disk (docs/decisions/0011-who-a-manager-is.md). */
-  #isMet({ config, beside }: ManagerBox): boolean {
+  /** An old copy is detectable only if peers have seen a later start of the disk (docs/decisions/0011-who-a-manager-is.md). */
+  #isSeenByPeers({ config, beside }: ManagerBox): boolean {
     return this.#world.managers.every((other) => other.config === config || other.beside.seen.get(config.serverId)?.number === beside.start.number);
   }
 
-  /** An old copy of the disk is put back, if there is one and all others have met a later start; else a copy is made. */
+  /** Restores an old copy of the disk if there is one and all peers have seen a later start. Otherwise makes a copy. */
   #rollBack(box: ManagerBox): void {
     const world = this.#world;
     const { start } = box.beside;
     if (box.process === null || box.bootstrap === null || box.fate !== 'fine') return;
     const old = this.#oldDisks.get(box);
-    if (old === undefined || old.beside.start.number === start.number || !this.#isMet(box) || incomplete(world) !== null) {
+    if (old === undefined || old.beside.start.number === start.number || !this.#isSeenByPeers(box) || incomplete(world) !== null) {
       world.crashManager(box);
       if (old === undefined) this.#oldDisks.set(box, { disk: box.disk.copy(), beside: box.beside.copy() });
       this.#startSoon(box, 1000);
@@ -124,8 +124,8 @@ export class DiskFaults {
   }
 
   /**
-   * The disk is copied while its manager is down. When that one is back and known to the others, the copy is started, too. Not that of a manager that was alone: it knows
-   * nobody who could tell it.
+   * Copies the disk while its manager is down, and starts the copy once the original has reconnected to its peers. Skips a manager that was alone, because its
+   * copy knows no peer that could refuse it.
    */
   #copy(box: ManagerBox): void {
     const world = this.#world;
@@ -135,15 +135,16 @@ export class DiskFaults {
     this.#startSoon(box, 500);
     const start = (): void => {
       if (box.fate !== 'fine') return;
-      if (box.beside.start.number > copy.beside.start.number && incomplete(world) === null && this.#isMet(box)) world.startCopy(box, copy.disk, copy.beside);
+      if (box.beside.start.number > copy.beside.start.number && incomplete(world) === null && this.#isSeenByPeers(box))
+        world.startCopy(box, copy.disk, copy.beside);
       else this.#later(RETRY_MS, start);
     };
     this.#later(RETRY_MS, start);
   }
 
   /**
-   * Two of three disks are lost at once, and empty ones are in their places. The cluster goes on from the third, which holds everything that was committed: so nothing
-   * may be missing. Then the lost disks turn up, and are started. After the heal too.
+   * Replaces two of three disks with empty ones at once, and recovers the cluster from the third. That disk holds every committed entry, so nothing may be
+   * lost. Then the lost disks reappear and are started. Continues after the heal.
    */
   #loseMajority(): void {
     const world = this.#world;
@@ -172,7 +173,7 @@ export class DiskFaults {
       if (world.survivor === null) return;
       world.crashManager(survivor);
       world.recover(survivor).then(recovered, (error: unknown) => world.scheduler.breakWith(error));
-      // It may be cut off.
+      // The recovery may be interrupted.
       world.scheduler.at(RETRY_MS, null, 'recover again', recover);
     };
     world.scheduler.at(this.#random.real(500, 5000), null, 'recover', recover);

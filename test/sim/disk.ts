@@ -15,13 +15,13 @@ export interface SimDiskOptions {
 }
 
 /**
- * The simulator's disk: one manager's data directory, in memory. It holds encoded bytes and outlives crashes; the production storage
- * engine runs on it unchanged, so what a restart reads it decodes afresh. Only LevelDB and the file system are imitated:
+ * The simulated disk: one manager's data directory, in memory. It holds encoded bytes and survives crashes. The production storage engine runs on it unchanged,
+ * so a restart decodes everything again. Only LevelDB and the file system are simulated:
  *
- * - a batch is whole or absent after a crash; one that was under way survives by the seed's decision, and the slot or note beside it by another;
- * - when the machine dies, not only the process, the note may be any older one again, or torn;
- * - unsynced batches may be lost from the end by a crash until a later synced one is through;
- * - reads take no virtual time; writes take `writeMs`.
+ * - A batch is atomic. The seed decides whether a batch in flight survives a crash, and separately whether its slot or note does.
+ * - If the whole machine crashes, the note may be torn or revert to any older value.
+ * - A crash may lose the latest unsynced batches, until a later synced batch completes.
+ * - Reads take no virtual time. Writes take `writeMs`.
  */
 export class SimDisk {
   readonly #options: SimDiskOptions;
@@ -34,7 +34,7 @@ export class SimDisk {
     this.#options = options;
   }
 
-  /** As openLevelStorage, but for the directory. Whoever had it open must have closed it, or have crashed. */
+  /** Like openLevelStorage, without a directory. The previous user must have closed the disk or crashed. */
   async open(options: EngineOptions): Promise<Storage> {
     if (this.#device?.alive === true) throw new StorageError('storageLocked', 'sim disk: in use by another process');
     const device = new SimDevice(this.#image, this.#options, () => {
@@ -50,20 +50,20 @@ export class SimDisk {
   }
 
   /**
-   * The process that has it open is gone at this moment: its calls never settle, and what was under way is there as a whole or not at all. `of`: did the
-   * machine go with it? By default the seed decides.
+   * Crashes the process that has the disk open. Its calls never settle, and each batch in flight survives entirely or not at all.
+   * `of` selects whether the machine crashes too. By default the seed decides.
    */
   crash(of: 'process' | 'machine' = fraction(this.#options.random) < 0.5 ? 'process' : 'machine'): void {
     this.#device?.crash(of);
     this.#device = null;
   }
 
-  /** The next synced batch fails with EIO. By the seed it may be on disk all the same, which nobody may rely on. */
+  /** Makes the next synced batch fail with EIO. Depending on the seed, the batch may still reach the disk. */
   failNextWrite(): void {
     this.#image.failNext = true;
   }
 
-  /** The machine dies while the next slot is being written: half of it is there. Whoever writes it never hears of it. */
+  /** Crashes the machine halfway through the next slot write. The write never settles. */
   dieInNextSlot(): void {
     this.#image.dieInSlot = true;
   }
@@ -73,14 +73,14 @@ export class SimDisk {
     this.#image.full = full;
   }
 
-  /** No fault is left for a write that begins from now on. What is under way keeps its stall; and the failure, where one was set, as a faulty disk would. */
+  /** Clears all faults for future writes. Writes already in flight still stall or fail, as on a faulty disk. */
   heal(): void {
     this.#image.full = false;
     this.#device?.heal(this.#image.failNext);
     this.#image.failNext = false;
   }
 
-  /** A write from before the heal is still under way, or has failed, and whoever made it is not gone yet. */
+  /** Whether a write from before the heal is still in flight, or has failed and its process has not exited yet. */
   get healing(): boolean {
     return this.#device?.healing ?? false;
   }
@@ -92,9 +92,9 @@ export class SimDisk {
     return sum;
   }
 
-  /** Turns one bit of one stored value, drawn by the seed among those whose key begins so, and gives no error for it: as LevelDB's table files do. Only while nobody has it open. */
+  /** Silently flips one bit in a random value whose key starts with `keyStart`, as can happen in LevelDB's table files. The disk must be closed. */
   flipBit(keyStart = ''): string {
-    if (this.#device?.alive === true) throw new Error('sim disk: flip bits of a closed disk');
+    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before flipping bits');
     const { random } = this.#options;
     const keys = this.#image.keys.filter((one) => one.startsWith(keyStart));
     const key = keys[random.uint32() % keys.length] as string;
@@ -105,9 +105,9 @@ export class SimDisk {
     return `bit ${bit} of ${JSON.stringify(key)}`;
   }
 
-  /** One record, drawn by the seed among those whose key begins so ('l': the log), is gone or is again what it was in `copy`. Only while nobody has it open. */
+  /** Deletes a random record whose key starts with `keyStart` ('l' for the log), or reverts it to its value in `copy`. The disk must be closed. */
   lose(keyStart: string, copy: unknown = null): string {
-    if (this.#device?.alive === true) throw new Error('sim disk: lose records of a closed disk');
+    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before losing records');
     const old = (copy as Saved | null)?.records ?? new Map<string, Uint8Array>();
     const keys = this.#image.keys.filter((key) => key.startsWith(keyStart) && (copy === null || !same(old.get(key), this.#image.records.get(key))));
     const key = keys[this.#options.random.uint32() % keys.length] as string;
@@ -115,7 +115,7 @@ export class SimDisk {
     return `${copy === null ? 'lost' : 'back to old'}: ${JSON.stringify(key)}`;
   }
 
-  /** As `lose`, but under a running process. Null: nothing of the kind is there. */
+  /** Like `lose`, but while the disk is open. Returns null if no record matches. */
   loseUnderWay(keyStart: string, copy: unknown = null): string | null {
     const device = this.#device;
     this.#device = null;
@@ -127,13 +127,13 @@ export class SimDisk {
   }
 
   /**
-   * An old copy of the database in its place, or one of its records damaged; by the seed. What it was, or null where the old copy is one that an honest crash
-   * could have left. Only while nobody has it open.
+   * Rolls the database back to `copy` or damages one record, at random. Returns a description, or null if an ordinary crash could have left the old copy. The
+   * disk must be closed.
    */
   damage(copy: unknown): string | null {
-    if (this.#device?.alive === true) throw new Error('sim disk: damage a closed disk');
+    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before damaging it');
     const { random } = this.#options;
-    // A crash may have torn a slot. Where the head is bad as well nobody knows the newest vote, and the directory is refused for good: two faults at once.
+    // A crash may have torn a slot. Damaging the head too would be a double fault: the latest vote is lost and the directory is refused for good.
     const torn = this.#image.slots.some((slot) => slot !== null && decodePosition(slot) === null);
     if (copy !== null && fraction(random) < 0.3 && !torn) {
       const now = this.copy();
@@ -151,7 +151,7 @@ export class SimDisk {
     return fraction(random) < 0.6 || start === 's' ? this.flipBit(start) : this.lose(start);
   }
 
-  /** One of the two slots, or the note, cannot be read any more: the first slot that was written. */
+  /** Makes one of the two slots, or the note, unreadable. Defaults to the first slot that has been written. */
   spoilSlot(place: 0 | 1 | 'note' = this.#image.slots[0] !== null ? 0 : 1): void {
     const { slots } = this.#image;
     const bytes = new Uint8Array((place === 'note' ? this.#image.note : slots[place]) as Uint8Array);
@@ -160,14 +160,14 @@ export class SimDisk {
     else slots[place] = bytes;
   }
 
-  /** Everything on it, as of now: for a test that puts an old copy back. */
+  /** Returns the disk's current contents, for a later `restore`. */
   copy(): unknown {
     return this.#image.save();
   }
 
-  /** What `copy` gave; `parts` says which of the two files of a data directory are put back. Only while nobody has it open. */
+  /** Restores a result of `copy`. `parts` selects the parts of the data directory to restore. The disk must be closed. */
   restore(copy: unknown, parts: 'all' | 'database' | 'position' = 'all'): void {
-    if (this.#device?.alive === true) throw new Error('sim disk: restore a closed disk');
+    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before restoring it');
     this.#image.load(copy as Saved, parts);
   }
 }
@@ -183,14 +183,14 @@ interface Saved {
   readonly boot: number;
 }
 
-/** Of a note, so many of its older contents may be what the medium has. */
+/** The maximum number of older values that the note can revert to. */
 const NOTES_MAX = 100;
 
-/** What lies on the medium. Keys are byte strings (one character a byte), so that JavaScript's order is byte order. */
+/** The contents of the medium. Keys are byte strings (one character per byte), so JavaScript's string order is byte order. */
 class Image {
   records = new Map<string, Uint8Array>();
   slots: [Uint8Array | null, Uint8Array | null] = [null, null];
-  /** As the system has it; and what the medium may have instead of it. */
+  /** The note in the page cache, and the older values that the medium may hold instead. */
   note: Uint8Array | null = null;
   notes: (Uint8Array | null)[] = [];
   boot = 1;
@@ -200,7 +200,7 @@ class Image {
   failNext = false;
   dieInSlot = false;
   #keys: string[] = [];
-  /** Pictures hold #keys and records as they are: the next change copies both first. */
+  /** A picture shares #keys and the records, so the next change must copy both first. */
   #shared = false;
 
   get keys(): readonly string[] {
@@ -212,7 +212,7 @@ class Image {
     return { keys: this.#keys, records: this.records };
   }
 
-  /** A new run of the machine. */
+  /** Simulates a reboot of the machine. */
   reboot(random: Random): void {
     this.boot += 1;
     this.notes.push(this.note);
@@ -223,7 +223,7 @@ class Image {
     this.notes = [];
   }
 
-  /** Gives back what undoes it. */
+  /** Returns the operations that undo the change. */
   apply(operations: readonly Operation[]): Operation[] {
     if (this.#shared) {
       this.#keys = this.#keys.slice();
@@ -261,7 +261,7 @@ class Image {
       this.notes = [];
       this.stamp = saved.stamp;
       this.booted = saved.booted;
-      // On another disk: its machine is another one as well, or the same one later.
+      // A copy restored to another disk runs on a different machine, or on a later boot of the same one.
       this.boot = Math.max(this.boot, saved.boot);
     }
   }
@@ -275,7 +275,7 @@ interface Operation {
 function lowerBound(keys: readonly string[], key: string): number {
   let low = 0;
   let high = keys.length;
-  // Most new keys of a log go to the end of their table; a look at the very end saves the search for the last table.
+  // Most new keys go to the end of their table. Checking the last key first avoids the search for the last table.
   if (high > 0 && (keys[high - 1] as string) < key) return high;
   while (low < high) {
     const middle = (low + high) >>> 1;
@@ -289,10 +289,10 @@ const nameOf = (key: Uint8Array): string => Buffer.from(key.buffer, key.byteOffs
 
 const systemError = (code: string): Error => Object.assign(new Error(`${code}: simulated`), { code });
 
-interface UnderWay {
+interface InFlight {
   readonly operations: readonly Operation[];
   readonly sync: boolean;
-  /** It was to fail when the disk was healed. */
+  /** The write was already set to fail when the disk was healed. */
   fails: boolean;
 }
 
@@ -303,14 +303,14 @@ class SimDevice implements Device {
   readonly #writeMs: (bytes: number, random: Random) => number;
   readonly #synced: () => void;
   alive = true;
-  /** Batches on their way to the medium, oldest first. */
-  readonly #underWay: UnderWay[] = [];
-  /** How many of them are from before the heal. */
+  /** Batches in flight, oldest first. */
+  readonly #inFlight: InFlight[] = [];
+  /** The number of batches in flight that were issued before the heal. */
   #unhealed = 0;
-  /** A slot written while a batch is under way is in doubt until the batch is through: what it was before. */
+  /** The previous value of a slot written while a batch is in flight. A crash may restore it until the batch completes. */
   #slotInDoubt: { readonly place: 0 | 1; readonly before: Uint8Array | null } | null = null;
   #noteInDoubt: { readonly before: Uint8Array | null } | null = null;
-  /** Undo lists of unsynced batches that a crash may still take. */
+  /** Undo lists for unsynced batches that a crash may still lose. */
   #volatile: Operation[][] = [];
   #freeAtMs = 0;
 
@@ -354,8 +354,8 @@ class SimDevice implements Device {
   }
 
   heal(failNext: boolean): void {
-    this.#unhealed = this.#underWay.length;
-    const next = this.#underWay.find((item) => item.sync);
+    this.#unhealed = this.#inFlight.length;
+    const next = this.#inFlight.find((item) => item.sync);
     if (failNext && next !== undefined) next.fails = true;
   }
 
@@ -376,15 +376,15 @@ class SimDevice implements Device {
   }
 
   #write(operations: readonly Operation[], bytes: number, sync: boolean): Promise<void> {
-    const item: UnderWay = { operations, sync, fails: false };
-    this.#underWay.push(item);
-    // One write-ahead file: nothing overtakes.
+    const item: InFlight = { operations, sync, fails: false };
+    this.#inFlight.push(item);
+    // There is one write-ahead log, so batches complete in order.
     this.#freeAtMs = Math.max(this.#freeAtMs, this.#clock.nowMs() + this.#writeMs(bytes, this.#random));
     return new Promise((done, failed) => {
       this.#clock.after(this.#freeAtMs - this.#clock.nowMs(), () => {
-        // A dead process hears nothing any more; what became of the batch was settled in crash().
+        // A dead process gets no completion. crash() has already decided whether the batch survived.
         if (!this.alive) return;
-        this.#underWay.shift();
+        this.#inFlight.shift();
         if (this.#image.full) return failed(systemError('ENOSPC'));
         if (item.fails || (this.#image.failNext && sync)) {
           if (!item.fails) this.#image.failNext = false;
@@ -406,11 +406,11 @@ class SimDevice implements Device {
     });
   }
 
-  /** Takes no time of its own: it is written beside a batch, and whether it or the batch is through first only matters at a crash. */
+  /** Takes no time: a slot is written in parallel with a batch, and their order matters only in a crash. */
   async writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
     if (!this.alive) return never();
     const before = this.#image.slots[place];
-    if (this.#underWay.some((item) => item.sync)) this.#slotInDoubt = { place, before };
+    if (this.#inFlight.some((item) => item.sync)) this.#slotInDoubt = { place, before };
     this.#image.slots[place] = new Uint8Array(bytes);
     if (!this.#image.dieInSlot) return;
     this.#image.dieInSlot = false;
@@ -423,27 +423,27 @@ class SimDevice implements Device {
   async writeNote(bytes: Uint8Array): Promise<void> {
     if (!this.alive) return never();
     const image = this.#image;
-    if (this.#underWay.some((item) => item.sync)) this.#noteInDoubt = { before: image.note };
+    if (this.#inFlight.some((item) => item.sync)) this.#noteInDoubt = { before: image.note };
     image.notes.push(image.note);
     if (image.notes.length > NOTES_MAX) image.notes.shift();
     image.note = new Uint8Array(bytes);
   }
 
   get(key: Uint8Array, picture: ReadView | null): Uint8Array | undefined {
-    this.#mustLive();
+    this.#assertAlive();
     const value = (picture === null ? this.#image.records : (picture as SimPicture).records).get(nameOf(key));
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
   pages(range: Range, picture: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
-    this.#mustLive();
-    // Without a picture all is read at once: sharing the whole disk for a few records would make the next write copy it.
+    this.#assertAlive();
+    // Without a picture, read everything at once. Sharing the whole disk for a few records would make the next write copy it.
     if (picture === null) return given([...readPages(this.#image, range)]);
     return given(readPages(picture as SimPicture, range));
   }
 
   readView(): ReadView {
-    this.#mustLive();
+    this.#assertAlive();
     return new SimPicture(this.#image.share());
   }
 
@@ -451,7 +451,7 @@ class SimDevice implements Device {
     this.alive = false;
   }
 
-  #mustLive(): void {
+  #assertAlive(): void {
     if (!this.alive) throw new Error('sim disk: used after a crash or a close');
   }
 
@@ -468,15 +468,15 @@ class SimDevice implements Device {
     const note = this.#noteInDoubt;
     if (note !== null && fraction(this.#random) < 0.5) this.#image.note = note.before;
     if (of === 'machine') this.#image.reboot(this.#random);
-    // In order: a later one never survives without the earlier ones.
-    for (const { operations } of this.#underWay) {
+    // A later batch never survives without the earlier ones.
+    for (const { operations } of this.#inFlight) {
       if (this.#image.full || fraction(this.#random) < 0.5) break;
       this.#image.apply(operations);
     }
   }
 }
 
-/** The new half over the old half. */
+/** Simulates a torn write: half new bytes, half old. */
 function tear(after: Uint8Array, before: Uint8Array | null): Uint8Array {
   const torn = before === null ? new Uint8Array(after.byteLength) : new Uint8Array(before);
   torn.set(after.subarray(0, after.byteLength >> 1));

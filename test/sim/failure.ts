@@ -1,4 +1,4 @@
-/** A promise that did not hold. `checker` names it, `atMs` is virtual time. */
+/** A violated guarantee. `checker` is its name and `atMs` is the virtual time. */
 export class SimFailure extends Error {
   readonly checker: string;
   atMs = 0;

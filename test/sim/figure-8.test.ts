@@ -7,8 +7,8 @@ import type { ManagerBox } from './box.js';
 import { World } from './world.js';
 
 /**
- * Paper figure 8, played by whole managers: rare rules get a directed run, because no seed comes by. What an append carries is cut short on the
- * way, as an honest leader with smaller appends would send it; everything else is the cluster's own doing.
+ * Figure 8 of the Raft paper, with complete managers. It needs a scripted scenario because random seeds do not reach it. Appends are shortened in transit, as
+ * if a correct leader sent smaller ones. The cluster does everything else by itself.
  */
 
 const NOTHING = 0;
@@ -32,7 +32,7 @@ t.test('figure 8 in a whole cluster: an entry of an older term on a majority is 
     );
   });
   await world.scheduler.run(() => over);
-  t.ok(over, 'played to its end, and no checker complained');
+  t.ok(over, 'the scenario completed and no checker failed');
 
   async function play(world: World): Promise<void> {
     const s1 = await leader(world, 0);
@@ -63,7 +63,7 @@ t.test('figure 8 in a whole cluster: an entry of an older term on a majority is 
     world.network.heal();
     world.startManager(s1);
     const third = await leader(world, second);
-    t.ok(third === s1 || third === s2, 'only who has the entry can win');
+    t.ok(third === s1 || third === s2, 'only a server that has the entry can win');
     const others = world.managers.filter((box) => box !== s5 && box !== third);
     await until(world, 'the entry on four servers', () => others.every((box) => statusOf(box).lastIndex === disputed));
     await world.scheduler.sleep(300);
@@ -81,13 +81,13 @@ t.test('figure 8 in a whole cluster: an entry of an older term on a majority is 
     await until(world, 'agreement', () => world.managers.every((box) => box.replica !== null && statusOf(box).commit > disputed));
     t.ok(
       world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
-      '(d) what counts in the end is the entry of the second term',
+      '(d) the entry of the second term is the one committed',
     );
   }
 });
 
 const statusOf = (box: ManagerBox) => {
-  if (box.replica === null) throw new Error(`${box.endpoint} does not run`);
+  if (box.replica === null) throw new Error(`${box.endpoint} is not running`);
   return box.replica.status();
 };
 

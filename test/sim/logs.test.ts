@@ -1,4 +1,4 @@
-/** Somebody follows the log of a task while managers crash and connections break: nothing is repeated, and nothing is left out. Whole managers and workers, virtual time. */
+/** A client follows a task's log while managers crash and connections break. No byte is repeated or skipped. Runs in virtual time. */
 import t from 'tap';
 import { type LogPiece, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
@@ -11,7 +11,7 @@ const LINES = 300;
 const textOf = (epoch: number): string => Array.from({ length: LINES }, (_, line) => `${logLine(epoch, line)}\n`).join('');
 
 interface Seen {
-  /** What was read of each attempt, by epoch. */
+  /** The bytes read from each attempt, by epoch. */
   readonly read: Map<number, number>;
   readonly attempts: TaskView['attempts'];
   readonly faults: number;
@@ -36,7 +36,7 @@ function follow(seed: number): Promise<Seen> {
     const { epoch, bytes, next, skipped } = piece;
     const from = next.from - bytes.length;
     const before = last?.epoch === epoch ? last.next.from : 0;
-    if (last !== null && epoch < last.epoch) fail('logs', `epoch ${epoch} comes behind ${last.epoch}`);
+    if (last !== null && epoch < last.epoch) fail('logs', `epoch ${epoch} arrived after epoch ${last.epoch}`);
     if (skipped !== 0 || from !== before)
       fail('logs', `epoch ${epoch}: ${before} bytes were read, ${skipped} were skipped, and the next ones begin at ${from}`);
     const expected = textOf(epoch).slice(from, next.from);
@@ -74,12 +74,12 @@ function follow(seed: number): Promise<Seen> {
   });
 }
 
-t.test('a log that is followed over crashes and broken connections has each byte once', async (t) => {
+t.test('following a log across crashes and broken connections delivers each byte once', async (t) => {
   let [faults, whole] = [0, 0];
   for (let seed = 1; seed <= 15; seed++) {
     const seen = await follow(seed);
     faults += seen.faults;
-    // What was lost or given away has ended in the middle.
+    // The log of a lost or reassigned attempt is incomplete.
     for (const { epoch, end, nodeId } of seen.attempts)
       if (end === 'failed' || end === 'succeeded') {
         whole++;

@@ -7,8 +7,8 @@ import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
 import { DEFAULT_FAULTS_MS } from './run.js';
 import { seedsOf } from './seeds.js';
 
-/** A campaign of this much virtual time must have seen everything at least once. */
-const DEMANDING_MS = 3 * 3_600_000;
+/** A campaign with at least this much virtual time must cover every expected event. */
+const FULL_COVERAGE_MS = 3 * 3_600_000;
 
 const RERUN_EVERY = 20;
 
@@ -40,7 +40,7 @@ async function main(): Promise<number> {
     return 0;
   }
   const profile = values.profile === undefined || values.profile === '' ? null : (values.profile as ProfileName);
-  if (profile !== null && !PROFILE_NAMES.includes(profile)) throw new Error(`--profile ${profile} is none of ${PROFILE_NAMES.join(', ')}`);
+  if (profile !== null && !PROFILE_NAMES.includes(profile)) throw new Error(`--profile ${profile} is not one of ${PROFILE_NAMES.join(', ')}`);
   const faultsMs = Number(values['faults-ms']);
   if (!(faultsMs > 0)) throw new Error(`--faults-ms ${values['faults-ms']} is not a number of milliseconds`);
   const seeds = seedsOf(values.seeds);
@@ -84,7 +84,8 @@ async function main(): Promise<number> {
   process.stdout.write(
     `\n${summary(campaign)}\n${jobs} processes, ${seconds.toFixed(0)} s, ${Math.round(campaign.events / seconds)} events/s; ${reruns} seeds run a second time, ${differing} of them differently\n`,
   );
-  const missing = campaign.virtualMs >= DEMANDING_MS && profile === null && campaign.failures.length === 0 ? campaign.missing(faultsMs < HASTY_BELOW_MS) : [];
+  const missing =
+    campaign.virtualMs >= FULL_COVERAGE_MS && profile === null && campaign.failures.length === 0 ? campaign.missing(faultsMs < HASTY_BELOW_MS) : [];
   if (missing.length > 0) process.stdout.write(`never happened in ${seeds.length} seeds: ${missing.join('; ')}\n`);
   if (campaign.failures.length > 0)
     process.stdout.write(`failed seeds: ${campaign.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`);

@@ -8,25 +8,25 @@ import type { ManagerBox } from './box.js';
 import type { World } from './world.js';
 
 const DISK_BYTES = 2 ** 40;
-/** As marksOf in src/manager/shared/disk-room.ts has it. */
+/** Matches marksOf in src/manager/shared/disk-room.ts. */
 const NEARLY_FULL = [
   ['low', 2 ** 30],
   ['short', 300 * 2 ** 20],
   ['out of room', 100 * 2 ** 20],
 ] as const;
 
-/** Breaks things, one after the other and several at a time, and mends each of them some time later. */
+/** Injects faults, which may overlap, and undoes each one after a while. */
 export class Nemesis {
   readonly counts = new Map<FaultName, number>();
   readonly #world: World;
   readonly #random: SimRandom;
-  /** Apart, so that the draws of the others stay what they were. */
+  /** A separate random stream, so that the other draws are unaffected. */
   readonly #weekends: SimRandom;
   readonly #rooms: SimRandom;
   readonly #stops: SimRandom;
   readonly #pauses: SimRandom;
   #over = false;
-  /** Of each disk, from an earlier time: to be put back. */
+  /** An earlier copy of each disk, for rollbacks. */
   readonly #copies = new Map<ManagerBox, unknown>();
   readonly #disks: DiskFaults;
 
@@ -37,7 +37,7 @@ export class Nemesis {
     this.#pauses = new SimRandom(world.plan.seed, 'pauses');
     this.#weekends = new SimRandom(world.plan.seed, 'weekends');
     this.#rooms = new SimRandom(world.plan.seed, 'rooms');
-    this.#disks = new DiskFaults(world, random, (ms, mend) => this.#later(ms, mend));
+    this.#disks = new DiskFaults(world, random, (ms, undo) => this.#later(ms, undo));
   }
 
   start(): void {
@@ -58,14 +58,14 @@ export class Nemesis {
     });
   }
 
-  /** Mends after a while, but not when the world has been healed as a whole meanwhile. */
-  #later(ms: number, mend: () => void): void {
+  /** Undoes a fault after a delay, unless the whole world has been healed by then. */
+  #later(ms: number, undo: () => void): void {
     this.#world.scheduler.at(ms / this.#world.plan.haste, null, 'mend', () => {
-      if (!this.#over) mend();
+      if (!this.#over) undo();
     });
   }
 
-  /** Of one manager, of two, or of all. */
+  /** Fills the disks of one, two or all managers. */
   #fillDisks(): void {
     const world = this.#world;
     const random = this.#rooms;
@@ -116,7 +116,7 @@ export class Nemesis {
         return;
       }
       case 'sleepingLeader': {
-        // Asleep and cut off while the others go on without it: when it wakes, nothing has told it yet that it does not lead.
+        // Pause and isolate the leader while the others continue. When it wakes, it still believes that it leads.
         const { process } = leader;
         const others = names.filter((name) => name !== leader.endpoint);
         if (process === null || process.paused || others.length === 0) return;
@@ -155,7 +155,7 @@ export class Nemesis {
         manager.disk.failNextWrite();
         return;
       case 'fillDisk':
-        // Mostly others fill it, and the manager sees it come.
+        // Usually other programs fill the disk, so the manager gets advance warning.
         if (this.#rooms.chance(0.7)) {
           this.#fillDisks();
           return;
@@ -201,7 +201,7 @@ export class Nemesis {
         return;
       }
       case 'ring': {
-        // Everybody sees two neighbours at most.
+        // Each manager reaches at most two neighbours.
         if (names.length < 4) return;
         const order = random.shuffled(names);
         const cuts: [string, string][] = [];
@@ -290,7 +290,7 @@ export class Nemesis {
         return;
       }
       case 'changeBuild': {
-        // Mostly to the newer one: else the cluster would never be upgraded.
+        // Prefer the newer build, or the upgrade would never finish.
         manager.build = random.chance(0.75) ? NEXT_BUILD : THIS_BUILD;
         world.note(`${manager.endpoint} gets a build that knows version ${newestOf(manager.build)}`);
         world.stats.builds++;
@@ -311,7 +311,7 @@ export class Nemesis {
     }
   }
 
-  /** Never more disks than a minority: what the others are to give back must be somewhere. */
+  /** Damages at most a minority of the disks, so that peers can still restore the lost entries. */
   #damage(box: ManagerBox): void {
     const { managers } = this.#world;
     const bad = managers.filter((one) => one !== box && one.record.lost.length > 0).length;
@@ -330,7 +330,7 @@ export class Nemesis {
 
   #stop(box: ManagerBox): void {
     const ms = this.#random.real(5, 3000) / this.#world.plan.haste;
-    // After the heal too: it was told to stop before.
+    // Restart even after the heal, because the stop was requested before it.
     this.#world.stopManager(box, () => this.#world.scheduler.at(ms, null, 'restart', () => this.#world.startManager(box)));
   }
 
@@ -356,7 +356,7 @@ export class Nemesis {
     this.#later(ms, () => process.resume());
   }
 
-  /** While the others elect another one, it is asked. */
+  /** Directs reads to this manager while the others elect a new leader. */
   #suspect(box: ManagerBox, ms: number): void {
     const world = this.#world;
     world.suspect = world.addresses[world.managers.indexOf(box)] ?? null;
@@ -365,7 +365,7 @@ export class Nemesis {
     });
   }
 
-  /** True: clients and workers cannot reach it either. */
+  /** Returns true if clients and workers are cut off from it too. */
   #isolate(endpoint: string): boolean {
     const { managers, clients, workers } = this.#world;
     const others = managers.map((box) => box.endpoint).filter((name) => name !== endpoint);
@@ -383,7 +383,7 @@ export class Nemesis {
       if (both) network.cut(b, a);
     }
     this.#later(this.#while(), () => {
-      this.#world.note(`mend ${what}`);
+      this.#world.note(`reconnect ${what}`);
       for (const [a, b] of cuts) {
         network.healLink(a, b);
         if (both) network.healLink(b, a);
@@ -402,7 +402,7 @@ export class Nemesis {
     this.#follow(`${act} of ${nodeId}`, done);
   }
 
-  /** A pause that the heal finds is ended there. */
+  /** A pause still in effect at the heal is lifted by `settle`. */
   #pause(): void {
     const { clients, plan } = this.#world;
     const { client } = this.#pauses.pick(clients);

@@ -1,15 +1,15 @@
 import type { SimRandom } from './random.js';
 import type { Scheduler } from './scheduler.js';
 
-/** What the network does wrong while faults are on. Probabilities are per message. */
+/** Network fault rates. Probabilities are per message. */
 export interface NetworkFaults {
-  /** Lost without a word (between managers) or stuck until a time-out (calls). */
+  /** A message between managers is silently lost. A call hangs until it times out. */
   drop: number;
   /** Between managers only. */
   duplicate: number;
-  /** Between managers only: leaves the order of its link. TCP never does that; Raft must not care. */
+  /** Between managers only. TCP never reorders, but Raft must tolerate it. */
   reorder: number;
-  /** A connection breaks under a call: the request or its answer is gone. */
+  /** The connection breaks during a call, losing the request or the response. */
   reset: number;
   /** Chance of a delay of up to `delayMs` more. */
   delay: number;
@@ -20,7 +20,7 @@ export interface NetworkFaults {
 
 export const NO_FAULTS: NetworkFaults = { drop: 0, duplicate: 0, reorder: 0, reset: 0, delay: 0, delayMs: 0, damage: 0 };
 
-/** Who can reach whom, how fast, how badly. Endpoints are machines: m1.., w1.., c1... */
+/** Connectivity, latency and faults between endpoints. Endpoints are machines, such as m1, w1 and c1. */
 export class Network {
   readonly scheduler: Scheduler;
   readonly random: SimRandom;
@@ -54,7 +54,7 @@ export class Network {
     return this.#cut.size;
   }
 
-  /** No fault, cut or slow link. What is on its way stays as late as it was, and so does what follows it in order. */
+  /** Removes all faults, partitions and slow links. Messages in flight keep their delay and still hold up those queued after them. */
   heal(): void {
     this.#cut.clear();
     this.#slow.clear();
@@ -66,14 +66,14 @@ export class Network {
     this.#slow.delete(`${from}>${to}`);
   }
 
-  /** One way, in ms. */
+  /** The one-way latency. */
   latencyMs(from: string, to: string): number {
     let ms = from === to ? 0.05 : 0.2 + this.random.exponential(0.4);
     if (this.random.chance(this.faults.delay)) ms += this.random.real(0, this.faults.delayMs);
     return this.#slow.size === 0 ? ms : ms + (this.#slow.get(`${from}>${to}`) ?? 0);
   }
 
-  /** How long until something sent now arrives in the order of its link. `lane` keeps independent connections apart. */
+  /** The delay of a message sent now, preserving the order on its link. `lane` separates independent connections. */
   orderedDelayMs(from: string, to: string, lane = ''): number {
     const key = `${from}>${to}${lane}`;
     const now = this.scheduler.nowMs;

@@ -10,8 +10,8 @@ import type { Process } from './scheduler.js';
 import type { ManagerBox } from './box.js';
 import type { World } from './world.js';
 
-/** The manager of an empty disk gets its place in the cluster, by the real way in: it asks those that it expects, and tells them who it is meanwhile. */
-export async function getIn(world: World, box: ManagerBox, process: Process, random: SimRandom, logger: Logger): Promise<Configuration> {
+/** Joins a manager with an empty disk to the cluster, using the production code. It contacts its expected peers and answers their queries meanwhile. */
+export async function joinCluster(world: World, box: ManagerBox, process: Process, random: SimRandom, logger: Logger): Promise<Configuration> {
   const bootstrapper = new Bootstrapper({
     settings: box.config,
     expected: world.managers.map(({ config }) => ({ name: config.name, api: config.at.api })),
@@ -47,20 +47,20 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
   return Object.fromEntries(Object.keys(contracts).map((route) => [route, answer(route)])) as unknown as Handlers;
 }
 
-/** Null, or what is missing for each disk to be a voter of its own: until then no other one may be lost. */
+/** Returns the reason why not every disk is a voter yet, or null if all are. No further disk may be lost until then. */
 export function incomplete({ managers, leader, leaving, survivor, copies }: World): string | null {
   if (leaving !== null) return `${leaving.endpoint} leaves`;
   if (survivor !== null) return `the majority is lost; ${survivor.endpoint} is left`;
   const copy = copies.find(({ fate }) => fate === 'stale');
-  if (copy !== undefined) return `${copy.endpoint}, an old disk, has not been told yet`;
+  if (copy !== undefined) return `${copy.endpoint}, an old disk, has not been refused yet`;
   const status = leader?.replica?.status();
   if (status === undefined) return 'nobody leads';
   const { configuration, configurationIndex, commit } = status;
   const wanted = managers.map(({ config }) => config.serverId).sort((a, b) => a - b);
   const now = `voters ${configuration.voters.join(' ')}, learners ${configuration.learners.join(' ')}`;
   if (configurationIndex > commit || configuration.outgoing !== null || configuration.next !== null) return `the membership is changing: ${now}`;
-  if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine')) return `a disk has no place: ${now}`;
+  if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine')) return `a disk has not joined: ${now}`;
   const inBook = bookOf(configuration).managers.map(({ id }) => id);
   const same = [configuration.voters, inBook].every((ids) => [...ids].sort((a, b) => a - b).join() === wanted.join());
-  return same ? null : `managers ${wanted.join(' ')}, but ${now}, in the book ${inBook.join(' ')}`;
+  return same ? null : `expected managers ${wanted.join(' ')}, but found ${now}, address book ${inBook.join(' ')}`;
 }

@@ -24,8 +24,8 @@ import { RecordDigest, type Share, shareOf } from './record-digest.js';
 const DIGESTS_KEPT = 4000;
 
 /**
- * The cluster as it must be: every committed entry, applied once, in order, by the same apply. Managers are compared with it at equal
- * revisions; the ledger and the read checker hear of every change.
+ * The expected cluster state: every committed entry applied once, in order, by the production `apply`. Managers are compared with it at equal revisions. It
+ * reports every change to the ledger and the read checker.
  */
 export class Oracle {
   readonly state: ClusterState = newState();
@@ -34,20 +34,20 @@ export class Oracle {
   readonly reads = new ReadChecker();
   readonly schedules = new ScheduleChecker();
   readonly events = new EventChecker();
-  /** What a disk must hold: all records, finished ones included. */
+  /** The records that a disk must hold, including those of finished tasks. */
   readonly records = new Map<string, Uint8Array>();
   readonly stats = { invariantChecks: 0 };
   readonly #all = new RecordDigest();
   readonly #live = new RecordDigest();
-  /** Of each record: what it adds to the digests, and its lines if it is a pack of tasks. */
+  /** Each record's share of the digests, and its lines if it is a pack of tasks. */
   readonly #known = new Map<string, { readonly share: Share; readonly lines: ReadonlySet<string> | null }>();
-  /** index -> digests of the records after it. */
+  /** The digests of the records after each log index. */
   readonly #digests = new Map<number, Digests>();
-  /** What a disk with no applied block holds. */
+  /** The digests of a disk with no applied block. */
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
-  /** The texts of the finished tasks that are not forgotten, by finishedSeq: how many lie in one record is each disk's own affair. */
+  /** The lines of the retained finished tasks, by finishedSeq. Disks may group them into records differently. */
   readonly #lines = new Map<number, Uint8Array>();
   #forgotten = 0;
   readonly #tail = new ChangeTail(this.state.history.all, { revision: 0, place: 0 }, {}, this.finished);
@@ -64,7 +64,7 @@ export class Oracle {
       let outcomes: readonly Outcome[];
       try {
         ({ outcomes } = applyBlock(this.state, block, revision(entry.index), this.finished));
-        // PERF: a look at everything; with a large state not after every block.
+        // PERF: this check scans the whole state, so a large state is not checked after every block.
         if (this.state.tasks.size < 40 || entry.index % 8 === 0) {
           checkInvariants(this.state);
           this.stats.invariantChecks++;
@@ -97,14 +97,14 @@ export class Oracle {
     this.#digests.delete(entry.index - DIGESTS_KEPT);
   }
 
-  /** Undefined: not committed yet, or too long ago. */
+  /** Returns undefined if the index is not committed yet, or is too old. */
   digestsAt(index: number): Digests | undefined {
     return index === 0 ? this.empty : this.#digests.get(index);
   }
 
   #record(key: string, value: Uint8Array | null, touched: Set<string>): void {
     if (isHistory(key)) {
-      // Its changes are counted one by one: where a pack ends is each disk's own affair.
+      // Changes are counted one by one, because disks may split packs differently.
     } else if (key.startsWith('f/')) {
       for (const { seq, id, line } of value === null ? [] : finishedLines(value)) {
         touched.add(id);
@@ -123,7 +123,7 @@ export class Oracle {
         this.#all.put(share);
         this.#live.put(share);
         const lines = key.startsWith('t/') ? new Set(linesOf(value)) : null;
-        // Of a pack only those whose line is another now; who left it has finished, and is seen there.
+        // Only the tasks whose line changed. A task that left the pack has finished and is handled with the finished tasks.
         if (lines !== null) for (const line of lines) if (before?.lines?.has(line) !== true) touched.add(idOfLine(line));
         this.#known.set(key, { share, lines });
       }
@@ -154,7 +154,7 @@ export class Oracle {
   }
 }
 
-/** live: what memory holds. all: finished tasks and their order too. */
+/** `live` covers the state in memory. `all` also covers finished tasks and their order. */
 export interface Digests {
   readonly all: string;
   readonly live: string;
@@ -167,16 +167,16 @@ const changeRecord = (change: Change): [key: string, value: Uint8Array] => [`${c
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 const linesOf = (record: Uint8Array): string[] => textOf(record).split('\n').slice(1);
 
-/** A task's line is JSON, and its input behind a tab. */
+/** A task's line is JSON, followed by a tab and its input. */
 const idOfLine = (line: string): string => (JSON.parse(line.split('\t', 1)[0] as string) as [string])[0];
 
-/** What a record of finished tasks holds, line by line. */
+/** Splits a record of finished tasks into lines. */
 export function finishedLines(record: Uint8Array): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
   const { first, ids } = finishedHeader(record);
   return linesOf(record).map((line, at) => ({ seq: first + at, id: ids[at] as string, line: Buffer.from(line) }));
 }
 
-/** Digest of what a disk holds, with `records` in any order but the meta record first. */
+/** The digest of a disk's records. The meta record must come first, the rest in any order. */
 export class DiskDigest {
   readonly #digest = new RecordDigest();
   #forgotten = 0;
@@ -200,7 +200,7 @@ export function digestOfState(state: ClusterState): string {
   return digest.text;
 }
 
-/** Whom a block speaks of; what else it touched is seen from the changed records. */
+/** The tasks that a block mentions. Other affected tasks are found through the changed records. */
 function tasksOf(block: Block, outcomes: readonly Outcome[]): Set<string> {
   const ids = new Set<string>();
   for (let at = 0; at < block.commands.length; at++) {

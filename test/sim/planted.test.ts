@@ -6,13 +6,13 @@ import type { Planted } from './box.js';
 import type { World } from './world.js';
 
 /**
- * The checkers can see: lies told through the ports, each of which one of the named checkers has to find within a few seeds. A simulation that
- * passes with one of these proves nothing when it passes without.
+ * Tests the checkers by planting bugs in the ports. One of the listed checkers must find each bug within a few seeds. Otherwise a passing simulation would
+ * prove nothing.
  */
 
 t.setTimeout(400_000);
 
-interface Lie {
+interface Bug {
   readonly what: string;
   readonly named: readonly string[];
   readonly planted: () => Planted;
@@ -21,7 +21,7 @@ interface Lie {
   readonly faultsMs?: number;
 }
 
-/** Says that a write is durable when it is only queued; a crash takes the queue. */
+/** Reports a write as durable when it is only queued. A crash loses the queue. */
 function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
   let last: Promise<void> = Promise.resolve();
   const queued = new Map<string, { readonly value: Uint8Array | null; readonly by: Batch }>();
@@ -79,23 +79,23 @@ const SAFETY = [
 ];
 const noCompaction = (plan: Plan): Plan => ({ ...plan, managers: 3, logBytesKept: 1 << 20, thinkMs: 150 });
 
-const LIES: readonly Lie[] = [
+const BUGS: readonly Bug[] = [
   {
-    what: 'a disk acknowledges before it is durable: the disk is named',
+    what: 'a disk acknowledges a write before it is durable: the disk check fails',
     named: ['disk'],
     profile: 'crashes',
     change: noCompaction,
     planted: () => ({ storage: (inner, box, world) => lyingDisk(inner, world, box.endpoint) }),
   },
   {
-    what: "the same, and nobody looks at the disk itself: Raft's promises are named",
+    what: 'a disk acknowledges a write before it is durable, with the disk check off: a Raft check fails',
     named: SAFETY,
     profile: 'crashes',
     change: noCompaction,
     planted: () => ({ lenientDisk: true, storage: (inner, box, world) => lyingDisk(inner, world, box.endpoint) }),
   },
   {
-    what: 'a vote is forgotten over a restart',
+    what: 'a vote is forgotten across a restart',
     named: ['disk'],
     profile: 'crashes',
     planted: () => ({
@@ -128,7 +128,7 @@ const LIES: readonly Lie[] = [
     }),
   },
   {
-    what: 'more is acknowledged than is there',
+    what: 'a follower acknowledges entries that it does not have',
     named: ['commit'],
     profile: 'storm',
     change: noCompaction,
@@ -145,7 +145,7 @@ const LIES: readonly Lie[] = [
     },
   },
   {
-    what: 'a follower answers reads from what it has',
+    what: 'a follower serves reads from its local state',
     named: ['linearizable reads'],
     profile: 'partitions',
     change: noCompaction,
@@ -169,7 +169,7 @@ const LIES: readonly Lie[] = [
     }),
   },
   {
-    what: 'a task is answered with a result that nobody returned',
+    what: 'a read returns a result that no handler produced',
     named: ['linearizable reads', 'one completion', 'stale reads'],
     profile: 'quiet',
     planted: () => ({
@@ -182,23 +182,23 @@ const LIES: readonly Lie[] = [
   { what: 'a worker runs an epoch twice', named: ['an epoch runs once'], profile: 'quiet', planted: () => ({ runTwice: true }) },
 ];
 
-for (const lie of LIES) {
-  t.test(lie.what, { timeout: 120_000 }, async (t) => {
+for (const bug of BUGS) {
+  t.test(bug.what, { timeout: 120_000 }, async (t) => {
     for (let seed = 1; seed <= 40; seed++) {
       const result = await runSeed(seed, {
-        profile: lie.profile ?? 'storm',
-        faultsMs: lie.faultsMs ?? 8000,
-        planted: lie.planted(),
-        ...(lie.change === undefined ? {} : { change: lie.change }),
+        profile: bug.profile ?? 'storm',
+        faultsMs: bug.faultsMs ?? 8000,
+        planted: bug.planted(),
+        ...(bug.change === undefined ? {} : { change: bug.change }),
       });
       if (result.failure === null) continue;
       t.ok(
-        lie.named.includes(result.failure.checker),
-        `seed ${seed}: ${result.failure.checker} says: ${result.failure.message.slice(0, 200)}; expected ${lie.named.join(' or ')}`,
+        bug.named.includes(result.failure.checker),
+        `seed ${seed}: ${result.failure.checker} says: ${result.failure.message.slice(0, 200)}; expected ${bug.named.join(' or ')}`,
       );
       t.comment(`seed ${seed}, ${result.failure.checker}: ${result.failure.message.slice(0, 160)}`);
       return;
     }
-    t.fail('no checker saw it in 40 seeds');
+    t.fail('no checker detected it in 40 seeds');
   });
 }

@@ -3,23 +3,23 @@ import { join } from 'node:path';
 import { SimFailure } from './failure.js';
 import { type RunOptions, type RunResult, runSeed } from './run.js';
 
-/** What travels between the processes. No planted faults: functions do not. */
+/** The options sent to a child process. Planted bugs are excluded because functions cannot be serialized. */
 export type TaskOptions = Pick<RunOptions, 'profile' | 'faultsMs' | 'verbose'>;
 
-/** Whoever runs one seed at a time. */
+/** Runs one seed at a time. */
 export interface Runner {
   run(seed: number): Promise<RunResult>;
   close(): void;
 }
 
-/** From here to a child, and back. */
+/** The messages to and from a child process. */
 export interface Task {
   readonly seed: number;
   readonly options: TaskOptions;
 }
 export interface Answer {
   readonly result: RunResult;
-  /** Errors lose their fields on the way. */
+  /** A plain object, because serialization drops an Error's fields. */
   readonly failure: { readonly checker: string; readonly message: string; readonly atMs: number } | null;
 }
 
@@ -35,7 +35,7 @@ class ChildRunner implements Runner {
 
   constructor(options: TaskOptions) {
     this.#options = options;
-    // PERF: a young generation of 32 MiB; with 16 a tenth of the time goes into collecting what one event left behind.
+    // PERF: use a 32 MiB young generation. With 16 MiB, garbage collection takes a tenth of the time.
     this.#child = fork(join(import.meta.dirname, 'child.js'), { execArgv: [...process.execArgv, '--max-semi-space-size=32'] });
     this.#child.on('message', (message) => {
       const { result, failure } = message as Answer;
@@ -68,14 +68,14 @@ export interface Rerun {
 
 export interface Deal {
   readonly seeds: readonly number[];
-  /** One seed in so many is run again, by another runner if there is one; 0: none. */
+  /** Every Nth seed is rerun, by a different runner if possible. 0 disables reruns. */
   readonly rerunEvery: number;
-  /** False: no seed is begun any more. */
+  /** Return false to start no further seeds. */
   readonly after: (result: RunResult) => boolean;
   readonly rerun: (rerun: Rerun) => void;
 }
 
-/** Deals the seeds out. Resolves when the last one is over. */
+/** Distributes the seeds among the runners. Resolves when the last one has finished. */
 export async function deal(runners: readonly Runner[], { seeds, rerunEvery, after, rerun }: Deal): Promise<void> {
   const reruns: { readonly first: RunResult; readonly by: Runner }[] = [];
   let next = 0;

@@ -4,7 +4,7 @@ import { SimRandom } from './random.js';
 export const PROFILE_NAMES = ['quiet', 'crashes', 'partitions', 'lossy', 'disk', 'pauses', 'workers', 'storm', 'rot', 'disks', 'upgrades'] as const;
 export type ProfileName = (typeof PROFILE_NAMES)[number];
 
-/** What the nemesis may do; the number is the weight of being chosen. */
+/** The faults that the nemesis can inject. A profile gives each one a weight. */
 export type FaultName =
   | 'crashManager'
   | 'crashLeader'
@@ -62,7 +62,7 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
   pauses: { name: 'pauses', faults: PAUSES, everyMs: 3000 },
   workers: { name: 'workers', faults: { ...WORKERS, crashLeader: 1, burst: 1 }, everyMs: 1500 },
   rot: { name: 'rot', faults: { damageDisk: 8, crashLeader: 4, crashManager: 2, isolateLeader: 2, crashMajority: 1, burst: 1 }, everyMs: 1500 },
-  // Who the managers are.
+  // Faults in identity and membership.
   disks: {
     name: 'disks',
     faults: {
@@ -79,7 +79,7 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
     },
     everyMs: 1500,
   },
-  // Two builds in one cluster; each manager changes between them, forth and back.
+  // Two builds in one cluster. Each manager switches back and forth between them.
   upgrades: {
     name: 'upgrades',
     faults: { changeBuild: 12, crashManager: 2, crashLeader: 4, crashAll: 1, isolateLeader: 2, isolateOne: 2, stallDisk: 1, burst: 1, pauseLeader: 1 },
@@ -88,33 +88,33 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
   storm: { name: 'storm', faults: { ...MANAGERS, ...CUTS, ...PAUSES, ...WORKERS, ...DISKS, burst: 6, slowLink: 3, crashLeader: 5 }, everyMs: 1200 },
 };
 
-/** What one seed runs. */
+/** The parameters of one seed's run. */
 export interface Plan {
   readonly seed: number;
   readonly profile: Profile;
   readonly managers: number;
   /** The id of the manager that is a witness, or 0. */
   readonly witness: number;
-  /** It begins with empty disks, which have to found their cluster. */
+  /** The run starts with empty disks, which must found the cluster. */
   readonly founds: boolean;
   readonly workers: number;
   readonly clients: number;
-  /** How long faults and load go on, virtual; without faults for the first `calmMs` of it, while the cluster gets its first leader. */
+  /** The virtual duration of faults and load. The first `calmMs` are free of faults, so that the cluster can elect its first leader. */
   readonly faultsMs: number;
   readonly calmMs: number;
-  /** How many times faster than by default everything happens that somebody chooses: faults, what clients do, how long tasks take. 1: by default. */
+  /** The speed-up factor for faults, client operations and task durations. 1 is normal speed. */
   readonly haste: number;
   readonly timing: Timing;
   /** Linearizable reads by lease: relies on clocks that drift by less than the margin, which they do here. */
   readonly leaseReads: boolean;
-  /** A client gives up after it. */
+  /** The time after which a client gives up. */
   readonly clientTimeoutMs: number;
-  /** So long after the heal an operation that begins may still meet what was left behind; and so long the load goes on after that. */
+  /** An operation begun within `graceMs` of the heal may still fail. The load then continues for `healthyMs`. */
   readonly graceMs: number;
   readonly healthyMs: number;
   /** Mean pause of a client between two operations. */
   readonly thinkMs: number;
-  /** Tiny ones make compaction and snapshots frequent. */
+  /** Small values make compaction and snapshots frequent. */
   readonly logBytesKept: number;
   readonly tailBytes: number;
   readonly finishedCountMax: number;
@@ -122,18 +122,18 @@ export interface Plan {
   /** Messages between managers may overtake each other all the time, not only in bursts. */
   readonly unordered: boolean;
   readonly clockDrift: number;
-  /** The manager whose monotonic clock runs at twice the rate. Null: none. */
+  /** The manager whose monotonic clock runs at twice the normal rate, or null. */
   readonly hurried: string | null;
 }
 
-/** Below it a seed is a hasty one: as many faults in a tenth of the time. */
+/** A seed with a shorter fault phase is hasty: it packs the same number of faults into a tenth of the time. */
 export const HASTY_BELOW_MS = 3000;
 
 const HASTE = 4;
 
 export function planOf(seed: number, random: SimRandom, forced: ProfileName | null, faultsMs: number): Plan {
   const drawn = random.weighted<ProfileName>({ quiet: 1, crashes: 3, partitions: 3, lossy: 3, disk: 3, pauses: 2, workers: 3, storm: 6 });
-  // A chance of its own: the draws of the others stay what they were.
+  // Separate random streams, so that the other draws are unaffected.
   const apart = (['rot', 'disks', 'upgrades'] as const).find((each) => new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07));
   const name = forced ?? apart ?? drawn;
   const managers = random.weighted<'1' | '3' | '5'>({ 1: 1, 3: 8, 5: 3 });
@@ -165,13 +165,13 @@ export function planOf(seed: number, random: SimRandom, forced: ProfileName | nu
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }
 
-/** Most of a seed is waiting: for leases, time-outs, tasks. Shorter ones give the same faults and the same judgement in a third of the time. */
+/** A seed mostly waits for leases, timeouts and tasks. Shortening them gives the same faults and checks in a third of the time. */
 function hasty(plan: Plan, random: SimRandom): Plan {
   const { profile } = plan;
   const calmMs = random.between(0, 1000);
   return {
     ...plan,
-    // Three faults at the least, in the mean.
+    // At least three faults on average.
     profile: { ...profile, everyMs: Math.min(profile.everyMs / HASTE, plan.faultsMs / 3) },
     faultsMs: calmMs + plan.faultsMs,
     calmMs,
@@ -194,8 +194,8 @@ function hasty(plan: Plan, random: SimRandom): Plan {
 }
 
 /**
- * One of three, or of five, in a share of the seeds; drawn apart, so that the other seeds stay what they were. Never where disks are damaged: with one of the full ones
- * down the other one's disk is all there is, and losing that is what a witness costs (raft/README.md).
+ * In some seeds, makes one of three or five managers a witness. Uses a separate random stream, so that other seeds are unaffected. Profiles that damage disks
+ * get no witness: with one full manager down, the other holds the only copy of the data (see raft/README.md).
  */
 function witnessOf(seed: number, profile: ProfileName, managers: number): number {
   const random = new SimRandom(seed, 'witness');

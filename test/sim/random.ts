@@ -1,13 +1,13 @@
 import type { Random } from '../../src/random.js';
 
-/** FNV-1a, 32 bits: labels to seeds, and the cheap half of the trace. */
+/** 32-bit FNV-1a. Derives seeds from labels and feeds the trace hash. */
 export function hashText(text: string, from = 0x811c9dc5): number {
   let hash = from | 0;
   for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);
   return hash >>> 0;
 }
 
-/** Seeded chance (sfc32). Every part of the simulation gets its own fork, so that one more draw in one part does not move all the others. */
+/** A seeded random generator (sfc32). Each part of the simulation has its own fork, so an extra draw in one part does not affect the others. */
 export class SimRandom implements Random {
   #a: number;
   #b: number;
@@ -30,7 +30,7 @@ export class SimRandom implements Random {
     return sum >>> 0;
   }
 
-  /** Another stream, a function of this one's position and the label. */
+  /** Returns a new stream, derived from this stream's position and the label. */
   fork(label: string): SimRandom {
     return new SimRandom(this.uint32() + (this.uint32() % 0x20_0000) * 0x1_0000_0000, label);
   }
@@ -54,7 +54,7 @@ export class SimRandom implements Random {
   }
 
   pick<Item>(items: readonly Item[]): Item {
-    if (items.length === 0) throw new Error('pick from nothing');
+    if (items.length === 0) throw new Error('cannot pick from an empty list');
     return items[this.uint32() % items.length] as Item;
   }
 

@@ -6,7 +6,7 @@ import type { World } from './world.js';
 /** Codes with which a stream of events may end while things are broken. */
 const OUTAGE = new Set(['noLeader', 'shuttingDown', 'overloaded', 'notFounded', 'outcomeUnknown']);
 
-/** Reads events from the beginning of the record to the end of the run. Now and then it breaks off, as a program does that is started again, and goes on behind its last event. */
+/** Reads events from the start of the record until the run ends. Occasionally disconnects, like a restarted program, and resumes after its last event. */
 export async function readEvents(world: World, name: string, client: QuorateClient): Promise<void> {
   const { events } = world.oracle;
   const random = new SimRandom(world.plan.seed, `reader of ${name}`);
@@ -23,7 +23,7 @@ export async function readEvents(world: World, name: string, client: QuorateClie
     } catch (error) {
       if (error instanceof SimFailure) throw error;
       if (error instanceof CompactedError) {
-        // The cluster goes on in another era, from a disk that held everything: nothing is missing behind the cursor.
+        // The cluster was recovered into a new era from a complete disk, so no event after the cursor is missing.
         events.stats.compacted++;
         from = { after: error.cursor };
       } else if (!(error instanceof QuorateError) || !OUTAGE.has(error.code)) fail('client', `${name}, which reads events, got ${String(error)}`);

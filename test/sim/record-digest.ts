@@ -1,6 +1,6 @@
 import { hashText } from './random.js';
 
-/** A digest of a set of records that can be kept up one change at a time: a sum over the records, so order does not count. */
+/** An incremental digest of a set of records. It is a sum, so order does not matter. */
 export class RecordDigest {
   #a = 0;
   #b = 0;
@@ -9,7 +9,7 @@ export class RecordDigest {
     this.put(shareOf(key, value), sign);
   }
 
-  /** What one record adds; the same one can be put into several digests. */
+  /** Adds or removes one record's share. A share can be used in several digests. */
   put({ a, b }: Share, sign: 1 | -1 = 1): void {
     this.#a = (this.#a + sign * a) | 0;
     this.#b = (this.#b + sign * b) | 0;

@@ -21,7 +21,7 @@ export interface RunResult {
   readonly failure: SimFailure | null;
   readonly virtualMs: number;
   readonly realMs: number;
-  /** Processor time of its process meanwhile, compiling and collecting included. */
+  /** The CPU time of the process during the run, including JIT compilation and garbage collection. */
   readonly cpuMs: number;
   readonly events: number;
   readonly traceHash: string;
@@ -36,7 +36,7 @@ export const DEFAULT_FAULTS_MS = 20_000;
 let current: World | null = null;
 let guarded = false;
 
-/** What breaks where no caller sees it would end a real process: it ends the run. */
+/** An uncaught error would crash a real process, so it fails the run. */
 function guard(): void {
   if (guarded) return;
   guarded = true;
@@ -52,7 +52,7 @@ function guard(): void {
   process.on('uncaughtException', report('an uncaught exception'));
 }
 
-/** One seed from start to the last check. Never rejects: what went wrong is in the result. */
+/** Runs one seed through to the last check. Never rejects: a failure is part of the result. */
 export async function runSeed(seed: number, options: RunOptions = {}): Promise<RunResult> {
   guard();
   const random = new SimRandom(seed, 'quorate');
@@ -80,7 +80,7 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
       );
     });
     await world.scheduler.run(() => over);
-    if (!over) throw new SimFailure('liveness', 'nothing is left to happen');
+    if (!over) throw new SimFailure('liveness', 'the event queue ran empty before the run finished');
   } catch (error) {
     failure =
       error instanceof SimFailure

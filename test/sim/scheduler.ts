@@ -14,9 +14,8 @@ interface Scheduled {
 }
 
 /**
- * Virtual time: one queue ordered by (time, insertion). One event runs per turn of the real event loop: setImmediate comes back only
- * when the queues of microtasks and nextTicks are both empty (Node drains them after every macrotask), so whatever an event set in
- * motion has come to rest before time moves on. Nothing in the simulated world may wait for anything that is not on this queue.
+ * Virtual time: one queue ordered by (time, insertion). One event runs per turn of the real event loop. Node drains all microtasks and nextTicks before
+ * setImmediate fires, so all work triggered by an event completes before time advances. Simulated code must not wait for anything outside this queue.
  */
 export class Scheduler {
   nowMs = 0;
@@ -43,10 +42,10 @@ export class Scheduler {
     };
   }
 
-  /** Code that asks for the time or for timers for ever within one event starves everything else: for real, and here. */
+  /** Detects code that reads the clock or sets timers endlessly within one event. Such a loop would starve a real process too. */
   asked(): void {
     if (++this.#asked < ASKED_MAX) return;
-    this.breakWith(new SimFailure('starvation', 'one event asked for the time or set timers a million times: a loop that never lets the event loop go on'));
+    this.breakWith(new SimFailure('starvation', 'one event read the clock or set timers a million times: a loop is starving the event loop'));
     throw this.#broken;
   }
 
@@ -89,12 +88,12 @@ export class Scheduler {
     });
   }
 
-  /** Something broke where no caller could see it (an unhandled rejection): the run ends with this. */
+  /** Fails the run with an error that no caller could catch, such as an unhandled rejection. */
   breakWith(error: unknown): void {
-    this.#broken ??= error ?? new Error('broken with nothing');
+    this.#broken ??= error ?? new Error('the run was aborted without an error value');
   }
 
-  /** Takes what has to be the same in a second run of the same seed. */
+  /** Adds `text` to the trace, which must be identical in every run of the same seed. */
   note(text: string): void {
     this.#hashA = hashText(text, this.#hashA);
     this.#hashB = Math.imul(this.#hashB ^ this.#hashA, 0x85ebca6b) >>> 0;
@@ -151,16 +150,16 @@ export class Scheduler {
 }
 
 export interface ProcessOptions {
-  /** How fast its monotonic clock runs against true time; 1 is right. */
+  /** The rate of its monotonic clock relative to true time. 1 is exact. */
   readonly clockRate?: number;
-  /** Where its monotonic clock starts: two processes never share a start. */
+  /** The initial value of its monotonic clock, which differs for every process. */
   readonly clockStartMs?: number;
   readonly wallStartMs?: number;
 }
 
 /**
- * One simulated operating system process: owner of timers, deliveries and disk completions. Dead: none of its events ever runs again.
- * Paused: they wait, in order, while its clocks go on.
+ * A simulated operating system process, which owns timers, deliveries and disk completions. Once it is dead, its events never run.
+ * While it is paused, its events queue up in order and its clocks keep running.
  */
 export class Process {
   readonly name: string;
@@ -214,7 +213,7 @@ export class Process {
     this.#scheduler.release(this.held.splice(0));
   }
 
-  /** Told when the process dies: its sockets break, its disk forgets what was not synced. Gives back how not to be told. */
+  /** Registers a callback for the death of the process, for example to break its sockets. Returns a function that unregisters it. */
   onEnd(call: () => void): () => void {
     if (!this.alive) call();
     else this.#onEnd.add(call);

@@ -11,21 +11,21 @@ import type { Workload } from './workload.js';
 import type { World } from './world.js';
 
 const ELECTION_LIMIT_MS = 8000;
-/** A few ticks and a commit are under way; a manager may also stall. */
+/** How late a schedule may fire. Allows for a few ticks, a commit and a stalled manager. */
 const LATE_MS = 3000;
-/** The longest stall, the longest way to a clean stop and the longest wait for a restart, one after the other. */
-const AFTERMATH_LIMIT_MS = 30_000;
-/** More than the latest that a request which its caller gave up may come: the longest delay and the slowest link, twice (it may be passed on). */
+/** Covers the longest stall, the slowest clean stop and the longest restart delay combined. */
+const LINGERING_LIMIT_MS = 30_000;
+/** An upper bound on how late an abandoned request can arrive: twice the longest delay on the slowest link, since it may be forwarded. */
 const STRAGGLER_MS = 5000;
 
-/** What a healed world owes: a leader, an end of every operation and every task, agreement of all managers, and the same again from their disks. */
+/** Checks a healed cluster: it elects a leader, every operation and task finishes, and all managers agree, both before and after a restart. */
 export async function settle(world: World): Promise<void> {
   await until(
     world,
     'liveness',
-    AFTERMATH_LIMIT_MS,
-    () => aftermath(world).length === 0,
-    () => `${aftermath(world).join(', ')} ${AFTERMATH_LIMIT_MS} ms after the heal`,
+    LINGERING_LIMIT_MS,
+    () => lingeringFaults(world).length === 0,
+    () => `faults are still in effect ${LINGERING_LIMIT_MS} ms after the heal: ${lingeringFaults(world).join(', ')}`,
   );
   const healthy = world.scheduler.nowMs;
   world.healthySinceMs = healthy;
@@ -35,7 +35,7 @@ export async function settle(world: World): Promise<void> {
     'liveness',
     ELECTION_LIMIT_MS,
     () => world.leader?.replica?.leadershipConfirmed === true,
-    () => `no leader ${ELECTION_LIMIT_MS} ms after nothing was broken any more`,
+    () => `no leader ${ELECTION_LIMIT_MS} ms after the last fault ended`,
   );
   await until(
     world,
@@ -50,11 +50,11 @@ export async function settle(world: World): Promise<void> {
       'cluster version',
       30_000,
       () => world.oracle.state.version.number === newestOf(NEXT_BUILD),
-      () => `all managers know version ${newestOf(NEXT_BUILD)}, and ${JSON.stringify(world.oracle.state.version)} counts`,
+      () => `all managers support version ${newestOf(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
     );
   await world.scheduler.sleep(Math.max(0, healthy + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs));
   for (const client of world.clients) client.stopped = true;
-  await openAll(world, healthy);
+  await undrainAndResume(world, healthy);
   await endSchedules(world);
   await until(
     world,
@@ -82,7 +82,7 @@ export async function settle(world: World): Promise<void> {
     'liveness',
     30_000,
     () => world.runs.running.length === 0,
-    () => `runs that nobody stops: ${world.runs.running.map((run) => `${run.taskId} epoch ${run.epoch} on ${run.nodeId}`).join('; ')}`,
+    () => `handlers still running after all tasks finished: ${world.runs.running.map((run) => `${run.taskId} epoch ${run.epoch} on ${run.nodeId}`).join('; ')}`,
   );
   await until(
     world,
@@ -90,13 +90,13 @@ export async function settle(world: World): Promise<void> {
     30_000,
     () => converged(world),
     () =>
-      `managers that do not come to the same revision: ${world.managers.map((box) => `${box.endpoint} ${box.replica?.state.revision}`).join(', ')}; committed ${world.raft.committed.length}`,
+      `the managers did not converge on one revision: ${world.managers.map((box) => `${box.endpoint} ${box.replica?.state.revision}`).join(', ')}; the commit index is ${world.raft.committed.length}`,
   );
   await allRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
   for (const account of world.oracle.ledger.accounts.values())
-    if (account.final === null) fail('acknowledged is never lost', `${account.id} is ${account.state} in the ledger, and not in the state`);
-  // The disks, as a restart of everything finds them.
+    if (account.final === null) fail('acknowledged is never lost', `${account.id} is ${account.state} in the ledger, but missing from the state`);
+  // Restart all managers to check their disks.
   for (const box of world.managers) world.crashManager(box);
   for (const box of world.managers) world.startManager(box);
   await until(
@@ -111,13 +111,13 @@ export async function settle(world: World): Promise<void> {
     'liveness',
     30_000,
     () => converged(world),
-    () => 'managers that do not agree after the last restart',
+    () => 'the managers did not converge after the last restart',
   );
   await allRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
 }
 
-/** The reader of events has every change. */
+/** Waits until the event reader has received every change. */
 async function allRead(world: World): Promise<void> {
   const { events } = world.oracle;
   const { name } = world.clients[0] as Workload;
@@ -126,56 +126,56 @@ async function allRead(world: World): Promise<void> {
     'no event is missed or doubled',
     60_000,
     () => events.left(name) === 0,
-    () => `${name} was not given the last ${events.left(name)} changes`,
+    () => `${name} did not receive the last ${events.left(name)} changes`,
   );
 }
 
-/** What faults from before the heal still do: a manager that is down or will be, a worker that is stopping, a write that stalls or fails, messages that are late. */
-function aftermath({ managers, workers, network, scheduler, leaving, survivor, isOpen }: World): string[] {
+/** Lists the lingering effects of faults from before the heal, such as stopped managers, stopping workers, stalled writes and delayed messages. */
+function lingeringFaults({ managers, workers, network, scheduler, leaving, survivor, isOpen }: World): string[] {
   const what: string[] = [];
   if (leaving !== null) what.push(`${leaving.endpoint} leaves`);
-  if (survivor !== null) what.push(`the cluster is to go on from the disk of ${survivor.endpoint}`);
+  if (survivor !== null) what.push(`recovery from the disk of ${survivor.endpoint} is pending`);
   if (!isOpen) what.push('the cluster is not founded');
   for (const { endpoint, process, stopping, disk, bootstrap } of managers) {
     if (process === null) what.push(`${endpoint} is down`);
     // Its last request to join may have got lost.
-    else if (bootstrap === null) what.push(`${endpoint} has no place in the cluster yet`);
+    else if (bootstrap === null) what.push(`${endpoint} has not joined the cluster yet`);
     else if (stopping) what.push(`${endpoint} is about to stop`);
-    else if (disk.healing) what.push(`${endpoint} waits for its disk`);
+    else if (disk.healing) what.push(`${endpoint} is waiting for its disk`);
   }
   for (const { nodeId, stopping } of workers) if (stopping) what.push(`${nodeId} is about to stop`);
   if (network.lateUntilMs > scheduler.nowMs) what.push('messages are late');
   return what;
 }
 
-/** The last word of the operators: no drain and no pause may come after it. */
-async function openAll(world: World, healthy: number): Promise<void> {
+/** Lifts all drains and pauses, once no earlier operator call can still arrive. */
+async function undrainAndResume(world: World, healthy: number): Promise<void> {
   await until(
     world,
     'liveness',
     world.plan.clientTimeoutMs + STRAGGLER_MS,
     () => world.operatorCalls === 0,
-    () => `${world.operatorCalls} calls of operators that never end`,
+    () => `${world.operatorCalls} operator calls never finished`,
   );
   await world.scheduler.sleep(Math.max(0, healthy + STRAGGLER_MS - world.scheduler.nowMs));
   for (const node of [...world.oracle.state.nodes.values()]) if (node.draining) await operate(world, (client) => client.undrain(node.id), ['nodeNotFound']);
   for (const handler of [...world.oracle.state.paused.keys()])
     await operate(world, (client) => client.resume(handler === EVERYTHING ? undefined : handler), []);
-  if (world.oracle.state.paused.size > 0) fail('liveness', 'resumed, and still paused');
-  // Submitted with a date, a moment before the date was corrected by a year.
+  if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
+  // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const { spec } of [...everyTask(world.oracle.state)])
     if (spec.notBefore > nowMs + 60_000) await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
   const draining = [...world.oracle.state.nodes.values()].filter((node) => node.draining).map((node) => node.id);
-  if (draining.length > 0) fail('liveness', `undrained, and still draining: ${draining.join(', ')}`);
+  if (draining.length > 0) fail('liveness', `nodes are still draining after an undrain: ${draining.join(', ')}`);
 }
 
-/** None is behind by now. Then they go, so that the cluster comes to rest. */
+/** Checks that no schedule is overdue, then removes them all so that the cluster becomes idle. */
 async function endSchedules(world: World): Promise<void> {
   const { schedules, state } = world.oracle;
   const nowMs = world.leader?.replica?.leadership?.time.nowMs() ?? state.nowMs;
   const late = schedules.late(nowMs - LATE_MS);
-  if (late.length > 0) fail('liveness', `schedules that do not go on in a healed world: ${late.join('; ')}`);
+  if (late.length > 0) fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
   for (const { id } of [...state.schedules.values()]) await operate(world, (client) => client.removeSchedule(id), ['scheduleNotFound']);
 }
 
@@ -183,7 +183,7 @@ function converged({ oracle, managers }: World): boolean {
   return managers.every((box) => {
     const { replica } = box;
     if (replica === null) return false;
-    // A witness has no revision: it has come as far when its log has.
+    // A witness has no revision, so compare its applied index.
     return replica.isWitness ? replica.status().applied >= oracle.state.revision : replica.state.revision === oracle.state.revision;
   });
 }
@@ -198,7 +198,7 @@ async function operate(world: World, call: (client: QuorateClient) => Promise<un
   }
 }
 
-/** In virtual time. */
+/** Waits for `done`, and fails after `limitMs` of virtual time. */
 async function until(world: World, checker: string, limitMs: number, done: () => boolean, complaint: () => string): Promise<void> {
   const untilMs = world.scheduler.nowMs + limitMs;
   while (!done()) {

@@ -11,13 +11,13 @@ import { seedsOf } from './seeds.js';
 
 t.setTimeout(600_000);
 
-/** Few of each: `make campaign` runs thousands. */
+/** Only a few seeds of each kind. `make campaign` runs thousands. */
 const SEEDS = [
   { what: 'short', faultsMs: 500, seeds: '1..24' },
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
 ];
 
-t.test('a campaign of seeds: no checker complains, and it was no walk in the park (P1, P3, P4)', { timeout: 580_000 }, async (t) => {
+t.test('a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)', { timeout: 580_000 }, async (t) => {
   const campaign = new Campaign();
   for (const { what, faultsMs, seeds } of SEEDS) {
     for (const seed of seedsOf(seeds)) {
@@ -32,7 +32,7 @@ t.test('a campaign of seeds: no checker complains, and it was no walk in the par
   t.comment(
     `${campaign.results.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.sum('workload.acknowledged')} acknowledged, ${campaign.sum('tasks.completions')} completions`,
   );
-  // Rarer ones need more seeds than these: `make campaign` demands every one of them.
+  // Rarer events need more seeds. `make campaign` requires all of them.
   const often = [
     'raft.leaderChanges',
     'crashes',
@@ -66,34 +66,30 @@ t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => 
     t.equal(second.traceHash, first.traceHash, `${profile} ${seed}: ${first.events} events`);
     t.same(second.counts, first.counts);
     const other = await runSeed(seed + 1000, { profile, faultsMs: 500 });
-    t.not(other.traceHash, first.traceHash, 'and another seed other ones');
+    t.not(other.traceHash, first.traceHash, 'a different seed gives different bytes');
   }
 });
 
-t.test(
-  'three empty disks found one cluster; whatever happens to disks and managers nothing is lost, and three vote in the end',
-  { timeout: 200_000 },
-  async (t) => {
-    const faults = {
-      loseDisk: 'newDisks',
-      rollBackDisk: 'oldCopies',
-      copyDisk: 'oldCopies',
-      loseMajority: 'recoveries',
-      leaveAndJoin: 'newDisks',
-      moveManager: 'crashes',
-    };
-    for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
-      const change = (plan: Plan): Plan => ({ ...plan, founds: at % 2 === 0, profile: { ...plan.profile, faults: { [fault]: 1 }, everyMs: 1500 } });
-      const { failure, counts } = await runSeed(at + 1, { profile: 'disks', faultsMs: 10_000, change });
-      t.equal(failure, null, `${fault}, seed ${at + 1}`);
-      t.ok((counts[counter] ?? 0) > 0, `${fault}: ${counts[counter]} ${counter}`);
-      t.equal(counts.foundings, at % 2 === 0 ? 1 : 0);
-    }
-  },
-);
+t.test('three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end', { timeout: 200_000 }, async (t) => {
+  const faults = {
+    loseDisk: 'newDisks',
+    rollBackDisk: 'oldCopies',
+    copyDisk: 'oldCopies',
+    loseMajority: 'recoveries',
+    leaveAndJoin: 'newDisks',
+    moveManager: 'crashes',
+  };
+  for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
+    const change = (plan: Plan): Plan => ({ ...plan, founds: at % 2 === 0, profile: { ...plan.profile, faults: { [fault]: 1 }, everyMs: 1500 } });
+    const { failure, counts } = await runSeed(at + 1, { profile: 'disks', faultsMs: 10_000, change });
+    t.equal(failure, null, `${fault}, seed ${at + 1}`);
+    t.ok((counts[counter] ?? 0) > 0, `${fault}: ${counts[counter]} ${counter}`);
+    t.equal(counts.foundings, at % 2 === 0 ? 1 : 0);
+  }
+});
 
-t.test('a manager whose disk fails while it takes over a snapshot stops itself', { timeout: 200_000 }, async (t) => {
-  // Found by seed 1084 of storm: nothing else of it is written meanwhile, so it lived on, took nothing, and was sent the state ten times a second.
+t.test('a manager whose disk fails while it installs a snapshot stops itself', { timeout: 200_000 }, async (t) => {
+  // Found by seed 1084 of storm. The manager wrote nothing else, so it kept running and was sent the snapshot ten times a second.
   let failed = 0;
   let stopped = 0;
   for (let seed = 1; seed <= 20 && failed === 0; seed++) {
@@ -127,7 +123,7 @@ t.test('a manager whose disk fails while it takes over a snapshot stops itself',
   t.equal(stopped, 1, 'and its manager stopped');
 });
 
-t.test('a stream of the state whose link is cut in the middle goes on behind what has come', { timeout: 200_000 }, async (t) => {
+t.test('an interrupted snapshot stream resumes after the last chunk received', { timeout: 200_000 }, async (t) => {
   let cuts = 0;
   let resumed = 0;
   for (let seed = 1; seed <= 20 && resumed === 0; seed++) {
@@ -165,11 +161,11 @@ t.test('a stream of the state whose link is cut in the middle goes on behind wha
     t.equal(result.failure, null, `seed ${seed}`);
     resumed += result.counts['snapshotsResumed'] ?? 0;
   }
-  t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} went on`);
+  t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
 });
 
-t.test('what was begun before the heal and strikes after it is no complaint', { timeout: 60_000 }, async (t) => {
-  // An operator's drain that is sent once more; a stalled write that fails. Where other draws have moved them all before the heal, other seeds are wanted.
+t.test('a fault that starts before the heal and takes effect after it does not fail the run', { timeout: 60_000 }, async (t) => {
+  // Covers a retried drain and a stalled write that fails. If a change in the random draws moves them all before the heal, pick new seeds.
   for (const [late, seeds] of [
     [/the operator's drain of w\d ended: done/, [6323, 8024]],
     [/m\d stops itself: .* EIO/, [8288, 8304, 8324]],
@@ -198,7 +194,7 @@ function withStage(inner: Storage, change: (stage: SnapshotStage) => SnapshotSta
   };
 }
 
-t.test('time moves only when everything has come to rest', async (t) => {
+t.test('time advances only after all microtasks have run', async (t) => {
   const scheduler = new Scheduler();
   const process = scheduler.newProcess('p', { clockStartMs: 5000 });
   const seen: string[] = [];
@@ -217,7 +213,7 @@ t.test('time moves only when everything has come to rest', async (t) => {
   t.same(seen, ['rested at 5010', 'next at 5011 after 1000 hops']);
 });
 
-t.test('a pause holds a process, a crash ends it', async (t) => {
+t.test('a pause suspends a process, and a crash ends it', async (t) => {
   const scheduler = new Scheduler();
   const paused = scheduler.newProcess('paused');
   const dead = scheduler.newProcess('dead');
@@ -247,7 +243,7 @@ t.test('a loop that starves the event loop is a failure, not a hang', async (t) 
     try {
       while (process.clock.nowMs() < 1000) await Promise.resolve();
     } catch {
-      /* what the scheduler threw to end this loop */
+      // The scheduler throws to end this loop.
     }
   });
   const error = await scheduler
@@ -259,7 +255,7 @@ t.test('a loop that starves the event loop is a failure, not a hang', async (t) 
   t.ok(error instanceof SimFailure && error.checker === 'starvation');
 });
 
-t.test('chance comes from the seed alone', async (t) => {
+t.test('random values depend only on the seed', async (t) => {
   const draw = (seed: number, label: string): number[] => {
     const random = new SimRandom(seed, label);
     return Array.from({ length: 5 }, () => random.uint32());
@@ -273,7 +269,7 @@ t.test('chance comes from the seed alone', async (t) => {
   t.ok(counts.a > 2700 && counts.a < 3300, `about three quarters: ${counts.a}`);
 });
 
-t.test('the Raft checker has eyes of its own', async (t) => {
+t.test('the Raft checker detects violations that are fed to it directly', async (t) => {
   const checker = new RaftChecker(3);
   for (const id of [1, 2, 3]) checker.member(id, { durable: null, issued: null, underWay: null, opened() {} } as never);
   const base = { commit: 0, lastIndex: 0, applied: 0, revision: 0 };

@@ -1,25 +1,25 @@
 import type { WorkloadStats } from './workload.js';
 
-/** What happened in a run, to be summed over a campaign. */
+/** The counters of one run, summed over a campaign. */
 export interface WorldStats {
   crashes: number;
   restarts: number;
   cleanStops: number;
   pauses: number;
   fatals: number;
-  /** Disks damaged; and those that the others had to give something back. */
+  /** Damaged disks, and those that peers had to repair. */
   damages: number;
   repairs: number;
-  /** Disks that came empty; and old copies that were put back. */
+  /** New empty disks, and rollbacks to an old copy. */
   newDisks: number;
   oldCopies: number;
-  /** Clusters that were founded by empty disks; and those that went on from one disk when the others were lost. */
+  /** Clusters founded by empty disks, and clusters recovered from a single disk. */
   foundings: number;
   recoveries: number;
-  /** Managers that were started with another build; and those that were told that theirs is too old. */
+  /** Managers restarted with a different build, and managers refused because their build is too old. */
   builds: number;
   tooOld: number;
-  /** Tasks that ask for what only the next build knows: taken, and refused. */
+  /** Accepted and refused tasks that use a feature of the next build. */
   news: number;
   newsRefused: number;
   snapshotsSent: number;

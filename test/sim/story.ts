@@ -8,7 +8,7 @@ import { World } from './world.js';
 
 const CONTEXT = { forwarded: false, signal: new AbortController().signal };
 
-/** One scenario in a cluster without clients, where nothing goes wrong but what `play` does. Each `name` and `seed` is a cluster of its own. */
+/** A scripted scenario in a cluster without clients. The only faults are those that `play` injects. Each `name` and `seed` gives a different cluster. */
 export class Story {
   readonly world: World;
   readonly random: SimRandom;
@@ -19,7 +19,7 @@ export class Story {
     this.world = new World({ ...drawn, witness: 0, clients: 0, unordered: false, ...plan }, this.random.fork('world'));
   }
 
-  /** What `play` returns. Rejects as soon as a checker complains. */
+  /** Resolves with the result of `play`. Rejects as soon as a checker fails. */
   async run<Outcome>(play: () => Promise<Outcome>): Promise<Outcome> {
     const { scheduler } = this.world;
     const outcomes: Outcome[] = [];
@@ -34,7 +34,7 @@ export class Story {
     return outcomes[0] as Outcome;
   }
 
-  /** The leader, once it does what only a leader does. */
+  /** The leader, once its leadership has started. */
   get leader(): ManagerBox | null {
     const { leader } = this.world;
     return leader?.replica?.leadership == null ? null : leader;
@@ -56,7 +56,7 @@ export class Story {
     return this.task(id) as Task;
   }
 
-  /** What `quorate nodes remove` does. */
+  /** The equivalent of `quorate nodes remove`. */
   async removeNode(id: string): Promise<void> {
     await this.leader?.server.handlers?.removeNode({ params: { id }, query: {}, body: null } as never, CONTEXT);
   }

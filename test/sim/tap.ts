@@ -3,7 +3,7 @@ import type { LogIndex } from '../../raft/ids.js';
 import type { Batch, OwnSnapshot, Recovered, SnapshotOptions, SnapshotStage, Storage } from '../../storage/storage.js';
 import { fail } from './failure.js';
 
-/** What identifies an entry to the checkers: its place, and a hash of what it says. */
+/** Identifies an entry to the checkers: its index, term and content hash. */
 export interface Mark {
   readonly index: number;
   readonly term: number;
@@ -11,7 +11,7 @@ export interface Mark {
   readonly entry: Entry;
 }
 
-/** Of entries of one index and term. What a witness holds says nothing of the content. */
+/** Compares two entries with the same index and term. A witness's entry has no content, so it always matches. */
 export const sameContent = (own: Mark, other: { readonly hash: number }): boolean => own.entry.kind === 'omitted' || own.hash === other.hash;
 
 const marks = new WeakMap<Entry, Mark>();
@@ -30,7 +30,7 @@ export function markOf(entry: Entry): Mark {
   return mark;
 }
 
-/** A manager's disk as seen from its port: the log, the vote, where the state stands. */
+/** A manager's disk as seen through the storage port: the log, the vote and the applied index. */
 export class DiskView {
   hardState: HardState;
   base: { index: number; term: number };
@@ -53,7 +53,7 @@ export class DiskView {
   at(index: number): Mark | undefined {
     return this.log[index - this.base.index - 1];
   }
-  /** Whether a quorum may count this disk for the entry: it has it, or a state that came after it. */
+  /** Whether this disk counts towards a quorum for the entry: it holds the entry, or a state that includes it. */
   holds(mark: { index: number; term: number; hash: number }): boolean {
     if (mark.index <= this.base.index) return true;
     const own = this.at(mark.index);
@@ -75,7 +75,7 @@ export class DiskView {
       }
       if (order.truncateFrom !== null) this.log.length = Math.min(this.log.length, Math.max(0, order.truncateFrom - this.base.index - 1));
       for (const entry of order.entries) {
-        if (entry.index !== this.lastIndex + 1) fail('storage port', `an order appends entry ${entry.index} behind ${this.lastIndex}`);
+        if (entry.index !== this.lastIndex + 1) fail('storage port', `a write appends entry ${entry.index}, but the log ends at ${this.lastIndex}`);
         this.log.push(markOf(entry));
       }
     }
@@ -90,7 +90,7 @@ export class DiskView {
     this.base = { index: meta.index, term: meta.term };
   }
 
-  /** What differs from a recovery, or null. */
+  /** Describes how `recovered` differs from this view, or returns null if they match. */
   difference(recovered: Recovered): string | null {
     const told = recovered.hardState;
     if (told.term !== this.hardState.term || told.vote !== this.hardState.vote)
@@ -102,33 +102,33 @@ export class DiskView {
     for (const entry of recovered.tail) {
       const own = this.at(entry.index);
       const mark = markOf(entry);
-      if (own === undefined || own.term !== mark.term || own.hash !== mark.hash) return `another entry ${entry.index}`;
+      if (own === undefined || own.term !== mark.term || own.hash !== mark.hash) return `a different entry at index ${entry.index}`;
     }
     return null;
   }
 }
 
-/** What stays of a manager's disk over its restarts: what it acknowledged, and the batch that was on its way. */
+/** Tracks a manager's disk across restarts: the acknowledged writes and the batch in flight. */
 export class DiskRecord {
-  /** Acknowledged: the promise. Null before the first boot. */
+  /** The acknowledged writes, which must survive. Null before the first boot. */
   durable: DiskView | null = null;
-  /** Acknowledged and ordered. */
+  /** The acknowledged writes plus those in flight. */
   issued: DiskView | null = null;
   underWay: Batch | null = null;
-  /** What it held when it was damaged, each time: its word stands, and it gives no vote, until it is whole again. */
+  /** The contents before each damage. Until the disk is repaired, they still count as acknowledged and the manager must not vote. */
   lost: DiskView[] = [];
   /** It was damaged while it was closed. */
   damaged = false;
 
-  /** The disk is damaged now: what it had acknowledged may be gone. */
+  /** Marks the disk as damaged, so acknowledged writes may be missing. */
   damage(): void {
     if (this.durable !== null) this.lost.push(this.durable.clone());
     this.damaged = true;
   }
 
   /**
-   * A damaged disk was opened, and holds `entries`. It must know its newest term and vote all the same; and it must either hold its whole log still,
-   * behind what is applied, or say how far what it has lost may reach.
+   * Checks a damaged disk that reopened with `entries`. It must still have its latest term and vote. It must also either hold its whole log after the applied
+   * index, or report an upper bound on the lost entries.
    */
   openedDamaged(recovered: Recovered, entries: readonly Entry[], name: string): boolean {
     const before = this.durable as DiskView;
@@ -145,11 +145,12 @@ export class DiskRecord {
     const whole = [before, more].some(
       (view) => view.lastIndex === recovered.lastIndex && view.lastTerm === recovered.lastTerm && view.applied === recovered.applied.index,
     );
-    if (repair === null && !whole) fail('disk', `${name} was damaged, holds ${recovered.lastIndex} of ${before.lastIndex} entries, and says that it is whole`);
+    if (repair === null && !whole)
+      fail('disk', `${name} was damaged and holds ${recovered.lastIndex} of ${before.lastIndex} entries, but reports no need for repair`);
     if (repair !== null && (repair.index < Math.min(before.lastIndex, more.lastIndex) || repair.term < Math.min(before.lastTerm, more.lastTerm)))
       fail(
         'disk',
-        `${name} was damaged, and looks for less than it had: up to ${repair.index} of term ${repair.term}, not ${before.lastIndex} of ${before.lastTerm}`,
+        `${name} was damaged and requests repair only up to entry ${repair.index} of term ${repair.term}, but it had entry ${before.lastIndex} of term ${before.lastTerm}`,
       );
     const view = new DiskView(hardState, recovered.base, recovered.applied.index);
     for (const entry of entries) view.log.push(markOf(entry));
@@ -161,14 +162,14 @@ export class DiskRecord {
     return repair !== null;
   }
 
-  /** Told after everything that became durable. */
+  /** Called after every durable write. */
   whole(): void {
     if (this.lost.length > 0 && !this.damaged && (this.durable?.hardState.repair ?? null) === null) this.lost = [];
   }
 
   /**
-   * A reopened disk must hold what it acknowledged, with or without the batch that was under way. Anything else: the disk lied, and
-   * nothing above it can keep its promise. `lenient` takes over what is there instead (for planted lies: the other checkers shall see them).
+   * Checks that a reopened disk holds every acknowledged write, with or without the batch in flight. Otherwise the disk lied, and no guarantee above it can
+   * hold. `lenient` accepts the contents anyway, so that the other checkers get to detect a planted bug.
    */
   opened(recovered: Recovered, lenient: boolean, name: string): void {
     let view = this.durable;
@@ -181,7 +182,7 @@ export class DiskRecord {
       if (other === null) {
         view = more;
         difference = null;
-      } else difference = `${difference}; nor with the batch under way: ${other}`;
+      } else difference = `${difference}; assuming the batch in flight survived: ${other}`;
     }
     if (difference !== null) {
       if (!lenient) fail('disk', `${name} reopened with ${difference}`);
@@ -198,12 +199,12 @@ export class DiskRecord {
 }
 
 export interface TapHooks {
-  /** A batch is handed over; called before the disk has it. */
+  /** Called before a batch is passed to the disk. */
   issued(batch: Batch): void;
   durable(batch: Batch): void;
 }
 
-/** Stands between a manager and its disk, keeps the record, changes nothing. */
+/** Sits between a manager and its disk, and records all writes without changing them. */
 export class TappedStorage implements Storage {
   readonly recovered: Recovered;
   readonly #inner: Storage;
@@ -218,8 +219,8 @@ export class TappedStorage implements Storage {
   }
 
   async write(batch: Batch): Promise<void> {
-    if (this.#record.underWay !== null) fail('storage port', 'a write was ordered while another one was under way');
-    // The caller may reuse its arrays: the record keeps its own.
+    if (this.#record.underWay !== null) fail('storage port', 'a write was issued while another was in flight');
+    // Copy the arrays, because the caller may reuse them.
     const kept: Batch = { orders: [...batch.orders], state: [...batch.state], applied: batch.applied, compact: batch.compact };
     this.#hooks.issued(kept);
     this.#record.underWay = kept;

@@ -13,10 +13,10 @@ import type { Network } from './network.js';
 import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 
-/** Which transport stands at which server now. A restart takes the place of the one before. */
+/** The current transport of each server. A restart replaces the previous one. */
 export type TransportTable = Map<ServerId, SimTransport>;
 
-/** What an old disk finds that is started beside the managers: those of now, and other old ones in the places that were theirs. */
+/** The peers that a stale copy of a disk reaches: the current managers, except where another stale copy has the same server id. */
 export class OldPlaces extends Map<ServerId, SimTransport> {
   readonly now: TransportTable;
 
@@ -32,28 +32,28 @@ export class OldPlaces extends Map<ServerId, SimTransport> {
 
 const standing = (table: TransportTable): SimTransport[] => [...table.values(), ...(table instanceof OldPlaces ? table.now.values() : [])];
 
-/** A manager as the others meet it. */
+/** A manager's identity, as its peers see it in the handshake. */
 export interface Identity extends CheckContext {
   readonly start: Start;
   card(): Handshake;
 }
 
 export interface TransportHooks {
-  /** The manager at that endpoint has let this one in. */
+  /** The manager at endpoint `by` has admitted this one. */
   letIn(by: string): void;
-  /** Before a message leaves: the place of the checks on what may be said to others. */
+  /** Called before a message is sent, so that the checkers can inspect it. */
   sent(message: Message): void;
   snapshotSent(): void;
   snapshotTaken(): void;
-  /** A stream went on where another one had broken. */
+  /** A snapshot stream resumed where an earlier one broke. */
   snapshotResumed(): void;
-  /** What travels in its place: planted lies. */
+  /** Returns the message to deliver instead. Used for planted bugs. */
   onTheWire(message: Message): Message;
 }
 
 const CHUNK_TIMEOUT_MS = 8000;
 const DIAL_MS = 1000;
-/** A connection without a byte lives for about this long. */
+/** The approximate lifetime of a silent connection. */
 const CONNECTED_MS = 4000;
 
 /** Messages between managers, as bytes through the real codec. */
@@ -69,7 +69,7 @@ export class SimTransport implements Transport {
   readonly #met = new Map<ServerId, SimTransport>();
   readonly #startedMs: number;
   readonly #told = new Map<ServerId, number>();
-  /** Chance of their own: a briefing more or less changes nothing for messages. */
+  /** A separate random stream, so that briefings do not affect the draws for messages. */
   readonly #briefings: SimRandom;
   readonly #heardMs = new Map<ServerId, number>();
   events: TransportEvents | null = null;
@@ -97,7 +97,7 @@ export class SimTransport implements Transport {
     this.#dial();
   }
 
-  /** Everybody in the address book, whether there is something to say or not. */
+  /** Connects to every peer in the address book, even with nothing to send. */
   #dial(): void {
     if (this.closed) return;
     this.process.at(DIAL_MS, 'dial', () => this.#dial());
@@ -114,7 +114,7 @@ export class SimTransport implements Transport {
     return target.process.alive && !target.closed && !this.#network.isCut(this.endpoint, target.endpoint);
   }
 
-  /** Another server answers where one of the address book was. It judges whoever comes before it says that it is not the one. */
+  /** A different server now listens at a known address. It checks the caller's identity before reporting the mismatch. */
   #meetsAnother(peer: string | undefined): void {
     for (const other of standing(this.#table)) {
       if (other.#identity.card().at.peer !== peer || !this.#reaches(other)) continue;
@@ -129,7 +129,7 @@ export class SimTransport implements Transport {
     this.events = null;
   }
 
-  /** It has left already. */
+  /** Messages are sent immediately, so there is nothing to flush. */
   flush(): void {}
 
   silentMs(server: ServerId): number {
@@ -142,12 +142,12 @@ export class SimTransport implements Transport {
   }
 
   /**
-   * The handshake, once for each pair of processes: each side judges the other by the real rules, and tells it at which starts the others were met. Whoever is
-   * not in the address book any more, or not at its newest start, has to ask again. It takes no time: the messages behind it do.
+   * The handshake, once per pair of processes. Each side checks the other by the production rules, and shares the peer starts it has seen. A peer that has left
+   * the address book, or whose start is not the latest, must repeat it. The handshake takes no virtual time.
    */
   #meets(target: SimTransport): boolean {
     const [ours, theirs] = [this.#identity, target.#identity];
-    if (this.#met.get(target.#id) === target && stays(ours, theirs) && stays(theirs, ours)) return true;
+    if (this.#met.get(target.#id) === target && mayStayConnected(ours, theirs) && mayStayConnected(theirs, ours)) return true;
     for (const [host, guest, hooks, endpoint] of [
       [theirs, ours, this.#hooks, target.endpoint],
       [ours, theirs, target.#hooks, this.endpoint],
@@ -180,22 +180,22 @@ export class SimTransport implements Transport {
     network.stats.messages++;
     const target = this.#table.get(to);
     if (target === undefined || !target.process.alive || target.closed) {
-      this.#tellUnreachable(to, 1);
+      this.#reportUnreachable(to, 1);
       return;
     }
     if (network.isCut(this.endpoint, target.endpoint)) {
       network.stats.cut++;
       // A socket notices late or never.
-      if (random.chance(0.3)) this.#tellUnreachable(to, random.real(100, 3000));
+      if (random.chance(0.3)) this.#reportUnreachable(to, random.real(100, 3000));
       return;
     }
     if (!this.#meets(target)) {
-      this.#tellUnreachable(to, 1);
+      this.#reportUnreachable(to, 1);
       return;
     }
     if (random.chance(faults.drop)) {
       network.stats.dropped++;
-      if (random.chance(0.3)) this.#tellUnreachable(to, random.real(1, 500));
+      if (random.chance(0.3)) this.#reportUnreachable(to, random.real(1, 500));
       return;
     }
     const copies = random.chance(faults.duplicate) ? 2 : 1;
@@ -217,15 +217,15 @@ export class SimTransport implements Transport {
   }
 
   sendBriefing(to: ServerId, briefing: Briefing): void {
-    this.#aside(to, 'briefing', briefing, (events, text) => events.briefing(JSON.parse(text)));
+    this.#sendJson(to, 'briefing', briefing, (events, text) => events.briefing(JSON.parse(text)));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
-    this.#aside(to, 'condition', condition, (events, text) => events.machineStatus(this.#id, JSON.parse(text)));
+    this.#sendJson(to, 'condition', condition, (events, text) => events.machineStatus(this.#id, JSON.parse(text)));
   }
 
-  /** Under the same faults as messages; as JSON, as over TCP. */
-  #aside(to: ServerId, label: string, what: Briefing | MachineStatus, deliver: (events: TransportEvents, text: string) => void): void {
+  /** Sends JSON, as over TCP, subject to the same faults as Raft messages. */
+  #sendJson(to: ServerId, label: string, what: Briefing | MachineStatus, deliver: (events: TransportEvents, text: string) => void): void {
     const network = this.#network;
     const random = this.#briefings;
     const target = this.#table.get(to);
@@ -236,13 +236,13 @@ export class SimTransport implements Transport {
     const delayMs = 0.5 + (random.chance(network.faults.reorder) ? random.real(0, 300) : 0);
     target.process.at(delayMs, label, () => {
       if (network.isCut(this.endpoint, target.endpoint)) return;
-      // A link that a cut has broken begins with it; here links do not break.
+      // A real link sends this when it reconnects after a partition. Simulated links never reconnect.
       target.#identity.starts.learn(this.#identity.starts.seen);
       if (target.events !== null) deliver(target.events, text);
     });
   }
 
-  #tellUnreachable(server: ServerId, delayMs: number): void {
+  #reportUnreachable(server: ServerId, delayMs: number): void {
     const now = this.#network.scheduler.nowMs;
     if ((this.#told.get(server) ?? -1) > now) return;
     this.#told.set(server, now + delayMs + 50);
@@ -259,7 +259,7 @@ export class SimTransport implements Transport {
     const inbox = new ChunkInbox(target.process);
     const answer = deferred<boolean>();
     let waiting: ((ok: boolean) => void) | null = null;
-    /** Carries one thing over and comes back when it has arrived; false: it did not. */
+    /** Delivers one item. Resolves with true on arrival, or false if it was lost. */
     const carry = (label: string, deliver: () => void): Promise<boolean> =>
       new Promise((resolve) => {
         waiting = resolve;
@@ -304,7 +304,7 @@ export class SimTransport implements Transport {
       });
       if (!begun) return false;
       const carryChunk = async (chunk: Uint8Array): Promise<boolean> => {
-        // Not slice(): of a Buffer that is a view, and the sender would keep the damage for good.
+        // Buffer.slice() returns a view, so it would damage the sender's copy too.
         const copy = new Uint8Array(chunk);
         if (copy.length > 0 && network.random.chance(network.faults.damage)) {
           network.stats.damaged++;
@@ -320,7 +320,7 @@ export class SimTransport implements Transport {
           if (answer.settled) return await answer.promise;
           if (!(await carryChunk(chunk))) return answer.settled ? await answer.promise : false;
           if (pass === 1) continue;
-          // The first one alone: the receiver may ask to go on elsewhere once it has looked at it.
+          // Send the first chunk alone. After inspecting it, the receiver may ask to resume at a later chunk.
           const resume = deferred<number>();
           const timer = this.process.at(CHUNK_TIMEOUT_MS, 'chunkTimeout', () => resume.resolve(0));
           inbox.onFirstTaken((at) => {
@@ -346,8 +346,9 @@ export class SimTransport implements Transport {
   }
 }
 
-/** What would end a connection that stands. */
-const stays = (host: Identity, guest: Identity): boolean => host.members.entry(guest.self) !== null && host.starts.check(guest.self, guest.start) === 'fine';
+/** Whether an established connection may stay open. */
+const mayStayConnected = (host: Identity, guest: Identity): boolean =>
+  host.members.entry(guest.self) !== null && host.starts.check(guest.self, guest.start) === 'fine';
 
 /** The receiving end of a snapshot stream. */
 class ChunkInbox implements IncomingChunks {
@@ -376,20 +377,20 @@ class ChunkInbox implements IncomingChunks {
     if (this.#ended) return;
     this.#broken ??= why;
     this.#wake?.();
-    this.#tellTaken();
+    this.#reportFirstTaken();
   }
 
   resumeAt(next: number): void {
     this.#resume = next;
   }
 
-  /** Called once, with where to go on, when the first chunk has been looked at, or nobody will look any more (0). */
+  /** Calls back once with the chunk to resume at, after the first chunk has been inspected. Passes 0 if it never will be. */
   onFirstTaken(call: (next: number) => void): void {
     this.#firstTaken = call;
-    this.#tellTaken();
+    this.#reportFirstTaken();
   }
 
-  #tellTaken(): void {
+  #reportFirstTaken(): void {
     if (this.#firstTaken === null || (this.#taken === 0 && this.#broken === null)) return;
     this.#firstTaken(this.#taken > 0 ? this.#resume : 0);
     this.#firstTaken = null;
@@ -401,7 +402,7 @@ class ChunkInbox implements IncomingChunks {
       if (chunk !== undefined) {
         yield chunk;
         this.#taken += 1;
-        this.#tellTaken();
+        this.#reportFirstTaken();
         continue;
       }
       if (this.#ended) return;
@@ -433,7 +434,7 @@ function joined(chunks: readonly Uint8Array[]): Uint8Array {
   return out;
 }
 
-/** Placed where a message cannot be from anybody. */
+/** Checks that a message carries the id of its real sender. */
 export function checkSender(message: Message, id: ServerId): void {
   if (message.from !== id) fail('transport', `server ${id} sent a ${message.type} in the name of ${message.from}`);
 }

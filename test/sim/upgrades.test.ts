@@ -1,4 +1,4 @@
-/** Two builds in one cluster, the second of which knows a version more. Whole managers under virtual time. */
+/** Two builds in one cluster, the second supporting one more cluster version. Runs complete managers in virtual time. */
 import t from 'tap';
 import type { ClusterVersion } from '../../src/cluster/words/versions.js';
 import type { ManagerBox } from './box.js';
@@ -11,7 +11,7 @@ t.setTimeout(0);
 
 const AFTER_MS = 700;
 
-t.test('managers are upgraded one by one, go back, and come again; then the newer version counts, and the build before is refused', async (t) => {
+t.test('managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused', async (t) => {
   const story = new Story('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
   const { world } = story;
   for (const box of world.managers) box.build = THIS_BUILD;
@@ -24,7 +24,7 @@ t.test('managers are upgraded one by one, go back, and come again; then the newe
     });
     await story.until('it stops', () => gone);
     world.startManager(box);
-    await story.until('it is back, and a leader', () => box.replica !== null && story.leader);
+    await story.until('the manager to restart and a leader to be elected', () => box.replica !== null && story.leader);
   };
   const news = async (id: string): Promise<string> => {
     const body = { id, run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } }, keepLog: 1000 };
@@ -38,23 +38,23 @@ t.test('managers are upgraded one by one, go back, and come again; then the newe
   await story.run(async () => {
     await story.until('a leader', () => story.leader);
     const [m1, m2, m3] = world.managers as [ManagerBox, ManagerBox, ManagerBox];
-    t.equal(await news('a'), 'invalidRequest', 'the build of now does not know it');
+    t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
     await change(m1, NEXT_BUILD);
     await change(m2, NEXT_BUILD);
     await world.scheduler.sleep(3 * AFTER_MS);
-    t.equal(version().next, null, 'one manager does not know the newer version');
+    t.equal(version().next, null, 'one manager does not support the newer version');
     await change(m3, NEXT_BUILD);
     t.equal(await news('b'), 'upgradeUnfinished');
-    await story.until('all know it', () => version().next !== null);
+    await story.until('all managers support the newer version', () => version().next !== null);
     t.equal(version().number, 1);
 
     await change(m2, THIS_BUILD);
-    await story.until('one has gone back', () => version().next === null);
+    await story.until('one manager has been rolled back', () => version().next === null);
     await world.scheduler.sleep(3 * AFTER_MS);
     t.equal(version().number, 1, 'so nothing changes');
 
     await change(m2, NEXT_BUILD);
-    await story.until('the newer version counts', () => version().number === 2);
+    await story.until('the cluster version has risen', () => version().number === 2);
     t.equal(await news('c'), 'taken');
 
     t.equal(world.stats.tooOld, 0);
@@ -66,7 +66,7 @@ t.test('managers are upgraded one by one, go back, and come again; then the newe
   });
 });
 
-t.test('builds change while managers die and are cut off: every build reads what stands in the log, and the newer version counts in the end', async (t) => {
+t.test('builds change during crashes and partitions: every build can read the log, and the cluster version eventually rises', async (t) => {
   const sums = { builds: 0, news: 0, newsRefused: 0 };
   for (let seed = 1; seed <= 8; seed += 1) {
     const { failure, counts } = await runSeed(seed, { profile: 'upgrades', faultsMs: 1500 });

@@ -35,8 +35,8 @@ function checksOf(name: RouteName): Checks {
 const complaint = (what: string, check: Check, value: unknown): string =>
   `${what} ${JSON.stringify(value)?.slice(0, 400)} does not fit: ${JSON.stringify(check.Errors(value))?.slice(0, 400)}`;
 
-/** Null: fits its contract. What fastify does in front of the handlers. */
-export function inputComplaint(name: RouteName, input: { params: unknown; query: unknown; body: unknown }): string | null {
+/** Validates a request, as fastify does before the handlers. Returns the violation, or null. */
+export function requestViolation(name: RouteName, input: { params: unknown; query: unknown; body: unknown }): string | null {
   const checks = checksOf(name);
   if (!checks.params.Check(input.params)) return complaint('params', checks.params, input.params);
   if (!checks.query.Check(input.query)) return complaint('query', checks.query, input.query);
@@ -44,8 +44,8 @@ export function inputComplaint(name: RouteName, input: { params: unknown; query:
   return null;
 }
 
-/** Null: fits its contract. fastify would silently drop what the schema does not name. */
-export function answerComplaint(name: RouteName, answer: unknown): string | null {
+/** Validates a response. Returns the violation, or null. fastify would silently drop fields that are not in the schema. */
+export function responseViolation(name: RouteName, answer: unknown): string | null {
   const check = checksOf(name).answer;
   return check === null || check.Check(answer) ? null : complaint('answer', check, answer);
 }

@@ -13,16 +13,16 @@ import type { CallHooks, Server, ServerTable } from './calls.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
-import { answerComplaint, inputComplaint } from './validation.js';
+import { responseViolation, requestViolation } from './validation.js';
 
-/** A worker's lines, both halves in one simulated process: each order and each word takes a turn, as between two threads. */
+/** A worker's lines, with both halves in one simulated process. Each message between the halves takes a turn, as between two threads. */
 export function simLines(managers: readonly string[], dial: Dial, clock: Clock, random: Random): LinePort {
   const client = new LineClient({ managers, clock, post: (order) => clock.soon(() => lines.take(order)) });
   const lines = new Lines({ dial, clock, random, stillMs: () => 0, tell: (word) => clock.soon(() => client.heard(word)) });
   return client;
 }
 
-/** Standing connections from one machine to the managers, over the faulty network. */
+/** Persistent connections from one machine to the managers, over the faulty network. */
 export const simDial =
   (network: Network, process: Process, endpoint: string, servers: ServerTable): Dial =>
   (address, events) =>
@@ -33,14 +33,14 @@ class SimWire implements Wire {
   readonly #worker: Process;
   readonly #from: string;
   readonly #server: Server | null;
-  /** The manager's process of now: a later one knows nothing of this line. */
+  /** The manager process at the other end. The line does not survive a restart. */
   readonly #manager: Process | null;
   readonly #events: WireEvents;
   #accepted: AcceptedLine | null = null;
-  /** Nothing comes through any more, and neither end knows. */
+  /** Delivery has stopped, and neither end has noticed. */
   #stalled = false;
   #closed = false;
-  /** When the last text of each direction arrives: they keep their order. */
+  /** The arrival time of the last message in each direction, used to preserve order. */
   #upMs = 0;
   #downMs = 0;
   readonly #forget: (() => void)[] = [];
@@ -122,7 +122,7 @@ class SimWire implements Wire {
     });
   }
 
-  /** What a cut or a loss holds up cannot be followed by anything else. The manager's machine notices late; the worker has to notice by itself. */
+  /** A partition or a lost message stalls the whole line. The manager's machine notices late, and the worker must detect it by itself. */
   #passes(from: string, to: string): boolean {
     const network = this.#network;
     if (this.#stalled) return false;
@@ -168,19 +168,18 @@ const RARER = 20;
 
 type AnyHandler = (input: unknown, context: unknown) => Promise<unknown>;
 
-/** Handlers whose every input and answer is checked against the schemas, and whose errors are told, as for calls over HTTP. */
+/** Wraps handlers to validate every request and response and to report errors, as for HTTP calls. */
 export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: CallHooks): Handlers {
   const checked =
     (name: RouteName, handle: AnyHandler): AnyHandler =>
     async (input, context) => {
-      const complaint = inputComplaint(name, input as CallInput<RouteName>);
-      if (complaint !== null)
-        throw hooks.broken(new SimFailure('protocol', `${endpoint} is called for ${name} with what its schema does not allow: ${complaint}`));
+      const complaint = requestViolation(name, input as CallInput<RouteName>);
+      if (complaint !== null) throw hooks.broken(new SimFailure('protocol', `a request to ${endpoint} for ${name} violates the schema: ${complaint}`));
       try {
         const answer = await handle(input, context);
         if (name === 'watchAssignments') return answer;
-        const wrong = answerComplaint(name, answer);
-        if (wrong !== null) throw hooks.broken(new SimFailure('protocol', `${endpoint} answers ${name} with what its schema does not allow: ${wrong}`));
+        const wrong = responseViolation(name, answer);
+        if (wrong !== null) throw hooks.broken(new SimFailure('protocol', `the response of ${endpoint} to ${name} violates the schema: ${wrong}`));
         return hooks.answered(endpoint, name, answer);
       } catch (error) {
         if (error instanceof QuorateError) hooks.refused(endpoint, name, error.code);

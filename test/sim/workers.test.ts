@@ -1,7 +1,7 @@
 import t from 'tap';
 import { Story } from './story.js';
 
-t.test('a worker is stopped while a task runs that will end its process: the grace passes, and it has stopped', async (t) => {
+t.test('a worker that is stopped during a task that would kill its process has stopped once the grace period ends', async (t) => {
   const story = new Story('stopped worker', 1, { managers: 3, workers: 1 });
   const { world } = story;
   await story.run(async () => {
@@ -12,7 +12,7 @@ t.test('a worker is stopped while a task runs that will end its process: the gra
   t.equal(world.workers[0]?.process, null);
 });
 
-t.test('a task whose node an operator removes, twice running, is no suspect: others run beside it', async (t) => {
+t.test('a task whose node an operator removes twice in a row is not a suspect, so it need not run alone', async (t) => {
   const story = new Story('removed node', 1, { managers: 3, workers: 1 });
   await story.run(async () => {
     await story.begin('first', { ms: 600_000, fate: 'hang' });

@@ -8,7 +8,7 @@ import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
 
-/** One machine that serves one node: the real worker, with handlers that sleep, fail, hang and tell what they do. */
+/** A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and report to the checkers. */
 export class SimWorker {
   readonly nodeId: string;
   readonly #zone: string;
@@ -18,10 +18,10 @@ export class SimWorker {
   readonly #identity: Identity;
   process: Process | null = null;
   worker: Worker | null = null;
-  /** It was told to stop, and has not yet. */
+  /** A stop was requested but has not completed. */
   stopping = false;
-  /** Runs that end when they are told to: neither stubborn nor deadly ones do. */
-  readonly #polite = new Set<object>();
+  /** The runs that obey their abort signal. Stubborn and deadly runs do not. */
+  readonly #abortableRuns = new Set<object>();
 
   constructor(world: World, nodeId: string, zone: string, random: SimRandom) {
     this.#world = world;
@@ -72,12 +72,12 @@ export class SimWorker {
       );
       worker.start().catch((error: unknown) => {
         if (process.alive && !this.stopping)
-          world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} does not start: ${error instanceof Error ? error.stack : String(error)}`));
+          world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} failed to start: ${error instanceof Error ? error.stack : String(error)}`));
       });
     });
   }
 
-  /** SIGTERM. `then` follows when it is gone, unless something else ended it first. */
+  /** Simulates SIGTERM. Calls `then` after the worker exits, unless something else killed it first. */
   stop(how: { readonly drainMs: number; readonly graceMs: number }, then: () => void): void {
     const { process, worker } = this;
     if (process === null || worker === null || this.stopping) return;
@@ -88,13 +88,13 @@ export class SimWorker {
       worker.stop(how).then(
         () => {
           if (!process.alive) return;
-          if (this.#polite.size > 0)
-            this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} has stopped, and ${this.#polite.size} runs go on`));
+          if (this.#abortableRuns.size > 0)
+            this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} has stopped, but ${this.#abortableRuns.size} handlers are still running`));
           this.#world.note(`${this.nodeId} has stopped`);
           this.#end(process);
           then();
         },
-        (error: unknown) => this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} does not stop cleanly: ${String(error)}`)),
+        (error: unknown) => this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} did not stop cleanly: ${String(error)}`)),
       );
     });
   }
@@ -113,7 +113,7 @@ export class SimWorker {
       this.process = null;
       this.worker = null;
       this.stopping = false;
-      this.#polite.clear();
+      this.#abortableRuns.clear();
     }
   }
 
@@ -123,11 +123,11 @@ export class SimWorker {
     try {
       run = runs.started(context, this.nodeId, scheduler.nowMs);
     } catch (error) {
-      // Thrown into the worker it would only fail the attempt.
+      // Throwing into the worker would only fail the attempt.
       scheduler.breakWith(error);
       throw error;
     }
-    if (input.fate !== 'stubborn' && input.fate !== 'deadly') this.#polite.add(run);
+    if (input.fate !== 'stubborn' && input.fate !== 'deadly') this.#abortableRuns.add(run);
     const aborted = new Promise<void>((resolve) => {
       if (context.signal.aborted) resolve();
       else context.signal.addEventListener('abort', () => resolve(), { once: true });
@@ -156,12 +156,12 @@ export class SimWorker {
       runs.ended(run, 'threw', null);
       throw error;
     } finally {
-      this.#polite.delete(run);
+      this.#abortableRuns.delete(run);
     }
   }
 }
 
-/** Line by line, what an attempt with this epoch logs. */
+/** The text of one log line of the attempt with this epoch. */
 export const logLine = (epoch: number, line: number): string => `${epoch} ${line}`;
 
 async function spend({ clock }: Process, { ms, lines = 0 }: WorkInput, { epoch, signal, log }: HandlerContext): Promise<void> {
@@ -172,5 +172,5 @@ async function spend({ clock }: Process, { ms, lines = 0 }: WorkInput, { epoch, 
   if (lines === 0) await sleep(clock, ms);
 }
 
-/** Without a stack: the text travels through the log, and must be the same from every build and folder. */
+/** An error without a stack trace. Its text goes into the log, so it must not depend on the build or directory. */
 const plainError = (message: string): Error => Object.assign(new Error(message), { stack: undefined });

@@ -8,15 +8,15 @@ import { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
 import type { World } from './world.js';
 
-/** What the handler `work` of every worker is told to do. */
+/** The input of the `work` handler that every worker has. */
 export interface WorkInput {
   readonly ms: number;
   /**
-   * ok: return. fail: throw. failFirst: throw in the first attempt. hang: wait to be stopped. stubborn: return, whatever the signal says.
-   * deadly: end the worker process without a word.
+   * ok: return. fail: throw. failFirst: throw in the first attempt. hang: wait to be stopped. stubborn: ignore the abort signal and return.
+   * deadly: kill the worker process silently.
    */
   readonly fate: 'ok' | 'fail' | 'failFirst' | 'hang' | 'stubborn' | 'deadly';
-  /** It logs so many lines meanwhile (logLine in workers.ts). */
+  /** The number of lines to log (see logLine in workers.ts). */
   readonly lines?: number;
 }
 
@@ -60,10 +60,10 @@ const WEIGHTS: Record<OperationName, number> = {
   zombie: 2,
 };
 
-/** Codes that a client may get while things are broken. Whether they are honest is for the other checkers. */
+/** The error codes that a client may get during faults. Other checkers verify that they are truthful. */
 const OUTAGE = new Set(['noLeader', 'outcomeUnknown', 'overloaded', 'shuttingDown', 'notFounded', 'storageNearlyFull']);
-/** What a nearly full disk may refuse: all else goes on. */
-const GROWS = new Set(['submit', 'submitMany', 'resubmit', 'conflict', 'submitAt', 'retry', 'schedule']);
+/** The only operations that a nearly full disk may refuse. */
+const NEEDS_DISK_SPACE = new Set(['submit', 'submitMany', 'resubmit', 'conflict', 'submitAt', 'retry', 'schedule']);
 
 export interface WorkloadStats {
   operations: number;
@@ -74,14 +74,14 @@ export interface WorkloadStats {
   longestMs: number;
 }
 
-/** disputed: another task was sent under its id, and may have taken it once the first was forgotten. */
+/** `disputed` means that a different task was submitted under this id, and may have taken it after the first was forgotten. */
 interface Known {
   readonly request: TaskRequest;
   acknowledged: boolean;
   disputed: boolean;
 }
 
-/** One client: a loop of operations with pauses, each judged when it ends. */
+/** One client. Runs random operations with pauses in between, and checks each result. */
 export class Workload {
   readonly name: string;
   readonly process: Process;
@@ -90,15 +90,15 @@ export class Workload {
   stopped = false;
   readonly #world: World;
   readonly #random: SimRandom;
-  /** Draws of their own: the others stay what they were. */
+  /** Separate random streams, so that the other draws are unaffected. */
   readonly #deadly: SimRandom;
   readonly #schedules: SimRandom;
-  readonly #news: SimRandom;
-  /** What tasks ask for beside their work: also of its own. */
-  readonly #asks: SimRandom;
+  readonly #newFeatureRandom: SimRandom;
+  /** A separate random stream for task options. */
+  readonly #optionsRandom: SimRandom;
   readonly #known: Known[] = [];
   readonly #port: CallPort;
-  /** Acknowledged last. */
+  /** The id of the task acknowledged most recently. */
   #newest: string | null = null;
   #count = 0;
   #tasks = 0;
@@ -112,38 +112,38 @@ export class Workload {
     this.#random = random;
     this.#deadly = new SimRandom(world.plan.seed, `deadly tasks of ${name}`);
     this.#schedules = new SimRandom(world.plan.seed, `schedules of ${name}`);
-    this.#news = new SimRandom(world.plan.seed, `news of ${name}`);
-    this.#asks = new SimRandom(world.plan.seed, `what tasks of ${name} ask for`);
+    this.#newFeatureRandom = new SimRandom(world.plan.seed, `news of ${name}`);
+    this.#optionsRandom = new SimRandom(world.plan.seed, `what tasks of ${name} ask for`);
   }
 
   start(): void {
     this.#keepSchedules();
-    if (this.#world.plan.profile.name === 'upgrades') this.#tryNews();
+    if (this.#world.plan.profile.name === 'upgrades') this.#tryNewFeature();
     this.process.at(this.#random.real(0, 500), 'client', () => this.#next());
   }
 
   #next(): void {
     if (this.stopped) return;
     const random = this.#random;
-    // Some operations run beside others: a client is not one thread.
+    // A client's operations may overlap.
     this.#run(random.weighted(WEIGHTS));
     const { plan, healthySinceMs } = this.#world;
-    // Haste is for the time of faults; a healed world is only asked whether it works.
+    // The speed-up applies only during faults. A light load is enough to check a healed cluster.
     this.process.at(random.exponential(plan.haste === 1 ? plan.thinkMs : healthySinceMs === null ? plan.thinkMs / plan.haste : 400), 'client', () =>
       this.#next(),
     );
   }
 
-  /** Beside the other operations: what only the next build knows. It is refused until the cluster is upgraded. */
-  #tryNews(): void {
+  /** In the background, submits tasks that use a feature of the next build. They are refused until the cluster is upgraded. */
+  #tryNewFeature(): void {
     const { plan, stats, addresses } = this.#world;
-    this.process.at(this.#news.exponential(500 / plan.haste), 'client', () => {
+    this.process.at(this.#newFeatureRandom.exponential(500 / plan.haste), 'client', () => {
       if (this.stopped) return;
       this.#operation('submit', async (who) => {
         const input: WorkInput = { ms: 1, fate: 'ok' };
         const request: TaskRequest = { id: `${this.name}-${this.#tasks++}`, run: { type: 'handler', name: 'work', input }, keepLog: 1000 };
         const said = await this.#port.call(
-          this.#news.pick(addresses),
+          this.#newFeatureRandom.pick(addresses),
           'submitTasks',
           { params: {}, query: {}, body: request },
           { timeoutMs: plan.clientTimeoutMs },
@@ -153,11 +153,11 @@ export class Workload {
           stats.news++;
         } else if (said.kind === 'refused' && (said.problem.code === 'upgradeUnfinished' || said.problem.code === 'invalidRequest')) stats.newsRefused++;
       });
-      this.#tryNews();
+      this.#tryNewFeature();
     });
   }
 
-  /** Beside the other operations: one schedule of its own, which it changes now and then. */
+  /** In the background, maintains one schedule and changes it occasionally. */
   #keepSchedules(): void {
     const { plan } = this.#world;
     this.process.at(this.#schedules.exponential(4000 / plan.haste), 'client', () => {
@@ -192,7 +192,7 @@ export class Workload {
     }
   };
 
-  /** Writes through whoever leads, and reads at the one that may believe it still does: a deposed leader must not answer. */
+  /** Writes through the current leader, then reads from a deposed leader, which must not return stale data. */
   probe(ms: number): void {
     for (let turn = 0; turn < ms / 20; turn++) {
       this.process.at(turn * 20, 'probe', () => {
@@ -225,11 +225,14 @@ export class Workload {
         if (code === 'outcomeUnknown') stats.unknown++;
         if (code === 'overloaded') stats.overloaded++;
         if (code === 'waitTimeout' || code === 'nodeNotFound') return;
-        if (code === 'storageNearlyFull' && !GROWS.has(name)) fail('full disks end no reads', `${who}: ${(error as Error).message}`);
+        if (code === 'storageNearlyFull' && !NEEDS_DISK_SPACE.has(name)) fail('full disks end no reads', `${who}: ${(error as Error).message}`);
         if (OUTAGE.has(code)) {
           const since = this.#world.healthySinceMs;
           if (since !== null && startedMs > since + this.#world.plan.graceMs && code !== 'overloaded')
-            fail('liveness', `${who} got ${code} at ${scheduler.nowMs.toFixed(1)} ms, healthy since ${since.toFixed(1)} ms: ${(error as Error).message}`);
+            fail(
+              'liveness',
+              `${who} got ${code} at ${scheduler.nowMs.toFixed(1)} ms, although the cluster has been healthy since ${since.toFixed(1)} ms: ${(error as Error).message}`,
+            );
           return;
         }
         throw new SimFailure('client', `${who} got ${code}: ${(error as Error).message}`, { cause: error });
@@ -287,7 +290,7 @@ export class Workload {
         if (known === null || !known.acknowledged) return;
         known.disputed = true;
         try {
-          // Taken only where the first one is forgotten: that is the ledger's to judge.
+          // This may succeed only if the first task was forgotten. The ledger checks that.
           await client.submit({ ...known.request, priority: (known.request.priority ?? 0) + 1 });
         } catch (error) {
           if (!isRefusal(error, known.request) && (!(error instanceof QuorateError) || error.code !== 'taskConflict')) throw error;
@@ -314,7 +317,7 @@ export class Workload {
         const state = random.chance(0.5) ? random.pick(['pending', 'running', 'succeeded'] as const) : undefined;
         const answer = await client.listTasks({ limit, ...(state === undefined ? {} : { state }) });
         if (answer.revision > raft.committed.length)
-          fail('linearizable reads', `${who} got a list of revision ${answer.revision}; committed is ${raft.committed.length}`);
+          fail('linearizable reads', `${who} got a list at revision ${answer.revision}, but the commit index is only ${raft.committed.length}`);
         for (const view of answer.tasks) oracle.reads.sawAt(view, answer.revision, who);
         if (state === undefined && answer.cursor === null) oracle.reads.sawAll(answer.tasks, committed, raft.committed.length, who);
         return;
@@ -327,9 +330,9 @@ export class Workload {
         }
         return;
       case 'retry': {
-        // Mostly one that can be.
+        // Usually pick a task that can be retried.
         const ended = this.#known.filter(({ request }) => /^(failed|cancelled)$/.test(oracle.ledger.accounts.get(request.id as string)?.state ?? ''));
-        const chosen = ended.length > 0 && this.#asks.chance(0.8) ? this.#asks.pick(ended) : known;
+        const chosen = ended.length > 0 && this.#optionsRandom.chance(0.8) ? this.#optionsRandom.pick(ended) : known;
         if (chosen === null) return;
         const of = chosen.request.id as string;
         try {
@@ -354,7 +357,7 @@ export class Workload {
         await (random.chance(0.5) ? client.cluster() : client.leader());
         return;
       case 'getAt': {
-        // Straight at one manager, without the client's retries: followers answer reads themselves.
+        // Call one manager directly, without the client's retries. Followers serve reads themselves.
         const { suspect } = this.#world;
         const asked = suspect === null ? id : (this.#newest ?? id);
         const result = await this.#port.call(
@@ -370,7 +373,7 @@ export class Workload {
         return;
       }
       case 'submitAt': {
-        // A follower passes it on.
+        // A follower forwards the request.
         const entry: Known = { request: this.#newTask(), acknowledged: false, disputed: false };
         this.#known.push(entry);
         const result = await this.#port.call(
@@ -385,7 +388,7 @@ export class Workload {
         return;
       }
       case 'zombie': {
-        // Someone who speaks for a node, in its session, of an attempt that is over: whatever it says must not count. (The ledger judges.)
+        // Report on an attempt that has ended, using the node's session. The ledger checks that the report has no effect.
         const over = [...oracle.ledger.accounts.values()].filter((account) => account.ends.size > 0 && account.forgottenAt === null);
         if (over.length === 0) return;
         const account = random.pick(over);
@@ -405,7 +408,7 @@ export class Workload {
           thrown: [],
           final: false,
         };
-        // Or it says once more what was said before, as one does whose answer was lost.
+        // Or repeat the earlier report, like a worker that lost the response.
         const again = end.state === 'failed' || end.state === 'cancelled' || end.state === 'timedOut' ? end.state : null;
         if (end.state === 'succeeded' && random.chance(0.5)) return;
         const state: 'succeeded' | 'failed' | 'cancelled' | 'timedOut' = again !== null && random.chance(0.5) ? again : 'succeeded';
@@ -435,18 +438,18 @@ export class Workload {
     }
   }
 
-  /** An acknowledged task is in the log, committed, as it was asked for: now, and by the other checkers for ever. */
+  /** Checks that an acknowledged task is committed exactly as submitted. Other checkers ensure that it stays that way. */
   #acknowledged(known: Known, result: SubmitResult, who: string): void {
     const { oracle, raft, stats } = this.#world;
     const { request } = known;
     stats.workload.acknowledged++;
     const account = oracle.ledger.accounts.get(result.id);
-    // Another task has its unique key. Whether that is so is for the checker to say.
+    // Another task holds the unique key. AskedChecker verifies this.
     if (result.id !== request.id && result.existing && typeof request.unique === 'object' && request.unique?.onConflict === 'ignore') return;
-    if (result.id !== request.id) fail('acknowledged is never lost', `${who} submitted ${request.id} and was answered for ${result.id}`);
-    if (account === undefined) fail('acknowledged is never lost', `${who} was told that ${result.id} is taken; no committed entry has it`);
+    if (result.id !== request.id) fail('acknowledged is never lost', `${who} submitted ${request.id}, but the response is for ${result.id}`);
+    if (account === undefined) fail('acknowledged is never lost', `${who} got an acknowledgement for ${result.id}, but no committed entry contains it`);
     if (result.revision > raft.committed.length)
-      fail('acknowledged is never lost', `${who} was told of revision ${result.revision}; committed is ${raft.committed.length}`);
+      fail('acknowledged is never lost', `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`);
     const spec = JSON.parse(account.spec) as { run: unknown; priority: number; attemptsMax: number };
     if (canonical(spec.run) !== canonical(request.run) || (!known.disputed && spec.priority !== (request.priority ?? 0))) {
       fail('acknowledged is never lost', `${who} submitted ${JSON.stringify(request)}; the log has ${account.spec}`);
@@ -473,15 +476,15 @@ export class Workload {
       graceMs: random.pick([50, 500 / haste]),
       ...(random.chance(0.3) ? { priority: random.between(-3, 3) } : {}),
       ...(random.chance(0.3) ? { resources: { cpuMillis: random.pick([100, 1000, 3000]), memoryMiB: random.pick([0, 64, 512]), slots: 1 } } : {}),
-      // Without a draw, which would move all others.
+      // Avoid a random draw, which would shift all later draws.
       ...(this.#tasks % 5 === 0 ? { devices: { gpu: 1 + (this.#tasks % 2) } } : {}),
-      ...this.#asked(),
+      ...this.#drawOptions(),
       ...(random.chance(0.2) ? { constraints: [{ label: 'zone', operator: 'in' as const, values: [random.pick(zones)] }] } : {}),
     };
   }
 
-  #asked(): Partial<TaskRequest> {
-    const random = this.#asks;
+  #drawOptions(): Partial<TaskRequest> {
+    const random = this.#optionsRandom;
     const { oracle, plan } = this.#world;
     const { nowMs } = oracle.state;
     const soon = (fromMs: number, toMs: number): number => Math.round(random.between(fromMs, toMs) / plan.haste);
@@ -489,13 +492,13 @@ export class Workload {
     const onConflict = random.pick(['reject', 'ignore', 'replace'] as const);
     if (what === 'unique') return { unique: { key: `key ${random.between(1, 3)}`, for: random.pick([0, 0, soon(100, 3000)]), onConflict } };
     if (what === 'delay') return { delay: soon(1, 3000), backoffJitter: 0.5 };
-    // Nothing has said yet what time it is.
+    // `nowMs` is 0 until a block has set the cluster time.
     if (what === 'nothing' || nowMs === 0) return {};
     return { [what]: dateOf(oracle.state.stretches, nowMs) + (what === 'notBefore' ? soon(-500, 3000) : soon(100, 8000)) };
   }
 }
 
-/** Whether a task that asks for this may be refused so. Whether it had to be is for the checkers. */
+/** Whether a task with these options may be refused with `code`. The checkers verify that the refusal was justified. */
 function mayRefuse({ unique, startBefore, endBefore }: TaskRequest, code: string): boolean {
   return (code === 'uniqueTaken' && unique !== undefined) || (code === 'deadlinePassed' && (startBefore !== undefined || endBefore !== undefined));
 }

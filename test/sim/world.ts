@@ -29,8 +29,8 @@ import { checkDisk, checkState } from './checkers/states.js';
 import { newStats } from './stats.js';
 import { RunChecker } from './checkers/runs.js';
 import { Beside } from './beside.js';
-import { NEXT_BUILD, THIS_BUILD, withoutNews } from './builds.js';
-import { getIn } from './new-disks.js';
+import { NEXT_BUILD, THIS_BUILD, withoutNewFields } from './builds.js';
+import { joinCluster } from './new-disks.js';
 import { beginEra } from '../../src/manager/founding/era.js';
 import { configOf, type Founded, founded } from '../founded.js';
 import { SimDisk } from './disk.js';
@@ -46,12 +46,12 @@ import { checkSender, type Identity, OldPlaces, SimTransport, type TransportTabl
 import { SimWorker } from './workers.js';
 import { Workload } from './workload.js';
 
-/** How often a manager's whole state is compared with the oracle's: every so many of its events. */
+/** A manager's whole state is compared with the oracle's once every N of its events. */
 const DIGEST_EVERY = 401;
 const WORKER_COMES_MS = 5000;
-/** A new disk takes the place of one that was silent for so long. */
+/** How long a disk must be silent before a new one may replace it. */
 const REPLACE_AFTER_MS = 2000;
-/** Each manager folds its backlog at another length: what they answer must not depend on it. */
+/** Each manager folds its backlog at a different length. Responses must not depend on it. */
 const FOLD_BEHIND = [0, 6, Number.POSITIVE_INFINITY];
 
 /** One cluster under one seed: managers, workers and clients on one queue of events, and the checkers that watch them. */
@@ -67,22 +67,22 @@ export class World {
   readonly clients: Workload[] = [];
   readonly zones: readonly string[];
   readonly stats = newStats();
-  /** What managers refused, by code. */
+  /** The number of refused requests, by error code. */
   readonly refusals: Record<string, number> = {};
   readonly log: string[] = [];
   readonly verbose: boolean;
   readonly planted: Planted;
   readonly addresses: readonly string[];
   readonly callHooks: CallHooks;
-  /** Since when nothing is broken any more; null while faults go on. */
+  /** The time at which the last fault ended, or null while faults continue. */
   healthySinceMs: number | null = null;
   /** A manager that is being removed. Meanwhile no disk is lost. */
   leaving: ManagerBox | null = null;
-  /** The majority is lost, and this one is left: the cluster will go on from its disk. */
+  /** The remaining manager after the majority was lost. The cluster will be recovered from its disk. */
   survivor: ManagerBox | null = null;
-  /** Old disks that were started beside the managers. */
+  /** Stale copies of disks, running alongside the real managers. */
   readonly copies: ManagerBox[] = [];
-  /** Calls of operators without an outcome yet. */
+  /** The number of operator calls in flight. */
   operatorCalls = 0;
   /** The address of a leader that has just been cut off from the others, but not from the clients. */
   suspect: string | null = null;
@@ -91,12 +91,12 @@ export class World {
   readonly #servers: ServerTable = new Map();
   readonly #transports: TransportTable = new Map();
   readonly #boxes = new Map<Process, ManagerBox>();
-  /** Those of builds that are too old. */
+  /** Processes that are exiting because their build is too old. */
   readonly #ending = new WeakSet<Process>();
   #starts = 0;
-  /** There is never a second one. Null: not founded yet. */
+  /** Null until the cluster is founded. There must never be a second id. */
   #clusterId: string | null;
-  /** Three have voted, so it takes work. */
+  /** The cluster has reached three voters, so it accepts work. */
   isOpen: boolean;
   #wallStartMs = 1_700_000_000_000;
 
@@ -152,10 +152,10 @@ export class World {
     this.scheduler.afterEvent = (owner) => this.#afterEvent(owner);
   }
 
-  /** What the network does between bursts of faults. */
+  /** The network's fault rates between bursts. */
   get calm(): Network['faults'] {
     const { unordered, profile } = this.plan;
-    // Few snapshots are sent, and hardly one in a burst: 2,000 short seeds saw none damaged.
+    // Snapshots rarely coincide with a burst: without this, 2,000 short seeds damaged none.
     const damage = profile.name === 'quiet' ? 0 : 0.1;
     return unordered ? { ...NO_FAULTS, damage, reorder: 0.05, duplicate: 0.02 } : { ...NO_FAULTS, damage };
   }
@@ -169,7 +169,7 @@ export class World {
     });
   }
 
-  /** All managers are off, and it is Monday when they start again. */
+  /** Stops all managers and advances the date by a weekend. */
   weekend(): void {
     this.note('it is 60 hours later');
     this.#wallStartMs += 60 * 3_600_000;
@@ -229,14 +229,14 @@ export class World {
     this.managers.push(box);
   }
 
-  /** An empty disk has got its place. */
+  /** Called when an empty disk has joined a cluster. */
   belongs(box: ManagerBox, clusterId: string): void {
     if (this.#clusterId === null) this.stats.foundings++;
     this.#clusterId ??= clusterId;
-    if (clusterId !== this.#clusterId) fail('founding', `${box.endpoint} belongs to cluster ${clusterId}, and there is a cluster ${this.#clusterId} already`);
+    if (clusterId !== this.#clusterId) fail('founding', `${box.endpoint} belongs to cluster ${clusterId}, but cluster ${this.#clusterId} already exists`);
   }
 
-  /** Another, empty disk in the place of this one, which is lost. Its manager has to get a place in the cluster by itself. */
+  /** Replaces a lost disk with an empty one. Its manager must join the cluster by itself. */
   newDisk(old: ManagerBox): ManagerBox {
     this.crashManager(old);
     old.fate = 'gone';
@@ -247,7 +247,7 @@ export class World {
     return box;
   }
 
-  /** An old disk is started beside the managers, which may not let it in. Those that are started with the same `places` reach each other. */
+  /** Starts a stale copy of a disk, which the managers must refuse. Copies started with the same `places` can reach each other. */
   startCopy(of: ManagerBox, disk: unknown, beside: Beside, places = this.oldPlaces()): void {
     const endpoint = `${of.endpoint}-old-${this.copies.length}`;
     const box = this.#newBox(endpoint, { ...of.config, at: { api: `http://${endpoint}:7200`, peer: `${endpoint}:7100` } }, beside.copy(), of.bootstrap);
@@ -256,12 +256,12 @@ export class World {
     box.reaches = places;
     this.copies.push(box);
     this.stats.oldCopies++;
-    this.note(`${endpoint} has what ${of.endpoint} had at start ${beside.start.number}`);
+    this.note(`${endpoint} is a copy of ${of.endpoint} as of start ${beside.start.number}`);
     this.startManager(box);
     this.#expectWorker(box);
   }
 
-  /** Managers of an old era may find nobody who lives in the new one: then the first worker that comes along tells them. */
+  /** Managers of an old era may not reach any manager of the new one. They then learn of it from the first worker that connects. */
   #expectWorker(box: ManagerBox): void {
     this.scheduler.at(WORKER_COMES_MS, null, 'a worker comes', () => {
       const { process, replica, fate } = box;
@@ -269,7 +269,7 @@ export class World {
       const now = this.leader?.replica ?? null;
       if (now !== null && process !== null && replica !== null)
         try {
-          meetWorker({ replica, over: (code, text) => this.#over(box, process, code, text) }, clusterMarkOf(now));
+          meetWorker({ replica, over: (code, text) => this.#stopForGood(box, process, code, text) }, clusterMarkOf(now));
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
         }
@@ -281,7 +281,7 @@ export class World {
     return new OldPlaces(this.#transports);
   }
 
-  /** `quorate recover`: the cluster goes on from this disk alone. Resolves when that is durable; never, if it is cut off. */
+  /** Simulates `quorate recover` on this disk. Resolves once the recovery is durable. Never settles if it is interrupted. */
   async recover(box: ManagerBox): Promise<void> {
     const process = this.newProcess(`${box.endpoint} recover`);
     box.process = process;
@@ -300,7 +300,7 @@ export class World {
     const first = this.newProcess(endpoint);
     first.end();
     const random = this.random.fork(`disk ${endpoint}`);
-    // The disk outlives processes: its completions are heard by whoever runs now.
+    // The disk outlives processes, so its completions go to the process that is currently running.
     const clock: Clock = {
       nowMs: () => (box.process as Process).clock.nowMs(),
       wallMs: () => (box.process as Process).clock.wallMs(),
@@ -356,7 +356,7 @@ export class World {
         this.scheduler.breakWith(
           error instanceof SimFailure
             ? error
-            : new SimFailure('start', `${box.endpoint} does not start: ${error instanceof Error ? error.stack : String(error)}`, { cause: error }),
+            : new SimFailure('start', `${box.endpoint} failed to start: ${error instanceof Error ? error.stack : String(error)}`, { cause: error }),
         );
       });
     });
@@ -366,12 +366,12 @@ export class World {
     const random = this.random.fork(`${box.endpoint} ${box.boot}`);
     const incarnation = `${box.endpoint}-${box.boot}`;
     const logger = this.logger(process);
-    const bootstrap = box.bootstrap ?? (await getIn(this, box, process, random, logger));
+    const bootstrap = box.bootstrap ?? (await joinCluster(this, box, process, random, logger));
     const { beside, config } = box;
     box.running = box.build;
     const id = config.serverId;
     const storage = await this.#openDisk(box, incarnation, bootstrap);
-    // A way in that is cut off before this is gone once more.
+    // A join that is interrupted before this point is repeated.
     box.bootstrap = bootstrap;
     const isStale = box.fate === 'stale';
     const members = new Members(
@@ -391,7 +391,7 @@ export class World {
       members,
       starts: new Starts(beside),
       log: new LimitedLog(logger, process.clock),
-      onRetired: (code, text) => this.#over(box, process, code, text),
+      onRetired: (code, text) => this.#stopForGood(box, process, code, text),
       card: () => ({
         clusterId: config.clusterId,
         serverId: id,
@@ -404,7 +404,7 @@ export class World {
     };
     const transport = new SimTransport(this.network, process, box.endpoint, identity, box.reaches, {
       letIn: (by) => {
-        if (isStale && !this.copies.some(({ endpoint }) => endpoint === by)) fail('identity', `${by} lets in ${box.endpoint}, whose disk is an old copy`);
+        if (isStale && !this.copies.some(({ endpoint }) => endpoint === by)) fail('identity', `${by} admitted ${box.endpoint}, whose disk is an old copy`);
       },
       sent: (message) => {
         checkSender(message, id);
@@ -437,7 +437,7 @@ export class World {
     if (!isStale) await checkDisk(this, box, storage);
     await replica.start();
     box.replica = replica;
-    // Only its word to the other managers is in question here.
+    // For a stale copy, only the handshake with the other managers is tested.
     if (isStale) return;
     const call = this.callPort(process, box.endpoint);
     const questions = new Questions(process.clock);
@@ -451,7 +451,7 @@ export class World {
       logger,
       version: 'sim',
     });
-    const own = this.plan.profile.name === 'upgrades' && box.running === THIS_BUILD ? withoutNews(handlers) : handlers;
+    const own = this.plan.profile.name === 'upgrades' && box.running === THIS_BUILD ? withoutNewFields(handlers) : handlers;
     box.server.handlers = this.planted.handlers?.(own, box) ?? own;
     box.server.lines = new LineServer({
       handlers: checkedHandlers(box.server.handlers, box.endpoint, this.callHooks),
@@ -463,7 +463,7 @@ export class World {
     });
   }
 
-  /** Its disk as the storage engine finds it, with the checkers before it unless it is an old one. */
+  /** Opens the disk with the storage engine. Attaches the checkers unless the disk is a stale copy. */
   async #openDisk(box: ManagerBox, incarnation: string, bootstrap: Configuration): Promise<Storage> {
     const { clusterId, serverId: id } = box.config;
     const opened = await box.disk.open({ clusterId, serverId: id, bootstrap, tailBytesMax: this.plan.tailBytes, randomIncarnation: () => incarnation });
@@ -479,8 +479,8 @@ export class World {
     return new TappedStorage(inner, box.record, { issued: (batch) => this.raft.issued(id, batch), durable: () => {} });
   }
 
-  /** The others have told it that it has no place any more: it stops, for good. */
-  #over(box: ManagerBox, process: Process, code: string, text: string): void {
+  /** Stops a manager permanently after its peers have refused it. */
+  #stopForGood(box: ManagerBox, process: Process, code: string, text: string): void {
     if (!process.alive || (box.fate !== 'fine' && box.fate !== 'stale')) return;
     this.note(`${box.endpoint} is out (${code}): ${text}`);
     if (code === 'versionTooOld') {
@@ -491,11 +491,12 @@ export class World {
     process.at(0, 'exit', () => this.crashManager(box));
   }
 
-  /** Its build is too old: an operator reads it, and starts a newer one. */
+  /** Acts as the operator who starts a newer build after this one was refused as too old. */
   #upgrade(box: ManagerBox, process: Process): void {
     const { number } = this.oracle.state.version;
     const newest = newestOf(box.running);
-    if (newest >= number) fail('cluster version', `${box.endpoint} knows version ${newest}, and is too old where ${number} counts`);
+    if (newest >= number)
+      fail('cluster version', `${box.endpoint} was refused as too old: it supports version ${newest}, and the cluster version is ${number}`);
     if (this.#ending.has(process)) return;
     this.#ending.add(process);
     box.build = NEXT_BUILD;
@@ -506,7 +507,7 @@ export class World {
     });
   }
 
-  /** A manager stopped itself. Right after a failed write; anything else is a broken rule. */
+  /** Handles a manager that stopped itself. This is correct after a failed write, and a failure otherwise. */
   #fatal(box: ManagerBox, process: Process, error: Error): void {
     if (!process.alive) return;
     this.note(`${box.endpoint} stops itself: ${error.message}`);
@@ -524,7 +525,7 @@ export class World {
       return;
     }
     this.stats.fatals++;
-    // What its code still does in this turn of microtasks belongs to the process; then it is gone.
+    // Let the current microtasks finish as part of the process, then end it.
     process.at(0, 'exit', () => {
       this.crashManager(box);
       this.scheduler.at(this.random.real(100, 5000) / this.plan.haste, null, 'restart', () => this.startManager(box));
@@ -540,7 +541,7 @@ export class World {
     this.#gone(box, process);
   }
 
-  /** SIGTERM: as clean as it gets. */
+  /** Stops a manager gracefully, as SIGTERM does. */
   stopManager(box: ManagerBox, then: () => void): void {
     const { process, replica } = box;
     if (process === null || replica === null || process.paused) return;
@@ -556,7 +557,7 @@ export class World {
           then();
         },
         (error: unknown) =>
-          this.scheduler.breakWith(new SimFailure('stop', `${box.endpoint} does not stop cleanly: ${error instanceof Error ? error.stack : String(error)}`)),
+          this.scheduler.breakWith(new SimFailure('stop', `${box.endpoint} did not stop cleanly: ${error instanceof Error ? error.stack : String(error)}`)),
       );
     });
   }
@@ -600,7 +601,7 @@ export class World {
     if (box.running !== NEXT_BUILD) this.crashManager(box);
   }
 
-  // --- the course of a run ---
+  // --- phases of a run ---
 
   start(): void {
     for (const box of this.managers) this.startManager(box);
@@ -610,7 +611,7 @@ export class World {
     if (first !== undefined) readEvents(this, first.name, first.client).catch((error: unknown) => this.scheduler.breakWith(error));
   }
 
-  /** Nothing more is broken from here on. What was broken before may still strike: `settle` says when the world is healthy. */
+  /** Stops injecting faults. Earlier faults may still take effect, so `settle` decides when the world is healthy. */
   heal(): void {
     this.note('heal');
     this.network.heal();

@@ -4,7 +4,10 @@ import { fail } from '../failure.js';
 
 const CHECK = 'no event is missed or doubled';
 
-/** The record of changes as the committed log makes it, and how far each reader of events has come in it: whatever managers it reads from, it is given each change once, in this order. */
+/**
+ * Derives the record of changes from the committed log and tracks each reader's position in it. A reader must receive every change exactly once and in order,
+ * whichever managers it reads from.
+ */
 export class EventChecker {
   readonly stats = { read: 0, continued: 0, compacted: 0 };
   readonly #texts: string[] = [];
@@ -19,19 +22,19 @@ export class EventChecker {
     const text = textOf(event);
     if (text !== this.#texts[at]) {
       const is = this.#texts.lastIndexOf(text);
-      const what = is === -1 ? 'which never happened' : is < at ? 'for the second time' : `and misses ${is - at}`;
-      fail(CHECK, `${reader} is given ${text}, ${what}; change ${at} is ${this.#texts[at] ?? 'not committed yet'}`);
+      const what = is === -1 ? 'which never happened' : is < at ? 'for the second time' : `skipping ${is - at} changes`;
+      fail(CHECK, `${reader} received ${text}, ${what}; the expected change (number ${at}) is ${this.#texts[at] ?? 'not committed yet'}`);
     }
     this.#read.set(reader, at + 1);
     this.stats.read++;
   }
 
-  /** Changes that this reader was not given yet. */
+  /** The number of changes that this reader has not received yet. */
   left(reader: string): number {
     return this.#texts.length - (this.#read.get(reader) ?? 0);
   }
 }
 
-/** Without its time: that is told as a date, which follows the managers' clocks. */
+/** Omits the time, because it is reported as a date and so depends on the managers' clocks. */
 const textOf = ({ revision, place, by, verb, kind, id, node, handler, before, after }: Change | ChangeView): string =>
   [revision, place, by, verb, kind, id, node, handler, before, after].join(' ');

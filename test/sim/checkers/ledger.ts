@@ -10,11 +10,11 @@ interface End {
   readonly nodeId: string | null;
 }
 
-/** One task as the log tells it, kept without any of apply's code. */
+/** One task according to the log, tracked without using the code of `apply`. */
 export interface Account {
   readonly id: string;
   readonly spec: string;
-  /** The spec as last seen in the state, where it was found to be `spec`; '' before. */
+  /** The JSON of the spec when it was last verified to equal `spec`, or '' before that. */
   specText: string;
   readonly submittedRevision: number;
   state: Task['state'];
@@ -23,23 +23,23 @@ export interface Account {
   nodeId: string | null;
   /** The current epoch may still be reported on. */
   open: boolean;
-  /** Its last attempt ended because its worker process did, or with a node that fell silent when the one before was lost as well; and how often that happened. */
+  /** The last attempt ended with the death of its worker process, or was the second in a row lost with a silent node. `deaths` counts these. */
   died: boolean;
   deaths: number;
-  /** So many attempts were lost one after the other, up to the last. */
-  lostRunning: number;
-  /** Cluster time at which its current attempt was assigned, if that followed such an end. */
+  /** The number of consecutive lost attempts, up to the latest. */
+  lostInARow: number;
+  /** The cluster time at which the current attempt was assigned, if `died` was set then. */
   aloneSinceMs: number | null;
   /** How each attempt ended, by epoch, and on which node. */
   readonly ends: Map<number, End>;
   /** The record of the finished task, and its place in the order of finishing. */
   final: string | null;
   finishedSeq: number;
-  /** Of the last retry that its record tells of. */
+  /** The time of the latest retry in the task's record. */
   retriedAtMs: number;
-  /** An attempt that runs then is ended by the state itself; 0: none is. */
+  /** The state machine ends any attempt still running at this time. 0 means no deadline. */
   readonly endBefore: number;
-  /** Left the state because its retention was over. */
+  /** The index of the block that removed the task when its retention expired. */
   forgottenAt: number | null;
 }
 
@@ -49,7 +49,7 @@ export interface LedgerStats {
   conflicts: number;
   assigned: number;
   completions: number;
-  /** Attempts that their workers gave back. */
+  /** Attempts that their workers returned. */
   returned: number;
   superseded: number;
   unknown: number;
@@ -57,7 +57,7 @@ export interface LedgerStats {
   losses: number;
   forgotten: number;
   cancels: number;
-  /** Attempts that had a worker to themselves, because one had died; and tasks that ended one alone. */
+  /** `alone` counts attempts run in isolation after a worker died. `poisonous` counts tasks that then killed their worker again. */
   alone: number;
   poisonous: number;
   timeouts: number;
@@ -66,7 +66,7 @@ export interface LedgerStats {
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** Second book-keeping of every task promise, fed with committed blocks, their outcomes, and the records that changed. */
+/** Independent bookkeeping that checks every guarantee about tasks. Its inputs are committed blocks, their outcomes and the changed records. */
 export class Ledger {
   readonly accounts = new Map<string, Account>();
   readonly stats: LedgerStats = {
@@ -89,23 +89,24 @@ export class Ledger {
   };
   readonly #open = new Set<Account>();
   readonly #incarnations = new Map<string, string>();
-  /** By finishedSeq, those that are not forgotten; up to which they are. */
+  /** The retained finished tasks, by finishedSeq. Tasks up to `#forgotten` have been removed. */
   readonly #finished = new Map<number, Account>();
   #forgotten = 0;
   #lastFinished = 0;
   #epoch = 0;
   #session = 0;
   #atMs = 0;
-  /** The date was another one than was thought. */
+  /** A setClock command has corrected the date. */
   #corrected = false;
 
-  /** Before the changed records of the block are shown. */
+  /** Called before the block's changed records are passed to `record`. */
   block(block: Block, outcomes: readonly Outcome[], index: number): void {
     this.stats.blocks++;
     if (outcomes.length !== block.commands.length) fail('apply', `block ${index} has ${block.commands.length} commands and ${outcomes.length} outcomes`);
-    // The first block of an era is written by nobody's clock.
-    if (block.atMs < this.#atMs && block.commands[0]?.type !== 'beginEra') fail('time', `block ${index} stands at ${block.atMs}, behind ${this.#atMs}`);
-    // All managers were off: whatever was suspected has waited for long enough.
+    // The time of an era's first block does not come from a clock.
+    if (block.atMs < this.#atMs && block.commands[0]?.type !== 'beginEra')
+      fail('time', `block ${index} has time ${block.atMs}, earlier than a previous block's ${this.#atMs}`);
+    // All managers were down for so long that suspects no longer need to run alone.
     if (this.#atMs > 0 && block.atMs - this.#atMs > HOUR_MS) for (const account of this.accounts.values()) account.died = false;
     this.#atMs = Math.max(this.#atMs, block.atMs);
     this.#close((account) => account.endBefore !== 0 && account.endBefore <= this.#atMs, 'timedOut', NEVER);
@@ -129,14 +130,15 @@ export class Ledger {
           const pair = command.pairs[at] as { taskId: string; nodeId: string };
           const epoch = outcome.epochs[at] as number;
           if (epoch === 0) continue;
-          if (epoch <= this.#epoch) fail('epochs only grow', `block ${index} gives epoch ${epoch} to ${pair.taskId}; ${this.#epoch} was given before`);
+          if (epoch <= this.#epoch)
+            fail('epochs only grow', `block ${index} gives epoch ${epoch} to ${pair.taskId}, but epoch ${this.#epoch} was already issued`);
           this.#epoch = epoch;
           const account = this.accounts.get(pair.taskId);
           if (account === undefined) fail('assignment', `block ${index} assigns ${pair.taskId}, which was never submitted`);
           if (FINISHED.has(account.state)) fail('one completion', `block ${index} assigns ${pair.taskId}, which is ${account.state}`);
-          if (account.open) fail('assignment', `block ${index} assigns ${pair.taskId} while epoch ${account.epoch} of it is open`);
+          if (account.open) fail('assignment', `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`);
           this.stats.assigned++;
-          this.#beside(account, pair.nodeId, index);
+          this.#checkIsolation(account, pair.nodeId, index);
           account.epoch = epoch;
           account.nodeId = pair.nodeId;
           account.open = true;
@@ -162,7 +164,7 @@ export class Ledger {
           if (account === undefined || account.epoch !== held.epoch || !account.open || account.nodeId !== command.nodeId)
             fail('stale report', `block ${index} lets ${command.nodeId} keep epoch ${held.epoch} of ${held.taskId}, which is not its current attempt`);
         }
-        // What is still on its way to the same worker is not lost by a registration that does not have it yet.
+        // If the same worker process registers again, assignments still in transit to it are not lost.
         const same = this.#incarnations.get(command.nodeId) === command.incarnation;
         this.#incarnations.set(command.nodeId, command.incarnation);
         const gone = (account: Account): boolean =>
@@ -172,17 +174,17 @@ export class Ledger {
       }
       case 'loseNode':
       case 'removeNode':
-        // That an operator removes a node says nothing about its tasks.
+        // Removal of a node by an operator does not make its tasks suspects.
         if (outcome.code === 'ok') this.#close((account) => account.nodeId === command.nodeId, 'lost', command.type === 'loseNode' ? 2 : NEVER);
         return;
       case 'forget':
-        // Seen here already: the same block may take the id again.
+        // Handled here rather than in `record`, because the same block may reuse the id.
         if (outcome.code !== 'ok') return;
         while (this.#forgotten < Math.min(command.upTo, this.#lastFinished)) {
           this.#forgotten++;
           const account = this.#finished.get(this.#forgotten);
           this.#finished.delete(this.#forgotten);
-          // One that was tried again has another end by now, or will have.
+          // A retried task has, or will have, a different finishedSeq.
           if (account?.finishedSeq !== this.#forgotten) continue;
           account.forgottenAt = index;
           this.stats.forgotten++;
@@ -191,7 +193,7 @@ export class Ledger {
       case 'retry': {
         if (outcome.code !== 'ok' && outcome.code !== 'taskFinished') return;
         const account = this.accounts.get(command.taskId);
-        if (account === undefined || account.forgottenAt !== null) fail('retries', `block ${index} finds ${command.taskId}, which is not there`);
+        if (account === undefined || account.forgottenAt !== null) fail('retries', `block ${index} handles a retry of ${command.taskId}, which does not exist`);
         if (account.final === null) return;
         if ((outcome.code === 'ok') === (account.state === 'succeeded'))
           fail('retries', `block ${index} answers ${outcome.code} to a retry of ${account.id}, which is ${account.state}`);
@@ -213,25 +215,26 @@ export class Ledger {
     }
   }
 
-  /** Those that run when a worker process dies are tried alone next, for 5 s at least. */
-  #beside(account: Account, nodeId: string, index: number): void {
+  /** Checks that a task that was running when its worker died next runs alone, for at least 5 s. */
+  #checkIsolation(account: Account, nodeId: string, index: number): void {
     for (const other of this.#open) {
       if (other.nodeId !== nodeId) continue;
-      if (account.died) fail('suspects run alone', `block ${index} puts ${account.id}, under which a worker died, beside ${other.id} on ${nodeId}`);
+      if (account.died)
+        fail('suspects run alone', `block ${index} places ${account.id}, which is suspected of killing a worker, together with ${other.id} on ${nodeId}`);
       if (other.aloneSinceMs !== null && this.#atMs - other.aloneSinceMs < 5000)
-        fail('suspects run alone', `block ${index} puts ${account.id} on ${nodeId} beside ${other.id}, under which a worker died`);
+        fail('suspects run alone', `block ${index} places ${account.id} on ${nodeId} together with ${other.id}, which is suspected of killing a worker`);
     }
     account.aloneSinceMs = account.died ? this.#atMs : null;
     if (account.died) this.stats.alone++;
   }
 
-  /** Attempts that end without a report. Tasks that were lost `suspectAfter` times running may have ended their workers. */
+  /** Ends attempts without a report. A task lost `suspectAfter` times in a row is suspected of killing its workers. */
   #close(which: (account: Account) => boolean, state: 'lost' | 'timedOut', suspectAfter: number): void {
     for (const account of this.#open) {
       if (!which(account)) continue;
       this.#end(account, { state, result: '', nodeId: account.nodeId });
       if (state === 'lost') this.stats.losses++;
-      if (account.lostRunning < suspectAfter) continue;
+      if (account.lostInARow < suspectAfter) continue;
       account.died = true;
       account.deaths++;
     }
@@ -243,7 +246,7 @@ export class Ledger {
     const known = this.accounts.get(id);
     const alive = known !== undefined && known.forgottenAt === null;
     if (outcome.code === 'submitted') {
-      if (alive) fail('idempotent submit', `block ${index} takes ${id} a second time; revision ${known.submittedRevision} has it`);
+      if (alive) fail('idempotent submit', `block ${index} creates ${id} again; it was already submitted at revision ${known.submittedRevision}`);
       this.stats.submitted++;
       this.accounts.set(id, {
         id,
@@ -257,7 +260,7 @@ export class Ledger {
         open: false,
         died: false,
         deaths: 0,
-        lostRunning: 0,
+        lostInARow: 0,
         aloneSinceMs: null,
         ends: new Map(),
         final: null,
@@ -269,13 +272,13 @@ export class Ledger {
     } else if (outcome.code === 'existing') {
       if (outcome.taskId !== id) return;
       this.stats.existing++;
-      if (!alive) fail('idempotent submit', `block ${index} says that ${id} exists, which it does not`);
-      else if (known.spec !== spec && (!this.#corrected || dateless(known.spec) !== dateless(spec)))
-        fail('idempotent submit', `block ${index} takes a different task for ${id}`);
+      if (!alive) fail('idempotent submit', `block ${index} reports that ${id} already exists, but it does not`);
+      else if (known.spec !== spec && (!this.#corrected || withoutDates(known.spec) !== withoutDates(spec)))
+        fail('idempotent submit', `block ${index} treats a different task as a resubmission of ${id}`);
     } else if (outcome.code === 'taskConflict') {
       this.stats.conflicts++;
-      if (!alive) fail('idempotent submit', `block ${index} refuses ${id} as taken, which it is not`);
-      else if (known.spec === spec) fail('idempotent submit', `block ${index} refuses ${id}, though the very same task has the id`);
+      if (!alive) fail('idempotent submit', `block ${index} reports a conflict for ${id}, but the id is free`);
+      else if (known.spec === spec) fail('idempotent submit', `block ${index} reports a conflict for ${id}, but the existing task is identical`);
     }
   }
 
@@ -292,7 +295,7 @@ export class Ledger {
     if (account === undefined) fail('reports', `block ${index} accepts a report on ${item.taskId}, which was never submitted`);
     const before = account.ends.get(item.epoch);
     if (before !== undefined) {
-      // The same word once more, because its answer was lost: it may be confirmed, but not another one, and nothing follows from it.
+      // A report may be repeated if its response was lost. Only a matching report may be accepted, and it has no effect.
       if (before.state !== item.state || before.nodeId !== nodeId)
         fail(
           'one completion',
@@ -304,8 +307,8 @@ export class Ledger {
     if (account.epoch !== item.epoch)
       fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}; ${account.epoch} is the current one`);
     if (account.nodeId !== nodeId)
-      fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} from ${nodeId}; it was given to ${account.nodeId}`);
-    if (!account.open) fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}, which is over`);
+      fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} from ${nodeId}, but the attempt was assigned to ${account.nodeId}`);
+    if (!account.open) fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}, which has already ended`);
     if (item.state === 'running') {
       if (account.state === 'assigned') account.state = 'running';
       return;
@@ -319,11 +322,11 @@ export class Ledger {
     account.ends.set(account.epoch, end);
     account.open = false;
     account.died = false;
-    account.lostRunning = end.state === 'lost' ? account.lostRunning + 1 : 0;
+    account.lostInARow = end.state === 'lost' ? account.lostInARow + 1 : 0;
     this.#open.delete(account);
   }
 
-  /** Every task whose record changed with block `index`, as apply left it. Null: it is gone. */
+  /** Called for every task whose record changed in block `index`, after `apply`. `task` is null if it was removed. */
   record(id: string, task: Task | null, index: number): void {
     const account = this.accounts.get(id);
     if (account === undefined) fail('records', `block ${index} leaves a record of ${id}, which was never submitted`);
@@ -337,11 +340,11 @@ export class Ledger {
     if (account.forgottenAt !== null) fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
     const specText = JSON.stringify(task.spec);
     if (specText !== account.specText) {
-      if (canonicalSpec(task.spec) !== account.spec) fail('acknowledged is never lost', `block ${index} changes what ${id} was submitted as`);
+      if (canonicalSpec(task.spec) !== account.spec) fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
     if (task.retriedAtMs !== account.retriedAtMs) {
-      // It may have ended and been tried again in one block.
+      // The task may have finished and been retried in the same block.
       reopen(account);
       account.retriedAtMs = task.retriedAtMs;
     }
@@ -349,20 +352,20 @@ export class Ledger {
       if (canonical(task) !== account.final) fail('one completion', `block ${index} changes the record of ${id}, which is ${account.state}`);
       return;
     }
-    if (task.epoch < account.epoch) fail('epochs only grow', `block ${index} takes ${id} back from epoch ${account.epoch} to ${task.epoch}`);
+    if (task.epoch < account.epoch) fail('epochs only grow', `block ${index} lowers the epoch of ${id} from ${account.epoch} to ${task.epoch}`);
     if (task.epoch > account.epoch) fail('epochs only grow', `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`);
-    // Only one that was given back costs no try.
+    // Only a returned attempt does not count.
     const back = account.ends.get(account.epoch)?.state === 'returned' ? 1 : 0;
-    if (task.attempt < account.attempt - back) fail('records', `block ${index} takes ${id} back to attempt ${task.attempt}`);
+    if (task.attempt < account.attempt - back) fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
     if (back === 1 && task.state === 'pending' && task.backoffUntilMs > this.#atMs)
-      fail('records', `block ${index} lets ${id} wait until ${task.backoffUntilMs}, though its worker gave it back`);
+      fail('records', `block ${index} makes ${id} back off until ${task.backoffUntilMs}, although its worker returned the attempt`);
     if (task.attempt > task.spec.attemptsMax) fail('records', `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.attemptsMax}`);
     const held = task.state === 'assigned' || task.state === 'running';
-    if (held && !account.open) fail('records', `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which is over`);
+    if (held && !account.open) fail('records', `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which has already ended`);
     if (!held && account.open)
-      fail('records', `block ${index} takes ${id} from ${account.state} to ${task.state}, though nothing ended epoch ${account.epoch}`);
+      fail('records', `block ${index} moves ${id} from ${account.state} to ${task.state}, although epoch ${account.epoch} has not ended`);
     if (task.state === 'assigned' && account.state === 'running')
-      fail('records', `block ${index} takes ${id} back from running to assigned within epoch ${task.epoch}`);
+      fail('records', `block ${index} moves ${id} back from running to assigned within epoch ${task.epoch}`);
     if (task.result?.error?.startsWith('poisonous: ') === true) {
       this.stats.poisonous++;
       if (account.deaths < 2) fail('suspects run alone', `block ${index} stops ${id} as poisonous after ${account.deaths} deaths of its workers`);
@@ -370,7 +373,7 @@ export class Ledger {
     if (task.state === 'succeeded') {
       const end = account.ends.get(task.epoch);
       if (end?.state !== 'succeeded') fail('one completion', `block ${index} finishes ${id} as succeeded under epoch ${task.epoch} without an accepted report`);
-      else if (canonical(task.result) !== end.result) fail('one completion', `block ${index} finishes ${id} with another result than was reported`);
+      else if (canonical(task.result) !== end.result) fail('one completion', `block ${index} finishes ${id} with a result that differs from the reported one`);
     }
     account.state = task.state;
     account.attempt = task.attempt;
@@ -378,31 +381,30 @@ export class Ledger {
     account.final = canonical(task);
     account.finishedSeq = task.finishedSeq;
     if (task.finishedSeq <= this.#forgotten || this.#finished.has(task.finishedSeq))
-      fail('records', `block ${index} finishes ${id} with the finishedSeq ${task.finishedSeq} of another`);
+      fail('records', `block ${index} finishes ${id} with finishedSeq ${task.finishedSeq}, which was already used`);
     this.#finished.set(task.finishedSeq, account);
     this.#lastFinished = Math.max(this.#lastFinished, task.finishedSeq);
   }
 }
 
-/** Somebody had it tried again: nothing of what it was counts any more but its epochs. */
+/** Resets the account of a retried task. Its epochs are kept. */
 function reopen(account: Account): void {
   account.final = null;
   account.finishedSeq = 0;
   account.attempt = 0;
   account.died = false;
   account.deaths = 0;
-  account.lostRunning = 0;
+  account.lostInARow = 0;
   if (FINISHED.has(account.state)) account.state = 'pending';
 }
 
-/** As it was asked for: the input by value. */
-/** After a correction of the date, the same date is another time of the cluster. */
-const dateless = (spec: string): string => spec.replace(/"(notBefore|startBefore|endBefore)":[1-9]\d*/g, '"$1":1');
+/** Masks the dates in a spec. After a clock correction, the same date maps to a different cluster time. */
+const withoutDates = (spec: string): string => spec.replace(/"(notBefore|startBefore|endBefore)":[1-9]\d*/g, '"$1":1');
 
 const canonicalSpec = (spec: TaskSpec): string =>
   canonical(spec.run.type === 'handler' ? { ...spec, run: { type: 'handler', name: spec.run.name, input: JSON.parse(spec.run.inputText) as unknown } } : spec);
 
-/** JSON with sorted keys: the same for equal values, whatever order their fields were born in. */
+/** JSON with sorted keys, so that equal values give equal text. */
 export function canonical(value: unknown): string {
   if (value === null || typeof value !== 'object') return JSON.stringify(value);
   if (Array.isArray(value)) return `[${value.map((part) => (part === undefined ? 'null' : canonical(part))).join()}]`;

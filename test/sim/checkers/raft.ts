@@ -7,15 +7,15 @@ import type { Batch } from '../../../storage/storage.js';
 import { fail } from '../failure.js';
 import { type DiskRecord, type Mark, markOf, sameContent } from '../tap.js';
 
-/** What the checker wants to know of a manager; the core's own Status has it. */
+/** The part of a manager's status that the checker needs. */
 export interface Observed {
   readonly role: string;
   readonly term: number;
   readonly commit: number;
   readonly lastIndex: number;
-  /** What the core was told to be applied. */
+  /** The applied index as reported to the Raft core. */
   readonly applied: number;
-  /** Where the state machine stands. */
+  /** The revision of the state machine. */
   readonly revision: number;
 }
 
@@ -23,7 +23,7 @@ interface Member {
   readonly id: number;
   readonly disk: DiskRecord;
   boot: number;
-  /** Of this boot. */
+  /** The values last observed since this boot. */
   term: number;
   commit: number;
   applied: number;
@@ -31,23 +31,23 @@ interface Member {
   ledTerm: number;
 }
 
-/** Figure 3 of the paper, looked at from outside: disks, messages, what managers say of themselves. */
+/** Checks the properties in Figure 3 of the Raft paper from outside, by observing disks, messages and manager status. */
 export class RaftChecker {
-  /** Entry n at committed[n - 1]: decided for ever. */
+  /** Entry n is at committed[n - 1], and never changes. */
   readonly committed: Mark[] = [];
-  /** The term of whoever was first seen to know it: entry n was committed in this term or an earlier one. */
+  /** The term of the first manager seen to commit each entry. The entry was committed in that term or earlier. */
   readonly #committedIn: number[] = [];
-  /** Told every newly committed entry, once, in order. */
+  /** Called once for every newly committed entry, in order. */
   onCommit: (mark: Mark) => void = () => {};
   readonly stats = { elections: 0, leaderChanges: 0, truncations: 0, commits: 0 };
   readonly #members = new Map<number, Member>();
   readonly #leaders = new Map<number, { id: number; boot: number }>();
-  /** index:term -> what it says, and the term before it: the Log Matching property, over all logs that ever were. */
+  /** Maps index:term to the entry's hash and the preceding term. Used to check Log Matching across all logs that ever existed. */
   readonly #entries = new Map<string, { hash: number; before: number }>();
-  /** The newest that is committed, and those behind it on any disk: one of them is in force at whoever commits. */
+  /** The latest committed configuration, and any later ones on any disk. A manager that commits uses one of them. */
   #configuration: Configuration;
   readonly #appended = new Map<string, { readonly index: number; readonly configuration: Configuration }>();
-  /** It holds no data: its entries are known by index and term. 0: nobody. */
+  /** The id of the witness, or 0 if there is none. A witness stores only the index and term of a data entry. */
   readonly #witness: number;
   #lastLeader = 0;
 
@@ -56,7 +56,7 @@ export class RaftChecker {
     this.#configuration = plainConfiguration(Array.from({ length: size }, (_, at) => (at + 1) as ServerId));
   }
 
-  /** How many vote, as far as it is committed. */
+  /** The number of voters in the committed configuration. */
   get voters(): number {
     return this.#configuration.voters.length;
   }
@@ -75,11 +75,11 @@ export class RaftChecker {
     member.ledTerm = 0;
   }
 
-  /** Orders on their way to a disk. */
+  /** Checks a batch of write orders before it reaches the disk. */
   issued(id: number, batch: Batch): void {
     const member = this.#member(id);
     const disk = member.disk;
-    // Order by order on a copy: a later order of the same batch may cut what an earlier one appended.
+    // Apply the orders one by one to a copy: a later order in the batch may truncate entries that an earlier one appended.
     const view = disk.issued?.clone();
     if (view === undefined) fail('storage port', `manager ${id} writes before its disk is open`);
     for (const order of batch.orders) {
@@ -100,12 +100,12 @@ export class RaftChecker {
       }
       if (order.truncateFrom !== null && order.truncateFrom <= view.lastIndex) {
         this.stats.truncations++;
-        // Its own commit may be ahead of this order: what is cut must not be what was decided.
+        // The manager's commit index may be ahead of this order, so check that no committed entry is truncated.
         if (order.truncateFrom <= member.applied)
-          fail('state machine safety', `manager ${id} cuts its log from ${order.truncateFrom}, but applied up to ${member.applied}`);
+          fail('state machine safety', `manager ${id} truncates its log from ${order.truncateFrom}, but has applied up to ${member.applied}`);
         const decided = this.committed[order.truncateFrom - 1];
         if (decided !== undefined && view.holds(decided))
-          fail('leader completeness', `manager ${id} cuts its log from ${order.truncateFrom}, where it holds what was committed`);
+          fail('leader completeness', `manager ${id} truncates its log from ${order.truncateFrom}, which removes a committed entry`);
       }
       view.put({ orders: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
       for (const entry of order.entries) {
@@ -116,13 +116,13 @@ export class RaftChecker {
         if ((entry.kind === 'omitted' || entry.kind === 'command') && (entry.kind === 'omitted') !== (id === this.#witness))
           fail(
             'witness',
-            `manager ${id} writes entry ${mark.index} ${entry.kind === 'omitted' ? 'without' : 'with'} its data, as ${id === this.#witness ? 'no' : 'a'} witness does`,
+            `manager ${id} writes entry ${mark.index} ${entry.kind === 'omitted' ? 'without' : 'with'} its data, although it is ${id === this.#witness ? 'a' : 'not a'} witness`,
           );
         const key = `${mark.index}:${mark.term}`;
         const seen = this.#entries.get(key);
         if (seen === undefined) {
           if (entry.kind === 'omitted')
-            fail('witness', `manager ${id}, a witness, has entry ${mark.index} of term ${mark.term} before anybody with its data has`);
+            fail('witness', `manager ${id}, a witness, has entry ${mark.index} of term ${mark.term} before any full manager has it`);
           this.#entries.set(key, { hash: mark.hash, before });
           if (entry.kind === 'configuration') this.#appended.set(key, { index: entry.index, configuration: decodeConfiguration(entry.data) });
         } else if (!sameContent(mark, seen))
@@ -139,16 +139,16 @@ export class RaftChecker {
     }
   }
 
-  /** What may be said to others is what the disk holds (R2 and R3 of raft/README.md). */
+  /** Checks that a message claims only state that is durable (R2 and R3 in raft/README.md). */
   sent(message: Message): void {
     const member = this.#member(message.from);
     const disk = member.disk.durable;
-    if (disk === null) fail('durability', `manager ${message.from} speaks before its disk is open`);
+    if (disk === null) fail('durability', `manager ${message.from} sends a message before its disk is open`);
     const { term, vote, repair } = disk.hardState;
     if (repair != null && (message.type === 'voteRequest' || (message.type === 'voteResponse' && message.granted)))
       fail(
         'repair',
-        `manager ${message.from} takes part in the election of term ${message.term}, but its disk has lost what it may have acknowledged up to ${repair.index}`,
+        `manager ${message.from} takes part in the election of term ${message.term}, but its disk may have lost acknowledged entries up to ${repair.index}`,
       );
     switch (message.type) {
       case 'voteResponse':
@@ -171,17 +171,17 @@ export class RaftChecker {
     }
   }
 
-  /** After every event of a manager. */
+  /** Called after every event of a manager. */
   observe(id: number, now: Observed): void {
     const member = this.#member(id);
     if (now.term < member.term) fail('term', `manager ${id} goes back from term ${member.term} to ${now.term}`);
     member.term = now.term;
     if (now.role === 'leader' && member.ledTerm !== now.term) this.#leads(member, now);
-    if (now.commit < member.commit) fail('commit', `manager ${id} takes its commit back from ${member.commit} to ${now.commit}`);
+    if (now.commit < member.commit) fail('commit', `manager ${id} lowers its commit index from ${member.commit} to ${now.commit}`);
     if (now.commit > member.commit) this.#commits(member, now.commit);
     if (now.applied > member.applied) this.#applies(member, now);
     if (now.revision < member.revision) fail('apply', `manager ${id} goes back from revision ${member.revision} to ${now.revision}`);
-    if (now.revision > now.commit) fail('apply', `manager ${id} applied ${now.revision}, committed is ${now.commit}`);
+    if (now.revision > now.commit) fail('apply', `manager ${id} has reached revision ${now.revision}, but its commit index is only ${now.commit}`);
     member.revision = now.revision;
   }
 
@@ -195,7 +195,7 @@ export class RaftChecker {
     if (this.#lastLeader !== member.id) this.stats.leaderChanges++;
     this.#lastLeader = member.id;
     const disk = member.disk.durable;
-    // Of higher terms only: one that was asleep may win an old term when a newer one has long gone on.
+    // Applies only to entries committed in earlier terms: a paused candidate may win an old term long after a newer one began.
     let promised = this.committed.length;
     while (promised > 0 && (this.#committedIn[promised - 1] as number) >= now.term) promised--;
     if (now.lastIndex < promised)
@@ -219,10 +219,10 @@ export class RaftChecker {
     member.commit = commit;
   }
 
-  /** Only what is applied is compared with the disk: a commit may be known before the write that cuts an old tail has left. */
+  /** Compares only applied entries with the disk: a commit may be known before the write that truncates an old tail is issued. */
   #applies(member: Member, now: Observed): void {
     const disk = member.disk.durable;
-    if (now.applied > now.commit) fail('apply', `manager ${member.id} applied ${now.applied}, committed is ${now.commit}`);
+    if (now.applied > now.commit) fail('apply', `manager ${member.id} has applied entry ${now.applied}, but its commit index is only ${now.commit}`);
     if (disk !== null) {
       if (now.applied > disk.lastIndex) fail('apply', `manager ${member.id} applied ${now.applied}; its disk ends at ${disk.lastIndex}`);
       this.#agrees(member, Math.max(member.applied, disk.base.index) + 1, now.applied, 'state machine safety');

@@ -2,7 +2,7 @@ import type { TaskView } from '../../../src/protocol/schemas.js';
 import { fail } from '../failure.js';
 import { canonical } from './ledger.js';
 
-/** One value that a task had: from `revision` on. text: the view as JSON; null: there was no such task from then on. */
+/** A task's value from `revision` on. `text` is the view as JSON, or null if the task no longer existed. */
 interface Version {
   readonly revision: number;
   readonly text: string | null;
@@ -10,14 +10,14 @@ interface Version {
 }
 
 /**
- * Linearizable reads, per task: what a read saw must be a value that the task had at some moment between the read's start and its end.
- * `committed` is the commit index that some manager knew at a moment; a ReadIndex read that starts then may see nothing older.
+ * Checks that reads are linearizable per task: a read must return a value that the task had between the read's start and end.
+ * `committed` is the highest commit index known to any manager at a given moment. A read that starts then must not see anything older.
  */
 export class ReadChecker {
   readonly stats = { reads: 0, notFound: 0, waited: 0 };
   readonly #versions = new Map<string, Version[]>();
 
-  /** Every change, in order of revision. */
+  /** Called for every change, in revision order. */
   changed(id: string, revision: number, view: TaskView | null): void {
     let versions = this.#versions.get(id);
     if (versions === undefined) {
@@ -33,7 +33,7 @@ export class ReadChecker {
     versions.push(version);
   }
 
-  /** A linearizable answer. Null: taskNotFound. */
+  /** Checks a linearizable read. A null `view` means taskNotFound. */
   saw(id: string, view: TaskView | null, committedAtStart: number, committedAtEnd: number, who: string): void {
     this.stats.reads++;
     const versions = this.#versions.get(id) ?? [];
@@ -45,24 +45,25 @@ export class ReadChecker {
       if (versions.some((version) => version.text === null && version.revision > committedAtStart && version.revision <= committedAtEnd)) return;
       fail(
         'linearizable reads',
-        `${who} was told that there is no ${id}; it was ${newest.state} at revision ${newest.revision}, committed ${committedAtStart} when the read began`,
+        `${who} did not find ${id}, but it was ${newest.state} at revision ${newest.revision}, and the commit index was ${committedAtStart} when the read began`,
       );
     } else {
-      if (view.revision > committedAtEnd) fail('linearizable reads', `${who} saw ${id} at revision ${view.revision}; committed was ${committedAtEnd}`);
+      if (view.revision > committedAtEnd)
+        fail('linearizable reads', `${who} saw ${id} at revision ${view.revision}, but the commit index was only ${committedAtEnd}`);
       const seen = versions.find((version) => version.revision === view.revision);
       if (seen === undefined || seen.text === null)
         fail('linearizable reads', `${who} saw ${id} ${view.state} at revision ${view.revision}, where it did not change: ${JSON.stringify(versions)}`);
       if (!same(seen, view))
-        fail('linearizable reads', `${who} saw another ${id} at revision ${view.revision} than the log gives: ${JSON.stringify(view).slice(0, 600)}`);
+        fail('linearizable reads', `${who} saw a value of ${id} at revision ${view.revision} that differs from the log: ${JSON.stringify(view).slice(0, 600)}`);
       if (newest !== null && newest.revision > seen.revision)
         fail(
           'linearizable reads',
-          `${who} saw ${id} ${view.state} as of ${seen.revision}; it was ${newest.state} at ${newest.revision}, committed ${committedAtStart} when the read began`,
+          `${who} saw ${id} ${view.state} at revision ${seen.revision}, but it was ${newest.state} at revision ${newest.revision}, and the commit index was ${committedAtStart} when the read began`,
         );
     }
   }
 
-  /** A list of one moment: every task in it as it stood at that revision. */
+  /** Checks that a listed task has the value it had at the list's revision. */
   sawAt(view: TaskView, revision: number, who: string): void {
     let newest: Version | null = null;
     for (const version of this.#versions.get(view.id) ?? []) if (version.revision <= revision) newest = version;
@@ -73,7 +74,7 @@ export class ReadChecker {
       );
   }
 
-  /** A list without a filter, of which this is all: whatever was there when the call began, and was not forgotten meanwhile, is in it. */
+  /** Checks a complete, unfiltered list. It must contain every task that existed when the call began and was not forgotten since. */
   sawAll(views: readonly TaskView[], committedAtStart: number, committedAtEnd: number, who: string): void {
     const ids = new Set(views.map(({ id }) => id));
     if (ids.size !== views.length) fail('linearizable reads', `${who} got a list that holds a task twice`);
@@ -84,21 +85,21 @@ export class ReadChecker {
       if (newest !== null && newest.text !== null && !ids.has(id))
         fail(
           'linearizable reads',
-          `${who} got a list without ${id}, which was ${newest.state} at revision ${newest.revision}; committed was ${committedAtStart}`,
+          `${who} got a list without ${id}, which was ${newest.state} at revision ${newest.revision}; the commit index was ${committedAtStart}`,
         );
     }
   }
 
-  /** A stale read: any value it ever had, and (on one connection to one manager) nothing else is promised. */
+  /** Checks a stale read, which may return any value that the task ever had. */
   sawStale(id: string, view: TaskView | null, committedAtEnd: number, who: string): void {
     if (view === null) return;
     const seen = (this.#versions.get(id) ?? []).find((version) => version.revision === view.revision);
     if (view.revision > committedAtEnd || seen === undefined || !same(seen, view))
-      fail('stale reads', `${who} saw ${id} ${view.state} at revision ${view.revision}, which never was`);
+      fail('stale reads', `${who} saw ${id} ${view.state} at revision ${view.revision}, a value that was never committed`);
   }
 }
 
-/** Dates are left out: when the date is corrected they change, and the task does not. What they are made of is compared between the managers, record by record. */
+/** Omits dates, because a clock correction changes them without changing the task. The state checker compares the underlying times. */
 const textOf = (view: TaskView): string => JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
 const DATES: ReadonlySet<string> = new Set([
   'submittedAtMs',
@@ -114,7 +115,7 @@ const DATES: ReadonlySet<string> = new Set([
   'endBefore',
 ]);
 
-/** By value: the order of fields may be another one after a way through JSON, though it hardly ever is. */
+/** Compares by value, because a JSON round trip can occasionally reorder fields. */
 function same(version: Version, view: TaskView): boolean {
   if (version.text === null) return false;
   const text = textOf(view);

@@ -12,7 +12,7 @@ interface Run {
   value: string | null;
 }
 
-/** What really ran, told by the handlers themselves. */
+/** Checks the attempts that actually ran, as reported by the handlers. */
 export class RunChecker {
   readonly stats = { runs: 0, overlaps: 0, aborts: 0, gpus: 0 };
   readonly #runs = new Map<string, Run>();
@@ -34,7 +34,7 @@ export class RunChecker {
       if (shared !== undefined)
         fail(
           'a device belongs to one attempt at a time',
-          `${nodeId} gives gpu ${shared} to epoch ${epoch} of ${taskId}, and epoch ${other.epoch} of ${other.taskId} has it`,
+          `${nodeId} gives gpu ${shared} to epoch ${epoch} of ${taskId} while epoch ${other.epoch} of ${other.taskId} still holds it`,
         );
     }
     this.stats.gpus += gpus.length;
@@ -60,13 +60,13 @@ export class RunChecker {
     return [...this.#running];
   }
 
-  /** What a client is told of a finished task is what a run returned. */
+  /** Checks that the result a client sees is the value that the handler returned. */
   finished(view: TaskView): void {
     if (view.state !== 'succeeded') return;
     const run = this.#runs.get(`${view.id} ${view.epoch}`);
     if (run === undefined || run.over !== 'returned')
       fail('one completion', `${view.id} succeeded under epoch ${view.epoch}, which ${run === undefined ? 'never ran' : `did not return (${run.over})`}`);
-    const told = JSON.stringify(view.result?.value ?? null);
-    if (told !== run.value) fail('one completion', `${view.id} succeeded with ${told}; epoch ${view.epoch} returned ${run.value}`);
+    const reported = JSON.stringify(view.result?.value ?? null);
+    if (reported !== run.value) fail('one completion', `${view.id} succeeded with ${reported}; epoch ${view.epoch} returned ${run.value}`);
   }
 }

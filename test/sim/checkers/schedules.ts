@@ -1,18 +1,18 @@
 import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
 import { fail } from '../failure.js';
 
-/** A schedule as the log tells it, kept without any of apply's code. The simulation has intervals only: their due times can be counted here. */
+/** A schedule according to the log, tracked without using the code of `apply`. The simulation uses only intervals, so due times are easy to compute. */
 interface Account {
   everyMs: number;
   missed: string;
-  /** The due time that has to come next. */
+  /** The next expected due time. */
   nextMs: number;
   paused: boolean;
 }
 
 const CHECK = 'a due time fires once';
 
-/** Second book-keeping of schedules: each due time fires once and not too early, whoever leads, and none is forgotten. */
+/** Independent bookkeeping for schedules: across leader changes, each due time fires once, never early, and none is forgotten. */
 export class ScheduleChecker {
   readonly stats = { runs: 0, madeUpFor: 0, leftOut: 0, pauses: 0, changes: 0 };
   readonly #accounts = new Map<string, Account>();
@@ -21,10 +21,10 @@ export class ScheduleChecker {
     for (const [at, command] of commands.entries()) this.#command(command, outcomes[at] as Outcome, atMs, index);
   }
 
-  /** Those whose due time was over at `atMs`, with what is wrong. */
+  /** Describes the schedules that are overdue at `atMs`. */
   late(atMs: number): string[] {
     return [...this.#accounts].flatMap(([id, { paused, nextMs }]) =>
-      !paused && nextMs < atMs ? [`${id}, due at ${nextMs}, which was ${atMs - nextMs} ms before`] : [],
+      !paused && nextMs < atMs ? [`${id}, due at ${nextMs}, overdue by ${atMs - nextMs} ms`] : [],
     );
   }
 
@@ -55,7 +55,7 @@ export class ScheduleChecker {
         const { nextMs, everyMs } = account;
         const dueAtMs = command.dueAtMs as number;
         if (dueAtMs < nextMs || (dueAtMs - nextMs) % everyMs !== 0)
-          fail(CHECK, `block ${index} lets ${command.id} go on at ${dueAtMs}; it was due at ${nextMs} before its pause`);
+          fail(CHECK, `block ${index} resumes ${command.id} at ${dueAtMs}, but it was due at ${nextMs} before the pause`);
         account.nextMs = dueAtMs;
         account.paused = false;
         return;
@@ -75,12 +75,12 @@ export class ScheduleChecker {
     const due = runs.map(({ dueAtMs }) => dueAtMs);
     const all: number[] = [];
     for (let each = account.nextMs; each < (nextMs as number); each += everyMs) all.push(each);
-    // Whatever the leader knew of the time, these are the due times up to the next one.
+    // These are the due times before the next one, regardless of the leader's clock.
     if (nextMs !== account.nextMs + all.length * everyMs)
-      fail(CHECK, `block ${index} goes on with ${id} at ${nextMs}, which is no due time after ${account.nextMs}`);
+      fail(CHECK, `block ${index} sets the next run of ${id} to ${nextMs}, which is not a due time after ${account.nextMs}`);
     const wanted = missed === 'one' ? all.slice(-1) : all.slice(0, all.length - leftOut);
-    if (due.join() !== wanted.join()) fail(CHECK, `block ${index} runs ${id} for ${due.join()}, and ${wanted.join()} were due`);
-    if ((all.at(-1) ?? 0) > atMs) fail(CHECK, `block ${index} runs ${id} at ${atMs}, before ${all.at(-1)}`);
+    if (due.join() !== wanted.join()) fail(CHECK, `block ${index} runs ${id} for the due times ${due.join()}; expected ${wanted.join()}`);
+    if ((all.at(-1) ?? 0) > atMs) fail(CHECK, `block ${index} runs ${id} at ${atMs}, before its due time ${all.at(-1)}`);
     this.stats.runs += due.length;
     this.stats.leftOut += leftOut;
     if (all.length > 1) this.stats.madeUpFor++;

@@ -1,5 +1,5 @@
 /**
- * What the cluster state machine and the plan cost without a log, a disk or a network.
+ * Measures the cluster state machine and the scheduler, without a log, disk or network.
  * node --expose-gc dist/bench/apply.js [tasks, 1000000]
  */
 import { applyBlock } from '../src/cluster/rules/apply.js';
@@ -36,7 +36,7 @@ const DONE: AttemptResult = {
 const say = (what: string, figure: string): void => {
   console.log(`${what.padEnd(62)} ${figure}`);
 };
-/** CPU time of this process, its collector's threads included: a busy machine changes it least. */
+/** The CPU time of this process, including garbage collector threads. A busy machine affects it less than wall time. */
 const cpuMicroseconds = (): number => {
   const { user, system } = process.cpuUsage();
   return user + system;
@@ -55,7 +55,7 @@ class Cluster {
     this.#index = Math.max(this.#index, this.state.revision) + 1;
     return applyBlock(this.state, { atMs: 1_700_000_000_000 + this.#index, commands }, revision(this.#index), this.finished);
   }
-  /** What waits to be written is not: nothing of it can be found any more. */
+  /** Discards the pending writes. Their records can no longer be read. */
   drop(): void {
     const { changes, finished } = this.state;
     for (const pack of changes.packs) {
@@ -113,13 +113,13 @@ function lifecycles(): void {
       for (let i = 0; i < round; i += PER_BLOCK) cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
       for (let pairs = plan(cluster.state, 1000); pairs.length > 0; pairs = plan(cluster.state, 1000)) cluster.apply([{ type: 'assign', pairs }]);
       for (const node of cluster.state.nodes.values()) cluster.apply([succeed(node)]);
-      // What a manager would write goes nowhere: the packs of alive tasks are not encoded, those of finished ones are, as they always are at once.
+      // Discard the writes. Packs of unfinished tasks are therefore not encoded. Finished tasks are, because that happens immediately.
       cluster.drop();
     }
   };
   run(0, 20_000);
   say(
-    'submit + plan + assign + report succeeded, a task',
+    'submit + plan + assign + report succeeded, per task',
     microseconds(() => run(20_000, 20_000 + count), count),
   );
 }
@@ -153,11 +153,11 @@ function codec(): void {
   for (const block of all.slice(0, 100)) decodeBlock(encodeBlock(block));
   let bytes: Uint8Array[] = [];
   say(
-    'encodeBlock of 100 submits, a submit',
+    'encodeBlock of 100 submits, per submit',
     microseconds(() => (bytes = all.map(encodeBlock)), 100_000),
   );
   say(
-    'decodeBlock of 100 submits, a submit',
+    'decodeBlock of 100 submits, per submit',
     microseconds(() => bytes.forEach((value) => void decodeBlock(value)), 100_000),
   );
   say('bytes of a submit in the log', `${Math.round(bytes.reduce((sum, value) => sum + value.length, 0) / 100_000)}`);
@@ -177,12 +177,12 @@ function backlog(): void {
     cluster.apply(commands);
     spent += performance.now() - from;
   }
-  say(`submit into a growing backlog of ${tasks}, a submit (wall clock)`, `${((1000 * spent) / tasks).toFixed(3)} us`);
+  say(`submit into a growing backlog of ${tasks}, per submit (wall clock)`, `${((1000 * spent) / tasks).toFixed(3)} us`);
   const db = new Map<string, Uint8Array>();
   const recordsFrom = cpuMicroseconds();
   for (const { key, value } of takeChanges(cluster.state).changes) if (value !== null) db.set(key, value);
-  say('takeChanges of the whole backlog, a task', `${((cpuMicroseconds() - recordsFrom) / tasks).toFixed(3)} us`);
-  // Without the record of changes, which the state goes on without.
+  say('takeChanges of the whole backlog, per task', `${((cpuMicroseconds() - recordsFrom) / tasks).toFixed(3)} us`);
+  // Skip the record of changes, which restoring the state does not need.
   const records = [...db].filter(([key]) => !key.startsWith('h')).sort(([a], [b]) => (a < b ? -1 : 1));
   db.clear();
   const recordBytes = records.reduce((sum, [, value]) => sum + value.length, 0);
@@ -212,7 +212,7 @@ function backlog(): void {
   );
   const count = Math.min(100_000, tasks >> 1);
   say(
-    'plan + assign + report succeeded, a task of a backlog',
+    'plan + assign + report succeeded, per task of a backlog',
     microseconds(() => {
       for (let n = 0; n < count; n += NODES * SLOTS) {
         cluster.apply([{ type: 'assign', pairs: plan(cluster.state, NODES * SLOTS) }]);

@@ -13,7 +13,7 @@ const { values } = parseArgs({
   options: {
     tasks: { type: 'string', default: '1000000' },
     rounds: { type: 'string', default: '5' },
-    // Before the empty cluster is measured: cold, it would make the full one look well.
+    // Warm up before measuring the empty cluster, or the full one would look too good in comparison.
     warm: { type: 'string', default: '5' },
   },
 });
@@ -45,7 +45,7 @@ try {
   while (submitted < tasks) {
     progress(`backlog: ${submitted.toLocaleString('en-US')} of ${tasks.toLocaleString('en-US')} tasks`);
     const result = await http.ask({ address: (await quorate.leader()).address, kind: 'quorateArray', clients: 4, seconds: 5, batch: 1000, tag: `fill${part}` });
-    if (result.operations === 0) throw new Error(`nothing was taken: ${result.firstError}`);
+    if (result.operations === 0) throw new Error(`no task was accepted: ${result.firstError}`);
     submitted += result.operations;
     part += 1;
   }

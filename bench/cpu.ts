@@ -1,6 +1,6 @@
 /**
- * Where the time goes: CPU microseconds an operation, of the leader, a follower and the load, from /proc (Linux). With --profile a folder gets
- * V8 CPU profiles of every process too. Less noisy than rates on a machine that does other things, but not free of it: caches are shared.
+ * CPU microseconds per operation for the leader, a follower and the load generator, from /proc (Linux). --profile also writes a V8 CPU profile of every
+ * process. On a busy machine this is less noisy than rates, though shared caches still affect it.
  * `node dist/bench/cpu.js [--rounds 3] [--only lifecycles] [--profile /tmp/profiles]`
  */
 import { mkdirSync, readdirSync } from 'node:fs';
@@ -64,7 +64,7 @@ const rows: string[][] = [];
 const results: object[] = [];
 for (const { name, load, run } of loads) {
   if (!name.includes(values.only)) continue;
-  // A cluster of its own: the others' tasks and nodes would be in its way.
+  // Use a new cluster, so that tasks and nodes of earlier scenarios do not interfere.
   if (rows.length > 0) {
     await quorate.stop();
     quorate = await startCluster();
@@ -88,6 +88,6 @@ for (const { name, load, run } of loads) {
 }
 await Promise.all([http.end(), client.end(), fleet.end()]);
 await quorate.stop();
-printTable(`CPU microseconds an operation (median of ${rounds}, lowest .. highest)`, ['load', 'leader', 'a follower', 'the load', 'operations/s'], rows);
+printTable(`CPU microseconds per operation (median of ${rounds}, lowest .. highest)`, ['load', 'leader', 'a follower', 'the load', 'operations/s'], rows);
 writeResult('cpu', { rounds, seconds, results });
 if (profile !== undefined) process.stdout.write(`profiles: ${readdirSync(profile).length} files in ${profile}\n`);

@@ -1,6 +1,6 @@
 /**
- * What tasks cost that wait for their time: CPU of the leader while nothing is due, and how late those start that are due in the same second.
- * `node dist/bench/delayed.js [--tasks 1000000] [--due 10000]`. It fails beyond the limits below.
+ * The cost of delayed tasks: the leader's CPU use while nothing is due, and the start delay of tasks that are due in the same second.
+ * `node dist/bench/delayed.js [--tasks 1000000] [--due 10000]`. Fails if the limits below are exceeded.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -55,8 +55,8 @@ try {
   await Promise.all(workers.map((worker) => worker.start()));
   await submit(tasks, { delay: '30d' });
   const pid = quorate.pid((await quorate.leader()).id);
-  progress('waiting until what was submitted is written');
-  // Quiet for a second: then it has nothing more to do than to wait.
+  progress('waiting for the submitted tasks to be flushed');
+  // The leader counts as idle once it has been quiet for a second.
   let before = cpuMs(pid);
   const quiet = async (): Promise<true | null> => {
     await sleep(1000);
@@ -71,9 +71,9 @@ try {
 
   const dueMs = Date.now() + DUE_IN_MS;
   await submit(due, { notBefore: dueMs });
-  if (Date.now() >= dueMs) throw new Error(`${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy to say anything`);
+  if (Date.now() >= dueMs) throw new Error(`${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy for a valid measurement`);
   await waitFor(
-    'all that are due to start',
+    'the start of all due tasks',
     async () => (startedMs.length >= due ? true : null),
     60_000,
     () => `${startedMs.length} of ${due}`,
@@ -82,7 +82,7 @@ try {
   const lateMs = startedMs.reduce((most, atMs) => Math.max(most, atMs - dueMs), 0);
   progress('');
   printTable(
-    'Tasks that wait for their time, on three managers',
+    'Delayed tasks on three managers',
     ['waiting', 'CPU of the leader while nothing is due', 'due at once', 'the last one starts after, ms'],
     [[number(tasks), `${(idleShare * 100).toFixed(1)} %`, number(due), number(lateMs)]],
   );

@@ -45,7 +45,7 @@ const put = async (): Promise<void> => {
       if (answer.statusCode === 200) return;
     }
     turn += 1;
-    if (performance.now() > deadline) throw new Error('etcd took no write for 30 s');
+    if (performance.now() > deadline) throw new Error('etcd accepted no write for 30 s');
     await pause(5);
   }
 };

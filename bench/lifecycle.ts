@@ -1,6 +1,7 @@
 /**
- * Submit to accepted completion with no-op handlers: 50 and 200 workers with 10 slots, against BullMQ's add to completed with as many workers of the
- * same concurrency. Rounds are interleaved, and each begins with a machine at rest; each scenario has systems of its own. `node dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
+ * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots. Compared with BullMQ's add to completed, with the same workers
+ * and concurrency. Rounds are interleaved and start on an idle machine. Each scenario starts its own servers.
+ * `node dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
  */
 import { parseArgs } from 'node:util';
 import { DEFAULT_LIMITS } from '../src/manager/shared/config.js';
@@ -21,17 +22,17 @@ const { values } = parseArgs({
   },
 });
 const rounds = Number(values.rounds);
-/** Rounds that count for nobody: V8 compiles our code for some 300,000 lifecycles, most of BullMQ's work is done in C. */
+/** Unmeasured warm-up rounds. V8 keeps optimizing our code for about 300,000 lifecycles, while most of BullMQ's work runs in C. */
 const warm = Number(values.warm);
 const tasks = Number(values.tasks);
 // A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has not forgotten.
 if ((rounds + warm) * tasks > DEFAULT_LIMITS.finishedCountMax) {
   process.stderr.write(
-    `error: ${rounds + warm} rounds of ${tasks} tasks are more than the ${DEFAULT_LIMITS.finishedCountMax} finished ones that a cluster keeps: take fewer\n`,
+    `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.finishedCountMax} finished tasks that a cluster keeps: use fewer\n`,
   );
   process.exit(2);
 }
-/** BullMQ is slower: fewer jobs give windows of like length. */
+/** BullMQ is slower, so it gets fewer jobs to keep the windows similar in length. */
 const peerTasks = Math.ceil(tasks / 3);
 
 interface Took {
@@ -84,7 +85,7 @@ for (const [workers, batch] of [
   if (name.includes(values.only)) results[name] = await compare(name, workers, batch);
 }
 printTable(
-  `Lifecycles a second (submit to accepted completion), median (lowest .. highest) of ${rounds} interleaved rounds, behind ${warm} that count for nobody`,
+  `Lifecycles per second (submit to accepted completion), median (lowest .. highest) of ${rounds} interleaved rounds after ${warm} warm-up rounds`,
   ['scenario', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
   Object.entries(results).map(([name, of]) => [
     name,

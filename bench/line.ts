@@ -1,6 +1,7 @@
 /**
- * The workers' line to the managers, by 5,000 simulated workers: what a beat costs a manager, what a connection takes of its memory, and how long it takes
- * until all work again after the leader's death. `node dist/bench/line.js [--workers 5000] [--rounds 3]`
+ * Measures the lines of 5,000 simulated workers: a manager's CPU time per heartbeat, its memory per connection, and the time until all workers have registered
+ * again after the leader dies.
+ * `node dist/bench/line.js [--workers 5000] [--rounds 3]`
  */
 import { parseArgs } from 'node:util';
 import { cpuMs } from './support/cpu-time.js';
@@ -12,8 +13,8 @@ import { printTable, progress, series, spread, writeResult } from './support/rep
 const { values } = parseArgs({ options: { workers: { type: 'string', default: '5000' }, rounds: { type: 'string', default: '3' } } });
 const workers = Number(values.workers);
 const rounds = Number(values.rounds);
-const BEATS = 4;
-const BEAT_SECONDS = 6;
+const HEARTBEATS = 4;
+const HEARTBEAT_SECONDS = 6;
 /** Workers that a new leader has invited and that have not registered yet. */
 const INVITED = 100;
 
@@ -33,18 +34,18 @@ async function measure(transport: Transport): Promise<Sample> {
     const full = await server.ask({ type: 'look' });
     const pid = server.started.child.pid as number;
     const idle = { cpu: cpuMs(pid), beats: full.beats };
-    await load.ask({ type: 'beat', times: BEATS, seconds: BEAT_SECONDS });
+    await load.ask({ type: 'beat', times: HEARTBEATS, seconds: HEARTBEAT_SECONDS });
     const { beats } = await waitFor(
-      'all beats heard',
+      'all heartbeats received',
       async () => {
         const look = await server.ask({ type: 'look' });
-        return look.beats - idle.beats >= BEATS * workers ? look : null;
+        return look.beats - idle.beats >= HEARTBEATS * workers ? look : null;
       },
       60_000,
     );
     const beatMicros = ((cpuMs(pid) - idle.cpu) * 1000) / (beats - idle.beats);
 
-    // The leader dies, and another one leads: over http all of them connect to it; a line stands there already.
+    // The leader changes. Over HTTP all workers must connect to the new one, whereas a line to it is already open.
     let backSeconds: number;
     let next = server;
     if (transport === 'http') {
@@ -74,7 +75,7 @@ for (let round = 1; round <= rounds; round += 1)
 const of = (transport: Transport, what: keyof Sample) => series(results[transport].map((sample) => sample[what]));
 printTable(
   `${workers} workers at one manager without a cluster behind it, median (lowest .. highest) of ${rounds}`,
-  ['transport', 'CPU microseconds a beat', 'KiB a worker', 'seconds until all are registered anew'],
+  ['transport', 'CPU microseconds per heartbeat', 'KiB per worker', 'seconds until all have registered again'],
   (Object.keys(results) as Transport[]).map((transport) => [
     transport,
     spread(of(transport, 'beatMicros')),

@@ -1,6 +1,6 @@
 /**
- * From submit to the start of the handler, with 50 workers connected: one caller with pauses, and 300 tasks a second. Against BullMQ with as many workers of the
- * same concurrency. Windows are interleaved, each begins with a machine at rest, and who goes first changes with every round.
+ * From submit to the start of the handler with 50 connected workers, for one caller with pauses and for 300 tasks a second. Compared with BullMQ with the same
+ * workers and concurrency. Windows are interleaved, start on an idle machine, and alternate their order each round.
  * `node dist/bench/pickup.js [--rounds 12] [--warm 4] [--seconds 3]`
  */
 import { parseArgs } from 'node:util';
@@ -65,7 +65,7 @@ const results = Object.fromEntries(
   }),
 );
 printTable(
-  `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s behind ${warm} that count for nobody; a ratio below 1 is in favour of Quorate`,
+  `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows; a ratio below 1 favours Quorate`,
   ['50 workers connected', '', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
   Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) =>
     (['p50Ms', 'p99Ms'] as const).map((what) => [

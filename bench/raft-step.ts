@@ -1,5 +1,5 @@
 /**
- * What the Raft core costs by itself: CPU microseconds an operation, the median of several runs, no disk and no network.
+ * The cost of the Raft core alone, without disk or network: CPU microseconds per operation, as the median of several runs.
  * node dist/bench/raft-step.js [runs, 9]
  */
 import {
@@ -46,7 +46,7 @@ function start(id: number, voters: number): Raft {
   );
 }
 
-/** Drains, persists and applies at once; what is sent goes to `wire`. */
+/** Drains, persists and applies immediately. Outgoing messages go to `wire`. */
 function turn(raft: Raft, wire: Message[]): void {
   while (raft.drain(effects)) {
     const order = effects.writes[effects.writes.length - 1];
@@ -110,7 +110,7 @@ const rows: Row[] = [
     alone.step({ type: 'propose', commands: [COMMAND] });
     turn(alone, wire);
   }),
-  measure('one server: the same in blocks of 64, an entry', 1_500, 64, () => {
+  measure('one server: the same in blocks of 64, per entry', 1_500, 64, () => {
     alone.step({ type: 'propose', commands: block });
     turn(alone, wire);
   }),
@@ -119,7 +119,7 @@ const rows: Row[] = [
     turn(ticking[0] as Raft, wire);
     deliver(ticking, wire);
   }),
-  measure('three servers: the same in blocks of 64, an entry', 500, 64, () => {
+  measure('three servers: the same in blocks of 64, per entry', 500, 64, () => {
     (ticking[0] as Raft).step({ type: 'propose', commands: block });
     turn(ticking[0] as Raft, wire);
     deliver(ticking, wire);

@@ -35,7 +35,7 @@ const worker = new Worker({
   state: null,
 });
 
-/** Makes `count` of them, CALLERS at a time. */
+/** Creates `count` schedules, CALLERS at a time. */
 async function put(count: number, bodyOf: (at: number) => ScheduleBody): Promise<void> {
   let next = 0;
   const caller = async (): Promise<void> => {
@@ -47,11 +47,11 @@ async function put(count: number, bodyOf: (at: number) => ScheduleBody): Promise
   await Promise.all(Array.from({ length: CALLERS }, caller));
 }
 
-/** CPU milliseconds of the leader in a second of rest. */
+/** The idle leader's CPU milliseconds per second. */
 async function atRest(): Promise<number> {
   progress('schedules: at rest');
   const pid = quorate.pid((await quorate.leader()).id);
-  // What was changed last is written to disk meanwhile.
+  // Let the latest changes be flushed to disk.
   await sleep(systemClock, 5000);
   const before = cpuMs(pid);
   await sleep(systemClock, seconds * 1000);
@@ -72,20 +72,20 @@ try {
   const without = await atRest();
   await put(schedules, (at) => ({ id: `far-${at}`, cron: `${at % 60} ${at % 24} 1 1 *`, timeZone: 'Europe/Berlin', task }));
   const withThem = await atRest();
-  // They are made at the same pace as the others.
+  // Allow enough time to create these schedules at the same rate as the others.
   const dueAtMs = Math.ceil(systemClock.wallMs() / 1000) * 1000 + 5000 + due * 3;
   await put(due, (at) => ({ id: `due-${at}`, at: dueAtMs, task }));
   const leftMs = dueAtMs - systemClock.wallMs();
   if (leftMs < 1000) throw new Error(`the schedules were made ${-leftMs} ms too late: this machine is too busy`);
-  progress('schedules: the moment comes');
+  progress('schedules: waiting for the due time');
   await sleep(systemClock, leftMs);
   const leader = quorate.pid((await quorate.leader()).id);
   const before = [cpuMs(leader), cpuMs(process.pid)] as const;
   const delays = await startsSince(dueAtMs);
-  // On a machine that does other things this says more than the time that passed.
+  // On a busy machine, CPU time is more meaningful than elapsed time.
   const leaderCpuMs = cpuMs(leader) - before[0];
   const workerCpuMs = cpuMs(process.pid) - before[1];
-  // How far each step of the way had come, by the cluster's clock.
+  // The time at which each stage completed, by the cluster's clock.
   const steps = { submittedMs: 0, assignedMs: 0 };
   for (let cursor: string | undefined; ; ) {
     const page = await client.listTasks({ limit: 1000, ...(cursor === undefined ? {} : { cursor }) });
@@ -96,7 +96,7 @@ try {
     if (page.cursor === null) break;
     cursor = page.cursor;
   }
-  // The same number, submitted by a client at once: so long takes everything behind the schedules.
+  // As a baseline without schedules, a client submits the same number of tasks at once.
   const beganMs = systemClock.wallMs();
   await client.submitMany(Array.from({ length: due }, () => task));
   const submittedAtOnce = (await startsSince(beganMs)).at(-1);

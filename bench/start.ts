@@ -1,5 +1,5 @@
 /**
- * What a short command costs: the CPU time of its whole process over that of `node -e 0`, in turns. The commands ask a cluster of three that runs meanwhile.
+ * The CPU time of short CLI commands relative to `node -e 0`, measured alternately. The commands run against a cluster of three.
  * `node dist/bench/start.js [--rounds 40]`
  */
 import { spawn } from 'node:child_process';
@@ -13,7 +13,7 @@ const { values } = parseArgs({ options: { rounds: { type: 'string', default: '40
 const rounds = Number(values.rounds);
 const main = join(packageRoot(), 'dist/bin/quorate.js');
 
-/** Each with the ratio that it may have at most. The submit comes first, so that there is something to list. */
+/** Each command with its maximum allowed ratio. The submit comes first, so that there is something to list. */
 const COMMANDS: readonly { readonly args: readonly string[]; readonly most: number }[] = [
   { args: ['submit', '--', 'true'], most: 2.5 },
   { args: ['--version'], most: 1.3 },
@@ -26,7 +26,7 @@ const COMMANDS: readonly { readonly args: readonly string[]; readonly most: numb
 const cluster = await QuorateProcesses.start({ managers: 3 });
 const env = { ...process.env, QUORATE_MANAGERS: cluster.addresses.join(',') };
 
-/** Milliseconds, user and system, as the shell's `time` tells them: to the millisecond, where /proc counts hundredths of a second. */
+/** User plus system time from the shell's `time`, which has millisecond resolution. /proc has only 10 ms. */
 async function cpuMsOf(args: readonly string[]): Promise<number> {
   const script = 'TIMEFORMAT="%3U %3S"; time "$@" >/dev/null 2>&1';
   const child = spawn('bash', ['-c', script, 'time', process.execPath, ...args], { env, stdio: ['ignore', 'ignore', 'pipe'] });

@@ -1,6 +1,7 @@
 /**
- * Durable submits: single and arrays of 100, against etcd (three members; gateway and gRPC) and BullMQ (one Redis, fsync always). Each scenario starts
- * its own; their windows are interleaved round by round, each begins with a machine at rest, and a ratio is taken within its round. `node dist/bench/submit.js [--rounds 7] [--warm 5] [--seconds 3]`
+ * Durable submits, single and in arrays of 100, against etcd (three members; gateway and gRPC) and BullMQ (one Redis, fsync always). Each scenario starts its
+ * own servers. Windows are interleaved and start on an idle machine, and ratios are computed within a round.
+ * `node dist/bench/submit.js [--rounds 7] [--warm 5] [--seconds 3]`
  */
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -17,7 +18,7 @@ import { printTable, progress, ratios, type Series, series, spread, writeResult 
 const { values } = parseArgs({
   options: {
     rounds: { type: 'string', default: '7' },
-    // As many for all; V8 goes on compiling our code for some 15 seconds of each kind of load.
+    // All systems get the same warm-up. V8 keeps optimizing our code for about 15 seconds of each kind of load.
     warm: { type: 'string', default: '5' },
     seconds: { type: 'string', default: '3' },
     only: { type: 'string', default: '' },
@@ -35,7 +36,7 @@ interface Systems {
   readonly windows: readonly Window[];
   readonly stop: () => Promise<void>;
 }
-/** Each has systems of its own: otherwise its figures would depend on what the scenarios before it left pending. */
+/** Each scenario starts its own servers, so that its figures do not depend on tasks left by earlier scenarios. */
 interface Scenario {
   readonly name: string;
   readonly start: () => Promise<Systems>;
@@ -48,12 +49,12 @@ function note(absence: string): void {
   absent.add(absence);
 }
 
-/** What a scenario may load. */
-interface Up {
+/** The running systems that a scenario can put load on. */
+interface RunningSystems {
   readonly quorate: QuorateProcesses;
-  /** The address of who leads now. */
+  /** The address of the current leader. */
   readonly leader: () => Promise<string>;
-  /** Null where it is not installed; so with the rest. */
+  /** This and the following fields are null if the system is not installed. */
   readonly etcdLeader: string | null;
   readonly redisPort: number | null;
   readonly http: Remote<HttpLoad, LoadResult>;
@@ -62,7 +63,7 @@ interface Up {
   readonly grpc: Remote<object, LoadResult> | null;
 }
 
-async function startSystems(peers: readonly Peer[], windowsOf: (up: Up) => readonly Window[]): Promise<Systems> {
+async function startSystems(peers: readonly Peer[], windowsOf: (up: RunningSystems) => readonly Window[]): Promise<Systems> {
   const load = (name: string): string => join(import.meta.dirname, 'support', name);
   const quorate = await QuorateProcesses.start({ managers: 3 });
   const etcd = peers.includes('etcd') ? await EtcdProcesses.start() : null;
@@ -90,7 +91,7 @@ async function startSystems(peers: readonly Peer[], windowsOf: (up: Up) => reado
   };
 }
 function single(clients: number): Scenario {
-  const windowsOf = ({ http, leader, etcdLeader, grpc }: Up): Window[] => {
+  const windowsOf = ({ http, leader, etcdLeader, grpc }: RunningSystems): Window[] => {
     const windows: Window[] = [
       { system: 'quorate', run: async (tag) => http.ask({ address: await leader(), kind: 'quorate', clients, seconds, batch: 1, tag }) },
     ];
@@ -105,7 +106,7 @@ function single(clients: number): Scenario {
 
 function arrays(clients: number): Scenario {
   const batch = 100;
-  const windowsOf = ({ http, leader, etcdLeader, grpc, bullmq, redisPort }: Up): Window[] => {
+  const windowsOf = ({ http, leader, etcdLeader, grpc, bullmq, redisPort }: RunningSystems): Window[] => {
     const windows: Window[] = [
       { system: 'quorate', run: async (tag) => http.ask({ address: await leader(), kind: 'quorateArray', clients, seconds, batch, tag }) },
     ];
@@ -124,7 +125,7 @@ function arrays(clients: number): Scenario {
 }
 
 function callers(count: number): Scenario {
-  const windowsOf = ({ client, quorate, bullmq, redisPort }: Up): Window[] => {
+  const windowsOf = ({ client, quorate, bullmq, redisPort }: RunningSystems): Window[] => {
     const windows: Window[] = [{ system: 'quorate', run: (tag) => client.ask({ managers: quorate.addresses, callers: count, seconds, tag }) }];
     if (redisPort !== null && bullmq !== null)
       windows.push({ system: 'bullmq', run: (tag) => bullmq.ask({ type: 'add', queue: 'submit', port: redisPort, callers: count, seconds, tag }) });
@@ -173,7 +174,7 @@ for (const [at, scenario] of scenarios.entries()) {
   }
 }
 printTable(
-  `Durable submits a second, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s behind ${warm} that count for nobody; ratio = Quorate over the peer, within each round`,
+  `Durable submits per second, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows; ratio = Quorate over the peer, within each round`,
   ['scenario', 'system', 'operations/s', 'p50 ms', 'p99 ms', 'Quorate / peer', 'errors'],
   Object.entries(results).flatMap(([scenario, row]) =>
     Object.entries(row).map(([system, of]) => [

@@ -24,7 +24,7 @@ class CounterServer {
     this.raft = new Raft(start, DEFAULT_OPTIONS);
   }
 
-  /** Carries out what the core asks, until it asks for nothing more. */
+  /** Carries out the core's effects until there are none left. */
   turn(): void {
     const effects = this.#effects;
     while (this.raft.drain(effects)) {
@@ -45,7 +45,7 @@ const servers = new Map(ids.map((id) => [id, new CounterServer(id)]));
 const up = new Set(ids);
 const leader = (): CounterServer | undefined => [...up].map((id) => servers.get(id)).find((server) => server?.raft.hasCommitInTerm);
 
-/** Time goes on by a tick, and everything that is on the wire arrives. */
+/** Advances time by one tick and delivers all messages. */
 function tick(): void {
   for (const id of up) servers.get(id)?.raft.step({ type: 'tick' });
   for (const id of up) servers.get(id)?.turn();
@@ -56,14 +56,14 @@ function tick(): void {
   }
 }
 
-/** Adds `amount` (0 to 255) through whoever leads. When it returns a majority holds it, and what was added is never lost. */
+/** Adds `amount` (0 to 255) through the leader. On return, a majority holds the entry, so it cannot be lost. */
 function add(amount: number): void {
   let server = leader();
   for (; server === undefined; server = leader()) tick();
   const outcome = server.raft.step({ type: 'propose', commands: [Uint8Array.of(amount)] });
-  if (outcome.code !== 'proposed') throw new Error(`not taken: ${outcome.code}`);
+  if (outcome.code !== 'proposed') throw new Error(`proposal refused: ${outcome.code}`);
   while (server.raft.commit < outcome.first && server.raft.term === outcome.term) tick();
-  if (server.raft.term !== outcome.term) throw new Error('its leader was replaced: whether it was added is not known here');
+  if (server.raft.term !== outcome.term) throw new Error('the leader changed, so it is unknown whether the amount was added');
 }
 
 const report = (what: string): void =>

@@ -20,16 +20,16 @@ import { digestAll, filesBelow, type Piece, planPieces, seeded, taskOf } from '.
 
 const HELP = `make demo, or node dist/bench/demo/demo.js [flags]
   --files N     only the first N files (default: every file under node_modules)
-  --commands N  so many of them through sha256sum as well (default 400)
+  --commands N  also hash N of them with sha256sum (default 400)
   --seed N      order of the work (default 1)
-  --keep        leave the data directory behind
-The same by environment: QUORATE_DEMO_FILES, _COMMANDS, _SEED, _KEEP=1.`;
+  --keep        keep the data directory
+Environment variables: QUORATE_DEMO_FILES, _COMMANDS, _SEED, _KEEP=1.`;
 
-const PORTION = 250;
-const PORTIONS_AT_ONCE = 4;
-/** Submitting waits while so many tasks are open: the leader shall be killed while tasks are still coming in. */
+const BATCH = 250;
+const BATCHES_AT_ONCE = 4;
+/** The maximum number of unfinished tasks. It paces the submits, so that tasks are still arriving when the leader is killed. */
 const OPEN_MAX = 3000;
-const LOOK_MS = 50;
+const POLL_MS = 50;
 /** Completions between the failover and the death of a worker. */
 const WORK_BETWEEN = 300;
 const PROBE_PAUSE_MS = 5;
@@ -130,13 +130,13 @@ class Demo {
     const workMs = systemClock.nowMs();
     this.#bar = new ProgressBar('completed', () => ({ done: this.#completed, total: pieces.length, note: `${count(this.#acknowledged.size)} acknowledged` }));
     const background = Promise.all([this.#probe(cluster), this.#count(cluster, workMs)]);
-    const trouble = this.#makeTrouble(cluster, client, pieces.length);
+    const trouble = this.#injectFaults(cluster, client, pieces.length);
     const work = async (): Promise<void> => {
       await Promise.all([this.#submit(client, pieces), trouble]);
       this.#probing = false;
       await this.#untilDone(cluster);
     };
-    // The background ends only when it is told to, or by an error, which then ends all.
+    // The background work ends only when stopped, or with an error that ends the demo.
     await Promise.race([work(), background.then(() => new Promise<never>(() => {}))]);
     const workedMs = systemClock.nowMs() - workMs;
     this.#over = true;
@@ -151,7 +151,7 @@ class Demo {
     const digests = await digestAll(files, 4, () => {
       counted += 1;
     }).finally(() => counting.stop());
-    await this.#until('all managers stand at the same revision', () => sameRevision(cluster));
+    await this.#until('all managers are at the same revision', () => sameRevision(cluster));
     const managers = await everyView(cluster);
     const expected = new Map<string, string | null>(pieces.map(({ id, path }) => [id, digests.get(path) as string]));
     const journal = readJournals(this.#journal);
@@ -176,16 +176,16 @@ class Demo {
     return verdict.kept;
   }
 
-  /** In portions, a few under way at once, as long as there is not too much open. */
+  /** Submits in batches, a few at a time, while fewer than OPEN_MAX tasks are unfinished. */
   async #submit(client: QuorateClient, pieces: readonly Piece[]): Promise<void> {
     let next = 0;
     const lane = async (): Promise<void> => {
       while (next < pieces.length) {
         if (this.#acknowledged.size - this.#completed > OPEN_MAX) {
-          await sleep(systemClock, LOOK_MS);
+          await sleep(systemClock, POLL_MS);
           continue;
         }
-        const portion = pieces.slice(next, next + PORTION);
+        const portion = pieces.slice(next, next + BATCH);
         next += portion.length;
         for (const result of await client.submitMany(portion.map(taskOf))) {
           if (result.error !== null) throw new Error(`${result.id} was refused: [${result.error.code}] ${result.error.detail}`);
@@ -193,10 +193,10 @@ class Demo {
         }
       }
     };
-    await Promise.all(Array.from({ length: PORTIONS_AT_ONCE }, lane));
+    await Promise.all(Array.from({ length: BATCHES_AT_ONCE }, lane));
   }
 
-  /** One small submit after the other: what a client sees of the failover. Its tasks count as acknowledged, too. */
+  /** Submits small tasks one by one, to measure the failover as a client sees it. These tasks also count as acknowledged. */
   async #probe(cluster: LocalCluster): Promise<void> {
     const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: DEADLINE_MS });
     try {
@@ -218,7 +218,7 @@ class Demo {
     }
   }
 
-  /** Keeps `#completed` fresh, and notes how many were completed in each second. */
+  /** Keeps `#completed` up to date, and records the completions in each second. */
   async #count(cluster: LocalCluster, startedMs: number): Promise<void> {
     while (!this.#over) {
       const view = await cluster.view();
@@ -228,11 +228,11 @@ class Demo {
         this.#perSecond[second] = (this.#perSecond[second] ?? 0) + Math.max(0, completed - this.#completed);
         this.#completed = Math.max(this.#completed, completed);
       }
-      await sleep(systemClock, LOOK_MS);
+      await sleep(systemClock, POLL_MS);
     }
   }
 
-  async #makeTrouble(
+  async #injectFaults(
     cluster: LocalCluster,
     client: QuorateClient,
     total: number,
@@ -252,11 +252,11 @@ class Demo {
     const worker = 'node-3';
     const busy = cluster.workers.get(worker);
     if (busy === undefined) throw new Error(`${worker} was never started`);
-    // Not before the workers are at work for the new leader.
+    // Wait until the workers are working for the new leader.
     const enough = Math.min(this.#completed + WORK_BETWEEN, total * 0.9);
     await this.#until(`${WORK_BETWEEN} more tasks are completed under the new leader`, async () => this.#completed >= enough);
     await cluster.kill(busy);
-    this.#say(`${paint(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: what it ran goes to others when its lease is over`);
+    this.#say(`${paint(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`);
     await sleep(systemClock, 1000);
     const { revision } = (await cluster.startManager(leader).ready.then(() => cluster.view())) ?? { revision: 0 };
     this.#say(`manager ${leader} is started again on its old data`);
@@ -278,14 +278,14 @@ class Demo {
     });
   }
 
-  /** Waits for a condition, with a deadline and a word on what was seen instead. */
+  /** Waits for a condition. On timeout, the error reports the progress so far. */
   async #until(what: string, holds: () => Promise<boolean>): Promise<void> {
     const untilMs = systemClock.nowMs() + DEADLINE_MS;
     while (!(await holds())) {
       this.#cluster?.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
         throw new Error(`waited ${DEADLINE_MS / 1000} s until ${what}: ${this.#completed} completed, ${this.#acknowledged.size} acknowledged`);
-      await sleep(systemClock, LOOK_MS);
+      await sleep(systemClock, POLL_MS);
     }
   }
 

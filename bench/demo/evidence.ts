@@ -19,13 +19,13 @@ export const recordOf = (task: TaskView): TaskRecord => ({
   attempts: task.attempts.map(({ epoch, nodeId, end }) => ({ epoch, nodeId, end })),
 });
 
-/** True when every manager answers and all of them have applied the same. */
+/** Whether every manager responds and all are at the same revision. */
 export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
   const views = await Promise.all(cluster.addresses.map((address) => cluster.client.clusterOf(address).catch(() => null)));
   return views.every((view) => view !== null && view.revision === views[0]?.revision);
 }
 
-/** What each manager answers out of its own state: it asks the leader how far it must have applied, and for nothing else. */
+/** Lists each manager's tasks from its own state. A follower gets only the read index from the leader. */
 export async function everyView(cluster: LocalCluster): Promise<Evidence['managers']> {
   const call = createHttpCall();
   try {
@@ -49,7 +49,7 @@ export async function everyView(cluster: LocalCluster): Promise<Evidence['manage
   }
 }
 
-/** Every journal in the directory, one file a worker process. */
+/** Reads every journal in the directory. Each worker process has one. */
 export function readJournals(directory: string): JournalLine[] {
   return readdirSync(directory).flatMap((file) =>
     readFileSync(join(directory, file), 'utf8')

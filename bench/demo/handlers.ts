@@ -4,15 +4,15 @@ import { readFile, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { defineHandlers } from '../../src/worker/index.js';
 
-/** What the demo's workers run: `quorate worker --handlers` loads this file. */
+/** The demo's handlers. `quorate worker --handlers` loads this file. */
 
-/** Above this size a file is read in pieces. Bytes. */
+/** Files larger than this many bytes are streamed. */
 const WHOLE_FILE_MAX = 1 << 20;
 
 const directory = process.env['QUORATE_DEMO_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
 
-/** The worker's own record of what it ran, apart from anything the managers know. One write a line: it outlives a SIGKILL. */
+/** Appends to the worker's journal, which is independent of the managers. Each line is one write, so it survives a SIGKILL. */
 function note(what: 'begin' | 'end', taskId: string, epoch: number): void {
   if (journal !== null) appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
 }

@@ -17,10 +17,10 @@ export interface ReportInput {
   readonly cores: number;
 }
 
-/** How many names stand behind a broken promise before the rest is only counted. */
+/** The maximum number of ids listed for a broken promise. The rest are only counted. */
 const NAMES_SHOWN = 5;
 
-/** The closing table, and the names behind each broken promise. */
+/** The final table, and the ids affected by each broken promise. */
 export function report(input: ReportInput): string {
   const { verdict } = input;
   const rows: string[][] = [];
@@ -38,7 +38,7 @@ export function report(input: ReportInput): string {
     'completed twice',
     verdict.completedTwice.length,
     verdict.completedTwice.length === 0,
-    `${count(input.before)} completions told before the kill are told the same now`,
+    `${count(input.before)} completions reported before the kill are unchanged`,
   );
   promise('wrong digests', verdict.wrongDigests.length, verdict.wrongDigests.length === 0, 'against node:crypto in this process');
   promise('epochs reused or shrunk', verdict.brokenEpochs.length, verdict.brokenEpochs.length === 0, 'over every attempt of every task');

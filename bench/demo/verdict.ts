@@ -1,6 +1,4 @@
-/**
- * Judges what the demo saw. Pure: evidence in, verdict out, so that a test can show it a cluster that lies.
- */
+/** Checks the demo's evidence. It is a pure function, so that tests can feed it evidence of a faulty cluster. */
 
 export interface AttemptRecord {
   readonly epoch: number;
@@ -8,7 +6,7 @@ export interface AttemptRecord {
   readonly end: string | null;
 }
 
-/** A task as a manager tells it. `sha256`: what the task gave, null if it gave nothing of the kind. */
+/** A task as a manager reports it. `sha256` is its result, or null if it returned no digest. */
 export interface TaskRecord {
   readonly id: string;
   readonly state: string;
@@ -29,13 +27,13 @@ export interface JournalLine {
 export interface Evidence {
   /** Ids whose submit was acknowledged. */
   readonly acknowledged: ReadonlySet<string>;
-  /** What each task must give, computed by the demo itself; null for tasks that give nothing (the probe's). */
+  /** Each task's expected digest, computed by the demo itself. Null for the probe's tasks, which return none. */
   readonly expected: ReadonlyMap<string, string | null>;
-  /** Of them, those which run as a handler: they stand in the journals. */
+  /** The tasks that run as handlers, and therefore appear in the journals. */
   readonly handlerTasks: ReadonlySet<string>;
   /** Finished tasks as they were listed before the leader was killed. */
   readonly before: readonly TaskRecord[];
-  /** At the end: what every manager answers from its own state, and how many completions it counted. */
+  /** Each manager's final tasks and completion count, from its own state. */
   readonly managers: readonly { readonly serverId: number; readonly tasks: readonly TaskRecord[]; readonly succeeded: number }[];
   readonly journal: readonly JournalLine[];
 }
@@ -48,9 +46,9 @@ export interface Verdict {
   readonly wrongDigests: readonly string[];
   readonly brokenEpochs: readonly string[];
   readonly disagreements: readonly string[];
-  /** Accepted completions that no worker's journal knows under their epoch. */
+  /** Accepted completions whose epoch appears in no worker's journal. */
   readonly unaccounted: readonly string[];
-  /** Honest, and no broken promise: a task may be started again after its worker or its report was lost. */
+  /** Not a violation: a task may start again after its worker or its report was lost. */
   readonly attemptedAgain: number;
   readonly ranAgain: number;
   readonly endedAgain: number;
@@ -63,14 +61,14 @@ export function judge(evidence: Evidence): Verdict {
   const tasks = new Map(first.tasks.map((task) => [task.id, task]));
   const completedTwice = new Set<string>();
 
-  // A record that stands twice in one list, two attempts that both ended well, or more completions counted than there are tasks.
+  // Duplicates are a task listed twice, two successful attempts, or more completions than tasks.
   if (tasks.size !== first.tasks.length) for (const task of first.tasks) if (tasks.get(task.id) !== task) completedTwice.add(task.id);
   for (const task of first.tasks) if (task.attempts.filter((one) => one.end === 'succeeded').length > 1) completedTwice.add(task.id);
   for (const manager of evidence.managers) {
     const distinct = new Set(manager.tasks.filter((task) => task.state === 'succeeded').map((task) => task.id)).size;
     if (manager.succeeded !== distinct) completedTwice.add(`(manager ${manager.serverId} counted ${manager.succeeded} completions of ${distinct} tasks)`);
   }
-  // A completion, once told, never changes: not over the failover, not from one manager to the next.
+  // A reported completion never changes, across the failover or between managers.
   for (const early of evidence.before) if (early.finishedAtMs !== null && !sameEnd(early, tasks.get(early.id))) completedTwice.add(early.id);
 
   const disagreements = others.flatMap((manager) => disagreement(first, manager));
@@ -115,7 +113,7 @@ function disagreement(first: Evidence['managers'][number], other: Evidence['mana
   );
 }
 
-/** No epoch is given twice in the whole cluster, a task's own only grow, and its last one is the one that counts. */
+/** Checks that epochs are unique in the cluster and grow within a task, and that a task succeeds under its last epoch. */
 function epochFaults(tasks: readonly TaskRecord[]): string[] {
   const faults: string[] = [];
   const holder = new Map<number, string>();
@@ -135,7 +133,7 @@ function epochFaults(tasks: readonly TaskRecord[]): string[] {
   return faults;
 }
 
-/** The workers' own word, independent of the managers: who ran what, under which epoch. */
+/** Checks the workers' journals, which record tasks and epochs independently of the managers. */
 function journalFindings(evidence: Evidence, tasks: ReadonlyMap<string, TaskRecord>): Pick<Verdict, 'unaccounted' | 'ranAgain' | 'endedAgain'> {
   const begun = new Map<string, number>();
   const ended = new Map<string, number>();
@@ -161,7 +159,7 @@ export interface Acknowledgement {
   readonly answeredMs: number;
 }
 
-/** The longest silence between two acknowledgements that touches the `withinMs` after `killedMs`. Null: none came after. */
+/** The longest gap between acknowledgements that overlaps the `withinMs` after `killedMs`, or null if none followed the kill. */
 export function longestGap(acknowledgements: readonly Acknowledgement[], killedMs: number, withinMs: number): number | null {
   let longest: number | null = null;
   for (let at = 1; at < acknowledgements.length; at += 1) {

@@ -4,7 +4,7 @@ import { readdir } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 
-/** The demo's input: files that the install brought, and the tasks over them. */
+/** The demo's input: the installed files, and the tasks that hash them. */
 
 /** Every regular file below `folder`, in a fixed order. */
 export async function filesBelow(folder: string): Promise<string[]> {
@@ -50,7 +50,7 @@ export function planPieces(files: readonly string[], commands: number, random: (
   return shuffled([...handler, ...command], random);
 }
 
-/** Many tries: a worker that dies under a task must not use up what the task was given. */
+/** Allow many attempts, so that a dying worker does not exhaust them. */
 export const taskOf = ({ id, path, kind }: Piece): TaskRequest => ({
   id,
   run: kind === 'handler' ? { type: 'handler', name: 'sha256', input: { path } } : { type: 'exec', argv: ['sha256sum', path] },
@@ -59,7 +59,7 @@ export const taskOf = ({ id, path, kind }: Piece): TaskRequest => ({
   backoffMs: 50,
 });
 
-/** The digest a task gave: a handler's value, or the first word that `sha256sum` printed (which begins with \ for odd file names). */
+/** A task's digest: the handler's value, or the first word printed by `sha256sum` (which starts with \ for unusual file names). */
 export function digestOf(result: { readonly value: unknown; readonly output: string } | null): string | null {
   if (result === null) return null;
   const value = result.value as { readonly sha256?: unknown } | null;
@@ -67,7 +67,7 @@ export function digestOf(result: { readonly value: unknown; readonly output: str
   return /^\\?([0-9a-f]{64}) /.exec(result.output)?.[1] ?? null;
 }
 
-/** The independent count: this process reads every file itself. */
+/** Computes the expected digests by reading every file in this process. */
 export async function digestAll(paths: Iterable<string>, atOnce: number, onEach: () => void): Promise<Map<string, string>> {
   const digests = new Map<string, string>();
   const queue = paths[Symbol.iterator]();

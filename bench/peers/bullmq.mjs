@@ -22,7 +22,7 @@ serve(async (request) => {
       await queue.obliterate({ force: true });
       return null;
     case 'lifecycle': {
-      // Counted where BullMQ says it: the worker's `completed` event comes after Redis took the completion.
+      // Count the worker's `completed` events, which fire after Redis has accepted the completion.
       let completed = 0;
       let finish;
       const all = new Promise((resolve) => {

@@ -45,7 +45,7 @@ export class EtcdProcesses {
     return cluster;
   }
 
-  /** Which member leads, by its own word. */
+  /** The member that reports itself as leader. */
   async leader(timeoutMs = 30_000): Promise<{ readonly at: number; readonly address: string }> {
     return waitFor(
       'an etcd leader',

@@ -1,4 +1,4 @@
-/** The barest framing there is: four bytes of length, then the text. */
+/** Minimal framing: a four-byte length, then the text. */
 export function frame(text: string): Buffer {
   const bytes = Buffer.byteLength(text);
   const buffer = Buffer.allocUnsafe(4 + bytes);

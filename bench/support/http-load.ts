@@ -1,6 +1,6 @@
 /**
- * A closed-loop HTTP load: `clients` keep-alive connections, each sends its next POST when the last answer is whole. On bare sockets, because a
- * full client costs as much CPU as the server it measures, on the same two cores; the same generator drives every HTTP peer. A process of its own.
+ * A closed-loop HTTP load generator in its own process. Each of `clients` keep-alive connections sends its next POST when the previous response is complete. It
+ * uses raw sockets, because a full client would take as much CPU as the server being measured. It drives every HTTP system.
  */
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
@@ -64,7 +64,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
       const socket: Socket = tls === null ? connect(at) : connectTls({ ...at, ...(tls as object) });
       socket.once('error', reject).once(tls === null ? 'connect' : 'secureConnect', () => resolve(socket.off('error', reject)));
     });
-  // A client keeps its connection: what opening one costs is not part of a request.
+  // Connect first: clients keep their connections, so connecting is not part of a request's cost.
   const sockets = await Promise.all(Array.from({ length: load.clients }, open));
   const started = performance.now();
   const until = started + load.seconds * 1000;

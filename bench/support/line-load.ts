@@ -1,4 +1,4 @@
-/** Thousands of workers' ends of their lines, in one process: they connect, register when they are told who leads, and beat. */
+/** The worker ends of thousands of lines, in one process. They connect, register when the leader invites them, and send heartbeats. */
 import { request as httpRequest } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { Client, Pool } from 'undici';
@@ -9,9 +9,9 @@ import { serve, waitFor } from './processes.js';
 
 export type LoadOrder =
   | { readonly type: 'connect'; readonly transport: Transport; readonly port: number; readonly workers: number }
-  /** http only: a leader died, and everybody registers at this one and opens a stream there. */
+  /** HTTP only: the leader has died, so all workers register and open a stream at this port. */
   | { readonly type: 'move'; readonly port: number }
-  /** Every worker beats this many times, evenly spread over the seconds. */
+  /** Every worker sends `times` heartbeats, spread evenly over `seconds`. */
   | { readonly type: 'beat'; readonly times: number; readonly seconds: number };
 
 interface WorkerEnd {
@@ -29,7 +29,7 @@ const body = (id: string): object => ({
 });
 const BEAT = JSON.stringify({ type: 'beat', session: 4711, stillMs: 3 });
 
-/** As the worker had it: one connection for its calls (it used up to eight), and a connection of its own for the stream. */
+/** A worker over plain HTTP: one connection for calls and another for the stream. */
 class HttpWorker implements WorkerEnd {
   private readonly id: string;
   private pool: Pool | null = null;
@@ -62,7 +62,7 @@ class HttpWorker implements WorkerEnd {
   }
 }
 
-/** A standing line: what it says does not depend on who carries it. */
+/** The worker's protocol on a persistent line, independent of the transport. */
 function standing(id: string, send: (text: string) => void): { readonly end: WorkerEnd; readonly heard: (text: string) => void } {
   return {
     end: { beat: () => send(BEAT), move: () => Promise.resolve() },
@@ -106,7 +106,7 @@ serve<LoadOrder, number>(async (order) => {
       await Promise.all(workers.map((worker) => worker.move(order.port)));
     } else {
       const connect = order.transport === 'websocket' ? connectSocket : connectFrames;
-      // A hundred at a time: nobody waits for them.
+      // Connect a hundred at a time. This phase is not timed.
       for (let at = 0; at < ids.length; at += 100) workers.push(...(await Promise.all(ids.slice(at, at + 100).map((id) => connect(id, order.port)))));
     }
   } else if (order.type === 'move') await Promise.all(workers.map((worker) => worker.move(order.port)));
@@ -118,7 +118,7 @@ serve<LoadOrder, number>(async (order) => {
       const due = Math.min(all, Math.floor((performance.now() - startedMs) * perMs));
       for (; sent < due; sent += 1) (workers[sent % workers.length] as WorkerEnd).beat();
     }, 5);
-    await waitFor('all beats sent', async () => (sent >= all ? true : null), order.seconds * 10_000);
+    await waitFor('all heartbeats sent', async () => (sent >= all ? true : null), order.seconds * 10_000);
     clearInterval(timer);
   }
   return performance.now() - startedMs;

@@ -1,6 +1,6 @@
 /**
- * The managers' end of 5,000 lines, without a cluster behind it: the same words over three transports. http is what workers spoke first: a stream of lines,
- * and a POST for every beat. Its fastify validates nothing here, so its figures are a floor.
+ * The manager end of 5,000 lines, without a cluster: the same messages over three transports. The HTTP transport uses one stream and a POST per heartbeat.
+ * fastify validates nothing here, so the HTTP figures are a lower bound.
  */
 import { createServer, type Server } from 'node:http';
 import type { Socket } from 'node:net';
@@ -14,7 +14,7 @@ import { serve } from './processes.js';
 export type Transport = 'http' | 'websocket' | 'frames';
 export type ServerOrder =
   | { readonly type: 'listen'; readonly transport: Transport }
-  /** This one leads now. On standing lines it invites the workers, `invited` at once. */
+  /** This server becomes the leader. On persistent lines it invites the workers, `invited` at a time. */
   | { readonly type: 'lead'; readonly invited: number }
   | { readonly type: 'look' };
 export interface Look {
@@ -23,7 +23,7 @@ export interface Look {
   readonly registered: number;
   readonly beats: number;
   readonly rssBytes: number;
-  /** The longest time that the event loop stood still since this one leads. */
+  /** The longest event loop stall since this server became the leader. */
   readonly stillMs: number;
 }
 
@@ -39,7 +39,7 @@ let registered = 0;
 let beats = 0;
 let waiting: Line[] = [];
 
-/** What a manager does with a message, whatever brought it. */
+/** Handles a message, independent of the transport. */
 function heard(text: string): string | null {
   const message = JSON.parse(text) as { readonly type: string; readonly id?: string };
   if (message.type === 'beat') {
@@ -113,7 +113,7 @@ function frames(): Server {
   return server;
 }
 
-// What a leader says to each worker, as often as it hears from it.
+// The leader sends each worker heartbeats at the same rate as it receives them.
 setInterval(() => {
   const many = Math.ceil(lines.size / 30);
   let sent = 0;

@@ -8,7 +8,7 @@ export interface Arrivals {
   /** `paused`: one caller submits, waits for the start, and pauses for 20 to 80 ms. `steady`: 300 tasks a second, whether the ones before have started or not. */
   readonly pattern: 'paused' | 'steady';
   readonly seconds: number;
-  /** A prefix of the task ids: another one in each window. */
+  /** A prefix for task ids, different in each window. */
   readonly tag: string;
 }
 
@@ -64,7 +64,7 @@ async function paused(one: (n: number) => Promise<void>, seconds: number): Promi
   const until = performance.now() + seconds * 1000;
   for (let n = 0; performance.now() < until; n += 1) {
     await one(n);
-    // Uneven, so that no timer of the system under test keeps step with it.
+    // Vary the pause, so that it cannot synchronize with a timer of the system under test.
     await pause(20 + ((n * 37) % 61));
   }
 }

@@ -1,4 +1,4 @@
-/** Child processes of a bench, and their directories: started, watched for their first sign of life, ended by pid, never left behind. */
+/** Manages a bench's child processes and their directories: starts them, waits until they are ready, and always cleans them up. */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -13,7 +13,7 @@ process.on('exit', () => {
 });
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130));
 
-/** A directory of its own; gone at the latest when the bench ends, also when it is interrupted. */
+/** Creates a temporary directory, which is removed when the bench ends or is interrupted. */
 export function temporary(name: string): string {
   const directory = mkdtempSync(join(tmpdir(), `quorate-${name}-`));
   directories.add(directory);
@@ -21,7 +21,7 @@ export function temporary(name: string): string {
 }
 
 export function remove(directory: string): void {
-  // Whoever wrote here may have been killed a moment ago.
+  // Retry, because a process that wrote here may only just have been killed.
   rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
   directories.delete(directory);
 }
@@ -90,7 +90,7 @@ export async function freePorts(count: number): Promise<number[]> {
   return ports;
 }
 
-/** Polls until `check` gives a value; the error says what was seen last. */
+/** Polls until `check` returns a value. On timeout, the error includes the last observation. */
 export async function waitFor<T>(what: string, check: () => Promise<T | null>, timeoutMs: number, seen: () => string = () => ''): Promise<T> {
   const deadline = performance.now() + timeoutMs;
   for (;;) {

@@ -9,7 +9,7 @@ import { end, freePorts, remove, type Started, start, temporary, waitFor } from 
 const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 
 const listed = new Map<string, boolean>();
-/** Does this build take the list of all managers (--member), as those before the address book did? */
+/** Whether this build takes a list of all managers (--member), as builds before the address book did. */
 function isFoundedByList(main: string): boolean {
   let known = listed.get(main);
   if (known === undefined) {
@@ -48,14 +48,14 @@ export class QuorateProcesses {
     readonly managers: number;
     readonly flags?: readonly string[];
     readonly nodeFlags?: readonly string[];
-    /** The command line of another build than this one. */
+    /** The CLI entry point of a different build. */
     readonly main?: string;
   }): Promise<QuorateProcesses> {
     const directory = temporary('bench');
     const cluster = new QuorateProcesses(directory, await freePorts(options.managers * 2), options.flags ?? [], options.nodeFlags ?? [], options.main ?? MAIN);
     for (let id = 1; id <= options.managers; id += 1) cluster.startManager(id);
     const { address } = await cluster.leader();
-    // While it is being founded it has a leader, and takes no work.
+    // During founding, the cluster has a leader but does not accept work yet.
     await waitFor('the cluster to take work', async () => ((await fetch(`${address}/readyz`)).ok ? true : null), 120_000);
     return cluster;
   }
@@ -73,7 +73,7 @@ export class QuorateProcesses {
     return ['--name', `m${id}`, '--expect', expect, '--listen-peer', `127.0.0.1:${this.peerPorts[id - 1]}`];
   }
 
-  /** As builds before the address book want it. */
+  /** The arguments for builds that predate the address book. */
   private listed(id: number): string[] {
     const members = this.addresses.flatMap((address, at) => ['--member', `${at + 1}=127.0.0.1:${this.peerPorts[at]},${address}`]);
     return ['--id', String(id), '--cluster', 'bench', ...members];

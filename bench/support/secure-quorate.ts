@@ -48,7 +48,7 @@ export class SecureQuorate implements BenchCluster {
       ];
       const joins = at === 0 ? [] : ['--expect', expect.join(','), '--token-file', file];
       cluster.processes.push(start(process.execPath, [...nodeFlags, MAIN, 'manager', '--tls', ...flags, ...joins]));
-      // The others need the first token, which the first manager brings into the state. Of two only one votes.
+      // The other managers need the first token, which the first manager commits. With two managers, only one votes.
       if (at !== 1)
         await waitFor(
           `${at + 1} managers that vote`,

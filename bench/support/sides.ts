@@ -1,6 +1,6 @@
 /**
- * Two clusters beside each other, in interleaved windows of the same run. Each has a load generator of its own; who goes first changes with every round, and each
- * window begins with a machine at rest.
+ * Compares two clusters in interleaved windows of the same run. Each has its own load generator. Their order alternates each round, and each window starts on
+ * an idle machine.
  */
 import { join } from 'node:path';
 import type { ClientLoad } from './client-load.js';
@@ -13,7 +13,7 @@ import { number, printTable, progress, ratios, type Series, series, spread } fro
 import { atRest } from './stolen.js';
 import type { Fleet } from './worker-fleet.js';
 
-/** What is compared. */
+/** One side of the comparison. */
 export interface Contestant {
   readonly name: string;
   /** The folder of its build, whose client and workers make the load. */
@@ -24,7 +24,7 @@ export interface Contestant {
 /** Three managers. */
 export interface BenchCluster {
   readonly addresses: readonly string[];
-  /** Absent where managers ask for none. */
+  /** Absent if the managers require no token. */
   readonly token?: string;
   pid(id: number): number;
   leader(): Promise<{ readonly address: string }>;
@@ -42,7 +42,7 @@ interface Sample {
   readonly rate: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
-  /** CPU microseconds an operation: all managers, and the load. */
+  /** CPU microseconds per operation, for all managers and for the load generator. */
   readonly managersUs: number;
   readonly loadUs: number;
 }
@@ -61,7 +61,7 @@ interface Load {
 
 const pass = ({ token }: BenchCluster): { readonly token?: string } => (token === undefined ? {} : { token });
 
-/** The load of that build itself: the client and the workers are part of what is compared. */
+/** Uses that build's own load generator, because the client and the workers are part of the comparison. */
 function generator<Request, Answer>(root: string, name: string): { readonly remote: Remote<Request, Answer>; readonly pid: number; readonly end: Load['end'] } {
   const remote = new Remote<Request, Answer>(process.execPath, [script(root, name)]);
   return { remote, pid: remote.started.child.pid as number, end: () => remote.end() };
@@ -150,7 +150,7 @@ class Side {
   }
 }
 
-/** Prints what came out. Returns the median ratio of the first to the second, by window: of rates, and of median times for `pickup`. */
+/** Prints the results. Returns each window's median ratio of the first contestant to the second: of times for `pickup`, otherwise of rates. */
 export async function compare(contestants: readonly [Contestant, Contestant], { load, rounds, warm, seconds }: Rounds): Promise<Record<string, number>> {
   const loadOf = LOADS[load] as (typeof LOADS)[string];
   const compared = load === 'pickup' ? ('p50Ms' as const) : ('rate' as const);
@@ -169,13 +169,13 @@ export async function compare(contestants: readonly [Contestant, Contestant], { 
   const medians: Record<string, number> = {};
   for (const window of ours.windows) {
     printTable(
-      `${window}: median (lowest .. highest) of ${rounds} interleaved windows behind ${warm} that count for nobody`,
+      `${window}: median (lowest .. highest) of ${rounds} interleaved windows after ${warm} warm-up windows`,
       ['cluster', 'operations/s', 'p50 ms', 'p99 ms', 'managers, CPU us', 'load, CPU us'],
       sides.map((side) => [side.name, ...(['rate', 'p50Ms', 'p99Ms', 'managersUs', 'loadUs'] as const).map((what) => spread(side.of(window, what)))]),
     );
     for (const [what, words] of [
       [compared, compared === 'rate' ? 'rates' : 'median times (below 1: the first is faster)'],
-      ['managersUs', "the managers' CPU an operation (below 1: the first takes less)"],
+      ['managersUs', "the managers' CPU per operation (below 1: the first uses less)"],
     ] as const) {
       const ratio = ratios(ours.of(window, what).samples, theirs.of(window, what).samples);
       const mean = ratio.samples.reduce((sum, one) => sum + one, 0) / ratio.samples.length;

@@ -14,7 +14,7 @@ export interface Fleet {
   readonly token?: string;
 }
 
-/** Workers run for days: they are started once, and stay for the rounds that want the same ones. */
+/** Real workers run for days, so they are reused across rounds with the same settings. */
 let standing: { readonly key: string; readonly workers: readonly Worker[] } | null = null;
 
 async function stand({ managers, workers, slots, token }: Fleet): Promise<void> {
@@ -61,13 +61,13 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
             },
           };
         });
-        // A single one as an application submits it: concurrent calls join. BullMQ's side calls add() and addBulk() alike.
+        // Submit single tasks as an application does, letting the client batch concurrent calls. The BullMQ side likewise uses add() and addBulk().
         if (tasks.length === 1) await client.submit(tasks[0] as (typeof tasks)[0]);
         else await client.submitMany(tasks);
       }
     }),
   );
-  // Counted where the cluster says it: the leader's own number of accepted completions.
+  // Use the leader's count of accepted completions.
   let last = 0;
   await waitFor(
     'all tasks completed',

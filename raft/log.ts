@@ -113,7 +113,7 @@ export class Log {
     this.#head = 0;
   }
 
-  /** Lets go of entries up to `upTo` (they are durable and handed out) until the tail is within `bytesMax`. */
+  /** Frees entries up to `upTo`, which are durable and handed out, until the tail is within `bytesMax`. */
   trim(upTo: LogIndex, bytesMax: number): void {
     if (this.bytes <= bytesMax) return;
     let bytes = this.bytes;

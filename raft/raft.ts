@@ -130,7 +130,7 @@ export class Raft {
   /** Refuses calls from within a call (trap A52). */
   #enter(): void {
     if (this.#entered)
-      throw new Error('raft: called from within its own call, or after a call has thrown. Step it from the loop only, and never go on after an error');
+      throw new Error('raft: called from within its own call, or after a call has thrown. Step it from the loop only, and never continue after an error');
     this.#entered = true;
   }
 }

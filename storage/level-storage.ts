@@ -107,7 +107,7 @@ async function openChecked(directory: Directory, server: ServerId): Promise<Data
   return database;
 }
 
-/** Replaces a damaged database with an empty one, because LevelDB does not tell which records it lost. Rejects if the slots do not suffice for a repair. */
+/** Replaces a damaged database with an empty one, because LevelDB does not report which records it lost. Rejects if the slots do not suffice for a repair. */
 async function replaceDatabase(directory: Directory, position: PositionFile, options: LevelStorageOptions, cause: StorageError): Promise<Database> {
   const refusal = rebuildFault(position, cause, options);
   if (refusal !== null) throw refusal;

@@ -74,7 +74,7 @@ export class PositionFile {
   }
 }
 
-/** Identifies the current boot of the machine; 0 if the system does not tell (only Linux does). */
+/** Identifies the current boot of the machine, or is 0 on systems other than Linux. */
 export function machineBoot(): number {
   try {
     return crc32(fs.readFileSync(BOOT_ID));

@@ -34,7 +34,7 @@ export function clusterVerb(name: string, description: string): Command {
     .addOption(new Option('--within <duration>', 'give up when the cluster has not answered for this long').default('30s'));
 }
 
-/** The flags of a verb within a verb. Common flags can stand before or after the inner verb. */
+/** The flags of a nested verb. Common flags can come before or after the inner verb. */
 export function merged(self: Command): ClusterFlags {
   const flags = { ...self.opts<ClusterFlags>() };
   const parent = self.parent;
@@ -64,7 +64,7 @@ export async function forEach(ids: readonly string[], act: (id: string) => Promi
   if (first !== null) throw new ExitWith(first);
 }
 
-/** After this long without a leader the person is told, in milliseconds. */
+/** The user is notified after this many milliseconds without a leader. */
 const SILENT_MS = 3000;
 
 /**

@@ -16,13 +16,13 @@ export const EXIT = {
   conflict: 5,
   /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
   outputFailed: 74,
-  /** Only of `run`: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the task. */
+  /** `run` only: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the task. */
   lost: 69,
-  /** of `manager` only: sysexits' EX_CONFIG. Its disk has no place in the cluster any more, or its release is too old: starting it again is of no use. */
+  /** `manager` only: EX_CONFIG of sysexits. The manager no longer belongs to the cluster, or its release is too old, so a restart will not help. */
   out: 78,
-  /** Only of `run`: as timeout(1). */
+  /** `run` only: the same code as timeout(1). */
   timedOut: 124,
-  /** Only of `run`: 128 + SIGINT, as a shell. */
+  /** `run` only: 128 + SIGINT, as in a shell. */
   cancelled: 130,
 } as const;
 
@@ -89,7 +89,7 @@ export function exitCodeOf(error: unknown): number {
   }
 }
 
-/** Of a manager that must not be started again as it is. */
+/** The error codes after which a manager must not be restarted unchanged. */
 const OUT_CODES: ReadonlySet<string> = new Set<FinalCode>(['managerOut', 'eraOver', 'diskRolledBack', 'diskCopied', 'versionTooOld']);
 
 /** The codes that only the command line has. */

@@ -34,7 +34,7 @@ function change(name: string, description: string, act: (client: Client, nodeId:
   return clusterVerb(name, description)
     .argument('<id...>', 'the nodes')
     .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {
-      // Flags can stand before and after the word `drain`.
+      // Flags can come before and after the word `drain`.
       const flags = merged(self);
       outliveOutput('changes that were made stay, and the rest continues');
       const wanted = nodeIds.map((each) => id(each, 'node'));

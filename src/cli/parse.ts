@@ -83,7 +83,9 @@ export function pairs(texts: readonly string[], flag: string): Record<string, st
 
 const deviceKind = (text: string, kind: string): string => {
   if (!new RegExp(DEVICE_KIND_PATTERN).test(kind))
-    throw new UsageError(`--device ${text}: ${JSON.stringify(kind)} is no kind of device; use a small letter, then small letters, digits and -, such as gpu`);
+    throw new UsageError(
+      `--device ${text}: ${JSON.stringify(kind)} is not a valid device kind; use a lowercase letter, then lowercase letters, digits and -, such as gpu`,
+    );
   return kind;
 };
 

@@ -3,7 +3,7 @@ import { routes } from '../protocol/routes.js';
 import { queryText } from './ask.js';
 import { untilSeen } from './hooks.js';
 
-/** A stream without data for this long is broken, because a beat comes every 5 s. */
+/** A stream without data for this long is broken, because a heartbeat comes every 5 s. */
 const SILENCE_MS = 12_000;
 const AGAIN_MS = 1000;
 

@@ -4,7 +4,7 @@ import type { AnsweringRoute } from '../protocol/routes.js';
 import { ask, type Given, Refused } from './ask.js';
 
 export interface Asked<Answer> {
-  /** The last answer, also while later requests fail. null: none yet. */
+  /** The last answer, or null before the first. It is kept while later requests fail. */
   readonly answer: Answer | null;
   /** The error of the last request, or null if it succeeded. */
   readonly error: Refused | null;

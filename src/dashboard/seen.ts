@@ -7,7 +7,7 @@ export interface Seen {
   readonly overview: Overview;
   /** Recent events, newest first. */
   readonly events: readonly EventView[];
-  /** null: the managers require no tokens. */
+  /** Null if the managers require no tokens. */
   readonly role: Role | null;
   readonly name: string;
 }

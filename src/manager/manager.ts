@@ -263,7 +263,7 @@ export async function startManager(
   }
 }
 
-/** Closes in reverse order, and goes on after an error. Rejects with the first one. */
+/** Closes in reverse order, and continues after an error. Rejects with the first error. */
 async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> {
   const errors: unknown[] = [];
   for (const close of closers.splice(0).reverse()) {

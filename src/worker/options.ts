@@ -53,7 +53,7 @@ export interface WorkerOptions {
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ForeignLogger;
   /**
-   * The folder of the worker's identity, with which it gets its node back after a restart. null: each start is a new worker. Default: QUORATE_STATE, else
+   * The folder for the worker's identity, which lets it keep its node across restarts. With null, each start is a new worker. Default: QUORATE_STATE, else
    * /var/lib/quorate for root and ~/.local/state/quorate for other users.
    */
   readonly state?: string | null;

@@ -13,7 +13,7 @@ export class CodecError extends Error {
 
 const decoder = new TextDecoder();
 
-/** Parses the JSON behind the version byte. Throws CodecError; `what` names the value in its message. */
+/** Parses the JSON after the version byte. Throws CodecError; `what` names the value in its message. */
 export function parseVersioned(bytes: Uint8Array, version: number, what: string): unknown {
   if (bytes[0] !== version) {
     throw new CodecError('unknownVersion', `A ${what} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`);

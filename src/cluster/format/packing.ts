@@ -34,7 +34,7 @@ export const SPEC_WIDTH = 3;
  */
 export const TAB = 9;
 
-/** Reads the texts behind the JSON of a block or record, each between two tabs. */
+/** Reads the texts after the JSON of a block or record, each between two tabs. */
 export class TabbedTexts {
   /** The offset at which the JSON ends and the texts begin. */
   readonly from: number;

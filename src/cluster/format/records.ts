@@ -48,7 +48,7 @@ export interface KeyRange {
 export const ALIVE_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
-/** What a restart reads, in this order. Of packs of finished tasks it reads only the header. */
+/** The records that a restart reads, in this order. It reads only the header of each pack of finished tasks. */
 export const RESTORE_RANGES: readonly KeyRange[] = [
   { gte: 'a', lt: 'a0' },
   { gte: 'h', lt: 'h/' },

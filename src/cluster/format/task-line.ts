@@ -5,7 +5,7 @@ import type { JsonWriter } from './json-writer.js';
 import { type Attempt, type AttemptResult, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_ATTEMPTS, type Task, type TaskLife, type TaskSpec } from '../words/model.js';
 import { resultOf, SPEC_WIDTH, specAt, TAB, timeFromElapsed, writeElapsed, writeInput, writeResult, writeSpec } from './packing.js';
 
-/** The number behind the spec names the form of the rest: as submitted, succeeded at the first attempt, or any other task. */
+/** The number after the spec selects the form of the rest: as submitted, succeeded at the first attempt, or any other task. */
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;

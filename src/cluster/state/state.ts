@@ -64,7 +64,7 @@ export interface Access {
   readonly revoked: Set<string>;
   /** Authorities whose certificates are trusted. The last one signs new certificates. Empty if the cluster does not manage its own TLS. */
   readonly authorities: Authority[];
-  /** The public key with which backups encrypt the authorities (src/manager/keys/recovery-key.ts); null: backups leave them out. */
+  /** The public key with which backups encrypt the certificate authorities (src/manager/keys/recovery-key.ts), or null if backups omit them. */
   recoveryKey: string | null;
 }
 

@@ -6,8 +6,8 @@ import type { Endpoint } from '../shared/config.js';
 import type { Bootstrapper } from './bootstrapper.js';
 
 /**
- * Serves the API port while this manager belongs to no cluster: it tells its identity and what it waits for, and refuses everything else. Rejects with the
- * socket's error. The returned function closes the port.
+ * Serves the API port while this manager belongs to no cluster. It reports the manager's identity and what it is waiting for, and refuses everything else.
+ * Rejects with the socket's error. The returned function closes the port.
  */
 export async function serveBootstrap(bootstrapper: Bootstrapper, listen: Endpoint): Promise<() => Promise<void>> {
   const server = createServer({ requestTimeout: 10_000, headersTimeout: 5000 }, (request, response) => {

@@ -134,7 +134,7 @@ export class Bootstrapper {
         this.#save({ ...this.#intent, follows: decision.founder });
         return null;
       case 'found':
-        // After a crash in the middle of founding, go on with the same cluster id.
+        // After a crash during founding, continue with the same cluster id.
         return this.#foundCluster(founds ?? wordOf(random, 20), identities as ManagerIdentity[]);
       case 'wait':
         this.#reportWait(decision.text);

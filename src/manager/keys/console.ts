@@ -4,7 +4,7 @@ import type { Random } from '../../random.js';
 import { readSecret, writeSecret } from './secrets.js';
 import { newToken } from './token.js';
 
-/** An admin token that only this manager accepts, kept among its files: whoever may read them may use it. */
+/** An admin token that only this manager accepts. Any user who can read the manager's files can use it. */
 export interface ConsoleKey {
   /** Base URL of the API. */
   readonly address: string;

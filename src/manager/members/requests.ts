@@ -178,7 +178,7 @@ export const move =
 
 const seconds = (ms: number): string => `${Math.floor(ms / 1000)} s`;
 
-/** Returns a refusal if these voters could not go on alone: too few have caught up, or too many are witnesses. `what` begins its text. */
+/** Returns a refusal if these voters could not continue alone: too few have caught up, or too many are witnesses. `what` begins its text. */
 function refusalForQuorum(what: string, book: AddressBook, voters: readonly ServerId[], facts: ServerFacts): Refused | null {
   if (voters.length === 0) return refused('quorumAtRisk', `${what}: it is the only voter. Add another manager first`);
   const level = voters.filter((id) => facts.isCaughtUp(id)).length;
@@ -193,7 +193,7 @@ function refusalForQuorum(what: string, book: AddressBook, voters: readonly Serv
   return null;
 }
 
-/** Returns null if the cluster can go on while this manager is stopped, else why not. */
+/** Returns the reason why the cluster cannot continue while this manager is stopped, or null if it can. */
 export function refusalToStop(configuration: Configuration, name: string, facts: ServerFacts): Refused | null {
   const book = bookOf(configuration);
   const entry = entryNamed(book, name);

@@ -16,7 +16,7 @@ import type { IncomingChunks } from './transport.js';
  *   sender    snapshotStart (an InstallSnapshot message), snapshotChunk..., snapshotEnd {chunks}
  *   receiver  snapshotAck for each chunk, snapshotAnswer {ok} when the snapshot is durable
  *
- * With the first snapshotAck the receiver may name the chunk to go on at, {next}, if it has the ones before from a broken stream. At most `snapshotWindow` chunks
+ * With the first snapshotAck the receiver may name the chunk to resume at, {next}, if it has the ones before from a broken stream. At most `snapshotWindow` chunks
  * are unacknowledged, which bounds the memory of both sides.
  *
  * Resolves with whether the receiver has taken the snapshot. Never rejects. The caller must close the reader.
@@ -49,7 +49,7 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
   });
   if (connection === null) return false;
 
-  /** Waits for the condition, and closes the connection after `ms` without a frame. Returns whether the stream can go on. */
+  /** Waits for the condition, and closes the connection after `ms` without a frame. Returns whether the stream can continue. */
   const until = async (condition: () => boolean, ms: number): Promise<boolean> => {
     while (ended === null && !condition()) {
       let timer: Timer | null = null;
@@ -76,7 +76,7 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
       };
       let open = true;
       for (const from of [0, 1]) {
-        // The first chunk alone, because its acknowledgement may name the chunk to go on at.
+        // Send the first chunk alone, because its acknowledgement may name the chunk to resume at.
         for await (const chunk of reader.chunks(from === 0 ? 0 : next)) {
           open = await send(chunk, from === 0 ? 1 : limits.snapshotWindow);
           if (!open || from === 0) break;

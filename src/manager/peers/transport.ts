@@ -12,8 +12,8 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
 }
 
 /**
- * What a leader tells the other managers outside of the log, so that the next leader does not start without it (docs/decisions/0013). A briefing may be lost: each
- * one is complete.
+ * State that a leader sends to the other managers outside of the log, so that the next leader starts with it (docs/decisions/0013). Each briefing is complete,
+ * so losing one is harmless.
  */
 export interface Briefing {
   /** The leader's term. */
@@ -24,7 +24,7 @@ export interface Briefing {
   readonly silent: readonly Session[];
 }
 
-/** What each manager tells the others about its machine once a second, outside of the log. */
+/** The machine status that each manager sends to the others once a second, outside of the log. */
 export interface MachineStatus {
   /** Its wall clock, in milliseconds since 1970. */
   readonly wallMs: number;

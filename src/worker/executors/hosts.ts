@@ -16,7 +16,7 @@ const MEANING: Record<Containment, string> = {
 };
 
 export interface HostsOptions {
-  /** null: the best way that works here. */
+  /** Null selects the best method available on this machine. */
   readonly containment: Containment | null;
   readonly filesMax: number | null;
   readonly clock: Clock;

@@ -14,7 +14,7 @@ import type { HandlersOptions } from './options.js';
 
 /** How many changes are read and sent at once. */
 const CHANGES_AT_ONCE = 500;
-/** A silent stream gets a beat this often. */
+/** A silent stream gets a heartbeat this often. */
 const BEAT_MS = 5000;
 
 /** Streams the record of changes, on every manager with the state. Each reader has its own pace, because unread changes stay in the record. */

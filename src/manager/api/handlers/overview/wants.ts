@@ -17,7 +17,7 @@ export interface Stuck {
   /** What would let it run. */
   readonly help: string;
 }
-/** At most so many kinds are told one by one. */
+/** The maximum number of kinds that are listed individually. */
 export const STUCK_TOLD = 3;
 const KINDS = { exec: 'programs', container: 'containers' } as const;
 

@@ -13,7 +13,7 @@ import { openManager } from '../../src/manager/open.js';
 import type { TaskView } from '../../src/protocol/schemas.js';
 import { fraction, systemRandom } from '../../src/random.js';
 import { waitFor } from '../e2e/cluster.js';
-import { seededRandom } from '../unit/client/manual-clock.js';
+import { seededRandom } from '../seeded-random.js';
 
 /**
  * Takes backups from random managers of a busy cluster while leaders are killed. Restores each backup and checks that it contains everything acknowledged

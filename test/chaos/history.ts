@@ -9,7 +9,7 @@ import type { CallPort } from '../../src/protocol/call.js';
 import { fraction, type Random } from '../../src/random.js';
 import { type Operation, toLine } from '../history/history.js';
 import { judge, type Judgement } from '../history/judge.js';
-import { seededRandom } from '../unit/client/manual-clock.js';
+import { seededRandom } from '../seeded-random.js';
 import { ask, type Name, read, type Observed, viewOf } from './ask.js';
 import { FAULTS, type Fault, type Stage, strike } from './faults.js';
 import { Links } from './links.js';

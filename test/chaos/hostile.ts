@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import type { Child } from '../../src/cli/local/children.js';
 import { LocalCluster } from '../../src/cli/local/local-cluster.js';
 import { FRAME_TYPES, frameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
-import { seededRandom } from '../unit/client/manual-clock.js';
+import { seededRandom } from '../seeded-random.js';
 import { type Dice, diceOf, hostileRequest, corrupted } from './hostile-requests.js';
 
 export interface HostileReport {

@@ -7,7 +7,7 @@ import { sleep, systemClock } from '../../src/clock.js';
 import type { ManagerView } from '../../src/protocol/manager-schemas.js';
 import { fraction } from '../../src/random.js';
 import { waitFor } from '../e2e/cluster.js';
-import { seededRandom } from '../unit/client/manual-clock.js';
+import { seededRandom } from '../seeded-random.js';
 
 /**
  * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is killed at random moments. In the end every manager must have

@@ -24,7 +24,7 @@ export const ASKED: readonly Mutant[] = [
     'src/cluster/state/deadlines.ts',
     "startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned')",
     'startedAtMs !== null',
-    unit('a task that has begun in time'),
+    unit('a task that started in time is retried'),
   ),
   {
     id: 'paused-and-started',
@@ -58,6 +58,6 @@ export const ASKED: readonly Mutant[] = [
     'src/manager/api/handlers/list-tasks.ts',
     'queuedSeq: position.queuedSeq, finishedSeq',
     'queuedSeq: source.live().queuedSeq, finishedSeq',
-    unit('a task that is tried again when the alive ones have been read'),
+    unit('a task retried after the alive tasks were read is listed exactly once'),
   ),
 ];

@@ -98,9 +98,14 @@ const titles: { readonly file: string; readonly name: string }[] = [];
 
 /** The compiled file of the only test whose title starts with the checker's name. */
 export function fileOf(checker: UnitChecker): string {
-  if (checker.file !== null) return checker.file.replace(/\.ts$/, '.js');
   if (titles.length === 0) titles.push(...testTitles());
-  const found = titles.filter(({ name }) => name.startsWith(checker.name));
+  const found = titles.filter(({ file, name }) => {
+    if (checker.file === null) return name.startsWith(checker.name);
+    // A title made at run time: its fixed beginning must match, and the rest must begin a string in the same file.
+    const [fixed = ''] = name.split('${');
+    if (file !== checker.file || !checker.name.startsWith(fixed)) return false;
+    return readFileSync(join(packageRoot(), file), 'utf8').includes(`'${checker.name.slice(fixed.length)}`);
+  });
   if (found.length !== 1) {
     const where = found.map(({ file, name }) => `${file}: ${name}`).join('; ') || 'none';
     throw new Error(`a checker's name must be the beginning of exactly one test title; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`);

@@ -8,7 +8,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/manager/api/http/session.ts',
     "(site !== undefined && site !== 'same-origin' && site !== 'none')",
     'false',
-    unit('a browser that gives a token is let in'),
+    unit('a browser logs in with a token'),
   ),
   mutant(
     'doorway-without-a-cookie',
@@ -16,7 +16,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/cli/watch/doorway.ts',
     'if (!this.#isAllowed(headers))',
     'if (headers.host === undefined)',
-    unit('the doorway lets in only the browser'),
+    unit('the dashboard proxy admits only the browser that opened its link'),
   ),
   mutant(
     'ended-twice',
@@ -24,7 +24,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/manager/api/handlers/overview/ended-counts.ts',
     '      this.#last = Math.max(to, this.#last + 1);',
     '      this.#last = Math.max(to, this.#last + 1);\n      this.#first = this.#last + 1;',
-    unit('ended tasks are counted by the minute'),
+    unit('finished tasks are counted per minute'),
   ),
   mutant(
     'start-by-the-whole-backlog',
@@ -32,7 +32,7 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/scheduler/estimate.ts',
     'countBefore(requirement, spec.priority, queuedSeq) + 1',
     'requirement.placeable',
-    unit('over a day with a rhythm'),
+    unit('four of five starts fall in the estimated range'),
   ),
   mutant(
     'quiet-hours-slow-a-queue',
@@ -40,6 +40,6 @@ export const DASHBOARD: readonly Mutant[] = [
     'src/scheduler/estimate.ts',
     'busyMs(counted, waitingSinceMs(like), nowMs)',
     'nowMs - (counted.at(-1) as Run).startedMs',
-    unit('a quiet time before a burst'),
+    unit('idle time before a burst does not lower the estimated speed of the queue'),
   ),
 ];

@@ -15,7 +15,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'if (silent.length > 0)',
     'if (silent.length > 1)',
-    unit('nobody founds beside a manager that may remember'),
+    unit('no cluster is founded while some manager may remember an existing one (trap A59)'),
   ),
   mutant(
     'founds-before-all-follow',
@@ -23,7 +23,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'return undecided.length === 0 ?',
     'return undecided.length <= 1 ?',
-    unit('the smallest name founds'),
+    unit('the manager with the smallest name founds the cluster'),
   ),
   mutant(
     'founds-although-a-cluster-is-asked-for',
@@ -31,7 +31,7 @@ const founding: readonly Mutant[] = [
     DECIDE,
     'if (own.requestedCluster !== null)',
     "if (own.requestedCluster === '')",
-    unit('nobody founds beside a manager that may remember'),
+    unit('no cluster is founded while some manager may remember an existing one (trap A59)'),
   ),
   mutant(
     'empty-manager-deaf-to-workers',
@@ -39,7 +39,7 @@ const founding: readonly Mutant[] = [
     'src/manager/founding/bootstrap-server.ts',
     'path === LINE_PATH',
     "path === ''",
-    unit('an empty manager that a worker or a client asks for its cluster'),
+    unit('an empty manager founds no new cluster once a worker or client has asked it for an existing one'),
   ),
   mutant(
     'work-before-three-vote',
@@ -48,7 +48,7 @@ const founding: readonly Mutant[] = [
     'if (votersWanted > 0)',
     'if (votersWanted > 3)',
     sim('disks', 3, 'founding'),
-    unit('a cluster that is being founded takes no work'),
+    unit('a cluster that is being founded accepts no work until it has three voters'),
   ),
   mutant(
     'recover-keeps-the-old-voters',
@@ -67,7 +67,7 @@ const replacing: readonly Mutant[] = [
     REQUESTS,
     'if (holder !== null && hasJoined(holder)) {',
     'if (holder !== null && !hasJoined(holder)) {',
-    unit('a disk that joins gets an id of its own'),
+    unit('a joining disk gets one new id'),
   ),
   mutant(
     'name-taken-too-early',
@@ -75,7 +75,7 @@ const replacing: readonly Mutant[] = [
     REQUESTS,
     'if (silentMs < replaceAfterMs) {',
     'if (silentMs < 0) {',
-    unit('a disk that joins gets an id of its own'),
+    unit('a joining disk gets one new id'),
   ),
   mutant(
     'replaced-with-too-few-voters',
@@ -83,7 +83,7 @@ const replacing: readonly Mutant[] = [
     REQUESTS,
     'if (configuration.voters.includes(id) && reachable < majority(configuration.voters.length))',
     'if (configuration.voters.includes(id) && reachable < 1)',
-    unit('a disk that joins gets an id of its own'),
+    unit('a joining disk gets one new id'),
   ),
   mutant(
     'counts-on-a-voter-that-lags',
@@ -91,7 +91,7 @@ const replacing: readonly Mutant[] = [
     REQUESTS,
     'id !== entry.id && facts.isCaughtUp(id)',
     'id !== entry.id && facts.isReachable(id)',
-    unit('orders that would cost the quorum are refused'),
+    unit('requests that would lose the quorum are refused'),
   ),
   mutant(
     'server-id-used-again',
@@ -99,7 +99,7 @@ const replacing: readonly Mutant[] = [
     REQUESTS,
     'nextId: expected ? book.nextId : serverId(id + 1)',
     'nextId: book.nextId',
-    unit('a disk that joins gets an id of its own'),
+    unit('a joining disk gets one new id'),
   ),
   mutant(
     'even-number-of-voters',
@@ -107,7 +107,7 @@ const replacing: readonly Mutant[] = [
     RECONCILE,
     'const missing = result.length % 2 === 0 ? 1 : 2;',
     'const missing = 1;',
-    unit('voters come in odd numbers'),
+    unit('the number of voters is odd'),
   ),
   mutant(
     'replaced-disk-keeps-its-place',
@@ -115,7 +115,7 @@ const replacing: readonly Mutant[] = [
     RECONCILE,
     'const stay = managers.filter(({ id }) => !isReplaced(id));',
     'const stay = managers;',
-    unit('a new disk takes the place of the one before it'),
+    unit('a new disk replaces its predecessor'),
   ),
 ];
 
@@ -126,7 +126,7 @@ const meeting: readonly Mutant[] = [
     CHECK_PEER,
     'if (members.entry(server) === null) {',
     'if (members.entry(server) === null && !wasRemoved(members.book, server)) {',
-    unit('a server that has no place any more is told so'),
+    unit('a removed server is told so'),
   ),
   mutant(
     'rolled-back-disk-let-in',
@@ -135,7 +135,7 @@ const meeting: readonly Mutant[] = [
     "if (start.number < known.number) return 'older';",
     '',
     sim('disks', 20, 'identity'),
-    unit('a disk that was copied or put back from a snapshot is refused'),
+    unit('a disk that was copied or rolled back is refused'),
   ),
   mutant(
     'copied-disk-let-in',
@@ -144,7 +144,7 @@ const meeting: readonly Mutant[] = [
     "return start.word === known.word ? 'fine' : 'copied';",
     "return 'fine';",
     sim('disks', 20, 'identity'),
-    unit('a disk that was copied or put back from a snapshot is refused'),
+    unit('a disk that was copied or rolled back is refused'),
   ),
   mutant(
     'later-starts-kept-to-itself',
@@ -152,7 +152,7 @@ const meeting: readonly Mutant[] = [
     STARTS,
     'const isNewer = known === undefined || start.number > known.number;',
     'const isNewer = known === undefined;',
-    unit('an old copy of a disk is refused by a manager that missed its later start'),
+    unit('a manager that missed a later start refuses an old copy of the disk once a peer has told it'),
   ),
   mutant(
     'two-copies-stay-connected',
@@ -160,7 +160,7 @@ const meeting: readonly Mutant[] = [
     STARTS,
     'if (!isNewer && !isOther) continue;',
     'if (!isNewer) continue;',
-    unit('of two copies of one disk that were let in by different managers'),
+    unit('two copies of one disk that different managers admitted are both disconnected'),
   ),
   mutant(
     'cursor-of-another-era',
@@ -168,7 +168,7 @@ const meeting: readonly Mutant[] = [
     'src/manager/api/handlers/cursors.ts',
     'const ours = eraText(era);',
     "const ours = cursor.split(':', 1)[0] ?? '';",
-    unit('a cursor is good for one era of the cluster'),
+    unit('a cursor is valid for one era only'),
   ),
   mutant(
     'workers-keep-the-new-era-to-themselves',
@@ -176,7 +176,7 @@ const meeting: readonly Mutant[] = [
     'src/worker/line/lines.ts',
     'this.cluster = cluster;',
     '',
-    unit('every manager is told which cluster the worker belongs to'),
+    unit('the worker tells every manager its cluster'),
   ),
   mutant(
     'older-era-let-in',
@@ -184,7 +184,7 @@ const meeting: readonly Mutant[] = [
     CHECK_PEER,
     "if (order === 'older')",
     "if (order === 'older' && era.number === 0)",
-    unit('a server that has no place any more is told so'),
+    unit('a removed server is told so'),
   ),
   mutant(
     'newer-era-ignored',
@@ -192,7 +192,7 @@ const meeting: readonly Mutant[] = [
     CHECK_PEER,
     "if (order === 'newer') {",
     "if (order === 'newer' && era.number === 0) {",
-    unit('a server that has no place any more is told so'),
+    unit('a removed server is told so'),
   ),
 ];
 

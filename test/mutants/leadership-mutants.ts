@@ -8,7 +8,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/replica/proposals.ts',
     'outcomes.slice(at, at + count));\n      }\n      at += count;',
     'outcomes.slice(at, at + count));\n        at += count;\n      }',
-    unit('proposals: writers share a block and some have given up'),
+    unit('proposals: when some writers of a block time out'),
   ),
   mutant(
     'noop-waited-for',
@@ -16,8 +16,8 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/replica/state-writer.ts',
     "if (entry.kind === 'noop') return;\n    this.changedIndex = entry.index;",
     "this.changedIndex = entry.index;\n    if (entry.kind === 'noop') return;",
-    unit('reads of a fresh cluster of'),
-    unit('reads after one failover'),
+    unit('reads are answered promptly in a new cluster of'),
+    unit('reads are answered promptly after one failover and after a second'),
   ),
   mutant(
     'heard-in-the-future',
@@ -25,7 +25,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/liveness.ts',
     'if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;',
     'if (lease.heardMs > hearingMs) break;',
-    unit('liveness: a node that dies after the leader stood still'),
+    unit('liveness: a node that dies after a stall of the leader is lost in the usual time'),
   ),
   mutant(
     'wall-clock-decides',
@@ -33,7 +33,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/cluster-clock.ts',
     'Math.max(stateMs, inheritedMs ?? 0)',
     'clock.wallMs()',
-    unit('a new leader whose wall clock is'),
+    unit('backoffs and retention take their normal time under a new leader whose wall clock is'),
   ),
   mutant(
     'time-stands-still-between-leaders',
@@ -41,7 +41,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/cluster-clock.ts',
     'Math.max(stateMs, inheritedMs ?? 0)',
     'stateMs',
-    unit('a new leader whose wall clock is'),
+    unit('backoffs and retention take their normal time under a new leader whose wall clock is'),
   ),
   mutant(
     'verdict-given-once',
@@ -49,7 +49,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/liveness.ts',
     'declaration.retryAtMs = nowMs - this.stalledMs + RETRY_MS;',
     'declaration.retryAtMs = Number.POSITIVE_INFINITY;',
-    unit('a decision that cannot be written is made again'),
+    unit('a decision that cannot be written is retried for as long as the leader leads'),
   ),
   mutant(
     'placing-given-up',
@@ -57,7 +57,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/leadership.ts',
     '      this.placing = false;\n',
     '      this.placing = outcome === null;\n',
-    unit('a decision that cannot be written is made again'),
+    unit('a decision that cannot be written is retried for as long as the leader leads'),
   ),
   mutant(
     'silence-dies-with-the-leader',
@@ -73,7 +73,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/leadership.ts',
     '    const { clock } = this.host;\n    clock.soon(() =>',
     '    const { clock } = this.host;\n    this.loseNodes(nowMs);\n    clock.soon(() =>',
-    unit('a leader that is too busy to hear declares nobody lost'),
+    unit('a busy leader reads pending heartbeats before it declares a node lost'),
   ),
   mutant(
     'strangers-named-silent',
@@ -81,6 +81,6 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/manager/leadership/liveness.ts',
     'if (lease.heardHere) sessions.push',
     'if (lease.session > 0) sessions.push',
-    unit('liveness: a new leader gives a full lease'),
+    unit('liveness: a new leader grants a full lease'),
   ),
 ];

@@ -45,7 +45,7 @@ const membership: readonly Mutant[] = [
     'return Math.min(incoming, reachedByMajority(configuration.outgoing, context, read));',
     'return incoming;',
     unit('6 joint configurations: a quorum needs both majorities'),
-    unit('6 in the joint state what needs a quorum needs both majorities'),
+    unit('6 in the joint state a quorum needs both majorities'),
     model('replace', ...BROKEN),
   ),
   mutant(
@@ -63,7 +63,7 @@ const membership: readonly Mutant[] = [
     'raft/roles.ts',
     '    changing: true,\n',
     '    changing: false,\n',
-    unit('A37 a new leader leaves the joint state'),
+    unit('A37 a new leader completes the joint change that the old leader began'),
   ),
   mutant(
     'truncation-does-not-restore',
@@ -71,7 +71,7 @@ const membership: readonly Mutant[] = [
     'raft/history.ts',
     'configurations.pop();\n  applyNewest(state);\n',
     'configurations.pop();\n',
-    unit('6 a log that is cut brings the configuration before back'),
+    unit('6 truncating the log restores the previous configuration'),
     model('shrink', 'equal encodings mean equal states', ...BROKEN),
   ),
   mutant(
@@ -89,7 +89,7 @@ const membership: readonly Mutant[] = [
     'raft/change.ts',
     'if (configuration.outgoing !== null || index > commit) return',
     'if (index < 0) return',
-    unit('6 a change that cannot be made is refused'),
+    unit('6 an impossible change is refused with a reason'),
   ),
   mutant(
     'change-before-an-entry-of-the-term',
@@ -97,7 +97,7 @@ const membership: readonly Mutant[] = [
     'raft/change.ts',
     'if (commit < role.first) return',
     'if (commit < 0) return',
-    unit('6 a change that cannot be made is refused'),
+    unit('6 an impossible change is refused with a reason'),
   ),
   mutant(
     'learners-count',
@@ -105,7 +105,7 @@ const membership: readonly Mutant[] = [
     'raft/membership.ts',
     'const incoming = reachedByMajority(configuration.voters, context, read);',
     'const incoming = reachedByMajority([...configuration.voters, ...configuration.learners], context, read);',
-    unit('who is level already is a voter at once'),
+    unit('an up-to-date server becomes a voter at once'),
     model('grow', ...BROKEN),
   ),
   mutant(
@@ -122,7 +122,7 @@ const membership: readonly Mutant[] = [
     'raft/candidate.ts',
     "  if (state.removedAt !== 0) return 'it was removed from the cluster';\n  if (!mayCampaign(state)) return 'only voters campaign';\n",
     '',
-    unit('thesis 4.2.2: a server whose log ends with a configuration that leaves it out'),
+    unit('thesis 4.2.2: a server that its latest configuration excludes is never needed as a leader'),
   ),
   mutant(
     'removed-before-it-is-committed',
@@ -130,7 +130,7 @@ const membership: readonly Mutant[] = [
     'raft/leader.ts',
     '  if (!isVoter(state.configuration, peer.server)) return state.commit;\n',
     '',
-    unit('6 in the joint state what needs a quorum'),
+    unit('6 in the joint state a quorum needs both majorities'),
     model('swap', 'only a removed server believes that it is out'),
   ),
   mutant(
@@ -139,7 +139,7 @@ const membership: readonly Mutant[] = [
     'raft/removal.ts',
     '  if (indexTerm === null || !isLeftOut(state, server)) return;\n',
     '  if (indexTerm === null || state.term >= 0) return;\n',
-    unit('A58 a server that was down while it was removed'),
+    unit('A58 a server removed while it was down finds out when it returns'),
     unit('A58 a follower is removed', 'test/unit/raft/removal.test.ts'),
   ),
   mutant(
@@ -148,7 +148,7 @@ const membership: readonly Mutant[] = [
     'raft/removal.ts',
     '  const isNewer = message.index >= index || ',
     '  const isNewer = message.index >= 0 || ',
-    unit('A58 a server judges by its own log'),
+    unit('A58 a server ignores a removal notice that is older than the entry that added it'),
   ),
   mutant(
     'snapshot-with-a-newer-configuration',
@@ -156,7 +156,7 @@ const membership: readonly Mutant[] = [
     'raft/follower.ts',
     'if (known !== null && !sameConfiguration(known, snapshot.configuration)) return',
     'if (known !== null && snapshot.index < 0) return',
-    unit('A42 a snapshot carries the configuration at its index'),
+    unit('A42 a snapshot carries exactly the configuration at its index'),
   ),
   mutant(
     'vote-refused-to-strangers',
@@ -172,7 +172,7 @@ const membership: readonly Mutant[] = [
     'raft/candidate.ts',
     "  if (state.witness || isWitness(state.configuration, state.id)) return 'a witness does not campaign';\n",
     '',
-    unit('a witness never campaigns and never leads'),
+    unit('a witness never campaigns'),
   ),
 ];
 
@@ -183,7 +183,7 @@ const transfer: readonly Mutant[] = [
     'raft/transfer.ts',
     'leader.transferTo !== NO_SERVER && state.tick >= leader.transferDeadline',
     'leader.transferTo !== NO_SERVER && state.tick < 0',
-    unit('a transfer ends by an election timeout'),
+    unit('a transfer ends after an election timeout'),
   ),
   mutant(
     'transfer-kept-alive',
@@ -191,7 +191,7 @@ const transfer: readonly Mutant[] = [
     'raft/transfer.ts',
     '    return to === role.transferTo || to === NO_SERVER ? OK',
     '    role.transferDeadline = state.tick + state.options.electionTicks;\n    return to === role.transferTo || to === NO_SERVER ? OK',
-    unit('a transfer ends by an election timeout'),
+    unit('a transfer ends after an election timeout'),
   ),
   mutant(
     'handed-over-too-early',
@@ -207,7 +207,7 @@ const transfer: readonly Mutant[] = [
     'raft/leader.ts',
     "  if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };\n",
     '',
-    unit('a leader that hands over takes no proposals'),
+    unit('during a transfer the leader refuses proposals'),
   ),
   mutant(
     'handed-to-one-that-leaves',
@@ -223,7 +223,7 @@ const transfer: readonly Mutant[] = [
     'raft/candidate.ts',
     "if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from) return",
     "if (message.term !== state.term || role.name !== 'follower') return",
-    unit('a word to take over is heard from the leader of the own term alone'),
+    unit('TimeoutNow is accepted only from the leader of the current term'),
   ),
 ];
 
@@ -234,7 +234,7 @@ const leases: readonly Mutant[] = [
     'raft/lease.ts',
     '  if (stalled) voidLease(leader);\n',
     '',
-    unit('void after a stall'),
+    unit('a stall voids the lease, because ticks do not measure its length (trap A46)'),
   ),
   mutant(
     'lease-outlives-a-transfer',
@@ -242,7 +242,7 @@ const leases: readonly Mutant[] = [
     'raft/lease.ts',
     '  leader.leaseAfter = Number.MAX_SAFE_INTEGER;\n',
     '',
-    unit('void while leadership is handed over'),
+    unit('a transfer voids the lease'),
   ),
   mutant(
     'lease-from-the-answer',
@@ -250,7 +250,7 @@ const leases: readonly Mutant[] = [
     'raft/lease.ts',
     'const floor = old > leader.leaseAfter ? old : leader.leaseAfter;',
     'const floor = leader.leaseAfter;',
-    unit('a leader whose heartbeats a quorum has answered grants reads alone'),
+    unit('once a quorum answers its heartbeats'),
   ),
   mutant(
     'lease-broken-by-a-vote',
@@ -258,9 +258,9 @@ const leases: readonly Mutant[] = [
     'raft/candidate.ts',
     "const fault = isBoundByLease(state) ? 'a leader may still have a lease from this server' : campaignFault(state);",
     'const fault = campaignFault(state);',
-    unit('the promise of a follower'),
-    unit('a restart forgets whom it has heard'),
-    unit('no read by lease is older than what was committed before it'),
+    unit('a follower grants no vote or pre-vote within an election timeout of hearing from a leader'),
+    unit('a restarted server acts as if it had just heard from a leader'),
+    unit('lease reads are never stale'),
   ),
 ];
 
@@ -271,8 +271,8 @@ const repair: readonly Mutant[] = [
     'raft/vote.ts',
     "if (state.role.name === 'leader' || state.repair !== null) return refuseVote(state, message);",
     "if (state.role.name === 'leader') return refuseVote(state, message);",
-    unit('it neither campaigns nor votes'),
-    unit('chance: disks lose their logs'),
+    unit('a server under repair neither campaigns nor votes'),
+    unit('when random disks lose their log or all data'),
   ),
   mutant(
     'repaired-by-an-entry-of-the-same-term',
@@ -280,9 +280,9 @@ const repair: readonly Mutant[] = [
     'raft/repair.ts',
     'commit >= repair.index || lastTerm > repair.term;',
     'commit >= repair.index || lastTerm >= repair.term;',
-    unit('it takes appends, acknowledges what is durable, and is whole when'),
-    unit('an entry of a later term ends it too'),
-    unit('chance: disks lose their logs'),
+    unit('a server under repair accepts and acknowledges appends'),
+    unit('an entry of a later term ends a repair'),
+    unit('when random disks lose their log or all data'),
   ),
   mutant(
     'lost-word-still-counts',
@@ -290,7 +290,7 @@ const repair: readonly Mutant[] = [
     'raft/leader.ts',
     '  peer.match = NO_INDEX;\n  peer.matchAtBeat = NO_INDEX;\n',
     '',
-    unit('a leader that is told of a lost tail takes the word back'),
+    unit("a leader that learns of a lost tail discards the peer's match index and probes"),
   ),
 ];
 

@@ -15,7 +15,7 @@ const elections: readonly Mutant[] = [
       { file: 'raft/candidate.ts', find: "sendWhenDurable(state, { type: 'voteRequest'", replace: "state.outbox.push({ type: 'voteRequest'" },
       { file: 'raft/roles.ts', find: 'state.vote === state.id && hardStateDurable(state.writes),', replace: 'state.vote === state.id,' },
     ],
-    checkers: [unit("A0 others' votes count only"), model('election', 'durable vote before leading')],
+    checkers: [unit('A0 a candidate counts votes only once its own term and vote are durable'), model('election', 'durable vote before leading')],
   },
   mutant(
     'ask-before-own-vote-durable',
@@ -31,7 +31,7 @@ const elections: readonly Mutant[] = [
     'raft/vote.ts',
     "sendWhenDurable(state, { type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
     "state.outbox.push({ type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
-    unit('A1 a vote is answered when it is durable'),
+    unit('A1 a vote is sent only once it is durable'),
   ),
   {
     id: 'vote-in-two-writes',
@@ -108,7 +108,7 @@ const elections: readonly Mutant[] = [
     'raft/vote.ts',
     'state.role.leader !== NO_SERVER && state.tick - state.timerAt < state.options.electionTicks);',
     'state.role.leader !== NO_SERVER);',
-    unit('A18 the lease ends with the shortest election timeout'),
+    unit('A18 the lease ends after the minimum election timeout'),
     unit('A18 a remembered leader does not block elections'),
   ),
   mutant(
@@ -181,7 +181,7 @@ const log: readonly Mutant[] = [
     'raft/write-queue.ts',
     'if (match <= writes.durableIndex && hardStateDurable(writes) && state.installing === null) {',
     'if (match <= state.log.last) {',
-    unit('A5 a write is known by its number'),
+    unit('A5 writes are identified by number'),
     model('replication', 'commit is durable on a quorum'),
     sim('crashes', 10, 'commit', 'disk', 'durability', 'leader completeness'),
   ),
@@ -191,7 +191,7 @@ const log: readonly Mutant[] = [
     'raft/write-queue.ts',
     '  for (const order of writes.issued) order.last = lesser(order.last, last);\n',
     '',
-    unit('A5 a write is known by its number'),
+    unit('A5 writes are identified by number'),
   ),
   mutant(
     'applied-before-durable-here',
@@ -208,7 +208,7 @@ const log: readonly Mutant[] = [
     'raft/follower.ts',
     '      if (log.termAt(entry.index) === entry.term) continue;\n',
     '',
-    unit('A25 an old or shorter append cuts nothing'),
+    unit('A25 an old or shorter append truncates nothing'),
     unit('5.5 a repeated append has no effect'),
   ),
   mutant(
@@ -217,7 +217,7 @@ const log: readonly Mutant[] = [
     'raft/follower.ts',
     '  acknowledge(state, leader, last);\n',
     '  if (last < log.last && last >= state.commit) {\n    log.truncate(plus(last, 1));\n    writeTruncation(state.writes, plus(last, 1));\n  }\n  acknowledge(state, leader, last);\n',
-    unit('A25 an old or shorter append cuts nothing'),
+    unit('A25 an old or shorter append truncates nothing'),
   ),
   mutant(
     'commit-beyond-what-agrees',
@@ -225,7 +225,7 @@ const log: readonly Mutant[] = [
     'raft/follower.ts',
     'followCommit(state, message.commit, last);',
     'followCommit(state, message.commit, log.last);',
-    unit("A25 whatever order a leader's appends arrive in"),
+    unit('A25 with reordered and duplicated appends'),
   ),
   mutant(
     'heartbeat-commit-beyond-match',
@@ -295,7 +295,7 @@ const log: readonly Mutant[] = [
     'raft/commit.ts',
     '  state.delivered = last.index;\n',
     '  state.delivered = entries.length > 1 ? plus(last.index, -1) : last.index;\n',
-    unit('A32 what is applied is exactly'),
+    unit('A32 exactly the entries 1 .. commit are applied'),
     model('replication', 'the core stops'),
   ),
   mutant(
@@ -330,7 +330,7 @@ const log: readonly Mutant[] = [
     'raft/follower.ts',
     'if (snapshot.index <= state.commit) {',
     'if (snapshot.index < 0) {',
-    unit('7 a snapshot that says nothing new is refused'),
+    unit('7 a snapshot that contains nothing new is refused'),
   ),
   mutant(
     'length-beyond-commit-not-seen',
@@ -338,7 +338,7 @@ const log: readonly Mutant[] = [
     'raft/follower.ts',
     'if (message.commit > state.log.last) {',
     'if (message.commit < 0) {',
-    unit('A6 a log that is shorter'),
+    unit('A6 a log shorter than its commit index is detected'),
   ),
 ];
 
@@ -365,7 +365,7 @@ const reads: readonly Mutant[] = [
     'raft/start.ts',
     '  state.forward = randomBits(state) * 2 ** 20;\n',
     '',
-    unit('A45 an answer meant for the run before'),
+    unit('A45 an answer to a read from before a crash matches no forwarded read'),
   ),
 ];
 

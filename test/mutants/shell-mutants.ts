@@ -19,7 +19,7 @@ const storage: readonly Mutant[] = [
     'Promise.all([records.write(true), this.#writePosition(position)])',
     'Promise.all([records.write(false), this.#writePosition(position)])',
     unit('every write is one synced batch'),
-    unit('a crash at any point leaves what was acknowledged'),
+    unit('a crash at any point keeps all acknowledged writes'),
   ),
   {
     id: 'applied-index-in-another-batch',
@@ -42,7 +42,7 @@ const storage: readonly Mutant[] = [
         replace: '    return (early === null ? Promise.resolve() : early.write(true)).then(write).then(\n',
       },
     ],
-    checkers: [unit('every write is one synced batch'), unit('a crash at any point leaves what was acknowledged')],
+    checkers: [unit('every write is one synced batch'), unit('a crash at any point keeps all acknowledged writes')],
   },
   mutant(
     'failed-write-tried-again',
@@ -58,7 +58,7 @@ const storage: readonly Mutant[] = [
     'storage/plan.ts',
     'if (order.hardState !== null) hardState = order.hardState;',
     '',
-    unit('a crash at any point leaves what was acknowledged'),
+    unit('a crash at any point keeps all acknowledged writes'),
   ),
   mutant(
     'chain-not-followed',
@@ -66,7 +66,7 @@ const storage: readonly Mutant[] = [
     'storage/recover.ts',
     'if (record.previousHash !== hash)',
     'if (record.previousHash !== hash && record.index < 0)',
-    unit('a log record that is gone, or an old one in its place'),
+    unit('a missing or stale log record breaks the chain'),
   ),
   mutant(
     'newest-slot-written-over',
@@ -74,7 +74,7 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     'a.slotSequence < b.slotSequence) ? 0 : 1',
     'a.slotSequence < b.slotSequence) ? 1 : 0',
-    unit('a machine that dies in the first write to the position file'),
+    unit('a machine crash in the first position write after a restart keeps the newest slot'),
   ),
   mutant(
     'stage-finished-early',
@@ -82,7 +82,7 @@ const storage: readonly Mutant[] = [
     'storage/stage.ts',
     '    await this.#adding;\n    this.state',
     '    this.state',
-    unit('a stage is finished when all its records are on the disk'),
+    unit('a stage finishes only when all its records are on disk'),
   ),
   mutant(
     'vote-in-a-note',
@@ -90,7 +90,7 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     '  position.vote === slot.vote &&\n',
     '',
-    unit('a word that must outlive the database'),
+    unit('a term, a vote and the first entry of a term are written to a slot before they are acknowledged'),
   ),
   mutant(
     'slot-that-reaches-for-ever',
@@ -98,8 +98,8 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     '  position.next.sequence <= slot.reach.sequence &&\n  position.lastIndex <= slot.reach.index;',
     '  position.next.sequence > 0;',
-    unit('a word that must outlive the database'),
-    unit('a machine that dies may give back an older note'),
+    unit('a term, a vote and the first entry of a term are written to a slot before they are acknowledged'),
+    unit('after a machine crash leaves an old or torn note'),
   ),
   mutant(
     'note-taken-as-exact',
@@ -107,8 +107,8 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     'if (!damagedNote && boot !== 0 && newest.boot === boot) return true;',
     'if (!damagedNote) return true;',
-    unit('a machine that dies may give back an older note'),
-    unit('a database that is lost together with the note'),
+    unit('after a machine crash leaves an old or torn note'),
+    unit('if the database and the note are both lost'),
   ),
   mutant(
     'note-never-exact',
@@ -116,7 +116,7 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     'if (!damagedNote && boot !== 0 && newest.boot === boot) return true;',
     'if (damagedNote) return false;',
-    unit('while the machine lives, a note is as good as a slot'),
+    unit('without a machine crash a note is as reliable as a slot'),
   ),
 ];
 
@@ -127,7 +127,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/schedules.ts',
     'if (known.revision !== revision || known.paused || known.dueAtMs === null)',
     'if (known.paused || known.dueAtMs === null)',
-    unit('a schedule that is sent again keeps its due time'),
+    unit('updating a schedule keeps its due time unless the timetable changes'),
   ),
   mutant(
     'schedule-twice-an-hour',
@@ -135,7 +135,7 @@ const cluster: readonly Mutant[] = [
     'src/manager/leadership/next-run.ts',
     'if (fixed && here.since !== null) from',
     'if (!fixed && here.since !== null) from',
-    unit('the table of cases that cron libraries get wrong'),
+    unit('cases that cron libraries often get wrong are handled correctly'),
   ),
   mutant(
     'alike-but-for-the-options',
@@ -143,7 +143,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/format/packing.ts',
     ' && sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
     ';',
-    unit('tasks that never ran share what they have in common'),
+    unit('tasks that never ran share their common fields in a pack'),
   ),
   mutant(
     'run-over-two-blocks',
@@ -151,7 +151,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/format/untouched-pack.ts',
     ' || next.submittedRevision !== first.submittedRevision',
     '',
-    unit('tasks that never ran share what they have in common in their pack'),
+    unit('tasks that never ran share their common fields in a pack'),
   ),
   {
     id: 'completion-accepted-twice',
@@ -165,8 +165,8 @@ const cluster: readonly Mutant[] = [
       { file: 'src/cluster/rules/tasks.ts', find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);\n", replace: '' },
     ],
     checkers: [
-      unit('the verdict on every report that is not of the current attempt'),
-      unit('a task is submitted, assigned, run and done'),
+      unit('a report that is not for the current attempt gets the right verdict and has no effect (P3)'),
+      unit('a task is submitted, assigned'),
       sim('quiet', 3, 'invariants', 'one completion'),
     ],
   },
@@ -176,8 +176,8 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/tasks.ts',
     '    task.attempt--;\n    retry(turn, task, 0);',
     '    retry(turn, task, 0);',
-    unit('an attempt that its worker gives back costs no try'),
-    unit('random lives of a cluster keep every promise'),
+    unit('an attempt that its worker returns does not count and causes no backoff'),
+    unit('random histories keep every guarantee'),
   ),
   mutant(
     'stale-epoch-accepted',
@@ -185,7 +185,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/reports.ts',
     'if (task !== undefined && task.epoch === item.epoch) {',
     'if (task !== undefined) {',
-    unit('the verdict on every report that is not of the current attempt'),
+    unit('a report that is not for the current attempt gets the right verdict and has no effect (P3)'),
     sim('workers', 10, 'stale report', 'one completion'),
   ),
   mutant(
@@ -194,7 +194,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/tasks.ts',
     'state.epoch = epoch(state.epoch + 1);',
     'state.epoch = epoch(task.attempt + 1);',
-    unit('random lives of a cluster keep every promise'),
+    unit('random histories keep every guarantee'),
     sim('quiet', 5, 'invariants', 'epochs only grow'),
   ),
   mutant(
@@ -211,7 +211,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/state/fit.ts',
     ' && hasDevices(node, needs.devices) && isSuitable',
     ' && isSuitable',
-    unit('devices and secrets: counted by the cluster'),
+    unit('devices and secrets are considered in placement and in explain'),
   ),
   mutant(
     'old-session-heard',
@@ -219,7 +219,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/reports.ts',
     "if (node.session !== session || node.state === 'lost')",
     "if (node.state === 'lost')",
-    unit('reports count only under the session of now'),
+    unit('reports count only with the current session of a node that is not lost'),
   ),
   mutant(
     'id-taken-over',
@@ -227,7 +227,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/submit.ts',
     "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec)) return { code: 'taskConflict', taskId: spec.id };\n",
     '',
-    unit('submit again: the same task is the same'),
+    unit('a repeated submit returns the same task'),
     sim('quiet', 10, 'idempotent submit'),
   ),
   mutant(
@@ -244,7 +244,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/tasks.ts',
     'Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
     'attempt === 1 ? 0 : Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
-    unit('a failed attempt waits'),
+    unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
   ),
   mutant(
     'folds-what-may-grow',
@@ -268,7 +268,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/state/folding.ts',
     "let into = previous?.queued === 'folded' && previous.pack === pack ? previous : null;",
     "let into = folds.at(-1) ?? (previous?.queued === 'folded' && previous.pack === pack ? previous : null);",
-    unit('a pack of many priorities and needs is folded piece by piece'),
+    unit('a pack with mixed priorities and requirements is folded in parts'),
   ),
   mutant(
     'folded-under-another-id',
@@ -276,7 +276,7 @@ const cluster: readonly Mutant[] = [
     'src/cluster/state/task-table.ts',
     '(isPack(held) ? aliveIds((held.folded as Folded).record).includes(id) : held.spec.id === id)',
     '(isPack(held) || held.spec.id === id)',
-    unit('two tasks with one hash, in one pack and in two'),
+    unit('two tasks with the same hash are both found'),
   ),
 ];
 
@@ -287,7 +287,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     '    const outcome = this.proposals.add(commands, bytes, kind, this.clock.nowMs());\n    this.wake();\n    return outcome;\n',
     "    const outcome = this.proposals.add(commands, bytes, kind, this.clock.nowMs());\n    this.wake();\n    if (kind !== 'client' || commands[0]?.type !== 'submit') return outcome;\n    outcome.catch(() => {});\n    return Promise.resolve(commands.map((command) => ({ code: 'submitted', taskId: command.task.id, state: 'pending', revision: this.machine.index + 1 })));\n",
-    unit('a write that finds no quorum is answered when its time is over'),
+    unit('a write without a quorum is answered at its timeout'),
     sim('crashes', 10, 'acknowledged is never lost', 'idempotent submit', 'client', 'durability'),
   ),
   mutant(
@@ -296,7 +296,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/state-machine.ts',
     'return this.replacing === null ? this.writer.take(this.state, this.index, this.term) : null;',
     'return this.writer.take(this.state, this.index, this.term);',
-    unit('nothing of the old state is written while a snapshot takes its place'),
+    unit('the old state is not written during or after the installation of a snapshot'),
   ),
   mutant(
     'read-before-applied',
@@ -304,7 +304,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/reads.ts',
     'if (round.index === null || round.index > index) {',
     'if (round.index === null) {',
-    unit('reads: who came before a round shares it'),
+    unit('reads: waiting reads share a round'),
   ),
   mutant(
     'leader-reads-alone',
@@ -312,7 +312,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/replica.ts',
     '    const granted = this.loop.reads.add(this.clock.nowMs());\n',
     '    if (this.loop.isLeader) return Promise.resolve();\n    const granted = this.loop.reads.add(this.clock.nowMs());\n',
-    unit('a leader that was away asks before it answers'),
+    unit('a leader that was replaced while paused checks its leadership before it answers (leases of'),
     sim('pauses', 20, 'linearizable reads'),
     unit('a frozen leader that wakes up partitioned'),
   ),
@@ -322,7 +322,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     'if (raft.isLeader || this.proposals.queued === 0) return;',
     'if (this.proposals.queued >= 0) return;',
-    unit('what waits before the log is refused as soon as the leadership is gone'),
+    unit('proposals that are not yet in the log are refused as soon as leadership is lost'),
   ),
   mutant(
     'handed-over-is-refused',
@@ -330,7 +330,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     "return outcome.code === 'busy' || outcome.code === 'transferring' || this.transfer.successor !== NO_SERVER ? 'busy' : 'refused';",
     "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'refused';",
-    unit('a leader that stops hands over first'),
+    unit('a stopping leader first transfers leadership'),
   ),
   mutant(
     'guess-kept-for-ever',
@@ -338,7 +338,7 @@ const manager: readonly Mutant[] = [
     'src/manager/leadership/leadership.ts',
     'this.ahead.remove(commands);',
     '',
-    unit('reports that come faster than commits'),
+    unit('when reports arrive faster than commits'),
   ),
   mutant(
     'guess-given-twice',
@@ -346,7 +346,7 @@ const manager: readonly Mutant[] = [
     'src/scheduler/plan.ts',
     'if (!inFlight.assigns(value.queuedSeq)) return value;',
     'return value;',
-    unit('random pipelines: right guesses are all kept'),
+    unit('random pipelines: right predictions are all accepted and fill as much as planning after each commit'),
   ),
   mutant(
     'assign-trusts-the-plan',
@@ -354,7 +354,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/rules/tasks.ts',
     'isDue(task, state.nowMs) && mayRun(node, task.requirement)',
     'isDue(task, state.nowMs)',
-    unit('the same report twice on its way'),
+    unit('when a report is in flight twice'),
   ),
   mutant(
     'suspect-beside-others',
@@ -362,7 +362,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/rules/tasks.ts',
     'fits && mayJoin(node, task, state.nowMs)',
     'fits',
-    unit('a plan that is out of date puts nothing beside a suspect'),
+    unit('a stale plan never puts a suspect and another task on the same node'),
   ),
   mutant(
     'suspects-side-by-side',
@@ -370,7 +370,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/state/queue.ts',
     'if (task.aloneUntilMs > nowMs) {',
     'if (task.aloneUntilMs < 0) {',
-    unit('those that ran are tried one at a time'),
+    unit('after a worker crash its tasks are retried one at a time'),
   ),
   mutant(
     'silence-is-guilt',
@@ -378,7 +378,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/rules/suspects.ts',
     "(how === 'restarted' || lostBefore(task, 2))",
     'true',
-    unit('another worker that takes the node proves too little'),
+    unit('takeovers of its node by another worker fail a task only the third time'),
   ),
   mutant(
     'hole-hides-a-task',
@@ -386,7 +386,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/state/task-table.ts',
     'if (((at - home) & mask) < ((at - to) & mask)) continue;',
     'if (((at - home) & mask) <= ((at - to) & mask)) continue;',
-    unit('beside a Map: random ids'),
+    unit('the table agrees with a Map under random inserts and deletes'),
   ),
   mutant(
     'same-hash-same-task',
@@ -394,7 +394,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/state/task-table.ts',
     'slots[at] === hash && isOf(this.held[place - 1] as TaskOrPack, id)',
     'slots[at] === hash',
-    unit('ids with one hash stand beside each other'),
+    unit('ids with the same hash coexist'),
   ),
   mutant(
     'requirement-outlives-its-tasks',
@@ -402,7 +402,7 @@ const manager: readonly Mutant[] = [
     'src/cluster/state/queue.ts',
     ' && latest.tasks > 0',
     '',
-    unit('random lives of a cluster'),
+    unit('random histories keep every guarantee'),
   ),
   mutant(
     'queue-refused-between-leaders',
@@ -410,7 +410,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     'if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER) this.proposals',
     'if (this.proposals.queued > 0) this.proposals',
-    unit('a leader that stops hands over first'),
+    unit('a stopping leader first transfers leadership'),
   ),
   mutant(
     'stopping-takes-over',
@@ -418,7 +418,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     "if (message.type !== 'timeoutNow' || this.phase === 'running') this.step",
     "if (message.type !== 'timeoutNow' || this.alive) this.step",
-    unit('who stops takes nothing over'),
+    unit('a stopping manager does not take over leadership'),
   ),
   mutant(
     'turn-before-time',
@@ -426,7 +426,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     '    this.catchUpTicks();\n    const startedMs',
     '    const startedMs',
-    unit('with leases: time is told before a turn'),
+    unit('with leases: a turn scheduled before a stall accounts for the elapsed time before it serves later reads'),
   ),
   mutant(
     'silence-while-deaf',
@@ -434,7 +434,7 @@ const manager: readonly Mutant[] = [
     'src/manager/leadership/liveness.ts',
     'this.stalledMs += ms;',
     'this.stalledMs += 0 * ms;',
-    unit('liveness: while the leader could not hear, nobody was silent'),
+    unit('liveness: a stall of the leader does not count against leases'),
   ),
   mutant(
     'list-forgets-the-unwritten',
@@ -442,7 +442,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/handlers/list-tasks.ts',
     'finished.unread.get(head.first)?.encode() ?? lookup(',
     'lookup(',
-    unit('a task that finishes while a list is made is in it, once'),
+    unit('a task that finishes during a listing appears exactly once'),
   ),
   mutant(
     'list-shows-a-task-twice',
@@ -450,7 +450,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/handlers/list-tasks.ts',
     'if (!this.#shown.has(task.spec.id)) this.add(task);',
     'this.add(task);',
-    unit('a task that is shown as alive, and finishes before'),
+    unit('a task listed as alive is not listed again if it finishes during the same page'),
   ),
   mutant(
     'cursor-stands-still',
@@ -458,7 +458,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/handlers/list-tasks.ts',
     'if (group >= 0) last = ',
     'if (group < 0) last = ',
-    unit('a stale list goes on behind thousands of records'),
+    unit('a stale list makes progress through thousands of records whose tasks have finished since they were written'),
   ),
   mutant(
     'reads-between-two-states',
@@ -466,7 +466,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/handlers/reads.ts',
     ' && !replica.isReplacing ? undefined',
     ' ? undefined',
-    unit("while the leader's state is read back in place of the old one"),
+    unit('while a snapshot is being loaded'),
   ),
   mutant(
     'set-without-what-is-later',
@@ -474,7 +474,7 @@ const manager: readonly Mutant[] = [
     'src/manager/leadership/watches.ts',
     'return later.length === 0 ? { assignments, stop }',
     'return later.length >= 0 ? { assignments, stop }',
-    unit('a watch of many large inputs'),
+    unit('a watch splits large inputs into lines of a few megabytes'),
   ),
   mutant(
     'waiting-counts-as-silent',
@@ -482,7 +482,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/lines/lines.ts',
     'if (node !== null) this.options.waits(node);',
     'void node;',
-    unit('registrations that take long make no room for more'),
+    unit('slow registrations do not let more workers in'),
   ),
   mutant(
     'asked-too-early',
@@ -490,7 +490,7 @@ const manager: readonly Mutant[] = [
     'src/manager/api/lines/lines.ts',
     'if (this.waiting.has(line)) line.wire.send(',
     'if (!this.waiting.has(line)) line.wire.send(',
-    unit('a worker that asks before its turn is answered'),
+    unit('a worker that asks before its turn gets an answer'),
   ),
 ];
 
@@ -501,7 +501,7 @@ const worker: readonly Mutant[] = [
     'src/worker/report-sender.ts',
     "      if (state !== 'running') this.endedEpochs.add(epoch, revision);\n",
     '',
-    unit('a line that was overtaken by an answer starts nothing again'),
+    unit("an assignment line older than a report's answer restarts nothing"),
   ),
   mutant(
     'superseded-goes-on',
@@ -509,7 +509,7 @@ const worker: readonly Mutant[] = [
     'src/worker/report-sender.ts',
     "      if (state === 'running') attempts.stop(epoch, 'superseded');\n",
     '',
-    unit('at most one start per epoch; cancel and supersede'),
+    unit('an epoch is started at most once'),
   ),
   mutant(
     'stopped-counts-as-failed',
@@ -517,7 +517,7 @@ const worker: readonly Mutant[] = [
     'src/worker/executors/executor.ts',
     "return 'returned';",
     "return 'failed';",
-    unit('stop: takes nothing new'),
+    unit('stop: accepts no new tasks'),
   ),
   mutant(
     'older-view-acted-upon',
@@ -525,7 +525,7 @@ const worker: readonly Mutant[] = [
     'src/worker/session.ts',
     '        if (!isOlder(line, this.seen)) this.apply(line);\n',
     '        this.apply(line);\n',
-    unit('views of older terms are not acted upon'),
+    unit('assignment lines from older terms are ignored'),
   ),
   mutant(
     'listener-ends-the-worker',
@@ -533,7 +533,7 @@ const worker: readonly Mutant[] = [
     'src/worker/executors/handler.ts',
     'runFor(this, () => controller.abort(why))',
     'controller.abort(why)',
-    unit('handler: stop aborts with the reason'),
+    unit('handler: stop aborts the signal with the reason'),
   ),
   mutant(
     'newer-attempt-beside-the-older',
@@ -549,7 +549,7 @@ const worker: readonly Mutant[] = [
     'src/worker/attempts.ts',
     "leftover === null ? 'free' : 'stuck'",
     "'free'",
-    unit('an attempt has its devices alone'),
+    unit('an attempt has exclusive devices'),
   ),
   mutant(
     'secret-in-a-result',
@@ -557,7 +557,7 @@ const worker: readonly Mutant[] = [
     'src/worker/attempts.ts',
     'attempt.mask === null ? how :',
     'attempt.mask !== null ? how :',
-    unit('secrets: one file each'),
+    unit('secrets: each is a file that is read for every attempt'),
   ),
   mutant(
     'secret-in-pieces',
@@ -565,7 +565,7 @@ const worker: readonly Mutant[] = [
     'src/worker/mask.ts',
     'more ? this.#begun(text, at) : text.length',
     'text.length',
-    unit('a secret does not get through'),
+    unit('a secret is redacted however the output is chunked'),
   ),
   mutant(
     'unanswered-end-lost',
@@ -573,7 +573,7 @@ const worker: readonly Mutant[] = [
     'src/worker/reports.ts',
     'if (isEnd(item) ? this.ends.get(item.epoch) === entry : ',
     'if (isEnd(item) ? false : ',
-    unit('outbox: one item an attempt'),
+    unit('outbox: keeps the latest item per attempt'),
   ),
 ];
 
@@ -584,7 +584,7 @@ const logs: readonly Mutant[] = [
     'src/manager/api/handlers/logs.ts',
     '(from <= 0 || epoch <= known.epoch)',
     'epoch >= 0',
-    unit('a manager that has not heard of the latest attempt does not say that all is over'),
+    unit('a manager that does not know the latest attempt yet does not report the log as complete'),
   ),
   mutant(
     'log-needs-the-line-of-this-manager',
@@ -592,7 +592,7 @@ const logs: readonly Mutant[] = [
     'src/manager/api/handlers/logs.ts',
     "if (answer !== 'unconnected' || forwarded) return answer;",
     "if (answer !== 'unconnected' || forwarded || clock !== null) return answer;",
-    unit('a running task: from any manager'),
+    unit('any manager serves the log of a running task'),
   ),
   mutant(
     'log-without-its-beginning',
@@ -600,7 +600,7 @@ const logs: readonly Mutant[] = [
     'src/worker/executors/output.ts',
     'withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total))',
     'withOutputSoFar(shelf.open(assignment), ring.slice(ring.total, ring.total))',
-    unit('what is longer than memory is read from the disk'),
+    unit('output that exceeds the memory buffer is read from disk'),
   ),
   mutant(
     'log-over-its-share',
@@ -608,7 +608,7 @@ const logs: readonly Mutant[] = [
     'src/worker/logs/shelf.ts',
     'return this.bytes + bytes <= this.bytesMax;',
     'return bytes <= this.bytesMax;',
-    unit('the disk has a limit, and what is old goes first'),
+    unit('logs on disk have a size limit'),
   ),
 ];
 

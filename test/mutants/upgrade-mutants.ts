@@ -16,7 +16,7 @@ export const UPGRADE: readonly Mutant[] = [
     'src/cluster/rules/versions.ts',
     'managers.every(({ isHere }) => isHere)',
     'managers.length > 0',
-    unit('a newer version counts a day after all managers know it'),
+    unit('a newer version takes effect a day after all managers support it'),
   ),
   mutant(
     'no-way-back',
@@ -24,6 +24,6 @@ export const UPGRADE: readonly Mutant[] = [
     'src/cluster/rules/versions.ts',
     "if (common < next.number) return { type: 'planVersion', next: null };",
     '',
-    unit('a newer version counts a day after all managers know it'),
+    unit('a newer version takes effect a day after all managers support it'),
   ),
 ];

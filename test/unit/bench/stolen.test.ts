@@ -3,16 +3,16 @@ import { atRest, type CpuTimes, cpuTimes, stolenShare } from '../../../bench/sup
 
 const stat = (line: string) => () => `${line}\ncpu0 1 2 3 4 5 6 7 8 9 10\nintr 5\n`;
 
-t.test('the share of CPU time that a hypervisor took', (t) => {
+t.test('the share of CPU time stolen by a hypervisor is computed from two samples', (t) => {
   const before = cpuTimes(stat('cpu  100 0 50 800 10 0 0 40 20 0'));
-  t.same(before, { total: 1000, stolen: 40, idle: 810 }, "guests' time is in the user's already");
+  t.same(before, { total: 1000, stolen: 40, idle: 810 }, 'guest time is already included in user time');
   const after = cpuTimes(stat('cpu  200 0 100 850 10 0 0 90 70 0'));
   t.equal(stolenShare(before, after), 50 / 250);
   t.equal(stolenShare(after, after), null, 'no time has passed');
   t.end();
 });
 
-t.test('not known: another system, or a kernel that does not count it', (t) => {
+t.test('the stolen share is unknown on other systems, and on kernels that do not count it', (t) => {
   const missing = cpuTimes(() => {
     throw new Error('ENOENT');
   });
@@ -22,7 +22,7 @@ t.test('not known: another system, or a kernel that does not count it', (t) => {
   t.end();
 });
 
-t.test('a machine is at rest when next to nothing was done between two looks', async (t) => {
+t.test('a machine is at rest when it used almost no CPU between two samples', async (t) => {
   const looks = (...shares: number[]): (() => CpuTimes) => {
     let total = 0;
     let idle = 0;
@@ -38,7 +38,7 @@ t.test('a machine is at rest when next to nothing was done between two looks', a
     return read();
   };
   t.equal(await atRest(counted(looks(100, 60, 30, 3, 90)), 90_000), true);
-  t.equal(seen, 4, 'it looked until it was so');
+  t.equal(seen, 4, 'it samples until the machine is at rest');
   t.equal(await atRest(looks(), 600), false, 'never');
-  t.equal(await atRest(() => null), false, 'nobody can tell');
+  t.equal(await atRest(() => null), false, 'no samples are available');
 });

@@ -1,4 +1,4 @@
-/** Slips in a call that are found before anything is asked of a cluster. */
+/** Usage errors that are detected before any request is sent to a cluster. */
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -8,7 +8,7 @@ const call = async (...argv: string[]): Promise<void> => {
   await (await program(argv)).parseAsync(argv, { from: 'user' });
 };
 
-t.test('schedules add takes no word of the command for an id', async (t) => {
+t.test('schedules add does not mistake a word of the command for the id', async (t) => {
   const add = ['schedules', 'add', '--cron', '* * * * *'];
   await t.rejects(call(...add, '--', 'rm', '-rf', '/tmp/x'), { name: 'UsageError', message: /^the id of the schedule is missing: .* ID \[flags\] -- rm / });
   await t.rejects(call(...add, 'nightly', 'rm', 'x'), { name: 'UsageError', message: /^"rm" stands before --/ });
@@ -17,11 +17,11 @@ t.test('schedules add takes no word of the command for an id', async (t) => {
   await t.rejects(
     call(...add, 'nightly', '--managers', '', '--', 'rm', 'x'),
     { name: 'UsageError', message: /^--managers: name at least one/ },
-    'as it is meant',
+    'the correct form passes this check',
   );
 });
 
-t.test('init writes over no file, and leaves none behind', async (t) => {
+t.test('init overwrites no file, and leaves none behind', async (t) => {
   const folder = t.testdir();
   const [token, key] = [join(folder, 'token'), join(folder, 'key')];
   writeFileSync(key, 'old');
@@ -30,7 +30,7 @@ t.test('init writes over no file, and leaves none behind', async (t) => {
   t.notOk(existsSync(token));
 });
 
-t.test('a file that is not there is a slip of the call', async (t) => {
+t.test('a missing file is a usage error', async (t) => {
   for (const verb of [
     ['restore', '--data', '/nowhere'],
     ['backup', 'inspect'],

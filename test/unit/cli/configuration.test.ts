@@ -1,4 +1,4 @@
-/** Settings of managers and workers: flags, environment and file mean the same, for every one of them. */
+/** Every setting of managers and workers means the same as a flag, in the environment and in the file. */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
@@ -23,13 +23,13 @@ function file(text: string): string {
   return path;
 }
 
-/** Two values that a setting may have. */
+/** Two valid values of a setting. */
 function samples({ option }: Setting): readonly [string, string] {
   if (option.isBoolean()) return ['true', 'false'];
   return option.argChoices === undefined ? ['a=1', 'b=2'] : [option.argChoices[0] as string, option.argChoices[1] as string];
 }
 
-/** What commander itself makes of the flag. */
+/** The flag as commander parses it. */
 function flagged(make: () => Command, { option, flag, key }: Setting, text: string): unknown {
   const own = make();
   own.parseOptions(option.isBoolean() ? [text === 'true' ? flag : flag.replace('--', '--no-')] : [flag, text]);
@@ -37,7 +37,7 @@ function flagged(make: () => Command, { option, flag, key }: Setting, text: stri
 }
 
 for (const make of [manager, worker])
-  t.test(`every setting of a ${make().name()} can stand in the file and in the environment, and flags win over both`, async (t) => {
+  t.test(`every setting of a ${make().name()} can be set in the file and in the environment, and flags override both`, async (t) => {
     const settings = settingsOf(make());
     t.ok(settings.length > 15, `${settings.length} settings`);
     for (const setting of settings) {
@@ -57,7 +57,7 @@ for (const make of [manager, worker])
     }
   });
 
-t.test('lists and maps stand for repeated flags, and a value is taken as it was written', async (t) => {
+t.test('lists and maps replace repeated flags, and values are taken literally', async (t) => {
   const path = file(`
 label: { zone: a, rack: 017 }
 allowHost:
@@ -73,7 +73,7 @@ leaseMs: 6_000
   t.strictSame(several.flags['label'], ['zone=a', 'rack=1']);
 });
 
-t.test('what is wrong in a file is named with its line, and no value is repeated', async (t) => {
+t.test('an error in the file is reported with its line number, without echoing the value', async (t) => {
   const known = settingsOf(manager()).map(({ key }) => key);
   const cases: Record<string, RegExp> = {
     'name: m1\nlease-ms: 7': /:2: there is no setting "lease-ms"; did you mean leaseMs\?$/,
@@ -102,7 +102,7 @@ t.test('what is wrong in a file is named with its line, and no value is repeated
   await t.rejects(configurationOf(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }), { message: /^--log-level loud: Allowed choices/ });
 });
 
-t.test('an error that speaks of a flag names what was written instead', async (t) => {
+t.test('an error about a flag names the setting as the user wrote it', async (t) => {
   const origins = new Map<string, Origin>([
     ['--lease-ms', { kind: 'file', name: 'leaseMs', place: 'quorate.yaml:7' }],
     ['--worker-heartbeat-ms', { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', place: null }],
@@ -114,7 +114,7 @@ t.test('an error that speaks of a flag names what was written instead', async (t
   t.equal(inOwnWords('no flag at all', origins), 'no flag at all');
 });
 
-t.test('the nearest name', async (t) => {
+t.test('a misspelled setting is matched to the closest known name', async (t) => {
   const known = ['name', 'data', 'leaseMs', 'tokenFile', 'tlsCert', 'tlsKey'];
   const meant = ['LEASE_MS', 'leasMs', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) => nearest(word, known));
   t.strictSame(meant, ['leaseMs', 'leaseMs', 'tokenFile', 'tlsKey', 'data', null, null]);
@@ -148,12 +148,12 @@ t.test('quorate config check refuses what the manager refuses before it touches 
     const started = quorate(t, ['manager', '--config', path]);
     t.match(started, { status: 2, stderr: reason });
     const checked = quorate(t, ['config', 'check', path]);
-    t.match(checked, { status: 2, stdout: /^data +\//m }, 'the settings are shown all the same');
+    t.match(checked, { status: 2, stdout: /^data +\//m }, 'the settings are still shown');
     t.equal(checked.stderr, started.stderr);
   }
 });
 
-t.test('quorate config check says what would hold, and shows no token', async (t) => {
+t.test('quorate config check prints the effective settings, and no token', async (t) => {
   const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
   const path = file(`name: m1\ndata: ${join(folder, 'none')}\nexpect: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`);
   const good = quorate(t, ['config', 'check', path], { QUORATE_TICK_MS: '40', QUORATE_TOKEN: secret, QUORATE_TICKMS: '1' });
@@ -179,7 +179,7 @@ t.test('quorate config check says what would hold, and shows no token', async (t
   t.match(
     quorate(t, ['manager', '--config', bad]),
     { status: 2, stdout: '', stderr: `error [invalidConfig]: ${bad}:3: leaseMs 2000` },
-    'starting says the same',
+    'a real start reports the same error',
   );
   const mistaken = file(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);
   const leaking = quorate(t, ['config', 'check', mistaken]);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import { currentContext, keepManagers, writeContexts } from '../../../src/cli/access/contexts.js';
 
-t.test('a login learns of managers that came later, and of none of another cluster', async (t) => {
+t.test('a login discovers managers that joined later, but none of another cluster', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-contexts-'));
   const before = process.env['XDG_CONFIG_HOME'];
   process.env['XDG_CONFIG_HOME'] = folder;

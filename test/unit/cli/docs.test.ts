@@ -1,4 +1,4 @@
-/** docs/cli.md says all of the command line, and nothing that is not there. */
+/** docs/cli.md documents the whole command line, and nothing that does not exist. */
 import { readFileSync } from 'node:fs';
 import { isAbsolute, join } from 'node:path';
 import type { Command, Option } from 'commander';
@@ -43,7 +43,7 @@ const VERBS = [
   'audit',
   'explain',
 ];
-/** Those whose file is not named after them alone. */
+/** Verbs whose module path differs from their name. */
 const ROOMS: Record<string, string> = {
   dev: 'local/dev',
   tokens: 'access/tokens',
@@ -67,14 +67,14 @@ const ROOMS: Record<string, string> = {
 };
 const SERVING = ['dev', 'manager', 'worker', 'config'];
 
-/** What stands under a heading, up to the next one. */
+/** The text from a heading up to the next one. */
 function section(heading: string): string {
   const at = text.indexOf(`\n${heading}\n`);
   if (at < 0) throw new Error(`docs/cli.md has no heading "${heading}"`);
   return text.slice(at + 1).split(/\n##/)[0] as string;
 }
 
-/** Where the flags of a verb are said. */
+/** The sections that document the flags of a verb. */
 function placesOf(verb: string): string {
   const places = [section(`### ${verb}`)];
   if (verb === 'run' || verb === 'schedules') places.push(section('### submit'));
@@ -88,26 +88,26 @@ const cellsOf = (row: string): string[] => row.split(/(?<!\\)\|/);
 const optionsOf = (command: Command): Option[] => [...command.options, ...command.commands.flatMap(optionsOf)].filter(({ hidden }) => !hidden);
 
 for (const verb of VERBS)
-  t.test(`${verb}: every flag stands in docs/cli.md with its default, and every flag there is one`, async (t) => {
+  t.test(`${verb}: docs/cli.md lists every flag with its default, and no unknown flag`, async (t) => {
     const { command } = (await import(`../../../src/cli/${ROOMS[verb] ?? verb}.js`)) as { command(): Command };
     const options = optionsOf(command());
     const place = placesOf(verb);
     const said = flagsIn(place);
     for (const { long, short, defaultValue } of options) {
-      t.ok(said.includes(long as string), `${long} is there`);
-      if (short != null) t.ok(place.includes(`\`${short}\``), `${short} is there`);
+      t.ok(said.includes(long as string), `${long} is documented`);
+      if (short != null) t.ok(place.includes(`\`${short}\``), `${short} is documented`);
       if (typeof defaultValue !== 'string' || isAbsolute(defaultValue)) continue;
       const line =
         rowsOf(place).find((row) => flagsIn(cellsOf(row)[1] as string).includes(long as string)) ??
         place.split('\n').find((each) => flagsIn(each).includes(long as string));
-      t.ok(line?.includes(defaultValue), `${long}: its default ${defaultValue} is there`);
+      t.ok(line?.includes(defaultValue), `${long}: its default ${defaultValue} is documented`);
     }
     const known = options.map(({ long }) => long);
     for (const row of rowsOf(section(`### ${verb}`)))
-      for (const flag of flagsIn(cellsOf(row)[1] as string)) t.ok(known.includes(flag), `${flag} is one of ${verb}`);
+      for (const flag of flagsIn(cellsOf(row)[1] as string)) t.ok(known.includes(flag), `${flag} is a flag of ${verb}`);
   });
 
-t.test('what a manager fills in is said in --help and in docs/cli.md', async (t) => {
+t.test('the defaults that a manager applies are given in --help and in docs/cli.md', async (t) => {
   const { command } = await import('../../../src/cli/submit.js');
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
@@ -138,7 +138,7 @@ t.test('what a manager fills in is said in --help and in docs/cli.md', async (t)
   }
 });
 
-t.test('every exit code stands in docs/cli.md', async (t) => {
+t.test('docs/cli.md lists every exit code', async (t) => {
   const exits = section('## Exit codes');
   for (const [name, code] of Object.entries(EXIT)) t.match(exits, new RegExp(`\\b${code}\\b`), name);
 });

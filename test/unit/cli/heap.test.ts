@@ -1,10 +1,10 @@
-/** How far a manager's heap may grow between two whole collections. */
+/** How much a manager's heap may grow between two full garbage collections. */
 import t from 'tap';
 import { growingPercent } from '../../../src/cli/heap.js';
 
 const MIB = 1 << 20;
 
-t.test('some 200 MiB beside the heap, whatever its size, until V8 decides by itself', async (t) => {
+t.test("the heap may grow by about 200 MiB at any size, until V8's own policy takes over", async (t) => {
   t.equal(growingPercent(10 * MIB), 400, 'never more than five times');
   t.equal(growingPercent(64 * MIB), 300);
   t.equal(growingPercent(192 * MIB), 100);

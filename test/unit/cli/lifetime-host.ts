@@ -1,6 +1,6 @@
 import { untilStopped } from '../../../src/cli/lifetime.js';
 
-/** Serves nothing, and says what ended it. */
+/** An idle server process that prints why it was stopped. */
 const stopped = untilStopped(false);
 process.stdout.write(`pid ${process.pid}\n`);
 const staying = setInterval(() => {}, 1 << 30);

@@ -1,4 +1,4 @@
-/** What is said of a file with handlers that Node.js does not take. */
+/** Error messages for handler files that Node.js cannot load. */
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -6,8 +6,8 @@ import { pathToFileURL } from 'node:url';
 import t from 'tap';
 import { loadHandlers } from '../../../src/worker/executors/handler.js';
 
-t.test('the error says what to do', async (t) => {
-  // Outside of this package, where its name means nothing.
+t.test('the error for a handler file that cannot be loaded says how to fix it', async (t) => {
+  // Outside this package, where the package name does not resolve.
   const folder = mkdtempSync(join(tmpdir(), 'quorate-handlers-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const load = (name: string, text: string): Promise<unknown> => {

@@ -1,6 +1,6 @@
 /**
- * Which modules a command loads. They are most of what a short command costs, and a time would hold on a quiet machine only. Node writes down every script of a
- * process where NODE_V8_COVERAGE says.
+ * Checks which modules a command loads. Loading is most of the cost of a short command, and a time limit would hold only on a quiet machine. Node lists every
+ * loaded script in the NODE_V8_COVERAGE directory.
  */
 import { spawn } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -14,11 +14,11 @@ import { packageRoot } from '../../package-root.js';
 
 const root = packageRoot();
 const MAIN = join(root, 'dist/src/cli/main.js');
-/** Nobody listens there: discard's port. */
+/** The discard port, where nothing listens. */
 const NOBODY = 'http://127.0.0.1:9';
 
 interface Loaded {
-  /** Of our own, as src/cli/main.js. */
+  /** Our own files, such as src/cli/main.js. */
   readonly files: readonly string[];
   readonly packages: readonly string[];
 }
@@ -43,12 +43,12 @@ async function loadedBy(t: Test, args: readonly string[]): Promise<Loaded> {
   return { files: [...files].sort(), packages: [...packages].sort() };
 }
 
-t.test('--version and --help load a file beside the entry, and no package', async (t) => {
+t.test('--version and --help load one file besides the entry point, and no package', async (t) => {
   for (const flag of ['--version', '-V']) t.strictSame(await loadedBy(t, [flag]), { files: ['src/cli/main.js', 'src/package.js'], packages: [] }, flag);
   for (const flag of ['--help', 'help']) t.strictSame(await loadedBy(t, [flag]), { files: ['src/cli/main.js', 'src/cli/verbs.js'], packages: [] }, flag);
 });
 
-/** What a process that talks to a cluster has no use for: whole rooms (but for the names of signals), and the schemas that check requests. */
+/** Modules that a client command does not need: whole folders (except for the signal names), and the request schemas. */
 const NOT_TO_ASK = /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
 const ASKING: readonly (readonly [args: readonly string[], packages: readonly string[]])[] = [
   [['status'], ['commander']],
@@ -67,9 +67,9 @@ const ASKING: readonly (readonly [args: readonly string[], packages: readonly st
   ],
 ];
 for (const [[verb, ...more], packages] of ASKING)
-  t.test(`${verb} loads the client and what it prints with`, async (t) => {
+  t.test(`${verb} loads only the client and its output code`, async (t) => {
     const loaded = await loadedBy(t, [verb as string, '--within', '1ms', ...more]);
-    t.ok(loaded.files.includes('src/client/brief-call.js'), 'it did ask');
+    t.ok(loaded.files.includes('src/client/brief-call.js'), 'it tried to send a request');
     t.strictSame(loaded.packages, packages);
     t.strictSame(
       loaded.files.filter((file) => NOT_TO_ASK.test(file)),
@@ -77,11 +77,11 @@ for (const [[verb, ...more], packages] of ASKING)
     );
   });
 
-t.test('a look at the flags of a manager, a worker or dev does not load what they run', async (t) => {
+t.test('showing the flags of manager, worker or dev does not load their implementation', async (t) => {
   for (const verb of ['manager', 'worker', 'dev']) t.strictSame((await loadedBy(t, [verb, '--help'])).packages, ['commander'], verb);
 });
 
-t.test('the text of --help is what commander would write', async (t) => {
+t.test('the text of --help matches what commander would print', async (t) => {
   const top = await program([]);
   t.ok(overview().startsWith(top.helpInformation()), `${overview()}\nis not\n${top.helpInformation()}`);
 });

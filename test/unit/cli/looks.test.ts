@@ -71,7 +71,7 @@ const attempt = (end: 'failed' | 'timedOut' | 'lost' | 'succeeded', reason: stri
   reason,
 });
 
-t.test('a table is aligned, cut to the terminal, and carries no control characters', async (t) => {
+t.test('a table is aligned, truncated to the terminal width, and free of control characters', async (t) => {
   const heads = [{ title: 'ID' }, { title: 'N', align: 'right' as const }, { title: 'TEXT', shrinks: true }];
   t.equal(
     table(heads, [
@@ -97,16 +97,16 @@ t.test('a table is aligned, cut to the terminal, and carries no control characte
   );
 });
 
-t.test('a long cell makes nobody else long, and many rows are drawn as fast as few', async (t) => {
+t.test('a long cell does not lengthen other rows, even in a table of 200,000 rows', async (t) => {
   const long = task({ run: { type: 'handler', name: 'big', input: 'x'.repeat(1 << 20) } });
   const drawn = taskTable([long, ...Array.from({ length: 600 }, (_, at) => task({ id: `job-${at}` }))], NOW_MS);
   t.ok(
     drawn.split('\n').every((line) => line.length < 300),
-    'off a terminal, too, RUN is cut',
+    'RUN is truncated even without a terminal',
   );
   t.match(drawn.split('\n')[1], /big "x+…$/);
   const heads = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
-  t.equal(table(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length, 'ID  '.length + 5000, 'other columns are whole off a terminal');
+  t.equal(table(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length, 'ID  '.length + 5000, 'other columns are not truncated without a terminal');
   const uncut = table(heads, [['a', 'x'.repeat(1 << 20)], ...Array.from({ length: 200_000 }, () => ['b', 'y'])]);
   t.ok(uncut.length < 4 << 20, `${uncut.length} characters`);
   t.equal(
@@ -121,7 +121,7 @@ t.test('a long cell makes nobody else long, and many rows are drawn as fast as f
   t.equal(table(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
 });
 
-t.test('nothing a task brought along reaches the terminal as more than text', async (t) => {
+t.test("control sequences in a task's fields never reach the terminal", async (t) => {
   const clear = '\u001b[2J\u001b]0;title\u0007\u009b8m\u001b[31mred';
   const hostile = task({
     state: 'failed',
@@ -155,7 +155,7 @@ t.test('nothing a task brought along reaches the terminal as more than text', as
   t.notMatch(explanationText(explanation as unknown as Explanation), control);
 });
 
-t.test('numbers and times as people read them', async (t) => {
+t.test('numbers and times are formatted for people', async (t) => {
   t.strictSame([0, 240, 1500, 14_000, 119_000, 180_000, 7_200_000, 200_000_000].map(duration), [
     '0.00 s',
     '0.24 s',
@@ -169,7 +169,7 @@ t.test('numbers and times as people read them', async (t) => {
   t.strictSame([count(1234567), counted(1, 'task'), counted(2, 'task'), counted(2, 'process', 'processes')], ['1,234,567', '1 task', '2 tasks', '2 processes']);
 });
 
-t.test('progress: a bar with a width, words without', async (t) => {
+t.test('progress is shown as a bar if a width is given, and as text otherwise', async (t) => {
   const half = { done: 50, total: 100, note: '' };
   t.equal(progressLine('submitted', half, 2000, null), 'submitted: 50/100 50%  2.0 s');
   const line = progressLine('submitted', half, 2000, 60);
@@ -180,7 +180,7 @@ t.test('progress: a bar with a width, words without', async (t) => {
   t.equal(progressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null), 'read: 7  1.0 s  2 refused');
 });
 
-t.test('tasks for people', async (t) => {
+t.test('tasks are formatted for people', async (t) => {
   t.equal(runText({ type: 'exec', argv: ['sh', '-c', "echo 'x'"] }), "sh -c 'echo '\\''x'\\'''");
   t.equal(runText({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }), "[alpine:3] echo 'a b'");
   t.equal(runText({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
@@ -206,7 +206,7 @@ t.test('tasks for people', async (t) => {
   t.match(detail, /output:\nno such file$/);
 });
 
-t.test('run follows a task in words', async (t) => {
+t.test('run describes each state of its task', async (t) => {
   t.equal(situation(task()), 'job-1 running on n1 (attempt 1 of 3, epoch 7)');
   t.equal(situation(task({ progress: { fraction: 0.5, message: 'half way' } })), 'job-1 running on n1 (attempt 1 of 3, epoch 7) 50% half way');
   t.match(situation(task({ state: 'pending', nodeId: null, epoch: 0, attempt: 0 })), /pending; 'quorate explain job-1' shows why/);
@@ -218,7 +218,7 @@ t.test('run follows a task in words', async (t) => {
   t.equal(
     situation(task({ state: 'pending', attempts: [attempt('failed', stack)] })),
     'job-1 pending again: attempt 1 ended as failed (TypeError: no path)',
-    'of a stack its first line',
+    'only the first line of a stack is shown',
   );
   t.equal(failure(task({ state: 'failed', attempts: [attempt('failed', stack)], result: result({ error: stack }) })), 'TypeError: no path');
 });
@@ -235,14 +235,14 @@ t.test("run exits with its task's code", async (t) => {
   t.equal(code({ state: 'cancelled', result: result({ signal: 'SIGTERM' }) }), 130);
 });
 
-t.test('a line of --file', async (t) => {
+t.test('a line of --file becomes a task, with the flags as defaults', async (t) => {
   t.strictSame(taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', { priority: 1, attemptsMax: 2 }), {
     id: 'a',
     run: { type: 'exec', argv: ['true'] },
     priority: 3,
     attemptsMax: 2,
   });
-  t.match(taskOfLine('{"run":{"type":"handler","name":"x"}}', {}).id, /^[0-9a-f-]{36}$/, 'gets an id of its own, so that sending it again is safe');
+  t.match(taskOfLine('{"run":{"type":"handler","name":"x"}}', {}).id, /^[0-9a-f-]{36}$/, 'it gets an id, so that retrying is safe');
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
     taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults).run,
@@ -257,16 +257,16 @@ t.test('a line of --file', async (t) => {
   t.strictSame(
     taskOfLine('{"id":"a","run":{"type":"container","image":"a"}}', {}, { ...defaults, finishMs: 5, stopSignal: 'SIGINT' }).run,
     { type: 'container', image: 'a', stopSignal: 'SIGINT', env: { A: 'flag', B: 'flag' } },
-    'a container gets what it can have',
+    'a container gets the defaults that apply to it',
   );
   t.strictSame(taskOfLine('{"id":"a","run":{"type":"handler","name":"x"}}', {}, defaults).run, { type: 'handler', name: 'x' }, 'a handler has no environment');
   for (const run of ['5', 'null', '{"type":"exec","argv":["true"],"env":7}'])
-    t.strictSame(taskOfLine(`{"id":"a","run":${run}}`, {}, defaults).run, JSON.parse(run), 'what is wrong is for the manager to refuse');
+    t.strictSame(taskOfLine(`{"id":"a","run":${run}}`, {}, defaults).run, JSON.parse(run), 'invalid input is left for the manager to refuse');
   for (const text of ['', '{', '[]', '1', 'null', '{}', '{"id":"a b","run":{}}'])
     t.throws(() => taskOfLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));
 });
 
-t.test('a line of --file may be one of quorate tasks --json', async (t) => {
+t.test('--file accepts the output of quorate tasks --json', async (t) => {
   const valid = compileValidator(TaskRequestSchema, 'task');
   const options = { priority: 7, timeoutMs: 5, labels: { a: 'b' }, unique: { key: 'k', for: 9, onConflict: 'ignore' }, submittedBy: 'ann' } as const;
   for (const run of [
@@ -277,7 +277,7 @@ t.test('a line of --file may be one of quorate tasks --json', async (t) => {
   ] as const) {
     const view = task({ run, ...options, state: 'failed' });
     const request = taskOfLine(JSON.stringify(view), {});
-    t.equal(valid(request), null, 'a manager takes it');
+    t.equal(valid(request), null, 'a manager accepts it');
     const spec = specFromRequest(request as SpecRequest, taskId('job-1'));
     t.match(spec, { id: 'job-1', priority: 7, timeoutMs: 5, constraints: view.constraints, unique: options.unique, submittedBy: '' });
     t.match(spec.run, run.type !== 'handler' ? run : { inputText: '{"deep":[1]}' });
@@ -286,7 +286,7 @@ t.test('a line of --file may be one of quorate tasks --json', async (t) => {
   t.throws(() => taskOfLine(JSON.stringify(hidden), {}), { name: 'UsageError', message: /admin token/ });
 });
 
-t.test('the handlers of dev, an example for others', async (t) => {
+t.test('the example handlers of quorate dev work', async (t) => {
   const context = { taskId: 'x', epoch: 1, attempt: 1, signal: new AbortController().signal, progress: () => {}, log: () => {}, devices: {}, secrets: {} };
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
   t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), { sha256: /^[0-9a-f]{64}$/ });

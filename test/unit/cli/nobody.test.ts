@@ -1,10 +1,10 @@
-/** What a person sees who asks a cluster that is not there. */
+/** What the user sees when the cluster cannot be reached. */
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import t from 'tap';
 import { packageRoot } from '../../package-root.js';
 
-t.test('a command that finds no leader says so while it goes on trying', async (t) => {
+t.test('a command that finds no leader says so while it retries', async (t) => {
   const main = join(packageRoot(), 'dist/bin/quorate.js');
   const child = spawn(process.execPath, [main, 'tasks', '--within', '1h', '--managers', 'http://127.0.0.1:9'], { stdio: ['ignore', 'ignore', 'pipe'] });
   t.teardown(() => child.kill('SIGKILL'));

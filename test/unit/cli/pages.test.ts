@@ -1,4 +1,4 @@
-/** What documents show of Quorate is there: each `quorate` command, in a block or between backticks, and each route. */
+/** Every `quorate` command (in a code block or inline) and every route in the documentation exists. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
@@ -16,7 +16,7 @@ const WORD = /(?:'[^']*'|"[^"]*"|[^\s'"|&;>()]+)+/;
 const OPERATOR = /&&|\|\||[|&;>()\n]/;
 const TOKEN = new RegExp(`(?<=^|\\s)#.*|${WORD.source}|${OPERATOR.source}`, 'gm');
 
-/** The words behind each `quorate` of a shell text. */
+/** The arguments of each `quorate` command in a shell script. */
 function commandsIn(shell: string): string[][] {
   const commands: string[][] = [];
   let current: string[] | null = null;
@@ -25,7 +25,7 @@ function commandsIn(shell: string): string[][] {
     if (token.startsWith('#')) continue;
     if (/^[|&;>()\n]/.test(token)) current = null;
     else if (current !== null) current.push(token.replace(/'([^']*)'|"([^"]*)"/g, '$1$2'));
-    // `--tag quorate` is a name.
+    // In `--tag quorate` the word is a value, not a command.
     else if (/^(?:.*\/)?quorate(?:\.js)?$/.test(token) && !/^--./.test(before)) {
       current = [];
       commands.push(current);
@@ -36,11 +36,11 @@ function commandsIn(shell: string): string[][] {
 }
 
 const blocksIn = (document: string): string[] => [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text]) => text as string);
-/** Between backticks, where `[--flag]` may be left out. */
+/** Inline code spans, in which `[--flag]` is optional. */
 const spansIn = (document: string): string[] =>
   [...document.replace(/^```[\s\S]*?^```/gm, '').matchAll(/`(quorate [^`]+)`/g)].map(([, text]) => (text as string).replace(/\[([^\]]*)\]/g, '$1'));
 
-/** What is wrong with it; null: nothing. */
+/** Returns the usage error of a command, or null if it is valid. */
 async function faultOf(args: readonly string[]): Promise<string | null> {
   const top = await program(args);
   idle(top);
@@ -59,14 +59,14 @@ function idle(command: Command): void {
   for (const child of command.commands) idle(child);
 }
 
-t.test('each command of a document is one that the command line takes', async (t) => {
+t.test('the command line accepts every command in the documentation', async (t) => {
   let count = 0;
   const check = async (path: string, args: readonly string[], whole: boolean): Promise<void> => {
-    // `...`, `VERB`: a form, not a command.
+    // `...` and `VERB` mark a template, not a command.
     if (args.some((word) => word.includes('...') || word === 'VERB')) return;
     count++;
     const fault = await faultOf(args);
-    // A text may speak of a command without all that it needs, and put a word in capitals for a value.
+    // Prose may omit required arguments, and use capitals as placeholders.
     if (whole || !/missing required argument|required option .* not specified|argument '[A-Z]+' is invalid/.test(fault ?? ''))
       t.equal(fault, null, `${path}: quorate ${args.join(' ')}`);
   };
@@ -78,7 +78,7 @@ t.test('each command of a document is one that the command line takes', async (t
   t.ok(count > 150, `${count} commands`);
 });
 
-t.test('each route that a document names is one of the API', async (t) => {
+t.test('every route in the documentation exists in the API', async (t) => {
   const shapeOf = (path: string): string => path.replace(/(?<=\/)(?::\w+|\{\w+\}|[A-Z]+)(?=\/|$)/g, '*');
   const known = new Set(Object.values(routes).map(({ method, path }) => `${method} ${shapeOf(path)}`));
   const named = documents.flatMap((path) =>

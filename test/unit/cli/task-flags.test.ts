@@ -1,4 +1,4 @@
-/** What people may mistake in a task's flags, and in what their token allows, is said before anything is sent or done. */
+/** Mistakes in a task's flags, and a token without the required role, are reported early. */
 import t from 'tap';
 import { taskRequest } from '../../../src/cli/task-flags.js';
 import { ANYBODY, roleMissing } from '../../../src/manager/api/access/roles.js';
@@ -10,7 +10,7 @@ t.test('--mount takes two absolute paths', async (t) => {
   t.throws(() => mounts('/data'), { message: /expected SOURCE:TARGET/ });
 });
 
-t.test('a reader who submits learns at once which role programs need', async (t) => {
+t.test('a submit with a read-only token reports which role programs need', async (t) => {
   const reader = { ...ANYBODY, name: 'r', role: 'read' as const };
   t.match(roleMissing(reader, 'submit').message, /this needs submit \(execute for programs and containers\)/);
   t.notMatch(roleMissing(reader, 'admin').message, /execute/);

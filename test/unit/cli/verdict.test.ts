@@ -1,7 +1,7 @@
 import t from 'tap';
 import { type Evidence, type JournalLine, judge, longestGap, type TaskRecord, type Verdict } from '../../../bench/demo/verdict.js';
 
-/** An honest cluster: three tasks, one of them attempted twice because its first worker died. */
+/** Evidence from a correct cluster: three tasks, one of them attempted twice because its first worker died. */
 function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
   const good = (id: string, epoch: number): TaskRecord => ({
     id,
@@ -53,7 +53,7 @@ function evidence(
 const edit = (tasks: TaskRecord[], id: string, change: Partial<TaskRecord>): TaskRecord[] =>
   tasks.map((task) => (task.id === id ? { ...task, ...change } : task));
 
-t.test('an honest cluster is believed', async (t) => {
+t.test('the evidence of a correct cluster passes', async (t) => {
   const verdict = judge(evidence(() => ({})));
   t.match(verdict, {
     kept: true,
@@ -71,7 +71,7 @@ t.test('an honest cluster is believed', async (t) => {
   });
 });
 
-t.test('each lie is named', async (t) => {
+t.test('each kind of violation is reported', async (t) => {
   const lies: Record<string, [keyof Verdict, Evidence]> = {
     'a task is gone': ['lost', evidence((tasks) => ({ tasks: tasks.slice(1), before: [] }))],
     'a task never finished': ['lost', evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'pending', finishedAtMs: null }) }))],
@@ -87,7 +87,7 @@ t.test('each lie is named', async (t) => {
         }),
       })),
     ],
-    'a task stands twice in the list': ['completedTwice', evidence((tasks) => ({ tasks: [...tasks, ...tasks.slice(0, 1)], succeeded: 3 }))],
+    'a task is listed twice': ['completedTwice', evidence((tasks) => ({ tasks: [...tasks, ...tasks.slice(0, 1)], succeeded: 3 }))],
     'more completions counted than tasks': ['completedTwice', evidence(() => ({ succeeded: 4 }))],
     'a completion changed over the failover': ['completedTwice', evidence((tasks) => ({ before: edit(tasks, 'a', { epoch: 4 }).slice(0, 1) }))],
     'a completion was taken back and lost': ['completedTwice', evidence((tasks) => ({ tasks: tasks.slice(1) }))],
@@ -122,13 +122,13 @@ t.test('each lie is named', async (t) => {
   for (const [lie, [where, given]] of Object.entries(lies)) {
     const verdict = judge(given);
     t.equal(verdict.kept, false, lie);
-    t.not((verdict[where] as readonly string[]).length, 0, `${lie}: told as ${where}`);
+    t.not((verdict[where] as readonly string[]).length, 0, `${lie}: reported as ${where}`);
   }
 });
 
-t.test('the failover is the longest silence around the kill', async (t) => {
+t.test('the failover time is the longest gap around the kill', async (t) => {
   const at = (...answered: number[]) => answered.map((answeredMs) => ({ sentMs: answeredMs - 1, answeredMs }));
   t.equal(longestGap(at(0, 10, 20, 820, 830), 25, 10_000), 800);
-  t.equal(longestGap(at(0, 500, 510, 910, 920), 512, 10_000), 400, 'a silence before the kill does not count');
-  t.equal(longestGap(at(0, 10, 20), 25, 10_000), null, 'nothing came after it');
+  t.equal(longestGap(at(0, 500, 510, 910, 920), 512, 10_000), 400, 'a gap before the kill does not count');
+  t.equal(longestGap(at(0, 10, 20), 25, 10_000), null, 'nothing followed the kill');
 });

@@ -1,4 +1,4 @@
-/** `quorate dashboard` and `quorate top`: the way in for a browser on this machine, and the first view on a terminal. */
+/** `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal. */
 import t from 'tap';
 import { sparkline, topText } from '../../../src/cli/watch/top.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
@@ -11,7 +11,7 @@ import { NO, Trio } from '../manager/trio.js';
 
 t.setTimeout(300_000);
 
-t.test('the doorway lets in only the browser that had its address, and outlives managers', async (t) => {
+t.test('the dashboard proxy admits only the browser that opened its link, and survives the loss of managers', async (t) => {
   const trio = await Trio.make(3, { tokens: true });
   t.teardown(() => trio.close());
   const key = readConsoleKey(trio.directoryOf(1));
@@ -32,24 +32,28 @@ t.test('the doorway lets in only the browser that had its address, and outlives 
   t.match(entered, { status: 303, headers: { location: '/' } });
   isProblem(t, await enter(once), 'tokenUnknown', /used already/);
   t.match(await enter(lasting), { status: 303 });
-  t.match(await enter(lasting), { status: 303 }, 'as often as its owner likes');
+  t.match(await enter(lasting), { status: 303 }, 'a lasting link can be used repeatedly');
   const [set = ''] = entered.headers['set-cookie'] ?? [];
   t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
   const headers = { cookie: set.split(';')[0] as string };
   isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }), 'invalidRequest', /header host/);
   isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }), 'tokenMissing', /./);
   isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }), 'tokenMissing', /./);
-  t.match(await ask(base, 'GET', '/', undefined, headers), { status: 200, text: /<title>Quorate/ }, 'the first manager in its list is none');
+  t.match(
+    await ask(base, 'GET', '/', undefined, headers),
+    { status: 200, text: /<title>Quorate/ },
+    'it works although the first address in its list is not a manager',
+  );
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   t.match(await ask(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), { status: 200 });
   await trio.stop(1);
   await trio.leads();
-  // While they elect, no manager answers for the cluster.
+  // During an election, no manager can answer.
   await until(async () => (await ask(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200, 'the task, from another manager');
   isProblem(t, await ask(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers), 'taskNotFound', /./);
 });
 
-t.test('top: what needs a person, then the fullest nodes, as many as there is room for', async (t) => {
+t.test('top shows problems first, then as many of the fullest nodes as fit', async (t) => {
   const none = Array.from({ length: 360 }, () => 0);
   const overview = {
     atMs: 0,
@@ -71,7 +75,7 @@ t.test('top: what needs a person, then the fullest nodes, as many as there is ro
   t.ok(lines.every((line) => line.length <= 80));
 });
 
-t.test('a sparkline has room, and shows what is more than nothing', async (t) => {
+t.test('a sparkline fits its width, and shows every value above zero', async (t) => {
   t.equal(sparkline([0, 1, 1000, 500], 10), ' ▁█▄');
   t.equal(sparkline([1, 1, 0, 0], 2), '█ ');
 });

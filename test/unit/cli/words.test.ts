@@ -7,14 +7,14 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 const usage = (words: RegExp) => ({ name: 'UsageError', message: words });
 const fixedId = () => 'fixed';
 
-t.test('durations have a unit, and may be put together', async (t) => {
+t.test('durations need a unit, and units can be combined', async (t) => {
   const good: Record<string, number> = { '0': 0, '250ms': 250, '30s': 30_000, '5m': 300_000, '2h': 7_200_000, '1d': 86_400_000, '1.5s': 1500, '1m30s': 90_000 };
   for (const [text, ms] of Object.entries(good)) t.equal(durationMs(text, '--timeout'), ms, text);
   for (const text of ['', '5', '-1s', '5 s', 's', '1w', '1s!', 'NaN', '1e3s'])
     t.throws(() => durationMs(text, '--timeout'), usage(/^--timeout .*30s/), JSON.stringify(text));
 });
 
-t.test('memory is given in MiB, processor time in cores', async (t) => {
+t.test('memory is given in MiB, and CPU in cores', async (t) => {
   for (const [text, miB] of Object.entries({ '512': 512, '512MiB': 512, '2GiB': 2048, '0.5GiB': 512, '1TiB': 1_048_576, '1MB': 1, '512MB': 489 }))
     t.equal(memoryMiB(text, '--memory'), miB, text);
   for (const text of ['', '-1', '5KB', '1 GiB', 'GiB', '1gib']) t.throws(() => memoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
@@ -23,7 +23,7 @@ t.test('memory is given in MiB, processor time in cores', async (t) => {
   for (const text of ['', '-3', '1.5m', '0.0001', 'two']) t.throws(() => cpuMillis(text, '--cpu'), usage(/2 or 0\.5, .*500m/), JSON.stringify(text));
 });
 
-t.test('constraints read like sentences', async (t) => {
+t.test('constraints are parsed from expressions such as "zone in a,b"', async (t) => {
   const good: Record<string, unknown> = {
     'zone in a,b': { label: 'zone', operator: 'in', values: ['a', 'b'] },
     ' zone  in  a , b ': { label: 'zone', operator: 'in', values: ['a', 'b'] },
@@ -42,7 +42,7 @@ t.test('constraints read like sentences', async (t) => {
     t.throws(() => constraint(text), usage(/'zone in a,b'/), JSON.stringify(text));
 });
 
-t.test('addresses of managers are base URLs, or HOST:PORT', async (t) => {
+t.test('manager addresses are base URLs or HOST:PORT', async (t) => {
   t.strictSame(managerAddresses('http://a:1, https://b:2/,', '--managers'), ['http://a:1', 'https://b:2']);
   t.strictSame(managerAddresses('a:1,[::1]:2', '--managers'), ['http://a:1', 'http://[::1]:2']);
   t.strictSame(
@@ -53,13 +53,13 @@ t.test('addresses of managers are base URLs, or HOST:PORT', async (t) => {
     t.throws(() => managerAddresses(text, '--managers'), usage(/127\.0\.0\.1:7101|HOST:PORT/), JSON.stringify(text));
 });
 
-t.test('NAME=VALUE keeps every further sign', async (t) => {
+t.test('NAME=VALUE is split at the first equals sign', async (t) => {
   t.strictSame(pair('A=', '--env'), ['A', '']);
   t.strictSame(pair('A=b=c', '--env'), ['A', 'b=c']);
   for (const text of ['A', '=b', '']) t.throws(() => pair(text, '--env'), usage(/NAME=VALUE/), JSON.stringify(text));
 });
 
-t.test('a task from flags', async (t) => {
+t.test('flags are turned into a task request', async (t) => {
   t.strictSame(
     taskRequest({}, ['echo', '--json'], fixedId),
     { id: 'fixed', run: { type: 'exec', argv: ['echo', '--json'] } },
@@ -136,7 +136,7 @@ t.test('a task from flags', async (t) => {
   t.throws(() => taskRequest({ priority: '1001' }, ['ls'], fixedId), usage(/-1000 to 1000/));
 });
 
-t.test('every error has one line and an exit code that means something', async (t) => {
+t.test('every error has a one-line message and a meaningful exit code', async (t) => {
   t.equal(errorLine(new QuorateError('taskNotFound', 'task x: there is none\n  ask again')), 'error [taskNotFound]: task x: there is none ask again');
   t.equal(errorLine(new UsageError('--x: no')), 'error [usage]: --x: no');
   t.equal(

@@ -1,15 +1,15 @@
-/** Flags that cannot mean what was meant are refused before the worker starts. */
+/** Invalid flags are refused before the worker starts. */
 import t from 'tap';
 import { command as worker, check } from '../../../src/cli/worker.js';
 
-/** What `quorate config check` says of a worker with these flags. */
+/** The result of `quorate config check` for a worker with these flags. */
 async function checked(...flags: string[]): Promise<string> {
   const command = worker();
   command.parseOptions(['--node', 'n', '--managers', '127.0.0.1:7101', ...flags]);
   return check(command.opts());
 }
 
-t.test('what containers may have of the machine', async (t) => {
+t.test('flags that give containers access to the host are validated', async (t) => {
   t.match(await checked('--allow', 'container', '--allow-mount', '/', '--allow-user', '1000:www-data'), /runs containers/);
   for (const [flags, error] of [
     [['--allow-mount', 'data'], /^--allow-mount data: expected an absolute path/],

@@ -5,7 +5,8 @@ import { Managers } from '../../../src/client/managers.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import { FakeCluster, refusal } from './fake-cluster.js';
-import { ManualClock, seededRandom, settle } from './manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
+import { seededRandom } from '../../seeded-random.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 
@@ -16,7 +17,7 @@ function setUp(options: { readonly managers?: readonly string[]; readonly timeou
   return { clock, cluster, client };
 }
 
-/** What became of a promise, without waiting for it. */
+/** Tracks the outcome of a promise without awaiting it. */
 function outcome<T>(promise: Promise<T>): { value: T | null; error: (Error & { code?: string }) | null; done: boolean } {
   const seen: { value: T | null; error: (Error & { code?: string }) | null; done: boolean } = { value: null, error: null, done: false };
   promise.then(
@@ -26,7 +27,7 @@ function outcome<T>(promise: Promise<T>): { value: T | null; error: (Error & { c
   return seen;
 }
 
-t.test('submit: a burst is one request in order; a few tasks go beside each other, and behind more the next ones gather', async (t) => {
+t.test('submit: a burst becomes one ordered request; a few tasks are sent concurrently, and further ones are batched', async (t) => {
   const { clock, cluster, client } = setUp();
   const first = Promise.all(['a', 'b', 'c'].map((id) => client.submit({ id, run })));
   await settle();
@@ -41,18 +42,18 @@ t.test('submit: a burst is one request in order; a few tasks go beside each othe
   t.equal(cluster.count('submitTasks'), 1);
   t.same([...cluster.tasks.keys()], ['a', 'b', 'c']);
 
-  cluster.obstacle = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'wait', 1000) : null);
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'wait', 1000) : null);
   const slow = [client.submit({ id: 'd', run })];
   await settle();
   for (const id of ['e', 'f', 'g']) slow.push(client.submit({ id, run }));
   await settle();
-  t.equal(cluster.count('submitTasks'), 3, 'one task holds up nobody');
+  t.equal(cluster.count('submitTasks'), 3, 'one task in flight does not delay the next');
   for (const id of ['h', 'i']) {
     slow.push(client.submit({ id, run }));
     await settle();
   }
-  t.equal(cluster.count('submitTasks'), 3, 'four are under way: the next ones gather');
-  cluster.obstacle = () => null;
+  t.equal(cluster.count('submitTasks'), 3, 'four are in flight, so the next ones are batched');
+  cluster.intercept = () => null;
   await clock.advance(2500);
   t.same(
     (await Promise.all(slow)).map((result) => result.id),
@@ -60,10 +61,10 @@ t.test('submit: a burst is one request in order; a few tasks go beside each othe
   );
   const bodies = cluster.calls.filter((call) => call.name === 'submitTasks').map((call) => (call.input.body as TaskRequest[]).map((task) => task.id).join(''));
   t.same(bodies.slice(0, 3), ['abc', 'd', 'efg']);
-  t.same(bodies.slice(3).sort(), ['d', 'efg', 'hi'], 'each is tried again by itself, and what has gathered is one request');
+  t.same(bodies.slice(3).sort(), ['d', 'efg', 'hi'], 'each request is retried separately, and the batch is one request');
 });
 
-t.test('submit: callers who go on at once join again', async (t) => {
+t.test('submit: callers that submit again immediately are batched again', async (t) => {
   const { cluster, client } = setUp();
   const caller = async (name: string): Promise<void> => {
     for (let at = 0; at < 20; at++) await (async () => client.submit({ id: `${name}-${at}`, run }))();
@@ -73,23 +74,23 @@ t.test('submit: callers who go on at once join again', async (t) => {
   t.ok(cluster.count('submitTasks') <= 21, `${cluster.count('submitTasks')} requests for 20 rounds of 32 callers`);
 });
 
-t.test('submit: a task without id gets one, larger each time, and keeps it over retries', async (t) => {
+t.test('submit: a task without an id gets an increasing one, and keeps it across retries', async (t) => {
   const { clock, cluster, client } = setUp();
   let lost = 0;
-  cluster.obstacle = ({ name }) => (name === 'submitTasks' && lost++ === 0 ? 'lose' : null);
+  cluster.intercept = ({ name }) => (name === 'submitTasks' && lost++ === 0 ? 'lose' : null);
   const results = Promise.all(Array.from({ length: 50 }, () => client.submit({ run })));
   await clock.advance(6000);
   const ids = (await results).map((result) => result.id);
   t.ok(
     (await results).every((result) => result.existing),
-    'the first request was carried out, the second found it',
+    'the first request created the task, and the retry found it',
   );
-  t.equal(cluster.tasks.size, 50, 'nothing twice');
+  t.equal(cluster.tasks.size, 50, 'no duplicates');
   t.same([...ids].sort(), ids);
   t.match(ids[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab]/);
 });
 
-t.test('submit: each caller has its own outcome; what spoils a request spoils only itself', async (t) => {
+t.test('submit: each caller gets its own outcome, and an invalid task does not fail the rest of its batch', async (t) => {
   const { cluster, client } = setUp();
   await client.submit({ id: 'taken', run });
   const joined = Array.from({ length: 40 }, (_, at) =>
@@ -100,7 +101,7 @@ t.test('submit: each caller has its own outcome; what spoils a request spoils on
   t.match(joined[13]?.error, { name: 'QuorateError', code: 'invalidRequest', message: /^task\.priority: expected/ });
   t.match(joined[20]?.error, { code: 'taskConflict' });
   t.equal(cluster.tasks.size, 39);
-  t.ok(cluster.count('submitTasks') < 15, `halving took ${cluster.count('submitTasks')} requests`);
+  t.ok(cluster.count('submitTasks') < 15, `bisecting took ${cluster.count('submitTasks')} requests`);
 
   const many = client.submitMany([
     { id: 'm1', run },
@@ -119,7 +120,7 @@ t.test('submit: each caller has its own outcome; what spoils a request spoils on
       { id: 'm3', error: null },
     ],
   });
-  t.ok(cluster.tasks.has('m1') && cluster.tasks.has('m3'), 'the others were taken');
+  t.ok(cluster.tasks.has('m1') && cluster.tasks.has('m3'), 'the others were accepted');
   t.same(await client.submitMany([]), []);
   for (const [given, kind] of [
     [null, 'null'],
@@ -135,7 +136,7 @@ t.test('submit: each caller has its own outcome; what spoils a request spoils on
   await t.rejects(client.submitMany(null as never), { code: 'invalidRequest', message: 'tasks: expected an array, got null' });
 });
 
-t.test('submitMany: requests of at most 1000 tasks and 4 MiB, in order', async (t) => {
+t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', async (t) => {
   const { cluster, client } = setUp();
   const results = await client.submitMany(Array.from({ length: 2500 }, (_, at) => ({ id: `t${at}`, run })));
   t.equal(results.length, 2500);
@@ -159,17 +160,17 @@ t.test('submitMany: requests of at most 1000 tasks and 4 MiB, in order', async (
   );
   const circle: unknown[] = [];
   for (let at = 0; at < 10; at++) circle.push(circle);
-  t.ok(roughBytes(circle) < 10 << 20, 'a circle is counted no further than the limit');
+  t.ok(roughBytes(circle) < 10 << 20, 'a circular value is measured only up to the limit');
 });
 
-t.test('failover: the leader is killed, the next call is answered some ten milliseconds after the new one is there', async (t) => {
+t.test('failover: after the leader is killed, a call is answered within tens of milliseconds of the election', async (t) => {
   for (const seed of [1, 2, 3, 4, 5]) {
     const clock = new ManualClock();
     const cluster = new FakeCluster(clock);
     const client = new QuorateClient({ managers: cluster.addresses, call: cluster.port(), clock, random: seededRandom(seed) });
     await client.submit({ id: 'before', run });
     cluster.kill('http://m1:1');
-    // The others go on naming the dead leader for a while.
+    // The others keep naming the dead leader for a while.
     cluster.leader = 'http://m1:1';
     const during = outcome(client.submit({ id: 'during', run }));
     const reading = outcome(client.getTask('before'));
@@ -177,18 +178,22 @@ t.test('failover: the leader is killed, the next call is answered some ten milli
     cluster.leader = null;
     await clock.advance(500);
     t.notOk(during.done);
-    t.ok(cluster.count('getLeader') < 300, `${cluster.count('getLeader')} questions in 900 ms`);
+    t.ok(cluster.count('getLeader') < 300, `${cluster.count('getLeader')} leader lookups in 900 ms`);
     cluster.elect('http://m3:1');
     const tookMs = await clock.until(() => during.done && reading.done, 'the submit is answered', 1000);
     t.match(during.value, { id: 'during', error: null });
     t.match(reading.value, { id: 'before' });
     t.ok(tookMs <= 40, `${tookMs} ms after the election`);
-    t.equal(cluster.calls.filter((call) => call.address === 'http://m1:1' && call.name === 'submitTasks').length <= 4, true, 'the dead one is left alone');
+    t.equal(
+      cluster.calls.filter((call) => call.address === 'http://m1:1' && call.name === 'submitTasks').length <= 4,
+      true,
+      'the dead leader is rarely retried',
+    );
     await client.close();
   }
 });
 
-t.test('failover: a half-open connection to a dead leader does not hold the call', async (t) => {
+t.test('failover: a half-open connection to a dead leader does not block the call', async (t) => {
   const { clock, cluster, client } = setUp({ attemptMs: 5000 });
   await client.submit({ id: 'before', run });
   cluster.frozen.add('http://m1:1');
@@ -196,11 +201,11 @@ t.test('failover: a half-open connection to a dead leader does not hold the call
   await clock.advance(600);
   cluster.elect('http://m2:1');
   const tookMs = await clock.until(() => during.done, 'answered', 4000);
-  t.ok(tookMs < 1200, `${tookMs} ms, though an attempt has 5000`);
+  t.ok(tookMs < 1200, `${tookMs} ms, although one try may take 5000 ms`);
   t.match(during.value, { existing: false });
 });
 
-t.test('the whole cluster is away: the error names what was tried, within the limit', async (t) => {
+t.test('when the whole cluster is down, a call fails within its time limit and lists what was tried', async (t) => {
   const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
   for (const address of cluster.addresses) cluster.down.add(address);
   const submitted = outcome(client.submit({ id: 'x', run }));
@@ -209,63 +214,63 @@ t.test('the whole cluster is away: the error names what was tried, within the li
   t.match(submitted.error, { code: 'noLeader', message: /POST \/v1\/tasks.*3000 ms.*http:\/\/m1:1.*ECONNREFUSED.*m2.*m3.*majority/ });
 
   cluster.down.clear();
-  cluster.obstacle = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'full', 100) : null);
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'full', 100) : null);
   const shed = outcome(client.submit({ id: 'x', run }));
   await clock.until(() => shed.done, 'gives up', 10_000);
   t.match(shed.error, { code: 'overloaded' });
 
-  cluster.obstacle = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
   const unknown = outcome(client.submit({ id: 'y', run }));
   await clock.until(() => unknown.done, 'gives up', 10_000);
   t.match(unknown.error, { code: 'outcomeUnknown', message: /may have been carried out/ });
   const read = outcome(client.getTask('y'));
   await clock.until(() => read.done, 'read', 1000);
-  t.match(read.value, { id: 'y' }, 'it was');
+  t.match(read.value, { id: 'y' }, 'the task had been created');
 
-  cluster.obstacle = () => 'hang';
+  cluster.intercept = () => 'hang';
   const hung = outcome(client.getTask('y'));
   await clock.until(() => hung.done, 'gives up', 10_000);
-  t.match(hung.error, { code: 'noLeader' }, 'a read changes nothing, so nothing is unknown');
+  t.match(hung.error, { code: 'noLeader' }, 'a read changes nothing, so its outcome is never unknown');
 });
 
-t.test('what a manager refuses for good is not repeated', async (t) => {
+t.test('a permanent refusal is not retried', async (t) => {
   const { cluster, client } = setUp();
   await t.rejects(client.getTask('nobody'), { code: 'taskNotFound' });
   t.equal(cluster.count('getTask'), 1);
-  cluster.obstacle = ({ name }) => (name === 'listTasks' ? refusal('internal', 'broken') : null);
+  cluster.intercept = ({ name }) => (name === 'listTasks' ? refusal('internal', 'broken') : null);
   await t.rejects(client.listTasks(), { code: 'internal', message: 'broken' });
   t.equal(cluster.count('listTasks'), 1);
 });
 
-t.test('cancel and removeNode whose first answer was lost', async (t) => {
+t.test('cancel and removeNode succeed when their first answer was lost', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submit({ id: 'a', run });
   let times = 0;
-  cluster.obstacle = ({ name }) => (name === 'cancelTask' && times++ === 0 ? 'lose' : null);
+  cluster.intercept = ({ name }) => (name === 'cancelTask' && times++ === 0 ? 'lose' : null);
   const cancelled = outcome(client.cancel('a', 'because'));
   await clock.until(() => cancelled.done, 'cancelled');
   t.match(cancelled.value, { state: 'cancelled' });
   await t.rejects(client.cancel('a'), { code: 'taskFinished' });
   cluster.nodes.set('n', { id: 'n', incarnation: 'i', session: 1, capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, assigned: new Map(), stops: new Set() });
   times = 0;
-  cluster.obstacle = ({ name }) => (name === 'removeNode' && times++ === 0 ? 'lose' : null);
+  cluster.intercept = ({ name }) => (name === 'removeNode' && times++ === 0 ? 'lose' : null);
   const removed = outcome(client.removeNode('n'));
   await clock.until(() => removed.done, 'removed');
   t.equal(removed.error, null);
   await t.rejects(client.removeNode('n'), { code: 'nodeNotFound' });
 });
 
-t.test('a leader that is removed may take the answer with it', async (t) => {
+t.test('removing the leader succeeds even if its answer is lost', async (t) => {
   const { clock, cluster, client } = setUp();
   let times = 0;
-  cluster.obstacle = ({ name }) => (name !== 'removeManager' ? null : times++ === 0 ? 'lose' : refusal('managerNotFound', 'no manager is called m1'));
+  cluster.intercept = ({ name }) => (name !== 'removeManager' ? null : times++ === 0 ? 'lose' : refusal('managerNotFound', 'no manager is called m1'));
   const removed = outcome(client.removeManager('m1'));
   await clock.until(() => removed.done, 'removed');
   t.equal(removed.error, null);
-  await t.rejects(client.removeManager('m1'), { code: 'managerNotFound' }, 'nobody was ever asked to take it out');
+  await t.rejects(client.removeManager('m1'), { code: 'managerNotFound' }, 'without an earlier try, an unknown manager is an error');
 });
 
-t.test('waitFor: until finished, over a failover; its limit and its signal', async (t) => {
+t.test('waitFor: waits across a failover until the task finishes, and respects its timeout and signal', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submit({ id: 'a', run });
   const task = cluster.tasks.get('a');
@@ -290,7 +295,7 @@ t.test('waitFor: until finished, over a failover; its limit and its signal', asy
   await t.rejects(client.waitFor('nobody'), { code: 'taskNotFound' });
 });
 
-t.test('waitFor: more waiters than polls take turns', async (t) => {
+t.test('waitFor: waiters take turns when they outnumber the long polls', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submitMany(Array.from({ length: 450 }, (_, at) => ({ id: `t${at}`, run })));
   const waiters = Array.from({ length: 450 }, (_, at) => outcome(client.waitFor(`t${at}`, { timeoutMs: 60_000 })));
@@ -305,7 +310,7 @@ t.test('waitFor: more waiters than polls take turns', async (t) => {
   t.equal(cluster.polling, 0);
 });
 
-t.test('waitFor: who stands in line for a poll keeps its limit and its signal, and one signal for many waits is no leak', async (t) => {
+t.test('waitFor: a queued waiter keeps its timeout and signal, and a shared signal leaks no listeners', async (t) => {
   const warnings: Error[] = [];
   const onWarning = (warning: Error) => warnings.push(warning);
   process.on('warning', onWarning);
@@ -333,14 +338,14 @@ t.test('waitFor: who stands in line for a poll keeps its limit and its signal, a
   t.equal(cluster.polling, 0);
   const after = outcome(client.waitFor('a'));
   await settle();
-  t.equal(cluster.polling, 1, 'no turn was lost');
+  t.equal(cluster.polling, 1, 'no poll slot was leaked');
   await client.cancel('a');
   await clock.advance(100);
   t.match(after.value, { state: 'cancelled' });
   t.same(warnings, []);
 });
 
-t.test('cluster(): the leader is asked, also when leadership has left a manager that goes on', async (t) => {
+t.test('cluster() asks the current leader, even if the previous one is still running', async (t) => {
   const { cluster, client } = setUp();
   await client.submit({ id: 'a', run });
   t.match(await client.cluster(), { role: 'leader', serverId: 1 });
@@ -349,7 +354,7 @@ t.test('cluster(): the leader is asked, also when leadership has left a manager 
   t.match(await client.cluster(), { role: 'leader', serverId: 2 });
 });
 
-t.test('leader() and cluster() without a leader; one address is enough to learn the others', async (t) => {
+t.test('leader() and cluster() work without a leader, and one address is enough to discover the others', async (t) => {
   const { clock, cluster, client } = setUp({ managers: ['http://m1:1/'] });
   await client.submit({ id: 'a', run });
   await client.getTask('a');
@@ -365,7 +370,7 @@ t.test('leader() and cluster() without a leader; one address is enough to learn 
   await t.rejects(client.clusterOf('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
 });
 
-t.test('close: what waits is told, and nothing goes on', async (t) => {
+t.test('close: rejects pending calls and stops all activity', async (t) => {
   const { clock, cluster, client } = setUp();
   cluster.elect(null);
   const submitted = outcome(client.submit({ id: 'a', run }));
@@ -383,7 +388,7 @@ t.test('close: what waits is told, and nothing goes on', async (t) => {
   t.equal(clock.pending, 0);
 });
 
-t.test('managers: terms decide whom to believe, and a new cluster is believed in the end', async (t) => {
+t.test('managers: the leader with the newest term is used, and a new cluster is accepted eventually', async (t) => {
   const clock = new ManualClock();
   const cluster = new FakeCluster(clock);
   const managers = new Managers({ addresses: cluster.addresses, call: cluster.port(), clock, random: seededRandom(3) });
@@ -399,7 +404,7 @@ t.test('managers: terms decide whom to believe, and a new cluster is believed in
   t.equal(await managers.find(1000), 'http://m1:1');
   cluster.elect('http://m2:1');
   await managers.check();
-  t.equal(managers.target, 'http://m2:1', 'a newer term moves it');
+  t.equal(managers.target, 'http://m2:1', 'a newer term changes the target');
   cluster.term = 3;
   cluster.leader = 'http://m3:1';
   await managers.check();
@@ -418,7 +423,7 @@ t.test('managers: terms decide whom to believe, and a new cluster is believed in
   t.match(managers.summary(), /m1:1: knows no leader in term 4; .*m3:1/);
 });
 
-t.test('a frozen manager does not slow the search among the others', async (t) => {
+t.test('a frozen manager does not slow down the search for the leader', async (t) => {
   const { clock, cluster, client } = setUp();
   cluster.frozen.add('http://m1:1');
   cluster.leader = null;
@@ -429,9 +434,9 @@ t.test('a frozen manager does not slow the search among the others', async (t) =
   t.ok(tookMs <= 40, `${tookMs} ms`);
 });
 
-t.test("joiner: outcomes that do not match their tasks are nobody's outcome", async (t) => {
+t.test('joiner: outcomes that do not match their tasks are given to no caller', async (t) => {
   const { clock, cluster } = setUp();
-  cluster.obstacle = ({ name }) => (name === 'submitTasks' ? { kind: 'ok', answer: { results: [] } as never } : null);
+  cluster.intercept = ({ name }) => (name === 'submitTasks' ? { kind: 'ok', answer: { results: [] } as never } : null);
   const managers = new Managers({ addresses: cluster.addresses, call: cluster.port(), clock, random: seededRandom(3) });
   const joiner = new SubmitBatcher({ caller: { call: cluster.port(), managers, clock, random: seededRandom(4) }, timeoutMs: 1000, attemptMs: 1000 });
   const seen: unknown[] = [];
@@ -441,10 +446,10 @@ t.test("joiner: outcomes that do not match their tasks are nobody's outcome", as
   t.ok(seen[0] instanceof QuorateError && seen[0].code === 'internal');
 });
 
-t.test('a client keeps the cluster that it has met: no other is taken for it, nor an era that is over; a newer era is', async (t) => {
+t.test('a client stays with its cluster: it refuses other clusters and older eras, and accepts a newer era', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submit({ id: 'a', run });
-  // The old leader comes back from a disk of the era before, and says that it leads.
+  // The old leader restarts from a disk of the previous era, and claims to lead.
   cluster.cluster = { id: 'fake', era: '2.b' };
   cluster.kill('http://m1:1');
   cluster.elect('http://m2:1');
@@ -456,20 +461,20 @@ t.test('a client keeps the cluster that it has met: no other is taken for it, no
     { id: 'fake', era: '2.c' },
   ]) {
     for (const address of cluster.addresses) cluster.strangers.set(address, era);
-    cluster.obstacle = ({ name }) => (name === 'submitTasks' ? refusal('noLeader', 'moved') : null);
+    cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('noLeader', 'moved') : null);
     const lost = outcome(client.submit({ id: `${era.id}-${era.era}`, run }));
     await clock.until(() => lost.done, 'it gives up', 60_000);
     t.match(lost.error, { code: 'noLeader', message: new RegExp(`belongs to cluster ${era.id} in era ${era.era}, not to fake in era 2.b`) });
-    cluster.obstacle = () => null;
+    cluster.intercept = () => null;
     cluster.strangers.clear();
   }
 });
 
-t.test('what no second try mends ends an operation at once, unless another manager answers', async (t) => {
+t.test('an error that a retry cannot fix ends the operation at once, unless another manager answers', async (t) => {
   const { clock, cluster, client } = setUp();
   const lasting = problem('certificateForeign', 'it is of another cluster');
   const foreign = new Set(cluster.addresses);
-  cluster.obstacle = ({ address }) => (foreign.has(address) ? { kind: 'unreachable', sent: false, reason: lasting.detail, lasting } : null);
+  cluster.intercept = ({ address }) => (foreign.has(address) ? { kind: 'unreachable', sent: false, reason: lasting.detail, lasting } : null);
   cluster.down.add('http://m3:1');
   const tasks: readonly (() => Promise<unknown>)[] = [() => client.submit({ id: 'a', run }), () => client.getTask('a', { consistency: 'stale' })];
   for (const ask of tasks) {
@@ -486,10 +491,10 @@ t.test('what no second try mends ends an operation at once, unless another manag
   t.equal(taken.error, null);
 });
 
-t.test('the last real reason is told, not that of a try for which no time was left', async (t) => {
+t.test('the error gives the last real cause, not the timeout of a try that had no time left', async (t) => {
   const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
   cluster.elect(null);
-  cluster.obstacle = () => (clock.nowMs() < startedMs + 2900 ? { kind: 'unreachable', sent: false, reason: 'connect ECONNREFUSED' } : 'hang');
+  cluster.intercept = () => (clock.nowMs() < startedMs + 2900 ? { kind: 'unreachable', sent: false, reason: 'connect ECONNREFUSED' } : 'hang');
   const startedMs = clock.nowMs();
   const asked = outcome(client.cancel('a'));
   await clock.until(() => asked.done, 'it gives up', 10_000);

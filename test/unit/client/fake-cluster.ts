@@ -39,12 +39,10 @@ export interface Call {
   readonly name: string;
   readonly input: { readonly params: unknown; readonly query: unknown; readonly body: unknown };
 }
-/** What a test puts in the way of a call: a result instead, 'hang' (no answer), 'lose' (carried out, the answer lost), or null (let it pass). */
-export type Obstacle = (call: Call) => CallResult<RouteName> | 'hang' | 'lose' | null;
+/** How a test intercepts a call: a replacement result, 'hang' (no answer), 'lose' (executed, but the answer is lost), or null (no interference). */
+export type Interceptor = (call: Call) => CallResult<RouteName> | 'hang' | 'lose' | null;
 
-/**
- * Three managers with one memory: what clients and workers need of a cluster, and switches for everything that goes wrong. Not Raft: the test says who leads.
- */
+/** Three fake managers with shared state and fault injection, for tests of clients and workers. There is no Raft: the test chooses the leader. */
 export class FakeCluster {
   readonly addresses = ['http://m1:1', 'http://m2:1', 'http://m3:1'];
   readonly tasks = new Map<string, FakeTask>();
@@ -54,7 +52,7 @@ export class FakeCluster {
   readonly accepted: Item[] = [];
   readonly down = new Set<string>();
   readonly frozen = new Set<string>();
-  obstacle: Obstacle = () => null;
+  intercept: Interceptor = () => null;
   leader: string | null = 'http://m1:1';
   term = 1;
   revision = 10;
@@ -64,7 +62,7 @@ export class FakeCluster {
   heartbeatMs = 1500;
   leaseMs = 6000;
   epoch = 0;
-  /** Calls of getTask that are held. */
+  /** The number of open getTask long polls. */
   polling = 0;
   private sessions = 0;
   private streams: Stream[] = [];
@@ -83,7 +81,7 @@ export class FakeCluster {
     this.term++;
   }
 
-  /** kill -9: its connections are reset, nobody leads. */
+  /** Simulates kill -9: the manager's connections are reset, and it no longer leads. */
   kill(address: string): void {
     this.down.add(address);
     if (this.leader === address) this.leader = null;
@@ -156,12 +154,12 @@ export class FakeCluster {
   ): Promise<CallResult<Name>> {
     const call: Call = { address, name, input };
     this.calls.push(call);
-    // One turn for the way there.
+    // The request takes one event loop turn to arrive.
     await new Promise<void>((resolve) => setImmediate(resolve));
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
-    const obstacle = this.frozen.has(address) ? 'hang' : this.obstacle(call);
-    if (obstacle === 'lose') this.serve(address, name, input);
-    if (obstacle === 'hang' || obstacle === 'lose') {
+    const intercept = this.frozen.has(address) ? 'hang' : this.intercept(call);
+    if (intercept === 'lose') this.serve(address, name, input);
+    if (intercept === 'hang' || intercept === 'lose') {
       return new Promise((resolve) => {
         const timer = this.clock.after(options.timeoutMs, () => resolve({ kind: 'unreachable', sent: true, reason: 'no answer' }));
         options.signal?.addEventListener('abort', () => {
@@ -170,7 +168,7 @@ export class FakeCluster {
         });
       });
     }
-    if (obstacle !== null) return obstacle as CallResult<Name>;
+    if (intercept !== null) return intercept as CallResult<Name>;
     if (name === 'getTask') {
       const stay = await this.poll(address, input as CallInput<'getTask'>, options);
       if (stay !== null) return stay;
@@ -212,7 +210,7 @@ export class FakeCluster {
         term: this.term,
         cluster: this.clusterOf(address),
       });
-    // Every manager passes calls on.
+    // Every manager forwards calls to the leader.
     if (this.leader === null || this.down.has(this.leader)) return refuse('noLeader', `manager at ${address} knows no leader`);
     switch (name) {
       case 'submitTasks': {
@@ -331,8 +329,8 @@ export class FakeCluster {
     await new Promise<void>((resolve) => setImmediate(resolve));
     if (options.signal.aborted) return { kind: 'unreachable', sent: false, reason: 'aborted' };
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
-    const obstacle = this.obstacle({ address, name: 'watchAssignments', input });
-    if (obstacle !== null && typeof obstacle === 'object' && obstacle.kind !== 'ok') return obstacle;
+    const intercept = this.intercept({ address, name: 'watchAssignments', input });
+    if (intercept !== null && typeof intercept === 'object' && intercept.kind !== 'ok') return intercept;
     if (this.leader !== address) return { kind: 'refused', problem: problem('noLeader', address) };
     const node = this.nodes.get(input.params.id);
     if (node === undefined) return { kind: 'refused', problem: problem('nodeNotFound', input.params.id) };

@@ -8,11 +8,11 @@ import { LineSplitter } from '../../../src/client/lines.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { freePort } from '../manager/shell-kit.js';
-import { ManualClock } from './manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
 
 t.setTimeout(300_000);
 
-/** Ends a wait that will never end; no test is decided by it on a slow machine. */
+/** Only guards against hangs. It is long enough for a slow machine. */
 const PATIENCE_MS = 90_000;
 
 type Serve = (request: IncomingMessage, response: ServerResponse, body: string) => void;
@@ -45,7 +45,7 @@ const open = (t: Test, options: Parameters<typeof createHttpCall>[0] = {}) => {
   t.teardown(() => call.close());
   return call;
 };
-/** Both transports promise the same. */
+/** Both transports have the same contract. */
 const TRANSPORTS = { 'kept connections': createHttpCall, 'brief calls': createBriefCall };
 const openAs = (t: Test, create: (typeof TRANSPORTS)[keyof typeof TRANSPORTS], options: Parameters<typeof createBriefCall>[0] = {}) => {
   const call = create({ connectTimeoutMs: PATIENCE_MS, ...options });
@@ -65,7 +65,7 @@ async function condition(what: string, holds: () => boolean, withinMs = PATIENCE
   }
 }
 
-t.test('the address of a call comes from the route table, encoded', async (t) => {
+t.test('the URL of a call is built from the route table, and encoded', async (t) => {
   t.equal(targetOf('getTask', { params: { id: 'a/b ?#é' }, query: { waitMs: 5, consistency: undefined } }), '/v1/tasks/a%2Fb%20%3F%23%C3%A9?waitMs=5');
   t.equal(targetOf('cancelTask', { params: { id: 'x' }, query: {} }), '/v1/tasks/x/cancel');
   t.equal(targetOf('watchAssignments', { params: { id: 'n' }, query: { session: 3 } }), '/v1/nodes/n/assignments?session=3');
@@ -73,7 +73,7 @@ t.test('the address of a call comes from the route table, encoded', async (t) =>
   t.equal(targetOf('submitTasks', { params: {}, query: {} }), '/v1/tasks');
 });
 
-t.test('what no address can hold is refused at once, and nobody is blamed for it', async (t) => {
+t.test('input that cannot be put in a URL is refused at once, and no manager is blamed', async (t) => {
   const call = open(t);
   const input = { params: { id: 'a\ud800' }, query: {}, body: null };
   const refused = { kind: 'refused', problem: { code: 'invalidRequest', detail: /^GET \/v1\/tasks\/:id: .*half of a surrogate pair/ } };
@@ -81,7 +81,7 @@ t.test('what no address can hold is refused at once, and nobody is blamed for it
 });
 
 for (const [transport, create] of Object.entries(TRANSPORTS)) {
-  t.test(`${transport}: method, headers and body reach the server; its answer comes back`, async (t) => {
+  t.test(`${transport}: method, headers and body reach the server, and its answer is returned`, async (t) => {
     const seen: unknown[] = [];
     const { address } = await listen(t, (request, response, body) => {
       seen.push([request.method, request.url, request.headers['content-type'], request.headers['x-quorate-forwarded'], body]);
@@ -106,7 +106,7 @@ for (const [transport, create] of Object.entries(TRANSPORTS)) {
     ]);
   });
 
-  t.test(`${transport}: a refusal is a problem; whatever else answers there is told as what it is`, async (t) => {
+  t.test(`${transport}: a refusal is returned as a problem, and any other answer is described`, async (t) => {
     const answers: [number, string, string][] = [
       [429, 'application/problem+json; charset=utf-8', JSON.stringify(problem('overloaded', 'full', 70))],
       [502, 'text/html', '<html>bad gateway</html>'],
@@ -137,7 +137,7 @@ for (const [transport, create] of Object.entries(TRANSPORTS)) {
     t.match(bad, { kind: 'refused', problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ } });
   });
 
-  t.test(`${transport}: unreachable tells whether the request may have arrived`, async (t) => {
+  t.test(`${transport}: an unreachable result says whether the request may have arrived`, async (t) => {
     const call = openAs(t, create);
     t.match(await call.call(`http://127.0.0.1:${await freePort()}`, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
       kind: 'unreachable',
@@ -159,7 +159,7 @@ for (const [transport, create] of Object.entries(TRANSPORTS)) {
     const late = openAs(t, create, { clock }).call(address, 'getLeader', leaderInput, { timeoutMs: 200 });
     await condition('received', () => received === 2);
     await clock.advance(200);
-    t.match(await late, { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ }, 'the deadline of a call is its own');
+    t.match(await late, { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ }, 'each call has its own deadline');
 
     const aborter = new AbortController();
     const aborted = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal });
@@ -168,7 +168,7 @@ for (const [transport, create] of Object.entries(TRANSPORTS)) {
     t.match(await aborted, { kind: 'unreachable', sent: true, reason: 'aborted' });
     t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal }), { kind: 'unreachable', sent: false });
 
-    // kill -9 of a manager resets its sockets: whoever waits there hears at once.
+    // kill -9 resets a manager's sockets, so waiting callers notice at once.
     const waiting = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
     await condition('received', () => received === 4);
     server.closeAllConnections();
@@ -178,7 +178,7 @@ for (const [transport, create] of Object.entries(TRANSPORTS)) {
   });
 }
 
-t.test('brief calls: connections are kept; one that does not come about is given up, and so is what is given up before it', async (t) => {
+t.test('brief calls: connections are reused, and connecting ends on a timeout or an abort', async (t) => {
   let connections = 0;
   const { address, server } = await listen(t, (_request, response) => json(response, 200, {}));
   server.on('connection', () => connections++);
@@ -186,7 +186,7 @@ t.test('brief calls: connections are kept; one that does not come about is given
   for (let at = 0; at < 3; at++) t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
   t.equal(connections, 1);
 
-  // Takes connections and says nothing: with TLS, none comes about.
+  // Accepts connections and stays silent, so a TLS handshake never completes.
   const clock = new ManualClock();
   const mute = createTcpServer(() => {});
   await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve));
@@ -201,7 +201,7 @@ t.test('brief calls: connections are kept; one that does not come about is given
   t.match(await asked, { kind: 'unreachable', sent: false, reason: /no connection within 100 ms/ });
 });
 
-t.test('connections are bounded and kept; what is given up while it stands in line costs nobody a connection', async (t) => {
+t.test('connections are limited and reused, and aborting a queued call closes none', async (t) => {
   const held: ServerResponse[] = [];
   let connections = 0;
   let hold = true;
@@ -219,7 +219,7 @@ t.test('connections are bounded and kept; what is given up while it stands in li
     { kind: 'unreachable', sent: false },
   ]);
   const queued = Array.from({ length: 20 }, () => post(PATIENCE_MS));
-  // Waiting calls have connections of their own.
+  // Long polls use separate connections.
   const poll = call.call(address, 'getTask', { params: { id: 'x' }, query: { waitMs: 1000 }, body: null }, { timeoutMs: PATIENCE_MS });
   await condition('the waiting call arrives beside the full pool', () => held.length === 5);
   hold = false;
@@ -228,7 +228,7 @@ t.test('connections are bounded and kept; what is given up while it stands in li
   t.equal(connections, 5);
 });
 
-t.test('watch: lines in order, whole whatever the chunks, until the stream ends', async (t) => {
+t.test('watch: yields whole lines in order, however they are chunked, until the stream ends', async (t) => {
   const lines: AssignmentLine[] = [
     { type: 'set', term: 1, revision: 5, assignments: [], stop: [] },
     {
@@ -279,7 +279,7 @@ t.test('watch: lines in order, whole whatever the chunks, until the stream ends'
   t.same(seen, lines);
 });
 
-t.test('watch: refused, unreachable, silent, aborted, left, spoilt', async (t) => {
+t.test('watch: handles refusal, an unreachable server, silence, abort, early exit and invalid data', async (t) => {
   const came: (string | null)[] = [];
   const { address, sockets } = await listen(t, (request, response) => {
     const session = new URL(request.url as string, 'http://x').searchParams.get('session');
@@ -313,8 +313,8 @@ t.test('watch: refused, unreachable, silent, aborted, left, spoilt', async (t) =
   await condition('a line is read', () => count === 1);
   await clock.advance(300);
   t.equal(await silent, 1, 'silence ends it');
-  t.equal(await read(await watch(4)), 1, 'so does what is no JSON');
-  t.equal(await read(await watch(5)), 1, 'and a line without end');
+  t.equal(await read(await watch(4)), 1, 'invalid JSON ends it');
+  t.equal(await read(await watch(5)), 1, 'an overlong line ends it');
   const aborter = new AbortController();
   const opened = await watch(3, aborter.signal);
   aborter.abort();
@@ -327,7 +327,7 @@ t.test('watch: refused, unreachable, silent, aborted, left, spoilt', async (t) =
   t.equal(await read(last), 1);
 });
 
-t.test('watch: a reader that does not read stops the sender, not the memory', async (t) => {
+t.test('watch: a stalled reader causes back pressure instead of buffering', async (t) => {
   let written = 0;
   const { address } = await listen(t, (_request, response) => {
     response.writeHead(200);
@@ -354,20 +354,20 @@ t.test('watch: a reader that does not read stops the sender, not the memory', as
   if (opened.kind !== 'ok') throw new Error('not opened');
   let before = -1;
   let still = 0;
-  await condition('the sender stands still', () => {
+  await condition('the sender is blocked', () => {
     still = written === before && written > 0 ? still + 1 : 0;
     before = written;
     return still === 50;
   });
-  // Longer than the silence that would end it.
+  // Longer than the silence timeout.
   await clock.advance(2000);
-  t.ok(written < 32 << 20, `${written} bytes were taken while nobody read`);
+  t.ok(written < 32 << 20, `${written} bytes were accepted while the reader stalled`);
   let count = 0;
   for await (const _ of opened.lines) count++;
-  t.ok(count > 8000, `and a slow reader is no silence: ${count} lines in the end`);
+  t.ok(count > 8000, `a slow reader does not trigger the silence timeout: ${count} lines in total`);
 });
 
-t.test('line splitter', async (t) => {
+t.test('the line splitter joins chunks, skips empty lines and limits the line length', async (t) => {
   const splitter = new LineSplitter(16);
   const seen: unknown[] = [];
   splitter.push(Buffer.from('1\n\n[2,'), (line) => seen.push(line));

@@ -1,4 +1,4 @@
-/** Bytes of log entries and of state records, and back. */
+/** Encoding and decoding of log entries and state records. */
 import t from 'tap';
 import { takeChanges } from '../../../src/cluster/state/changes.js';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
@@ -32,7 +32,7 @@ const NASTY = [
   '\u007f',
 ];
 
-t.test('a block comes back as it was, strange texts included', async (t) => {
+t.test('a block round-trips, including unusual strings', async (t) => {
   const env = Object.fromEntries(NASTY.map((value, i) => [i === 11 ? '__proto__' : `V${i}`, value]));
   const input = JSON.parse(JSON.stringify(NASTY).replace(/^/, '{"__proto__":{"x":1},"constructor":null,"list":').replace(/$/, '}')) as Json;
   const result = {
@@ -107,7 +107,7 @@ t.test('a block comes back as it was, strange texts included', async (t) => {
   const block: Block = { atMs: 1_700_000_000_123, commands };
   const bytes = encodeBlock(block);
   t.equal(bytes[0], 11);
-  t.strictSame(JSON.stringify(decodeBlock(bytes)), JSON.stringify(block), 'the order of keys included');
+  t.strictSame(JSON.stringify(decodeBlock(bytes)), JSON.stringify(block), 'including the order of keys');
   t.same(decodeBlock(encodeBlock({ atMs: 0, commands: [] })), { atMs: 0, commands: [] });
 
   const { state, apply } = bare();
@@ -131,7 +131,7 @@ t.test('a block comes back as it was, strange texts included', async (t) => {
   t.same(checked.sort(), ['a', 'b', 'c', 'd']);
 });
 
-/** Each asks for one thing that is not as usual. */
+/** Each sets one option to a non-default value. */
 const UNUSUAL: readonly Partial<SpecRequest>[] = [
   { priority: 1 },
   { resources: { cpuMillis: 1 } },
@@ -153,7 +153,7 @@ const UNUSUAL: readonly Partial<SpecRequest>[] = [
   { graceMs: 5001 },
 ];
 
-t.test('what is as usual takes one character, and what is not says its name', async (t) => {
+t.test('default options are encoded in one character, and other options by name', async (t) => {
   const { state, apply } = bare();
   const odd: Partial<SpecRequest>[] = [{}, ...UNUSUAL];
   const plain = {
@@ -182,7 +182,7 @@ t.test('what is as usual takes one character, and what is not says its name', as
   const sizeOf = (command: Command) => encodeBlock({ atMs: 5, commands: [command] }).length;
   t.ok(
     submits.slice(1).every((command) => sizeOf(command) > sizeOf(submits[0] as Command) + 8),
-    'only the first is as usual',
+    'only the first has all the defaults',
   );
 
   // One of each ends with each result; one stays without any.
@@ -206,7 +206,7 @@ t.test('what is as usual takes one character, and what is not says its name', as
   t.equal(seen, odd.length + results.length);
 });
 
-t.test('what a caller without types leaves out is null in the log, never a hole', async (t) => {
+t.test('a field that an untyped caller omits is written to the log as null', async (t) => {
   const loose = { type: 'report', nodeId: 'n', session: 1, items: [{ taskId: 'a', epoch: 1, state: 'failed', result: {} }] } as unknown as Command;
   t.same(decodeBlock(encodeBlock({ atMs: 1, commands: [loose] })).commands[0], {
     type: 'report',
@@ -235,7 +235,7 @@ t.test('what a caller without types leaves out is null in the log, never a hole'
   });
 });
 
-t.test('what could not be written again does not get into the log', async (t) => {
+t.test('a value that could not be encoded again is kept out of the log', async (t) => {
   let deep: Json = null;
   for (let i = 0; i < 200_000; i++) deep = [deep];
   t.match(jsonProblem(deep), /nests deeper than 128 levels/);
@@ -253,7 +253,7 @@ t.test('what could not be written again does not get into the log', async (t) =>
   t.throws(() => encodeBlock(block(report({ exitCode: Number.NaN }))), { code });
 });
 
-t.test('bytes of another version, of a newer command, or damaged ones are refused', async (t) => {
+t.test('decoding refuses another format version, an unknown command and damaged bytes', async (t) => {
   const codeOf = (work: () => unknown) => {
     try {
       work();
@@ -301,10 +301,10 @@ t.test('bytes of another version, of a newer command, or damaged ones are refuse
   t.throws(() => new Restore().add('x/a', good), { code: 'invariant' });
 });
 
-/** Without what a state adds to it, in the order of the records. */
+/** Without the fields that the state adds, in record order. */
 const taskOf = (entry: Task): Task => tasksInPack(encodeAlivePack([entry]))[0] as Task;
 
-t.test('inputs stand behind the JSON as they are: any text, any order, next to tasks without', async (t) => {
+t.test('inputs are stored verbatim after the JSON, for any text and order, and mixed with tasks without input', async (t) => {
   const inputs: Json[] = [null, '', '\t', 'a\tb\nc\u0000\u007f', '\ud800 alone', 'äöü 漢字 🚀', { 'k\t"': ['\\', 1e-7] }, 'x'.repeat(70_000), []];
   const commands = inputs.flatMap((input, at) => [
     submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
@@ -321,7 +321,7 @@ t.test('inputs stand behind the JSON as they are: any text, any order, next to t
   t.same(JSON.stringify(tasksInPack(encodeAlivePack(tasks)).map(({ spec }) => spec)), JSON.stringify(tasks.map(({ spec }) => spec)));
 });
 
-t.test('a block or a record that ends too soon, or goes on too long, is never taken for another', async (t) => {
+t.test('a truncated or overlong block or record is never decoded as a valid one', async (t) => {
   const commands = [
     submit('a', { run: handler }),
     submit('b', { run: { type: 'exec', argv: ['true'] } }),
@@ -346,7 +346,7 @@ t.test('a block or a record that ends too soon, or goes on too long, is never ta
     t.throws(() => tasksInPack(lines.subarray(0, length)), { code: 'damaged' }, `${length} of ${lines.length}`);
 });
 
-t.test('submits come back from a block as they were, whatever they ask for and whoever stands beside them', async (t) => {
+t.test('submits round-trip in a block, with any options and any neighbours', async (t) => {
   const odd: Partial<SpecRequest>[] = [{ run: { type: 'handler', name: 'other', input: 1 } }, { run: { type: 'exec', argv: ['true'] } }, ...UNUSUAL];
   const blockOf = (commands: Command[]): Block => ({ atMs: 7, commands });
   const comesBack = (commands: Command[], what: string) => {
@@ -370,7 +370,7 @@ t.test('submits come back from a block as they were, whatever they ask for and w
     t.throws(() => decodeBlock(grouped.subarray(0, length)), { code: 'damaged' }, `${length} of ${grouped.length}`);
 });
 
-t.test('tasks that never ran share what they have in common in their pack: one run for each block they came with', async (t) => {
+t.test('tasks that never ran share their common fields in a pack, with one run per block', async (t) => {
   const { state, apply } = bare();
   apply(submit('a', { run: handler }), submit('b', { run: handler }), submit('c', { run: handler, priority: 3 }));
   apply(submit('d', { run: handler }), submit('e', { run: handler }));
@@ -389,7 +389,7 @@ t.test('tasks that never ran share what they have in common in their pack: one r
   t.equal(tasksInPack(encodeAlivePack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision, 2);
   const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
   t.same(runsIn(gap), [2, 1, 1]);
-  t.equal(back(gap), views(gap), 'a place that is missing');
+  t.equal(back(gap), views(gap), 'a pack with a gap');
   const apart = [tasks[0], tasks[4]] as Task[];
   t.same(runsIn(apart), [1, 1]);
   t.equal(back(apart), views(apart));
@@ -398,7 +398,7 @@ t.test('tasks that never ran share what they have in common in their pack: one r
     tasks.map((task) => (task.spec.id === 'e' ? { ...task, spec: { ...task.spec, id: taskId('e\te') } } : task)),
     tasks.map((task) => (task.spec.id === 'e' ? { ...task, spec: { ...task.spec, run: { type: 'exec' as const, argv: ['x'], env: {}, cwd: null } } } : task)),
   ]) {
-    t.equal(encodeAlivePack(mixed).indexOf(10) > 0, true, 'one of them is not: as lines');
+    t.equal(encodeAlivePack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
     t.equal(back(mixed), views(mixed));
     t.same(
       aliveIds(encodeAlivePack(mixed)),
@@ -407,7 +407,7 @@ t.test('tasks that never ran share what they have in common in their pack: one r
   }
 });
 
-t.test('a task that never ran, and one that ended well at its first try, are written short; whatever differs is kept', async (t) => {
+t.test('tasks that never ran or succeeded on the first attempt have a short encoding that loses nothing', async (t) => {
   const { state, apply } = bare();
   apply(submit('a', { run: handler }), register('n', {}));
   const fresh = taskOf(peekTask(state, taskId('a')) as Task);

@@ -1,4 +1,4 @@
-/** Delays and deadlines: everything happens at the time of a block, on each replica alike, however often it is started anew. */
+/** Delays and deadlines take effect at the time of a block, identically on every replica and across restarts. */
 import t from 'tap';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
 import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
@@ -8,7 +8,7 @@ import { bare, Cluster, register, submit } from './kit.js';
 
 const tick = { type: 'tick' } as const;
 
-t.test('delay: counted from the submit, so the same submit again is the same task', async (t) => {
+t.test('delay: counts from the submit, and a repeated submit is the same task', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { delay: 1000 });
@@ -22,7 +22,7 @@ t.test('delay: counted from the submit, so the same submit again is the same tas
   t.equal(nextDueMs(c.state), c.atMs + 1000, 'a second attempt waits for its backoff only');
 });
 
-t.test('startBefore: what has not begun fails, what has begun may be tried again later', async (t) => {
+t.test('startBefore: a task that has not started fails, and one that has may be retried later', async (t) => {
   const c = new Cluster();
   const startBefore = c.atMs + 100;
   c.register('n', { capacity: { slots: 1 } });
@@ -42,7 +42,7 @@ t.test('startBefore: what has not begun fails, what has begun may be tried again
   t.equal(nextDueMs(c.state), null);
 });
 
-t.test('a task that has begun in time is tried again later, also if its worker only said how the first attempt ended', async (t) => {
+t.test('a task that started in time is retried, even if its worker reported only the end of the first attempt', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { startBefore: c.atMs + 100, backoffMs: 200 });
@@ -53,7 +53,7 @@ t.test('a task that has begun in time is tried again later, also if its worker o
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('startBefore: an attempt that was given away and never began does not count as begun', async (t) => {
+t.test('startBefore: an attempt that was assigned but never ran does not count as a start', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { startBefore: c.atMs + 100 });
@@ -62,11 +62,11 @@ t.test('startBefore: an attempt that was given away and never began does not cou
   t.equal(c.stateOf('a'), 'assigned', 'its worker may be starting it');
   c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' }, 'ok');
   c.register('m');
-  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('m') }] }, 'assigned').epochs, [0], 'nobody takes it any more');
+  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('m') }] }, 'assigned').epochs, [0], 'it can no longer be assigned');
   t.match(c.task('a'), { state: 'failed', result: { error: /^startBefore/ } });
 });
 
-t.test('endBefore: whatever it does then, it fails, and its worker stops it', async (t) => {
+t.test('endBefore: at the deadline the task fails in any state, and its worker stops it', async (t) => {
   const c = new Cluster();
   const endBefore = c.atMs + 100;
   c.register('n', { capacity: { slots: 2 } });
@@ -82,17 +82,17 @@ t.test('endBefore: whatever it does then, it fails, and its worker stops it', as
     attempts: [{ end: 'timedOut', reason: /^endBefore: it had not ended/ }],
     result: { error: /^endBefore/ },
   });
-  t.equal(c.stateOf('unwanted'), 'cancelled', 'as was asked for');
+  t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
   t.match(c.task('waits'), { state: 'failed', result: { error: /^endBefore/ } });
   t.match(
     c.events.filter(({ type }) => type === 'stop'),
     [{ taskId: 'runs', reason: 'superseded' }, { taskId: 'unwanted' }],
   );
-  t.equal(c.reportAs('n', c.node('n').session, 'runs', epoch, 'succeeded'), 'superseded', 'it came too late');
+  t.equal(c.reportAs('n', c.node('n').session, 'runs', epoch, 'succeeded'), 'superseded', 'the report came too late');
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
 });
 
-t.test('a success that comes at the very time of the deadline is too late, one before it counts', async (t) => {
+t.test('a success exactly at the deadline is too late, and an earlier one counts', async (t) => {
   const c = new Cluster();
   c.register('n');
   for (const id of ['in-time', 'late']) c.submit(id, { endBefore: c.atMs + 100 });
@@ -104,7 +104,7 @@ t.test('a success that comes at the very time of the deadline is too late, one b
   t.same([c.stateOf('in-time'), c.stateOf('late')], ['succeeded', 'failed']);
 });
 
-t.test('thousands that are over at once end in portions, and none of them is placed meanwhile', async (t) => {
+t.test('thousands of tasks that expire together fail in batches, and none is placed meanwhile', async (t) => {
   const { state, apply } = bare(10);
   const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startBefore: 3 }));
   apply(register('n', { capacity: { slots: 10_000 } }), ...submits);
@@ -118,7 +118,7 @@ t.test('thousands that are over at once end in portions, and none of them is pla
   t.equal(nextDueMs(state), null);
 });
 
-t.test('more tasks that come due at once than one block moves: the next one goes on, and nobody has to know', async (t) => {
+t.test('when more tasks become due than one block handles, the next block continues', async (t) => {
   const { state, apply } = bare();
   const many = 2 * RELEASED_PER_BLOCK_MAX + 5;
   apply(...Array.from({ length: many }, (_, at) => submit(`t${at}`, { delay: 1 })), register('n', {}));
@@ -128,6 +128,6 @@ t.test('more tasks that come due at once than one block moves: the next one goes
   t.equal(nextDueMs(state), 2, 'a tick is due at once');
   const last = taskId(`t${many - 1}`);
   t.match(apply({ type: 'assign', pairs: [{ taskId: last, nodeId: nodeId('n') }] }), { outcomes: [{ epochs: [1] }] });
-  t.equal(state.queues.delayed.items.length, 4, 'it had not been moved, and is placed all the same');
+  t.equal(state.queues.delayed.items.length, 4, 'it can be assigned before it has been moved');
   checkInvariants(state);
 });

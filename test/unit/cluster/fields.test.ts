@@ -1,6 +1,6 @@
 /**
- * A field stands in one table (words/model.ts), and nothing else has to know it. So this file puts a field into each table that no code has ever heard of, loads the
- * rest of the cluster behind it, and looks for it wherever a task, an attempt, a result and a node go.
+ * A field is declared in one table (words/model.ts) and nowhere else. This file adds a new field to each table, then loads the rest of src/cluster, and
+ * checks that the field appears wherever tasks, attempts, results and nodes do.
  */
 import t from 'tap';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
@@ -8,18 +8,18 @@ import { BLANK_SPEC, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_RESULT, NODE_OFFER, R
 
 for (const table of [TASK_OPTIONS, RUN_OPTIONS, NEW_TASK, NEW_ATTEMPT, NO_RESULT, NODE_OFFER, BLANK_SPEC, BLANK_TASK]) Object.assign(table, { probe: 'usual' });
 
-// Only now: some of them copy the tables when they are loaded.
+// Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, register, submit } = await import('./kit.js');
 const { markTask } = await import('../../../src/cluster/state/changes.js');
 const { taskForUpdate } = await import('../../../src/cluster/state/alive.js');
 const { nodeId, taskId } = await import('../../../src/cluster/words/ids.js');
 const { assignmentOf, findTask, nodeView, taskView } = await import('../../../src/cluster/rules/views.js');
 
-/** Without a type: nothing that takes options has heard of it. */
+/** Untyped, because no options type knows the field. */
 const OWN: object = { probe: 'own' };
 const USUAL = { probe: 'usual' };
 
-t.test('a field that only its table knows reaches every replica, every record and every view', async (t) => {
+t.test('a field added only to its table reaches every replica, record and view', async (t) => {
   const c = new Cluster();
   const replicas = { leader: c.leader, follower: c.follower, restarted: c.restarted };
   const everywhere = (what: (replica: typeof c.leader) => unknown, expected: object): void => {
@@ -27,7 +27,7 @@ t.test('a field that only its table knows reaches every replica, every record an
   };
   const task = (id: string) => (replica: typeof c.leader) => findTask(replica.state, taskId(id), replica.finished);
 
-  // Options: as one of many that are alike but for it, alone, and of a program.
+  // Task options: among tasks that differ only in this field, alone, and on a program.
   c.apply(submit('usual'), submit('a', OWN), submit('b', OWN), submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }));
   everywhere(task('usual'), { spec: USUAL });
   for (const id of ['a', 'b', 'exec']) everywhere(task(id), { spec: OWN });
@@ -35,12 +35,12 @@ t.test('a field that only its table knows reaches every replica, every record an
   c.one(submit('a'), 'taskConflict');
   c.one(submit('usual', OWN), 'taskConflict');
 
-  // What a worker says of its node.
+  // Fields that a worker registers for its node.
   c.one({ ...register('n', {}), ...OWN } as ReturnType<typeof register>, 'registered');
   c.one(register('m', { capacity: { slots: 0 } }), 'registered');
   everywhere((replica) => ['n', 'm'].map((id) => nodeView(replica.state.nodes.get(nodeId(id)) as NodeEntry)), [OWN, USUAL]);
 
-  // What becomes of a task and of its attempt. No command sets these fields, so the test does, in each state alike.
+  // Status fields of a task and its attempt. No command sets them, so the test sets them in every replica.
   c.place();
   for (const { state } of Object.values(replicas)) {
     const entry = taskForUpdate(state, taskId('a')) as TaskEntry;
@@ -55,7 +55,7 @@ t.test('a field that only its table knows reaches every replica, every record an
   t.match(assignmentOf(c.task('a')), OWN);
   t.match(assignmentOf(c.task('usual')), USUAL);
 
-  // What an attempt leaves behind. One finishes as most do, one has a field that is not as usual.
+  // Result fields: one attempt finishes with the defaults, and one with another value.
   for (const id of ['a', 'b', 'usual']) c.report(id, 'running');
   c.report('a', 'succeeded', OWN);
   c.report('b', 'succeeded');
@@ -64,7 +64,7 @@ t.test('a field that only its table knows reaches every replica, every record an
   t.match(taskView(c.task('a')), { result: OWN });
 });
 
-t.test('options of a long backlog, which is folded', async (t) => {
+t.test('an added option survives in a long, folded backlog', async (t) => {
   const c = new Cluster();
   c.apply(...Array.from({ length: 40 }, (_, at) => submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) })));
   c.register('n', { capacity: { slots: 40 } });

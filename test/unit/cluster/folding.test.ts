@@ -1,4 +1,4 @@
-/** A backlog that is held as its records: nobody may be able to tell, whatever happens to the tasks in it. */
+/** A folded backlog is kept in memory as encoded records. Folding must never change behaviour. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
@@ -23,12 +23,12 @@ const many = (from: number, to: number, request: (n: number) => Parameters<typeo
 const ids = (n: number): TaskId[] => Array.from({ length: n }, (_, at) => taskId(`t${at}`));
 const large = { type: 'handler', name: 'work', input: 'x'.repeat(3000) } as const;
 
-t.test('what waits far enough behind is folded, as its pack fills; what may be placed soon is not', async (t) => {
+t.test('tasks far back in the queue are folded when their pack is full, and those near the front are not', async (t) => {
   const { state, apply } = bare(40);
   apply(...many(0, 40));
   t.equal(foldedPacks(state), 0, 'no more than 40 wait');
   apply(...many(40, 46));
-  t.equal(foldedPacks(state), 0, 'the pack of the last ones may still grow');
+  t.equal(foldedPacks(state), 0, 'the last pack may still grow');
   apply(...many(46, 80));
   t.same(
     [...state.packs.values()].map(({ first, folded }) => [first, folded !== null]),
@@ -45,7 +45,7 @@ t.test('what waits far enough behind is folded, as its pack fills; what may be p
   checkInvariants(state);
 });
 
-t.test('who looks finds a folded task as it is, and leaves it folded', async (t) => {
+t.test('reading a folded task returns it unchanged, and leaves it folded', async (t) => {
   const { state, apply } = bare(0);
   const request = { run: { type: 'handler', name: 'digest', input: { of: ['ü', 1, null] } }, priority: 3, attemptsMax: 7 } as const;
   apply(...many(0, 20), submit('u', request), ...many(20, 60));
@@ -57,13 +57,13 @@ t.test('who looks finds a folded task as it is, and leaves it folded', async (t)
   for (const id of [...ids(60), taskId('u')])
     t.same(taskView(findTask(state, id, none) as Task), taskView(findTask(plain.state, id, none) as Task), `${id} looks the same`);
   t.equal(findTask(state, taskId('t60'), none), null);
-  t.equal(longestWaitSinceMs(state.queues, state.paused), longestWaitSinceMs(plain.state.queues, plain.state.paused), 'the first in line may be folded');
+  t.equal(longestWaitSinceMs(state.queues, state.paused), longestWaitSinceMs(plain.state.queues, plain.state.paused), 'the head of the queue may be folded');
   t.same(new Set([...everyTask(state)].map(({ spec }) => spec.id)), new Set([...ids(60), taskId('u')]));
   t.equal([...everyTask(state)].length, 61, 'each once');
   t.equal(foldedPacks(state), folded, 'nothing was unfolded');
 });
 
-t.test('a plan looks at folded tasks and changes nothing', async (t) => {
+t.test('planning reads folded tasks without changing the state', async (t) => {
   const request = (n: number) => ({ priority: n % 3 });
   const { state, apply } = bare(0);
   const plain = bare(Number.POSITIVE_INFINITY);
@@ -76,7 +76,7 @@ t.test('a plan looks at folded tasks and changes nothing', async (t) => {
   t.equal(foldedPacks(state), folded);
 });
 
-t.test('a submit that is sent again meets a folded task: the same one, or a conflict', async (t) => {
+t.test('a repeated submit of a folded task finds the same task, or a conflict', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 32));
   t.equal(foldedPacks(state), 2);
@@ -89,7 +89,7 @@ t.test('a submit that is sent again meets a folded task: the same one, or a conf
   t.equal(state.tasks.size, 32);
 });
 
-t.test('a cancel unfolds one pack; what is left of it is folded again when it is written', async (t) => {
+t.test('a cancel unfolds one pack, and the rest of the pack is folded again when it is written', async (t) => {
   const replica = new Replica(0);
   replica.apply({ atMs: 1, commands: many(0, 64) }, 1);
   t.equal(foldedPacks(replica.state), 4);
@@ -97,19 +97,19 @@ t.test('a cancel unfolds one pack; what is left of it is folded again when it is
   t.equal(foldedPacks(replica.state), 3);
   replica.take();
   replica.durable();
-  t.equal(foldedPacks(replica.state), 4, 'fifteen of them');
+  t.equal(foldedPacks(replica.state), 4, 'the remaining fifteen are folded again');
   const left = replica.state.packs.get(16)?.folded?.record;
-  t.equal(left?.buffer.byteLength, left?.byteLength, 'what is left of a pack keeps nothing else in memory, however long it waits');
+  t.equal(left?.buffer.byteLength, left?.byteLength, 'the rest of a pack retains no other memory');
   checkInvariants(replica.state);
-  const stored = replica.picture();
+  const stored = replica.dump();
   replica.restart();
-  t.equal(replica.picture(), stored);
+  t.equal(replica.dump(), stored);
   t.equal(foldedPacks(replica.state), 4);
   t.equal(peekTask(replica.state, taskId('t20')), undefined);
   t.equal(replica.state.tasks.size, 63);
 });
 
-t.test('what a start reads is folded at once, and keeps nothing larger alive', async (t) => {
+t.test('tasks loaded at startup are folded at once, and retain no larger buffer', async (t) => {
   const source = new Replica(0);
   source.apply({ atMs: 1, commands: many(0, 64) }, 1);
   source.take();
@@ -128,7 +128,7 @@ t.test('what a start reads is folded at once, and keeps nothing larger alive', a
   t.equal(state.tasks.size, 64);
 });
 
-t.test('explain counts who stands before a folded task', async (t) => {
+t.test('explain counts the tasks ahead of a folded task', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 100));
   const said = explain(state, peekTask(state, taskId('t70')) as Task);
@@ -140,7 +140,7 @@ t.test('explain counts who stands before a folded task', async (t) => {
   checkInvariants(state);
 });
 
-t.test('a pack of many priorities and needs is folded piece by piece, and its tasks come back to their places', async (t) => {
+t.test('a pack with mixed priorities and requirements is folded in parts, and its tasks keep their queue positions', async (t) => {
   const mixed = (n: number) => ({ priority: [0, 5, -3][n % 3] as number, resources: { slots: 1 + (n % 2) }, ...(n % 7 === 0 ? { run: large } : {}) });
   const states = [0, Number.POSITIVE_INFINITY].map((behind) => {
     const { state, apply } = bare(behind);
@@ -160,7 +160,7 @@ t.test('a pack of many priorities and needs is folded piece by piece, and its ta
   }
 });
 
-t.test('two tasks with one hash, in one pack and in two: each is found as itself', async (t) => {
+t.test('two tasks with the same hash are both found, in one pack or in two', async (t) => {
   const seen = new Map<number, TaskId>();
   const alike: TaskId[] = [];
   for (let at = 0; alike.length < 4; at++) {
@@ -183,7 +183,7 @@ t.test('two tasks with one hash, in one pack and in two: each is found as itself
   checkInvariants(state);
 });
 
-/** What happens next, in words that the state of the moment turns into a command. */
+/** An abstract step, which is turned into a command that fits the current state. */
 const step = fc.oneof(
   { weight: 5, arbitrary: fc.record({ do: fc.constant('submit' as const), count: fc.integer({ min: 1, max: 40 }), kind: fc.nat(5) }) },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('place' as const), pairs: fc.integer({ min: 1, max: 30 }) }) },
@@ -207,7 +207,7 @@ const KINDS: Parameters<typeof submit>[1][] = [
   { constraints: [{ label: 'zone', operator: 'exists' }], run: { type: 'exec', argv: ['true'] } },
 ];
 
-t.test('random backlogs: replicas that fold at different lengths stay the same in all they say', async (t) => {
+t.test('random backlogs: replicas with different folding thresholds behave identically', async (t) => {
   let most = 0;
   const lengths = [Number.POSITIVE_INFINITY, 0, 5, 60];
   const run = (steps: readonly Step[]): void => {
@@ -247,7 +247,7 @@ t.test('random backlogs: replicas that fold at different lengths stay the same i
         const id = taskId(`t${now.pick % Math.max(1, next)}`);
         const said = replicas.map(({ state, finished }) => {
           const task = findTask(state, id, finished);
-          // Not the summary: where a task stands that came back is told otherwise after a restart.
+          // The summary is not compared: it describes the position of a requeued task differently after a restart.
           return task === null ? null : { ...explain(state, task), summary: '' };
         });
         for (const other of said) assert.deepEqual(other, said[0], 'the same explanation');
@@ -260,10 +260,10 @@ t.test('random backlogs: replicas that fold at different lengths stay the same i
         }
       }
       for (const replica of replicas) checkInvariants(replica.state);
-      // Whole states that differ go on doing so, and a picture of one costs more than all else here.
+      // States that diverge stay different, and comparing whole states is the most expensive step here.
       if (at % 5 === 0 || at === steps.length - 1) {
-        const picture = plain.picture();
-        for (const replica of replicas) assert.equal(replica.picture(), picture, 'the same state');
+        const dump = plain.dump();
+        for (const replica of replicas) assert.equal(replica.dump(), dump, 'the same state');
       }
       assert.equal(foldedPacks(plain.state), 0);
       most = Math.max(most, foldedPacks((replicas[1] as Replica).state));
@@ -273,10 +273,10 @@ t.test('random backlogs: replicas that fold at different lengths stay the same i
   t.ok(most > 10, `${most} packs were folded at once`);
 });
 
-t.test('the queue behind a folded head goes on when the head is taken, from either end', async (t) => {
+t.test('the queue stays intact when its folded head is removed, from either end', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 4 * ALIVE_PACK_TASKS));
-  // From the last to the first, then none is left.
+  // Cancel all tasks, from last to first.
   for (const id of ids(4 * ALIVE_PACK_TASKS).reverse()) {
     apply({ type: 'cancel', taskId: id, reason: '' });
     checkInvariants(state);

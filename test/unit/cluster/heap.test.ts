@@ -7,7 +7,7 @@ interface Item {
   index: number;
 }
 
-t.test('beside a sorted list: random pushes, removals anywhere, and a first that changes', async (t) => {
+t.test('the heap agrees with a sorted list under random pushes, removals and updates of the top', async (t) => {
   const step = fc.oneof(
     fc.record({ do: fc.constant('push' as const), key: fc.nat(20) }),
     fc.record({ do: fc.constant('remove' as const), at: fc.nat() }),

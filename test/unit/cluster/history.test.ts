@@ -1,4 +1,4 @@
-/** The record of changes: who did what to which thing, what it never holds, and how much of it is kept. */
+/** The record of changes: what it contains, what it never contains, and how much of it is kept. */
 import t from 'tap';
 import { ChangeReader } from '../../../src/cluster/format/change-reader.js';
 import { changesKey, PEOPLE_PREFIX, RECORD_PREFIX } from '../../../src/cluster/format/records.js';
@@ -17,7 +17,7 @@ const recordOf = ({ leader }: Cluster): string[] => changesIn(leader.state.histo
 
 const token = { id: 'k1', role: 'submit', name: 'ci', hash: 'x', madeAtMs: 1, endsAtMs: null } as const;
 
-t.test('each change says who did what to which thing, and what it was before', async (t) => {
+t.test('each change records the actor, the action, the object and its previous state', async (t) => {
   const cluster = new Cluster();
   cluster.submit('a', { attemptsMax: 2, backoffMs: 0 });
   cluster.apply(submit('b'), { ...submit('c'), task: { ...(submit('c') as Extract<Command, { type: 'submit' }>).task, submittedBy: 'ci' } } as Command);
@@ -57,11 +57,11 @@ t.test('each change says who did what to which thing, and what it was before', a
   t.same(
     changesIn(history.people, cluster.leader.finished).map(lineOf),
     recordOf(cluster).filter((line) => /alice|root/.test(line)),
-    'what people did stands in a record of its own, in the same places',
+    'changes by people are also in a separate record, at the same positions',
   );
 });
 
-t.test('a retry, a pause, a key that replaces and a deadline are in it under their own names', async (t) => {
+t.test('retries, pauses, replacements by key and deadlines are recorded under their own names', async (t) => {
   const cluster = new Cluster();
   cluster.submit('a', { attemptsMax: 1 });
   cluster.register('n');
@@ -88,7 +88,7 @@ t.test('a retry, a pause, a key that replaces and a deadline are in it under the
   ]);
 });
 
-t.test('no input, no output and no value of env is in it', async (t) => {
+t.test('the record contains no inputs, outputs or env values', async (t) => {
   const cluster = new Cluster();
   cluster.register('n');
   cluster.submit('a', { run: { ...handler, input: { card: 'SECRET-1' } } });
@@ -104,13 +104,13 @@ t.test('no input, no output and no value of env is in it', async (t) => {
   for (const [key, value] of packs) t.notMatch(Buffer.from(value).toString('latin1'), /SECRET/, key);
 });
 
-/** Some 200 bytes of changes a call. PERF: it does not look at everything that is alive. */
+/** Produces about 200 bytes of changes per call. PERF: it does not scan the alive tasks. */
 const busy = (replica: Replica, index: number, atMs: number): void => {
   const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
   applyBlock(replica.state, { atMs, commands }, revision(index), replica.finished);
 };
 
-t.test('what is too old or too much is forgotten, pack by pack; what people did stays', async (t) => {
+t.test('changes beyond the age or size limit are dropped pack by pack, but changes by people are kept', async (t) => {
   for (const kept of [
     { ageMs: 1e12, bytesMax: 20_000 },
     { ageMs: 500, bytesMax: 1e12 },
@@ -127,12 +127,12 @@ t.test('what is too old or too much is forgotten, pack by pack; what people did 
     }
     const { all, people } = replica.state.history;
     const packs = [...replica.records.keys()].filter((key) => key.startsWith(RECORD_PREFIX));
-    t.ok(packs.length > 3 && packs.length <= all.last - all.first + 1, `what was forgotten is deleted: ${packs.length} packs`);
+    t.ok(packs.length > 3 && packs.length <= all.last - all.first + 1, `dropped packs are deleted: ${packs.length} packs`);
     t.ok(all.first > 10, `${all.first}`);
     t.equal(packs.reduce((sum, key) => sum + (replica.records.get(key) as Uint8Array).length, 0) <= all.bytes, true);
     const changes = changesIn(all, replica.finished);
     const first = changes[0] as Change;
-    t.ok(all.begin.revision < first.revision, 'the record begins behind what was forgotten');
+    t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
     t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
     if (kept.bytesMax < 1e12) t.ok(all.bytes < kept.bytesMax + 20_000, `${all.bytes}`);
     else t.ok(first.atMs > 1500 - kept.ageMs - 400 && first.atMs <= 1500 - kept.ageMs, `${first.atMs}`);
@@ -140,7 +140,7 @@ t.test('what is too old or too much is forgotten, pack by pack; what people did 
   }
 });
 
-t.test('a reader that stands where the record was cut is told so, and one behind it goes on', async (t) => {
+t.test('a reader in the dropped part of the record is told so, and a reader after it continues', async (t) => {
   const replica = new Replica();
   replica.state = newState(undefined, { ageMs: 1e12, bytesMax: 10_000 });
   const { all } = replica.state.history;
@@ -163,12 +163,12 @@ t.test('a reader that stands where the record was cut is told so, and one behind
   go(() => all.first > 1);
   t.ok(lost.isLost);
   const edge = new ChangeTail(all, all.begin, {}, replica.finished);
-  t.notOk(edge.isLost, 'where the rest begins nothing is missing');
+  t.notOk(edge.isLost, 'a reader at the new beginning has missed nothing');
   const [change] = edge.next(1);
   t.equal(change?.revision, all.begin.revision + 1);
 });
 
-t.test('readers at the end are given the same objects; one that stops in the middle of a pack goes on there, however late', async (t) => {
+t.test('readers at the end share the same objects, and one that stops inside a pack can resume there later', async (t) => {
   const replica = new Replica();
   const { all } = replica.state.history;
   const begin = { revision: 0, place: 0 };
@@ -192,7 +192,7 @@ t.test('readers at the end are given the same objects; one that stops in the mid
   t.same(late, read);
 });
 
-t.test('a search looks at no pack that does not name what is searched', async (t) => {
+t.test('a search skips packs that do not mention the search term', async (t) => {
   const replica = new Replica();
   for (let index = 1; index < 400; index++) {
     busy(replica, index, index);
@@ -209,7 +209,7 @@ t.test('a search looks at no pack that does not name what is searched', async (t
   t.equal(changesIn(all, replica.finished, { types: ['node', 'task.pending'] }).length, 399 * 8);
 });
 
-t.test('a state of a cluster that is older than its record begins it where it stands', async (t) => {
+t.test('a state from before the record of changes existed starts the record at its current revision', async (t) => {
   const replica = new Replica();
   busy(replica, 7, 7);
   replica.take();
@@ -219,7 +219,7 @@ t.test('a state of a cluster that is older than its record begins it where it st
   t.same(restore.finish().history.all.begin, { revision: 8, place: 0 });
 });
 
-t.test('a pack that is damaged is no change', async (t) => {
+t.test('reading a damaged pack throws', async (t) => {
   const replica = new Replica();
   busy(replica, 1, 1);
   replica.take();

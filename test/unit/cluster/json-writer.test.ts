@@ -1,4 +1,4 @@
-/** What the writer puts down is what JSON.stringify would say, byte for byte. */
+/** The JSON writer produces the same bytes as JSON.stringify. */
 import fc from 'fast-check';
 import t from 'tap';
 import { JsonWriter } from '../../../src/cluster/format/json-writer.js';
@@ -13,7 +13,7 @@ const same = (actual: string, value: unknown): void => {
   if (actual !== expected) throw new Error(`${actual} is not ${expected}`);
 };
 
-t.test('texts', async (t) => {
+t.test('strings are written as by JSON.stringify', async (t) => {
   const units = fc.oneof(
     fc.string(),
     fc.string({ unit: 'grapheme' }),
@@ -51,7 +51,7 @@ t.test('texts', async (t) => {
   );
 });
 
-t.test('numbers', async (t) => {
+t.test('numbers are written as by JSON.stringify', async (t) => {
   const around = Array.from({ length: 16 }, (_, zeros) => 10 ** zeros).flatMap((ten) => [ten - 1, ten, ten + 1]);
   for (const value of [
     0,
@@ -95,7 +95,7 @@ t.test('numbers', async (t) => {
   );
 });
 
-t.test('values, and beginning anew after an error or something large', async (t) => {
+t.test('values are written as by JSON.stringify, and the writer is reusable after an error or a large value', async (t) => {
   fc.assert(
     fc.property(fc.jsonValue(), (value) =>
       same(
@@ -125,5 +125,5 @@ t.test('values, and beginning anew after an error or something large', async (t)
   writer.reset();
   writer.raw('[1]');
   t.equal(Buffer.from(writer.copy()).toString(), '[1]');
-  t.equal(first[5], 120, 'a copy is its own');
+  t.equal(first[5], 120, 'a copy is not overwritten');
 });

@@ -16,7 +16,7 @@ import { type Applied, type ClusterEvent, type ClusterState, type FinishedLookup
 import { findTask, specFromRequest } from '../../../src/cluster/rules/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
 
-/** A state with the records it wrote: what a manager has, without log, disk and network. */
+/** A cluster state and the records it has written: a manager without log, disk or network. */
 export class Replica {
   readonly #foldBehind: number | undefined;
   state: ClusterState;
@@ -37,12 +37,12 @@ export class Replica {
     return applied;
   }
 
-  /** A write begins: nothing of it can be read yet. */
+  /** Starts a write. Its records cannot be read yet. */
   take(): void {
     this.#writes.push(takeChanges(this.state));
   }
 
-  /** The oldest write ends. */
+  /** Completes the oldest write. */
   durable(): void {
     const write = this.#writes.shift();
     if (write === undefined) return;
@@ -53,7 +53,7 @@ export class Replica {
     changesDurable(this.state, write.mark);
   }
 
-  /** Everything written, then a new process. */
+  /** Writes everything, then restores the state from the records. */
   restart(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
@@ -66,8 +66,8 @@ export class Replica {
     checkInvariants(this.state);
   }
 
-  /** Everything that the state says, finished tasks included, as text. Writes and reads nothing. */
-  picture(): string {
+  /** The whole state as text, including finished tasks. Has no side effects. */
+  dump(): string {
     const text = liveRecords(this.state).map(({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`);
     const ids = new Set<TaskId>([...this.state.finished.unread.values()].flatMap((pack) => pack.ids));
     for (const [key, value] of this.records)
@@ -81,7 +81,7 @@ export class Replica {
   }
 }
 
-/** All of a record of changes, read in small steps. */
+/** Reads a whole record of changes, in small steps. */
 export function changesIn(log: ChangeLog, lookup: FinishedLookup, filter: ChangeFilter = {}): Change[] {
   const tail = new ChangeTail(log, log.begin, filter, lookup);
   const changes: Change[] = [];
@@ -92,7 +92,7 @@ export function changesIn(log: ChangeLog, lookup: FinishedLookup, filter: Change
   return changes;
 }
 
-/** One state, and records that only the caller fills. */
+/** A single state, with records that only the caller fills. */
 export const bare = (foldBehind?: number) => {
   const state = newState(foldBehind);
   let index = 0;
@@ -105,7 +105,7 @@ export const bare = (foldBehind?: number) => {
   return { state, records, apply };
 };
 
-/** The same under a time that the caller gives. */
+/** A single state, for which the caller gives the time of each block. */
 export const bareAt = () => {
   const state = newState();
   let index = 0;
@@ -118,8 +118,8 @@ export const bareAt = () => {
 };
 
 /**
- * Tells a story to three replicas: one that applies what it was given and writes seldom, a follower that reads it from the log, and one that is
- * started anew after every block. The last two fold what waits (folding.ts), the first nothing. They have to agree at every step.
+ * Applies commands to three replicas, which must agree after every step: a leader, a follower that decodes each block from bytes, and a replica that restarts
+ * after every block. The last two fold waiting tasks (folding.ts); the leader does not.
  */
 export class Cluster {
   static readonly codes = new Set<Outcome['code']>();
@@ -143,9 +143,9 @@ export class Cluster {
       assert.deepEqual(replica.apply(decodeBlock(bytes), this.index), { outcomes, events }, 'every replica comes to the same outcomes and events');
     }
     this.restarted.restart();
-    const picture = this.leader.picture();
-    assert.equal(this.follower.picture(), picture, 'a follower has the same state');
-    assert.equal(this.restarted.picture(), picture, 'a restarted replica has the same state');
+    const dump = this.leader.dump();
+    assert.equal(this.follower.dump(), dump, 'a follower has the same state');
+    assert.equal(this.restarted.dump(), dump, 'a restarted replica has the same state');
     this.events = events;
     for (const { code } of outcomes) Cluster.codes.add(code);
     return outcomes;
@@ -170,18 +170,18 @@ export class Cluster {
     return this.one(register(id, options), 'registered');
   }
 
-  /** Plans, and does it. */
+  /** Makes a plan and applies it. Returns the node of each placed task. */
   place(pairsMax = 1000): Record<string, string> {
     const pairs = plan(this.state, pairsMax);
     const { epochs } = this.one({ type: 'assign', pairs }, 'assigned');
     assert.ok(
       epochs.every((given) => given > 0),
-      'a fresh plan fits',
+      'a new plan fits',
     );
     return Object.fromEntries(pairs.map((pair) => [pair.taskId, pair.nodeId]));
   }
 
-  /** From the node that holds the attempt, under the current session and epoch. */
+  /** Reports as the node that holds the attempt, with the current session and epoch. */
   report(id: string, state: ReportItem['state'], result: Partial<AttemptResult> = {}): string {
     const task = this.task(id);
     const node = this.state.nodes.get(task.nodeId ?? nodeId(''));
@@ -206,7 +206,7 @@ export class Cluster {
     return node;
   }
 
-  /** pending, assigned ... in short. */
+  /** The state of a task, such as 'pending'. */
   stateOf(id: string): string {
     return this.task(id).state;
   }

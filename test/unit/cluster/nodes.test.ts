@@ -1,4 +1,4 @@
-/** Stories of nodes: registration, draining, loss, return, removal. */
+/** The life cycle of nodes: registration, draining, loss, return and removal. */
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { nodeId, session } from '../../../src/cluster/words/ids.js';
@@ -9,7 +9,7 @@ const drain = (id: string, draining = true): Command => ({ type: 'setDraining', 
 const lose = (id: string, of: number): Command => ({ type: 'loseNode', nodeId: nodeId(id), session: session(of), reason: 'silent for 6000 ms' });
 const remove = (id: string): Command => ({ type: 'removeNode', nodeId: nodeId(id) });
 
-t.test('every registration gets a session of its own and brings labels and capacity', async (t) => {
+t.test('every registration gets a new session, and sets labels and capacity', async (t) => {
   const c = new Cluster();
   t.same(c.register('n', { labels: { zone: 'b', disk: 'ssd' } }), { code: 'registered', session: 1, keep: [], revision: 1 });
   t.equal(c.register('m').session, 2);
@@ -49,7 +49,7 @@ function busy(): Cluster {
 }
 const states = (c: Cluster) => ['a', 'b', 'c', 'd'].map((id) => c.stateOf(id)).join(' ');
 
-t.test('the same worker comes back: what it holds goes on, what is on its way too, what it has lost is lost', async (t) => {
+t.test('when the same worker registers again, held and undelivered attempts continue, and the others are lost', async (t) => {
   const c = busy();
   const { keep } = c.register('n', {
     held: [
@@ -69,13 +69,13 @@ t.test('the same worker comes back: what it holds goes on, what is on its way to
   t.same(c.node('n').used.slots, 3);
 });
 
-t.test('a new worker on the same node: only what it claims goes on', async (t) => {
+t.test('when a new worker registers for a node, only the attempts that it claims continue', async (t) => {
   const c = busy();
   const { keep } = c.register('n', { incarnation: 'second', held: [['d', 4]] });
   t.same(keep, [{ taskId: 'd', epoch: 4 }]);
   t.equal(states(c), 'pending pending pending assigned');
   t.match(c.task('c').attempts[0], { end: 'lost', reason: 'the worker was restarted' });
-  t.same(c.place(), {}, 'those that ran there are tried alone: suspects.test.ts');
+  t.same(c.place(), {}, 'tasks that ran there are retried alone (suspects.test.ts)');
   c.report('d', 'succeeded');
   for (const id of ['a', 'b', 'c']) {
     t.same(c.place(), { [id]: 'n' }, 'in the order of submission');
@@ -83,7 +83,7 @@ t.test('a new worker on the same node: only what it claims goes on', async (t) =
   }
 });
 
-t.test('a worker that goes on after a failover does not take its node back from a newer one', async (t) => {
+t.test('a worker that resumes after a failover does not take its node back from a newer worker', async (t) => {
   const c = busy();
   const again = (incarnation: string, of: number): Command => ({
     type: 'registerNode',
@@ -113,13 +113,13 @@ t.test('a worker that goes on after a failover does not take its node back from 
   c.one(again(first, 2), 'registered');
 });
 
-t.test("an attempt on another node is nobody else's to keep", async (t) => {
+t.test('a node cannot claim the attempt of another node', async (t) => {
   const c = busy();
   t.same(c.register('m', { held: [['a', 1]] }).keep, []);
   t.equal(c.task('a').nodeId, 'n');
 });
 
-t.test('a lost node: its attempts run elsewhere, and it comes back empty', async (t) => {
+t.test('the tasks of a lost node run elsewhere, and the node returns empty', async (t) => {
   const c = busy();
   t.same(c.one(lose('m', 1), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'm' });
   c.one(lose('n', 2), 'stale');
@@ -139,12 +139,12 @@ t.test('a lost node: its attempts run elsewhere, and it comes back empty', async
       ],
     }).keep,
     [],
-    'its attempts are not the current ones',
+    'its attempts are superseded',
   );
   t.equal(c.node('n').state, 'ready');
 });
 
-t.test('a verdict on silence does not hit a node that registered meanwhile', async (t) => {
+t.test('a node that has registered again is not lost for its earlier silence', async (t) => {
   const c = busy();
   c.register('n', {
     held: [
@@ -157,13 +157,13 @@ t.test('a verdict on silence does not hit a node that registered meanwhile', asy
   t.equal(states(c), 'running running assigned assigned');
 });
 
-t.test('draining keeps what runs, takes nothing new, and stays over loss and return', async (t) => {
+t.test('a draining node keeps its attempts, gets no new ones, and still drains after it is lost and returns', async (t) => {
   const c = busy();
   t.same(c.one(drain('m'), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'm' });
   c.one(drain('n'), 'ok');
   t.same(c.events, [{ type: 'nodeChanged', nodeId: 'n', session: 1 }]);
   c.one(drain('n'), 'ok');
-  t.same(c.events, [], 'the same again is no change');
+  t.same(c.events, [], 'repeating it changes nothing');
   t.equal(c.report('a', 'succeeded'), 'accepted');
   c.submit('e');
   t.same(c.place(), {});
@@ -173,7 +173,7 @@ t.test('draining keeps what runs, takes nothing new, and stays over loss and ret
   t.same(c.place(), {});
   c.one(lose('n', 2), 'ok');
   c.one(drain('n', false), 'ok');
-  t.equal(c.node('n').state, 'lost', 'an operator does not bring a node back');
+  t.equal(c.node('n').state, 'lost', 'an operator cannot revive a lost node');
   c.register('n');
   t.equal(c.node('n').state, 'ready');
   t.same(Object.keys(c.place()), ['b', 'c', 'd', 'e']);
@@ -182,7 +182,7 @@ t.test('draining keeps what runs, takes nothing new, and stays over loss and ret
   t.equal(c.node('n').state, 'ready');
 });
 
-t.test('undraining wakes the placement', async (t) => {
+t.test('undraining a node triggers placement', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.one(drain('n'), 'ok');
@@ -191,7 +191,7 @@ t.test('undraining wakes the placement', async (t) => {
   t.same(c.events.at(-1), { type: 'placeable' });
 });
 
-t.test('a node that was lost for long is forgotten, one that came back meanwhile is not', async (t) => {
+t.test('a node that has long been lost is forgotten, unless it has returned meanwhile', async (t) => {
   const c = busy();
   const forget = (of: number): Command => ({ type: 'removeNode', nodeId: nodeId('n'), session: session(of) });
   c.one(forget(1), 'stale');
@@ -206,18 +206,18 @@ t.test('a node that was lost for long is forgotten, one that came back meanwhile
   c.one(forget(2), 'nodeNotFound');
 });
 
-t.test('a removed node is gone, with its attempts', async (t) => {
+t.test('removing a node ends its attempts', async (t) => {
   const c = busy();
   c.one(remove('n'), 'ok');
   t.same(c.events, [{ type: 'nodeRemoved', nodeId: 'n' }, { type: 'placeable' }]);
   t.equal(states(c), 'pending pending pending pending');
   t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was removed' });
   t.same(c.one(remove('n'), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
-  t.equal(c.register('n', { held: [['a', 1]] }).session, 2, 'it may come again, as a new one');
+  t.equal(c.register('n', { held: [['a', 1]] }).session, 2, 'it can register again as a new node');
   t.equal(c.node('n').draining, false);
 });
 
-t.test('capacity may drop below what is used: what runs goes on, nothing new comes', async (t) => {
+t.test('when capacity drops below usage, running attempts continue and no new ones are placed', async (t) => {
   const c = busy();
   c.register('n', {
     capacity: { slots: 1 },

@@ -1,4 +1,4 @@
-/** What is paused is not started, whoever asks for it; what runs goes on. */
+/** Paused tasks are never started. Running attempts continue. */
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
@@ -11,7 +11,7 @@ const pause = (handler: string | null = null): Command => ({ type: 'pause', hand
 const resume = (handler: string | null = null): Command => ({ type: 'resume', handler });
 const resize = { run: { type: 'handler', name: 'resize', input: null } } as const;
 
-t.test('a handler: its tasks wait, others run', async (t) => {
+t.test('pausing a handler holds its tasks, and others still run', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { slots: 9 } });
   c.submit('before', resize);
@@ -25,14 +25,14 @@ t.test('a handler: its tasks wait, others run', async (t) => {
   t.same(c.place(), { b: 'n' });
   t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
   t.match(explain(c.state, c.task('a')), { summary: /Its handler is paused since 1000000/, unblock: [/quorate resume --handler resize/] });
-  t.equal(longestWaitSinceMs(c.state.queues, c.state.paused), null, 'it waits for people, and not for a node');
+  t.equal(longestWaitSinceMs(c.state.queues, c.state.paused), null, 'a paused task does not count as waiting for a node');
   c.report('before', 'succeeded');
   c.one(resume('resize'), 'ok');
   t.same(c.events, [{ type: 'placeable' }]);
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('everything: programs, too; a handler that was paused by name stays so', async (t) => {
+t.test('pausing everything includes programs, and a handler paused by name stays paused', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { slots: 9 } });
   c.submit('program', { run: { type: 'exec', argv: ['true'] } });
@@ -46,7 +46,7 @@ t.test('everything: programs, too; a handler that was paused by name stays so', 
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('a suspect is not tried alone while it is paused', async (t) => {
+t.test('a paused suspect is not retried', async (t) => {
   const c = new Cluster();
   const worker = (start: number) => c.register('n', { incarnation: `worker.${start}` });
   worker(1);
@@ -59,7 +59,7 @@ t.test('a suspect is not tried alone while it is paused', async (t) => {
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('no more than a thousand pauses', async (t) => {
+t.test('at most 1000 handlers can be paused', async (t) => {
   const { apply } = bare();
   apply(...Array.from({ length: PAUSES_MAX }, (_, at) => pause(`h${at}`)));
   t.match(apply(pause('one more'), pause('h0'), resume('h1'), pause('one more')).outcomes, [

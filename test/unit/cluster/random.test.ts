@@ -1,4 +1,4 @@
-/** Random commands: whatever happens, in whatever order, what is promised holds, and a restart changes nothing. Fixed seeds. */
+/** Random commands with fixed seeds: every guarantee holds in any order, and a restart changes nothing. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
@@ -16,7 +16,7 @@ const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
 
-/** What to do, in words that the state of the moment turns into a command: otherwise nearly all of them would miss. */
+/** An abstract step, which is turned into a command that fits the current state. Purely random commands would almost all be refused. */
 const step = fc.oneof(
   { weight: 6, arbitrary: fc.record({ do: fc.constant('submit' as const), task: fc.nat(6), kind: fc.nat(11) }) },
   { weight: 8, arbitrary: fc.record({ do: fc.constant('place' as const), pairs: fc.integer({ min: 1, max: 5 }) }) },
@@ -134,13 +134,13 @@ function commandOf(replica: Replica, what: Step): Command {
   }
 }
 
-/** What no run may break, kept beside the state and without its help. */
+/** Checks the guarantees with its own bookkeeping, independently of the state. */
 class Promises {
   #lastEpoch = 0;
   #lastSession = 0;
   /** Finished tasks as they finished, until they are forgotten. */
   #done = new Map<TaskId, { readonly word: string; readonly seq: number }>();
-  /** Somebody wanted them to be tried at once, and they still wait. */
+  /** Tasks for which an immediate retry was requested, and which are still waiting. */
   #hurried = new Set<TaskId>();
   readonly seen = new Map<string, number>();
 
@@ -183,10 +183,10 @@ class Promises {
       const missed = task.result?.error?.startsWith('start') === true ? 'startBefore' : 'endBefore';
       this.#count(missed);
       assert.ok((task.finishedAtMs as number) >= task.spec[missed], 'a deadline ends nothing before its time');
-      if (missed === 'startBefore') assert.ok(!task.attempts.some(({ startedAtMs }) => startedAtMs !== null), 'what has begun in time goes on');
+      if (missed === 'startBefore') assert.ok(!task.attempts.some(({ startedAtMs }) => startedAtMs !== null), 'a task that started in time continues');
     } else if (task.state === 'failed') assert.equal(task.attempt, task.spec.attemptsMax, 'a task fails when its attempts are used up');
     const { endBefore } = task.spec;
-    if (task.state === 'succeeded' && endBefore !== 0) assert.ok((task.finishedAtMs as number) < endBefore, 'what succeeds has ended in time');
+    if (task.state === 'succeeded' && endBefore !== 0) assert.ok((task.finishedAtMs as number) < endBefore, 'a successful task finished in time');
     const last = task.attempts.at(-1);
     if (task.state !== 'pending') this.#hurried.delete(task.spec.id);
     if (task.state === 'pending' && !this.#hurried.has(task.spec.id) && (last?.end === 'failed' || last?.end === 'timedOut')) {
@@ -209,13 +209,13 @@ class Promises {
 
 const wordOf = ({ state, finishedSeq, epoch: of, finishedAtMs }: Task): string => `${state} ${finishedSeq} ${of} ${finishedAtMs}`;
 
-/** From the record alone follows in which state each task and node is. */
+/** The record of changes alone must give the state of every task and node. */
 function checkRecord(record: readonly Change[], { state, finished }: Replica): void {
   const states = new Map<string, string | null>();
   record.forEach((change, at) => {
     const before = record[at - 1];
-    assert.ok(before === undefined || isBefore(before, change), 'changes stand in their order');
-    // Somebody asked for what was so already.
+    assert.ok(before === undefined || isBefore(before, change), 'changes are in order');
+    // The request changed nothing.
     if (change.before === null && change.after === null) return;
     const thing = `${change.kind} ${change.id}`;
     const start = change.kind === 'handler' || change.kind === 'cluster' ? 'active' : undefined;
@@ -239,7 +239,7 @@ function run(turns: readonly Turn[]): void {
   let atMs = 1000;
   turns.forEach((now, i) => {
     atMs = Math.max(0, atMs + now.waitMs);
-    // Made one by one on the leader's state, applied together: the later ones of a block meet a state that they were not made for.
+    // Commands are built from the same state and applied as one block, so the later ones meet a state that has changed.
     const block: Block = { atMs, commands: now.steps.map((what) => commandOf(leader, what)) };
     const applied = leader.apply(block, i + 1);
     const bytes = encodeBlock(block);
@@ -249,8 +249,8 @@ function run(turns: readonly Turn[]): void {
     if (now.leader === 'durable') leader.durable();
     if (now.restart === 0) restarted.restart();
     promises.check(block, applied.outcomes, leader);
-    assert.equal(follower.picture(), leader.picture(), 'a follower has the same state');
-    assert.equal(restarted.picture(), leader.picture(), 'a restarted replica has the same state');
+    assert.equal(follower.dump(), leader.dump(), 'a follower has the same state');
+    assert.equal(restarted.dump(), leader.dump(), 'a restarted replica has the same state');
     assert.deepEqual(plan(restarted.state, 100), plan(leader.state, 100), 'a restarted leader would place the same');
   });
   const record = changesIn(leader.state.history.all, leader.finished);
@@ -260,7 +260,7 @@ function run(turns: readonly Turn[]): void {
   for (const [what, times] of promises.seen) seen.set(what, (seen.get(what) ?? 0) + times);
 }
 
-t.test('random lives of a cluster keep every promise, restarted or not', async (t) => {
+t.test('random histories keep every guarantee, with and without restarts', async (t) => {
   fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), { seed: 20_240_611, numRuns: 200 });
   const wanted = [
     'submit submitted',
@@ -305,7 +305,7 @@ t.test('random lives of a cluster keep every promise, restarted or not', async (
     'poisonous',
     'cancelled',
   ];
-  for (const what of wanted) t.ok((seen.get(what) ?? 0) >= 20, `${what}: met ${seen.get(what) ?? 0} times`);
+  for (const what of wanted) t.ok((seen.get(what) ?? 0) >= 20, `${what}: occurred ${seen.get(what) ?? 0} times`);
 });
 
 t.test('any command that decodes gets an outcome', async (t) => {
@@ -414,7 +414,7 @@ t.test('any command that decodes gets an outcome', async (t) => {
         outcomes += applied.outcomes.length;
         assert.deepEqual(other.apply(decodeBlock(encodeBlock(block)), i + 1), applied);
         other.restart();
-        assert.equal(other.picture(), one.picture());
+        assert.equal(other.dump(), one.dump());
       });
     }),
     { seed: 7, numRuns: 150 },

@@ -1,4 +1,4 @@
-/** What is written, when, and how it is read again. */
+/** Which state records are written, when, and how they are read back. */
 import t from 'tap';
 import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/changes.js';
@@ -21,7 +21,7 @@ import { bare, Cluster, item, register, submit } from './kit.js';
 
 /** Without the record of changes, which has tests of its own. */
 const keys = (state: ReturnType<typeof newState>) =>
-  // Not durable: whatever was taken stays in memory.
+  // The write never becomes durable, so the changes stay in memory.
   takeChanges(state)
     .changes.filter(({ key }) => !/^[hp]/.test(key))
     .map(({ key, value }) => (value === null ? `-${key}` : key))
@@ -32,13 +32,13 @@ const F = (first: number): string => finishedKey(first);
 const forget = (upTo: number): Command => ({ type: 'forget', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
-t.test('what the next take writes is counted: the alive tasks of changed packs, and those that ended', async (t) => {
+t.test('the size of the next write counts the alive tasks of changed packs, and the finished tasks', async (t) => {
   const { state, apply } = bare();
   apply(submit('a'), submit('b'), submit('c'), register('n', {}));
   takeChanges(state);
   t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
   apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
-  t.equal(dirtyCount(state).alive, 3, 'they lie in one pack');
+  t.equal(dirtyCount(state).alive, 3, 'they share one pack');
   apply(cancel('a'));
   t.match(dirtyCount(state), { alive: 2, finished: 1 });
   apply(submit('d'));
@@ -52,7 +52,7 @@ t.test('what the next take writes is counted: the alive tasks of changed packs, 
   t.match(dirtyCount(state), { alive: 1, finished: 2 });
 });
 
-t.test('each record is written once however often it changed, and nothing twice', async (t) => {
+t.test('each record is written once, however often it changed', async (t) => {
   const { state, apply } = bare();
   t.same(keys(state), [], 'nothing happened yet');
   apply(submit('a'), submit('b'), register('n', {}));
@@ -62,18 +62,18 @@ t.test('each record is written once however often it changed, and nothing twice'
   t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
   t.same(keys(state), []);
   apply({ type: 'tick' });
-  t.same(keys(state), ['m'], 'the revision moved on');
+  t.same(keys(state), ['m'], 'the revision advanced');
   apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'running')] });
   t.same(keys(state), ['m', T0]);
   apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'succeeded')] });
-  t.same(keys(state), [F(1), 'm', T0], 'the one that is left is written again');
+  t.same(keys(state), [F(1), 'm', T0], 'the remaining task is written again');
   apply(cancel('b'));
   t.same(keys(state), [`-${T0}`, F(2), 'm']);
   apply({ type: 'removeNode', nodeId: nodeId('n') }, forget(1));
   t.same(keys(state), [`-${F(1)}`, '-n/n', 'm']);
 });
 
-t.test('a task that came and ended between two writes leaves only its place among the finished', async (t) => {
+t.test('a task submitted and finished between two writes is written only as a finished task', async (t) => {
   const { state, apply } = bare();
   apply(register('n', {}), submit('a'));
   apply({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] });
@@ -81,7 +81,7 @@ t.test('a task that came and ended between two writes leaves only its place amon
   t.same(keys(state), [F(1), 'm', 'n/n']);
 });
 
-t.test('sixteen alive tasks to a record, a large one alone behind its group; a late member finds no delete', async (t) => {
+t.test('a record holds sixteen alive tasks, a large task gets its own, and a late task recreates a deleted record', async (t) => {
   const { state, apply } = bare();
   const large = { type: 'handler', name: 'x', input: 'x'.repeat(3000) } as const;
   apply(...Array.from({ length: 40 }, (_, at) => submit(`t${at + 1}`, at === 4 ? { run: large } : {})));
@@ -91,13 +91,13 @@ t.test('sixteen alive tasks to a record, a large one alone behind its group; a l
   apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
   t.same(keys(state), [`-${packKey(32, false)}`, F(2), 'm']);
   apply(submit('late'));
-  t.same(keys(state), ['m', packKey(32, false)], 'its record comes back');
+  t.same(keys(state), ['m', packKey(32, false)], 'the record is written again');
   apply(cancel('late'));
   apply(submit('later'));
   t.same(keys(state), [F(11), 'm', packKey(32, false)]);
 });
 
-t.test('what counts as large', async (t) => {
+t.test('a task counts as large by the size of what it runs', async (t) => {
   const { state, apply } = bare();
   const runs = [
     { type: 'handler', name: 'x', input: { list: Array.from({ length: 600 }, (_, at) => at) } },
@@ -117,7 +117,7 @@ t.test('what counts as large', async (t) => {
   );
 });
 
-t.test('an id that is used again between two writes: the new record stands, and goes again', async (t) => {
+t.test('an id reused between two writes gets a new record, which is deleted later', async (t) => {
   const { state, apply } = bare();
   apply(submit('a'));
   t.same(keys(state), ['m', T0]);
@@ -127,7 +127,7 @@ t.test('an id that is used again between two writes: the new record stands, and 
   t.same(keys(state), [`-${T0}`, F(3), 'm']);
 });
 
-t.test('a finished task is found at every moment between its end and its record', async (t) => {
+t.test('a finished task can be found before, during and after the write of its record', async (t) => {
   const { state, records, apply } = bare();
   const lookup = (key: string) => records.get(key);
   const found = (id = 'a') => findTask(state, taskId(id), lookup)?.state ?? null;
@@ -139,20 +139,20 @@ t.test('a finished task is found at every moment between its end and its record'
   const second = takeChanges(state);
   t.equal(found(), 'cancelled', 'while it is written');
   changesDurable(state, first.mark);
-  t.throws(() => found(), { code: 'invariant' }, 'from now on its record answers: one that is missing is no "there is no such task"');
+  t.throws(() => found(), { code: 'invariant' }, 'it is now read from its record, and a missing record is an error, not an unknown task');
   for (const { key, value } of first.changes) if (value !== null) records.set(key, value);
   t.equal(found(), 'cancelled');
   t.equal(found('b'), 'cancelled');
   t.equal(found('c'), null);
   t.equal(state.finished.unread.size, 1);
   apply(forget(2));
-  t.equal(found('b'), null, 'forgotten while its record was under way');
+  t.equal(found('b'), null, 'forgotten while its record was being written');
   changesDurable(state, second.mark);
   t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
   t.equal(state.finished.unread.size + state.finished.taken.length + state.finished.index.size, 0);
 });
 
-t.test('two writes under way: each makes only its own readable', async (t) => {
+t.test('of two writes in flight, each makes only its own records readable', async (t) => {
   const { state, apply } = bare();
   const marks = ['a', 'b'].map((id) => {
     apply(submit(id), cancel(id));
@@ -165,7 +165,7 @@ t.test('two writes under way: each makes only its own readable', async (t) => {
   t.same([...state.finished.unread.keys()], []);
 });
 
-t.test('finished tasks lie in the order in which they finished, up to 64 or some 32 KiB to a record', async (t) => {
+t.test('finished tasks are stored in finishing order, up to 64 or about 32 KiB per record', async (t) => {
   const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
   t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
   const { state, apply } = bare();
@@ -204,7 +204,7 @@ t.test('finished tasks lie in the order in which they finished, up to 64 or some
   );
 });
 
-t.test('the index of finished tasks: what was added is found, what was removed is not, however many share a slot', async (t) => {
+t.test('the index of finished tasks finds added ids and not removed ones, even when slots collide', async (t) => {
   const index = new FinishedIndex();
   const first = (at: number): number => 1 + (at >> 6) * 64;
   const held = (at: number): number | null => index.find(taskId(`id-${at}`), (of) => (of === first(at) ? of : null));
@@ -226,10 +226,10 @@ t.test('a block is applied once, in order', async (t) => {
   apply({ type: 'tick' });
   t.throws(() => applyBlock(state, { atMs: 9, commands: [] }, revision(1), () => undefined), { code: 'invariant' });
   applyBlock(state, { atMs: 9, commands: [] }, revision(5), () => undefined);
-  t.equal(state.revision, 5, 'entries of others may lie between');
+  t.equal(state.revision, 5, 'other log entries may lie between blocks');
 });
 
-t.test('a request gets its defaults, and its maps an order', async (t) => {
+t.test('a request gets its defaults, and its maps are sorted', async (t) => {
   t.same(specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('a')), {
     id: 'a',
     run: { type: 'exec', argv: ['true'], env: {}, cwd: null },
@@ -246,7 +246,7 @@ t.test('a request gets its defaults, and its maps an order', async (t) => {
   t.equal((specFromRequest({ run: { type: 'handler', name: 'x' } }, taskId('a')).run as { inputText: string }).inputText, 'null');
 });
 
-t.test('views have the shapes of the protocol, and stay as they were', async (t) => {
+t.test('views match the protocol schemas, and do not change with the state', async (t) => {
   const c = new Cluster();
   const request: SpecRequest = { run: { type: 'handler', name: 'x' } };
   c.one({ type: 'submit', task: specFromRequest(request, taskId('a')) }, 'submitted');
@@ -262,7 +262,7 @@ t.test('views have the shapes of the protocol, and stay as they were', async (t)
   t.equal(JSON.stringify([task, node, assignment]), before);
 });
 
-t.test('pages of tasks on nodes: every one once, in the order of submission or against it', async (t) => {
+t.test('paging through the tasks on nodes returns each once, in submission order or in reverse', async (t) => {
   const { state, apply } = bare();
   const ids = Array.from({ length: 57 }, (_, i) => `t${(i * 37) % 57}`);
   apply(...ids.map((id) => submit(id)), register('n', { capacity: { slots: 20 } }), register('m', {}));
@@ -286,7 +286,7 @@ t.test('pages of tasks on nodes: every one once, in the order of submission or a
     t.same(walk({ state: 'running', nodeId: 'n' }, limit), []);
     t.same(walk({ state: 'succeeded' }, limit), []);
     t.same(walk({ nodeId: 'nowhere' }, limit), []);
-    t.same(walk({ handler: 'nobody has it' }, limit), [], 'the backlog is not looked through for it');
+    t.same(walk({ handler: 'nobody has it' }, limit), [], 'the backlog is not scanned');
     t.equal(walk({}, limit), null, 'the backlog is listed from the records');
     t.equal(walk({ state: 'pending' }, limit), null);
   }

@@ -1,4 +1,4 @@
-/** Tasks that people have tried again after their end: of two ends with one id the newer one counts, wherever it lies. */
+/** Manual retries of finished tasks. If an id has finished twice, the newer result counts, wherever it is stored. */
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
@@ -14,7 +14,7 @@ function failed(c: Cluster, id: string): void {
   c.report(id, 'failed', { error: `${id} went wrong` });
 }
 
-t.test('a failed task is tried again with all its attempts, behind those that wait, and keeps what it had', async (t) => {
+t.test('a retried task gets all its attempts again, queues after waiting tasks, and keeps its history', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { slots: 1 } });
   c.submit('a', { attemptsMax: 2, backoffMs: 0 });
@@ -35,15 +35,15 @@ t.test('a failed task is tried again with all its attempts, behind those that wa
     finishedAtMs: null,
     finishedSeq: 0,
   });
-  t.equal(c.task('a').attempts.length, 2, 'the last ones can still be looked at');
+  t.equal(c.task('a').attempts.length, 2, 'the earlier attempts are still visible');
   t.match(c.state.counts, { pending: 2, failed: 0 });
   c.one(retry('a'), 'ok');
-  t.equal(c.state.counts.pending, 2, 'asked for twice, it is tried once');
+  t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
   t.match(c.one(submit('a', { attemptsMax: 2, backoffMs: 0 }), 'existing'), { state: 'pending', revision: submittedRevision });
   t.same(c.place(), { b: 'n' });
   c.report('b', 'succeeded');
   c.wait(10).place();
-  t.match(c.events, [{ type: 'assigned', taskId: 'a', waitedMs: 10 }], 'it waits since it was asked for');
+  t.match(c.events, [{ type: 'assigned', taskId: 'a', waitedMs: 10 }], 'its wait counts from the retry request');
   c.report('a', 'failed');
   c.place();
   t.match(c.task('a'), { state: 'assigned', attempt: 2 });
@@ -53,7 +53,7 @@ t.test('a failed task is tried again with all its attempts, behind those that wa
   c.one(retry('never'), 'taskNotFound');
 });
 
-t.test('the older end is forgotten without a trace, in one pack with the newer or in another, counted once', async (t) => {
+t.test('the older result is forgotten completely and counted once, whether or not it shares a pack with the newer one', async (t) => {
   for (const between of [0, 70]) {
     const c = new Cluster();
     c.register('n');
@@ -78,7 +78,7 @@ t.test('the older end is forgotten without a trace, in one pack with the newer o
   }
 });
 
-t.test('a cancelled one, one that never ran, and one that could not keep its deadline', async (t) => {
+t.test('retry handles a cancelled task, one that never ran, and one that missed its deadline', async (t) => {
   const c = new Cluster();
   c.submit('unwanted');
   c.submit('late', { startBefore: c.atMs + 10 });
@@ -92,7 +92,7 @@ t.test('a cancelled one, one that never ran, and one that could not keep its dea
   t.equal(c.state.counts.failed, 2);
 });
 
-t.test('a task that pauses between two attempts need not wait any longer', async (t) => {
+t.test('retrying a task in backoff ends the backoff', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { backoffMs: 60_000 });
@@ -102,12 +102,12 @@ t.test('a task that pauses between two attempts need not wait any longer', async
   c.one(retry('a'), 'ok');
   t.match(c.events, [{ type: 'placeable' }]);
   t.same(c.place(), { a: 'n' });
-  t.equal(c.task('a').attempt, 2, 'it is no new start');
+  t.equal(c.task('a').attempt, 2, 'the attempt count is not reset');
   c.one(retry('a'), 'ok');
-  t.same(c.events, [], 'one that runs, runs');
+  t.same(c.events, [], 'retrying a running task changes nothing');
 });
 
-t.test('jitter: tasks that fail together are tried again one by one, at the same times on every replica', async (t) => {
+t.test('jitter: tasks that fail together are retried at different times, the same on every replica', async (t) => {
   const c = new Cluster();
   const ids = Array.from({ length: 200 }, (_, at) => `t${at}`);
   c.register('n', { capacity: { slots: 400 } });
@@ -130,7 +130,7 @@ t.test('jitter: tasks that fail together are tried again one by one, at the same
   );
 });
 
-t.test('a maximum that is no larger than the first pause makes all pauses the same', async (t) => {
+t.test('the backoff is constant if its maximum is no larger than its first value', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { backoffMs: 120_000, attemptsMax: 9 });
@@ -142,7 +142,7 @@ t.test('a maximum that is no larger than the first pause makes all pauses the sa
   }
 });
 
-t.test('a word from an attempt before the retry does not count', async (t) => {
+t.test('a report from an attempt before the retry does not count', async (t) => {
   const c = new Cluster();
   c.register('n');
   failed(c, 'a');
@@ -156,7 +156,7 @@ t.test('a word from an attempt before the retry does not count', async (t) => {
   t.equal(c.stateOf('a'), 'failed', 'its only attempt is lost');
 });
 
-t.test('exit codes that are final: no other attempt; other ends are as ever', async (t) => {
+t.test('a final exit code prevents further attempts, and other failures are retried as usual', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', { finalExitCodes: [64, 78], backoffMs: 0 });

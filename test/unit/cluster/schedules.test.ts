@@ -7,7 +7,7 @@ import { Cluster, submit } from './kit.js';
 const id = scheduleId('nightly');
 const HOUR = 3_600_000;
 
-/** An hourly schedule, and the words for its life. */
+/** A cluster with one hourly schedule, and helpers for its commands. */
 class Story extends Cluster {
   get schedule(): Schedule {
     return this.state.schedules.get(id) as Schedule;
@@ -26,11 +26,11 @@ class Story extends Cluster {
   }
 }
 
-t.test('a due time submits one task, and sets the next; the same command again, or from another leader, does nothing', async (t) => {
+t.test('a due time submits one task and sets the next due time; repeating the command, from any leader, does nothing', async (t) => {
   const c = new Story();
   const first = c.atMs + HOUR;
   c.put();
-  t.equal(c.run(), 'stale', 'not before its time');
+  t.equal(c.run(), 'stale', 'not before it is due');
   const { revision } = c.wait(HOUR).schedule;
   t.same(c.run(), ['nightly:a']);
   t.equal(c.run(['nightly:b'], { revision }), 'stale');
@@ -38,7 +38,7 @@ t.test('a due time submits one task, and sets the next; the same command again, 
   t.equal(c.stateOf('nightly:a'), 'pending');
 });
 
-t.test("two leaders' commands in one block: the first counts", async (t) => {
+t.test("of two leaders' commands in one block, the first counts", async (t) => {
   const c = new Story();
   c.put();
   const { revision, dueAtMs } = c.wait(HOUR).schedule;
@@ -57,7 +57,7 @@ t.test("two leaders' commands in one block: the first counts", async (t) => {
   );
 });
 
-t.test('a schedule that is sent again keeps its due time; another timetable begins anew, and another task does not', async (t) => {
+t.test('updating a schedule keeps its due time unless the timetable changes', async (t) => {
   const c = new Story();
   const first = c.atMs + HOUR;
   const { revision } = c.put();
@@ -66,14 +66,14 @@ t.test('a schedule that is sent again keeps its due time; another timetable begi
   c.put({ task: { ...BLANK_SPEC, priority: 3 } }, c.atMs + HOUR);
   t.match(c.schedule, { dueAtMs: first, task: { priority: 3 } });
   c.wait(HOUR);
-  t.equal(c.run(['late'], { revision }), 'stale', 'a leader that knew the schedule as it was');
+  t.equal(c.run(['late'], { revision }), 'stale', 'a command for an older revision of the schedule is stale');
   c.put({ timetable: { type: 'every', everyMs: 5000 } }, c.atMs + 5000);
-  t.equal(c.schedule.dueAtMs, c.atMs + 5000, 'what came due before a change was not missed');
+  t.equal(c.schedule.dueAtMs, c.atMs + 5000, 'due times before a change do not count as missed');
   c.one({ type: 'removeSchedule', id }, 'ok');
   c.one({ type: 'removeSchedule', id }, 'scheduleNotFound');
 });
 
-t.test('a paused schedule submits nothing, and goes on with the next due time after the pause', async (t) => {
+t.test('a paused schedule submits nothing, and resumes at the first due time after the pause', async (t) => {
   const c = new Story();
   c.put();
   c.one({ type: 'pauseSchedule', id }, 'ok');
@@ -86,7 +86,7 @@ t.test('a paused schedule submits nothing, and goes on with the next due time af
   t.same(c.wait(5).run(), ['nightly:a']);
 });
 
-t.test('overlap: what a unique key refuses is skipped, and does not stop the schedule', async (t) => {
+t.test('overlap: a run refused by its unique key is skipped, and the schedule continues', async (t) => {
   const c = new Story();
   c.put({ overlap: 'skip', task: { ...BLANK_SPEC, unique: { key: 'k', for: 0, onConflict: 'reject' } } });
   t.same(c.wait(HOUR).run(['a', 'b']), ['a']);
@@ -96,14 +96,14 @@ t.test('overlap: what a unique key refuses is skipped, and does not stop the sch
   t.same(c.wait(HOUR).run(['d']), ['d']);
 });
 
-t.test("somebody's own task with the id of a run costs no run", async (t) => {
+t.test("a user's task with the id of a run does not prevent the run", async (t) => {
   const c = new Story();
   c.put();
   c.apply(submit('nightly:a'), submit('nightly:a.2', { priority: 1 }));
   t.same(c.wait(HOUR).run(), ['nightly:a.3']);
 });
 
-t.test('one that is over is known for a day, and can be sent again without running again', async (t) => {
+t.test('a finished schedule is kept for a day, and sending it again does not rerun it', async (t) => {
   const c = new Story();
   const timetable = { type: 'once', atMs: c.atMs + HOUR } as const;
   c.put({ timetable }, timetable.atMs);
@@ -113,10 +113,10 @@ t.test('one that is over is known for a day, and can be sent again without runni
   t.equal(c.schedule.dueAtMs, null);
   const day = 86_400_000;
   t.same([...c.state.schedules.due(c.atMs + day - 1)], []);
-  t.equal([...c.state.schedules.due(c.atMs + day)].length, 1, 'then the leader has it forgotten');
+  t.equal([...c.state.schedules.due(c.atMs + day)].length, 1, 'after a day it is due for removal');
 });
 
-t.test('due() gives those that are due, however many there are', async (t) => {
+t.test('due() returns all schedules that are due, however many', async (t) => {
   const { schedules } = new Cluster().state;
   const expected: number[] = [];
   const schedule = { timetable: { type: 'every', everyMs: 1 }, overlap: 'allow', missed: 'one', task: BLANK_SPEC, paused: false, overAtMs: null } as const;

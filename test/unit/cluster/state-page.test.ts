@@ -1,4 +1,4 @@
-/** docs/state.md shows a task as it really lies in the log and in the stored state. */
+/** docs/state.md shows a task exactly as it is stored in the log and in the state. */
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -11,10 +11,10 @@ import type { Command } from '../../../src/cluster/words/command.js';
 import { revision, taskId } from '../../../src/cluster/words/ids.js';
 import { packageRoot } from '../../package-root.js';
 
-t.test('docs/state.md: the entry and the records of its task are those that are written', async (t) => {
+t.test('the log entry and the records in docs/state.md match what is written', async (t) => {
   const page = readFileSync(join(packageRoot(), 'docs/state.md'), 'utf8');
   const shown = [...page.matchAll(/^```\n([\s\S]*?)^```$/gm)].map(([, text]) => text);
-  // Without the version.
+  // Skips the version byte.
   const textOf = (bytes: Uint8Array): string => Buffer.from(bytes.subarray(1)).toString().replaceAll('\t', '⇥');
 
   const id = taskId('t1');

@@ -1,11 +1,11 @@
-/** Stories of workers that die without a word, and of the tasks that may have done it. */
+/** Workers that crash, and the tasks suspected of causing it. */
 import t from 'tap';
 import { nodeId, session } from '../../../src/cluster/words/ids.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster } from './kit.js';
 
-/** One node of four slots whose worker died under these tasks, and is back. */
+/** A node with four slots whose worker crashed while running these tasks, and has restarted. */
 function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
   const c = new Cluster();
   dies(c);
@@ -22,12 +22,12 @@ const goesSilent = (c: Cluster, id = 'n') =>
   c.one({ type: 'loseNode', nodeId: nodeId(id), session: session(c.node(id).session), reason: 'not heard for 6000 ms' }, 'ok');
 const why = (c: Cluster, id: string) => explain(c.state, c.task(id));
 
-t.test('those that ran are tried one at a time, and the one that ends its worker alone is stopped', async (t) => {
+t.test('after a worker crash its tasks are retried one at a time, and one that crashes the worker alone fails', async (t) => {
   const c = afterDeath(['a', 'poison', 'b']);
   c.submit('new', { priority: 1000 });
   t.match(c.task('a'), { state: 'pending', attempt: 1, attempts: [{ end: 'lost', reason: 'the worker was restarted' }] });
 
-  t.same(c.place(), { a: 'n' }, 'alone, and before everything new');
+  t.same(c.place(), { a: 'n' }, 'alone, and before any new task');
   t.same(c.place(), {});
   t.match(why(c, 'new').nodes, [{ fits: false, reasons: [{ code: 'keptForOne', detail: /^task a runs there alone/ }] }]);
   t.match(why(c, 'b'), { summary: /must now run alone.*when other tasks end/, nodes: [{ reasons: [{ code: 'othersRunThere' }] }] });
@@ -44,7 +44,7 @@ t.test('those that ran are tried one at a time, and the one that ends its worker
   t.same(c.place(), { new: 'n' });
 });
 
-t.test('a node that falls silent proves nothing at first; what is lost twice running is tried alone', async (t) => {
+t.test('one silent node raises no suspicion, but a task lost twice in a row is retried alone', async (t) => {
   const c = new Cluster();
   dies(c);
   for (const id of ['a', 'poison', 'b']) c.submit(id, { backoffMs: 0, attemptsMax: 4 });
@@ -53,25 +53,25 @@ t.test('a node that falls silent proves nothing at first; what is lost twice run
   dies(c);
   t.match(c.task('a'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
   c.submit('new', { backoffMs: 0 });
-  t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'side by side as ever');
+  t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'they run together as usual');
   goesSilent(c);
   dies(c);
   t.same(c.place(), { a: 'n' }, 'each alone');
   c.report('a', 'succeeded');
   t.same(c.place(), { poison: 'n' });
   goesSilent(c);
-  t.match(c.task('poison'), { state: 'failed', attempt: 3, result: { error: /^poisonous: / } }, 'three nodes running, the last one alone');
+  t.match(c.task('poison'), { state: 'failed', attempt: 3, result: { error: /^poisonous: / } }, 'it lost three nodes in a row, the last while running alone');
   t.match(c.task('new'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
 
   const alone = afterDeath(['a', 'b']);
   alone.place();
   goesSilent(alone);
   dies(alone);
-  t.match(alone.task('a'), { state: 'pending', attempt: 2 }, 'one silence proves nothing in a task that ran alone, either');
+  t.match(alone.task('a'), { state: 'pending', attempt: 2 }, 'one silent node does not convict a task, even if it ran alone');
   t.same(alone.place(), { a: 'n' }, 'but it is not cleared: still one at a time');
 });
 
-t.test('another worker that takes the node proves too little to stop a task, until it happened three times', async (t) => {
+t.test('takeovers of its node by another worker fail a task only the third time', async (t) => {
   const c = afterDeath(['a']);
   t.same(c.place(), { a: 'n' });
   c.register('n', { incarnation: 'other.1' });
@@ -81,10 +81,10 @@ t.test('another worker that takes the node proves too little to stop a task, unt
   t.match(c.task('a'), { state: 'failed', attempt: 3, result: { error: /^poisonous: / } });
 });
 
-t.test('nobody is a suspect for ever', async (t) => {
+t.test('suspicion expires', async (t) => {
   const c = afterDeath(['a', 'b'], 10_000);
   const untilMs = c.atMs + 60_000 + 2 * 20_000;
-  t.equal(c.task('a').aloneUntilMs, untilMs, 'a minute, and twice the time that they had run');
+  t.equal(c.task('a').aloneUntilMs, untilMs, 'a minute plus twice their running time');
   c.submit('new');
   t.same(c.place(), { a: 'n' });
   c.wait(99_999).one({ type: 'tick' }, 'ok');
@@ -92,7 +92,7 @@ t.test('nobody is a suspect for ever', async (t) => {
   t.equal(nextDueMs(c.state), untilMs);
   c.wait(1).one({ type: 'tick' }, 'ok');
   t.same(c.events, [{ type: 'placeable' }]);
-  t.same(c.place(), { b: 'n', new: 'n' }, 'a goes on, and all may join it');
+  t.same(c.place(), { b: 'n', new: 'n' }, 'a keeps running, and others may join it');
   dies(c);
   t.match(c.task('a'), { state: 'pending', aloneUntilMs: c.atMs + 60_000 + 2 * 100_000 }, 'it was not alone: nothing is proved');
 
@@ -100,7 +100,7 @@ t.test('nobody is a suspect for ever', async (t) => {
   t.equal(long.task('a').aloneUntilMs, long.atMs + 600_000, 'ten minutes at most');
 });
 
-t.test('what lifts a suspicion: any end that the worker could tell', async (t) => {
+t.test('any result that the worker reports clears the suspicion', async (t) => {
   for (const [end, left] of [
     ['failed', false],
     ['timedOut', false],
@@ -113,7 +113,7 @@ t.test('what lifts a suspicion: any end that the worker could tell', async (t) =
   }
 });
 
-t.test('where every node is busy, one is kept free for them', async (t) => {
+t.test('if every node is busy, one is reserved for suspects', async (t) => {
   const c = afterDeath(['a', 'b']);
   c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
   c.register('m', { capacity: { slots: 2 } });
@@ -139,7 +139,7 @@ t.test('where every node is busy, one is kept free for them', async (t) => {
     { reasons: [{ code: 'keptForOne', detail: /so that task a can run there alone/ }] },
   );
   c.report('l1', 'succeeded');
-  t.same(c.place(), { new: 'l' }, 'the others go on');
+  t.same(c.place(), { new: 'l' }, 'other nodes still get tasks');
   c.report('m1', 'succeeded');
   t.same(c.place(), { a: 'm' });
   c.report('l2', 'succeeded');
@@ -147,7 +147,7 @@ t.test('where every node is busy, one is kept free for them', async (t) => {
   t.same(c.place(), { b: 'l' }, 'two at once, each alone on its worker');
 });
 
-t.test('a plan that is out of date puts nothing beside a suspect, and no suspect beside others', async (t) => {
+t.test('a stale plan never puts a suspect and another task on the same node', async (t) => {
   const c = afterDeath(['a', 'b']);
   c.submit('new');
   const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });

@@ -1,4 +1,4 @@
-/** Alive tasks by id: whatever came and went, each is found under its id and nothing else is. */
+/** The table of alive tasks finds exactly the tasks that it holds, by id. */
 import t from 'tap';
 import { newTask, type Requirement, type TaskEntry } from '../../../src/cluster/state/entries.js';
 import { hashOf, idHash } from '../../../src/cluster/state/id-hash.js';
@@ -10,7 +10,7 @@ import { SimRandom } from '../../sim/random.js';
 const run = { type: 'handler', name: 'x' } as const;
 const task = (id: TaskId): TaskEntry => newTask(specFromRequest({ run }, id), idHash(id), {} as Requirement, 1, 0, revision(1));
 
-/** Ids with the same hash of 32 bits, in pairs. */
+/** Pairs of ids with the same 32-bit hash. */
 function collisions(pairs: number): TaskId[] {
   const seen = new Map<number, TaskId>();
   const found: TaskId[] = [];
@@ -25,12 +25,12 @@ function collisions(pairs: number): TaskId[] {
 }
 const alike = collisions(3);
 
-t.test('beside a Map: random ids come and go, some of them with the hash of another', async (t) => {
+t.test('the table agrees with a Map under random inserts and deletes, including hash collisions', async (t) => {
   const random = new SimRandom(7);
   const table = new TaskTable();
   const model = new Map<TaskId, TaskEntry>();
   const ids = [...alike, ...Array.from({ length: 3000 }, (_, at) => taskId(`t-${at * 7919}`))];
-  // Waves: it fills up, is emptied nearly, fills up again.
+  // The table repeatedly fills up and is nearly emptied.
   for (let step = 0; step < 60_000; step++) {
     const filling = Math.floor(step / 10_000) % 2 === 0;
     const id = ids[random.uint32() % ids.length] as TaskId;
@@ -53,7 +53,7 @@ t.test('beside a Map: random ids come and go, some of them with the hash of anot
   t.equal(table.size, 0);
 });
 
-t.test('ids with one hash stand beside each other, and one of them goes alone', async (t) => {
+t.test('ids with the same hash coexist, and can be deleted separately', async (t) => {
   const [a, b] = alike as [TaskId, TaskId];
   t.equal(hashOf(a), hashOf(b));
   const table = new TaskTable();

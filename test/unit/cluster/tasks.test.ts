@@ -1,4 +1,4 @@
-/** Stories of tasks. Each is told to a leader, a follower and a replica that restarts after every block; see kit.ts. */
+/** The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after every block; see kit.ts. */
 import t from 'tap';
 import { type Token, TOKENS_MAX } from '../../../src/cluster/words/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
@@ -12,7 +12,7 @@ import { Cluster, item, submit } from './kit.js';
 const cancel = (id: string, reason = 'not needed any more'): Command => ({ type: 'cancel', taskId: taskId(id), reason });
 const ended = (c: Cluster, id: string) => c.task(id).attempts.map(({ epoch: of, nodeId: on, end }) => [of, on, end]);
 
-t.test('a task is submitted, assigned, run and done, and each step is seen', async (t) => {
+t.test('a task is submitted, assigned, run and finished, and each step is visible', async (t) => {
   const c = new Cluster();
   t.same(c.submit('a'), { code: 'submitted', taskId: 'a', state: 'pending', revision: 1 });
   t.same(c.events, [{ type: 'placeable' }]);
@@ -100,12 +100,12 @@ t.test('progress is kept while the attempt runs, and a repeated report changes n
   const { revision } = c.task('a');
   c.one(progress(0.5, 'half'), 'reported');
   t.equal(c.report('a', 'running'), 'accepted');
-  t.equal(c.task('a').revision, revision, 'the same again is no change');
+  t.equal(c.task('a').revision, revision, 'repeating it changes nothing');
   c.one(progress(null, 'unsure'), 'reported');
   t.same(c.task('a').progress, { fraction: null, message: 'unsure' });
 });
 
-t.test('submit again: the same task is the same, another one under its id is refused (P2)', async (t) => {
+t.test('a repeated submit returns the same task, and a different task with its id is refused (P2)', async (t) => {
   const request = {
     run: { type: 'exec', argv: ['sh', '-c', 'true'], env: { B: '2', A: '1' }, cwd: '/tmp' },
     priority: 5,
@@ -187,7 +187,7 @@ t.test('a key called __proto__ is a key like any other', async (t) => {
   t.equal(c.one(submit('a', run('{"__proto__":{}}')), 'existing').taskId, 'a');
 });
 
-t.test('cancel: at once while pending, through the worker while assigned or running', async (t) => {
+t.test('cancel ends a pending task at once, and an assigned or running task through its worker', async (t) => {
   const c = new Cluster();
   t.same(c.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
   c.submit('a');
@@ -205,9 +205,9 @@ t.test('cancel: at once while pending, through the worker while assigned or runn
     c.one(cancel(id), 'ok');
     const of = c.task(id).epoch;
     t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: id, epoch: of, reason: 'cancelled' }]);
-    t.equal(c.stateOf(id), reportFirst ? 'running' : 'assigned', 'it is over when its worker says so');
+    t.equal(c.stateOf(id), reportFirst ? 'running' : 'assigned', 'it ends only when its worker reports');
     c.one(cancel(id), 'ok');
-    t.same(c.events, [], 'once is enough');
+    t.same(c.events, [], 'a second cancel changes nothing');
     c.report(id, 'cancelled');
     t.equal(c.stateOf(id), 'cancelled');
     t.same(ended(c, id), [[of, 'n', 'cancelled']]);
@@ -215,23 +215,23 @@ t.test('cancel: at once while pending, through the worker while assigned or runn
   }
 });
 
-t.test('an attempt that its worker gives back costs no try, and waits for nothing; its epoch is spent', async (t) => {
+t.test('an attempt that its worker returns does not count and causes no backoff, but uses up its epoch', async (t) => {
   const c = new Cluster();
   c.submit('a', { attemptsMax: 2, backoffMs: 1000 });
   c.register('n');
   for (let round = 1; round <= 12; round++) {
     t.same(c.place(), { a: 'n' });
     if (round % 2 === 0) c.report('a', 'running');
-    t.equal(c.task('a').attempt, 1, 'again the first try');
+    t.equal(c.task('a').attempt, 1, 'still the first attempt');
     t.equal(c.report('a', 'returned'), 'accepted');
     t.match(c.task('a'), { state: 'pending', attempt: 0, backoffUntilMs: 0, nodeId: null, epoch: round });
-    t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'returned'), 'accepted', 'the same again');
+    t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'returned'), 'accepted', 'a repeated report');
     t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'succeeded'), 'superseded');
   }
-  t.equal(c.reportAs('n', c.node('n').session, 'a', 1, 'returned'), 'superseded', 'fallen out of the history');
+  t.equal(c.reportAs('n', c.node('n').session, 'a', 1, 'returned'), 'superseded', 'no longer in the attempt history');
   t.same(c.place(), { a: 'n' });
   c.report('a', 'failed');
-  t.match(c.task('a'), { state: 'pending', attempt: 1, backoffUntilMs: c.state.nowMs + 1000 }, 'a failure counts as ever');
+  t.match(c.task('a'), { state: 'pending', attempt: 1, backoffUntilMs: c.state.nowMs + 1000 }, 'a failure counts as usual');
   c.wait(1000).one({ type: 'tick' }, 'ok');
   t.same(c.place(), { a: 'n' });
   t.equal(c.task('a').attempt, 2);
@@ -253,15 +253,15 @@ t.test('an attempt that its worker gives back costs no try, and waits for nothin
   );
 });
 
-t.test('what a cancelled attempt can still come to', async (t) => {
+t.test('the final state of a cancelled task depends on how its attempt ends', async (t) => {
   const cases: [string, (c: Cluster) => void, string, string][] = [
     ['failed while it was stopped', (c) => void c.report('a', 'failed'), 'cancelled', 'failed'],
     ['its timeout came first', (c) => void c.report('a', 'timedOut'), 'cancelled', 'timedOut'],
-    ['its worker gave it back', (c) => void c.report('a', 'returned'), 'cancelled', 'returned'],
+    ['its worker returned it', (c) => void c.report('a', 'returned'), 'cancelled', 'returned'],
     ['its work was done before the stop came', (c) => void c.report('a', 'succeeded', { value: 7 }), 'succeeded', 'succeeded'],
     ['its node is lost', (c) => void c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok'), 'cancelled', 'lost'],
     ['its node is removed', (c) => void c.one({ type: 'removeNode', nodeId: nodeId('n') }, 'ok'), 'cancelled', 'lost'],
-    ['its worker is started anew', (c) => void c.register('n', { incarnation: 'second' }), 'cancelled', 'lost'],
+    ['its worker restarts', (c) => void c.register('n', { incarnation: 'second' }), 'cancelled', 'lost'],
   ];
   for (const [name, then, state, end] of cases) {
     const c = new Cluster();
@@ -276,7 +276,7 @@ t.test('what a cancelled attempt can still come to', async (t) => {
   }
 });
 
-t.test('the verdict on every report that is not of the current attempt (P3)', async (t) => {
+t.test('a report that is not for the current attempt gets the right verdict and has no effect (P3)', async (t) => {
   const c = new Cluster();
   c.submit('a', { backoffMs: 0, attemptsMax: 1000 });
   c.submit('b');
@@ -285,16 +285,16 @@ t.test('the verdict on every report that is not of the current attempt (P3)', as
   t.same(c.place(), { a: 'm', b: 'm' });
   const say = (state: ReportItem['state'], of: number, node = 'm', id = 'a') => c.reportAs(node, c.node(node).session, id, of, state);
   t.equal(say('running', 1, 'n'), 'unknown', 'the attempt of another node');
-  t.equal(say('running', 3), 'unknown', 'an epoch that was never given');
+  t.equal(say('running', 3), 'unknown', 'an epoch that was never issued');
   t.equal(say('running', 2), 'unknown', 'the epoch of another task');
-  t.equal(say('running', 1, 'm', 'nobody'), 'unknown', 'a task that never was');
+  t.equal(say('running', 1, 'm', 'nobody'), 'unknown', 'an unknown task');
   t.equal(say('failed', 1), 'accepted');
   t.equal(c.stateOf('a'), 'pending');
-  t.equal(say('failed', 1), 'accepted', 'the same again: its answer was lost on the way');
-  t.equal(say('succeeded', 1), 'superseded', 'another end than the one that counted');
-  t.equal(say('running', 1), 'superseded', 'a late word on an attempt that is over');
-  t.equal(say('failed', 1, 'n'), 'unknown', 'somebody else says the same');
-  t.equal(c.task('a').attempt, 1, 'none of this was an attempt');
+  t.equal(say('failed', 1), 'accepted', 'a report repeated because its answer was lost');
+  t.equal(say('succeeded', 1), 'superseded', 'a result other than the accepted one');
+  t.equal(say('running', 1), 'superseded', 'a late report for a finished attempt');
+  t.equal(say('failed', 1, 'n'), 'unknown', 'the same report from another node');
+  t.equal(c.task('a').attempt, 1, 'none of these counted as an attempt');
   c.place();
   t.equal(say('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
   for (let tries = 2; tries <= 12; tries++) {
@@ -303,18 +303,18 @@ t.test('the verdict on every report that is not of the current attempt (P3)', as
   }
   t.equal(c.task('a').attempt, 13);
   t.equal(c.task('a').attempts.length, 10);
-  t.equal(say('failed', 1), 'superseded', 'fallen out of the history: old, whatever it was');
+  t.equal(say('failed', 1), 'superseded', 'an attempt that is no longer in the history is superseded');
   const last = c.task('a').epoch;
   t.equal(say('succeeded', last), 'accepted');
   for (const where of ['in memory', 'being written', 'in its record']) {
-    t.equal(say('succeeded', last), 'accepted', `the accepted end again, ${where}`);
+    t.equal(say('succeeded', last), 'accepted', `the accepted result again, ${where}`);
     t.equal(say('failed', last), 'superseded', where);
     t.equal(say('succeeded', last - 1), 'superseded', where);
     t.equal(say('succeeded', last, 'n'), 'unknown', where);
     if (where === 'in memory') c.leader.take();
     else c.leader.durable();
   }
-  t.equal(c.state.counts.succeeded, 1, 'done once');
+  t.equal(c.state.counts.succeeded, 1, 'completed once');
 });
 
 t.test('an attempt whose node was lost does not count when the node comes back with it', async (t) => {
@@ -325,14 +325,14 @@ t.test('an attempt whose node was lost does not count when the node comes back w
   c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
   t.equal(c.stateOf('a'), 'failed');
   t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was lost: silent' });
-  t.match(c.task('a').result, { error: 'node n was lost: silent', exitCode: null }, 'it ended badly, so it has an error');
+  t.match(c.task('a').result, { error: 'node n was lost: silent', exitCode: null }, 'an unsuccessful task has an error');
   const { session: now, keep } = c.register('n', { held: [['a', 1]] });
   t.same(keep, []);
   t.equal(c.reportAs('n', now, 'a', 1, 'succeeded'), 'superseded');
   t.equal(c.stateOf('a'), 'failed');
 });
 
-t.test('every task that ended badly has an error, also where no result came', async (t) => {
+t.test('every unsuccessful task has an error, even if no result was reported', async (t) => {
   const c = new Cluster();
   const timed = { timeoutMs: 10, attemptsMax: 1 };
   c.apply(submit('timed', timed), submit('silent', { attemptsMax: 1 }), submit('stopped'), submit('waits'), submit('unwanted'));
@@ -357,7 +357,7 @@ t.test('every task that ended badly has an error, also where no result came', as
   );
 });
 
-t.test('a failure that would come again is the last', async (t) => {
+t.test('a failure marked as final is not retried', async (t) => {
   const c = new Cluster();
   c.submit('a', { attemptsMax: 5 });
   c.register('n');
@@ -366,7 +366,7 @@ t.test('a failure that would come again is the last', async (t) => {
   t.match(c.task('a'), { state: 'failed', attempt: 1, result: { error: 'invalid input' } });
 });
 
-t.test('reports count only under the session of now, from a node that is there', async (t) => {
+t.test('reports count only with the current session of a node that is not lost', async (t) => {
   const c = new Cluster();
   c.submit('a');
   const say = (under: number): Command => ({ type: 'report', nodeId: nodeId('n'), session: session(under), items: [item('a', 1, 'succeeded')] });
@@ -378,10 +378,10 @@ t.test('reports count only under the session of now, from a node that is there',
   t.equal(c.stateOf('a'), 'assigned');
   c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(2), reason: 'silent' }, 'ok');
   c.one(say(2), 'sessionSuperseded');
-  t.equal(c.stateOf('a'), 'pending', 'a lost node has to register before it is heard');
+  t.equal(c.stateOf('a'), 'pending', 'a lost node must register before it can report');
 });
 
-t.test('a failed attempt waits: min(backoff x 2^(n-1), max) after attempt n, and never less than the backoff', async (t) => {
+t.test('the backoff after attempt n is min(backoff x 2^(n-1), max), and never less than the first backoff', async (t) => {
   const table: [number, number, number[]][] = [
     [1000, 60_000, [1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]],
     [0, 60_000, [0, 0, 0]],
@@ -401,7 +401,7 @@ t.test('a failed attempt waits: min(backoff x 2^(n-1), max) after attempt n, and
         t.equal(c.task('a').nodeId, null);
         if (wait === 0) continue;
         t.same(c.wait(wait - 1).place(), {}, 'not a millisecond before');
-        t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0], "nor by anybody's assign");
+        t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0], 'an explicit assign is refused too');
         c.wait(1).one({ type: 'tick' }, 'ok');
         t.same(c.events, [{ type: 'placeable' }]);
       }
@@ -430,7 +430,7 @@ t.test('a failed attempt waits: min(backoff x 2^(n-1), max) after attempt n, and
   );
 });
 
-t.test('a lost attempt counts, and goes back at once; the second one running waits', async (t) => {
+t.test('a lost attempt counts and is retried at once, but a second loss in a row causes a backoff', async (t) => {
   const c = new Cluster();
   c.submit('a', { attemptsMax: 5, backoffMs: 100 });
   const lose = (state: string, n: number, waitMs: number): void => {
@@ -452,7 +452,7 @@ t.test('a lost attempt counts, and goes back at once; the second one running wai
   lose('failed', 5, 0);
 });
 
-t.test('two workers that take a node from each other do not use up the tries of its tasks in a moment', async (t) => {
+t.test('two workers competing for one node do not quickly use up the attempts of its tasks', async (t) => {
   const c = new Cluster();
   c.submit('a', { attemptsMax: 4, backoffMs: 1000 });
   for (let at = 0; at < 50; at++) {
@@ -463,7 +463,7 @@ t.test('two workers that take a node from each other do not use up the tries of 
   t.ok(c.task('a').backoffUntilMs > c.atMs, 'it waits out the flapping');
 });
 
-t.test('a task that comes back keeps its age: it is placed before what was submitted later', async (t) => {
+t.test('a requeued task keeps its age, and is placed before tasks submitted later', async (t) => {
   const c = new Cluster();
   for (const id of ['a', 'b', 'c', 'd']) c.submit(id, { backoffMs: 10 });
   c.submit('urgent', { priority: 1 });
@@ -471,7 +471,7 @@ t.test('a task that comes back keeps its age: it is placed before what was submi
   t.same(Object.keys(c.place()), ['urgent', 'a', 'b']);
   c.report('b', 'failed');
   c.report('a', 'failed');
-  t.same(Object.keys(c.place()), ['c', 'd'], 'those in backoff hold up nobody');
+  t.same(Object.keys(c.place()), ['c', 'd'], 'tasks in backoff do not block others');
   c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
   c.wait(10).submit('e');
   c.register('n', { capacity: { slots: 100 } });
@@ -501,7 +501,7 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
   t.match(c.task('a').attempts.at(-1), { end: 'timedOut', reason: 'ran longer than 50 ms' });
 });
 
-t.test('an assign is checked again: what does not fit any more gets epoch 0, its neighbours stand', async (t) => {
+t.test('an assign is checked again when applied: a pair that no longer fits gets epoch 0, and the others succeed', async (t) => {
   const c = new Cluster();
   for (const id of ['a', 'b', 'c', 'd']) c.submit(id);
   c.submit('wide', { resources: { slots: 3 } });
@@ -527,7 +527,7 @@ t.test('an assign is checked again: what does not fit any more gets epoch 0, its
   t.same(epochs, [1, 0, 0, 0, 0, 0, 0, 0, 2, 0]);
 });
 
-t.test('finished tasks are forgotten in the order in which they finished; an id can be used again after that', async (t) => {
+t.test('finished tasks are forgotten in finishing order, and their ids can then be reused', async (t) => {
   const c = new Cluster();
   const forget = (upTo: number): Command => ({ type: 'forget', upTo });
   for (const id of ['alive', 'fresh', 'written', 'underway']) c.submit(id);
@@ -554,11 +554,11 @@ t.test('finished tasks are forgotten in the order in which they finished; an id 
     c.one(cancel(id), 'ok');
   }
   c.leader.restart();
-  t.equal(c.state.counts.cancelled, 3, 'what comes later is not forgotten already');
+  t.equal(c.state.counts.cancelled, 3, 'tasks that finish later are not affected');
   t.equal(c.task('fresh').spec.priority, 9);
   c.one(forget(5), 'ok');
   c.leader.restart();
-  t.equal(c.state.counts.cancelled, 1, 'one of a pack that is forgotten in part');
+  t.equal(c.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
   c.one(cancel('written'), 'taskNotFound');
   t.equal(c.task('underway').spec.priority, 9);
   c.one(forget(6), 'ok');
@@ -579,10 +579,10 @@ t.test('time never runs backwards', async (t) => {
   c.wait(200).one({ type: 'tick' }, 'ok');
   c.wait(-1000).submit('b');
   t.equal(c.task('b').submittedAtMs, 1_000_200);
-  t.same(Object.keys(c.place()), ['a', 'b'], 'a backoff that was over stays over');
+  t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 
-t.test('tokens: each name once, and as many as one record holds; those whose time is over make room', async (t) => {
+t.test('tokens: names are unique, their number is limited, and expired ones make room', async (t) => {
   const c = new Cluster();
   const put = (id: string, more: Partial<Token> = {}): Command => ({
     type: 'putToken',
@@ -602,7 +602,7 @@ t.test('tokens: each name once, and as many as one record holds; those whose tim
   t.same([...c.state.access.tokens], before, 'a restart changes nothing');
 });
 
-t.test('the last admin token stays; one that ends within a day takes its place only if it lasts as long', async (t) => {
+t.test('the last admin token cannot be revoked; one that expires within a day replaces it only if it lasts as long', async (t) => {
   const c = new Cluster();
   const day = 86_400_000;
   const put = (id: string, endsAtMs: number | null, role: Token['role'] = 'admin') =>
@@ -622,7 +622,7 @@ t.test('the last admin token stays; one that ends within a day takes its place o
   remove('operator', 'ok');
 });
 
-t.test('a task that could not keep its deadline is not taken; the same submit again is the same task', async (t) => {
+t.test('a task that cannot meet its deadline is refused, but a repeated submit still returns the same task', async (t) => {
   const c = new Cluster();
   const soon = c.atMs + 100;
   for (const deadline of ['startBefore', 'endBefore'] as const) {
@@ -635,7 +635,7 @@ t.test('a task that could not keep its deadline is not taken; the same submit ag
   t.equal(c.state.tasks.size, 0);
 });
 
-t.test('a unique key, and a pause too many', async (t) => {
+t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
   const c = new Cluster();
   const unique = { key: 'k', for: 0, onConflict: 'reject' } as const;
   c.submit('a', { unique });
@@ -644,7 +644,7 @@ t.test('a unique key, and a pause too many', async (t) => {
   t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');
 });
 
-t.test('the outcomes of schedules', async (t) => {
+t.test('schedule commands have their own outcomes', async (t) => {
   const c = new Cluster();
   const id = scheduleId('nightly');
   c.one({ type: 'pauseSchedule', id }, 'scheduleNotFound');
@@ -654,7 +654,7 @@ t.test('the outcomes of schedules', async (t) => {
   t.match(c.wait(5).one({ type: 'runSchedule', id, revision, runs, leftOut: 0, nextMs: null }, 'scheduleRun'), { submitted: [{ id: 'nightly:1' }] });
 });
 
-t.test('every outcome was seen', async (t) => {
+t.test('the tests have covered every outcome code', async (t) => {
   const all: Record<Outcome['code'], true> = {
     submitted: true,
     existing: true,
@@ -681,25 +681,25 @@ t.test('every outcome was seen', async (t) => {
   t.same([...Cluster.codes].sort(), Object.keys(all).sort());
 });
 
-t.test('notBefore: placed neither before its time nor by an assign; it waits through restarts, and a retry waits for its backoff too', async (t) => {
+t.test('notBefore: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { slots: 1 } });
   const notBefore = c.atMs + 1000;
   c.submit('late', { notBefore, attemptsMax: 2 });
   t.same(c.events, [], 'nothing to place');
   c.submit('past', { notBefore: c.atMs - 1 });
-  t.same(c.place(), { past: 'n' }, 'a time that is over is no reason to wait');
+  t.same(c.place(), { past: 'n' }, 'a time in the past causes no wait');
   c.report('past', 'succeeded');
   c.one(submit('late', { notBefore, attemptsMax: 2 }), 'existing');
   c.one(submit('late', { notBefore: notBefore + 1, attemptsMax: 2 }), 'taskConflict');
   c.wait(999).one({ type: 'tick' }, 'ok');
-  t.equal(nextDueMs(c.state), notBefore, 'the leader knows when to look again');
+  t.equal(nextDueMs(c.state), notBefore, 'the leader knows when the task is due');
   t.same(c.place(), {});
   t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('late'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
   c.submit('younger');
   c.wait(1).one({ type: 'tick' }, 'ok');
   t.same(c.events, [{ type: 'placeable' }]);
-  t.same(c.place(), { late: 'n' }, 'by the order of submission, as all');
+  t.same(c.place(), { late: 'n' }, 'in submission order, as usual');
   c.report('late', 'failed');
   t.equal(nextDueMs(c.state), c.atMs + 1000, 'the end of its backoff');
 });

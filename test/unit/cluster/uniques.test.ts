@@ -1,4 +1,4 @@
-/** Of tasks with one unique key at most one is alive, and one at most waits for its end. */
+/** At most one task holds a unique key, and at most one more waits for it to finish. */
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { taskId } from '../../../src/cluster/words/ids.js';
@@ -9,7 +9,7 @@ import { Cluster, submit } from './kit.js';
 const unique = (onConflict: Unique['onConflict'] = 'reject', forMs = 0, key = 'k'): { unique: Unique } => ({ unique: { key, for: forMs, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
-t.test('reject: while one is alive the next one is refused, and is taken when that has ended', async (t) => {
+t.test('reject: a second task is refused until the first has finished', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', unique());
@@ -28,7 +28,7 @@ t.test('reject: while one is alive the next one is refused, and is taken when th
   c.submit('c', unique());
 });
 
-t.test('ignore: the answer names the one that has the key', async (t) => {
+t.test('ignore: the answer names the task that holds the key', async (t) => {
   const c = new Cluster();
   c.register('n');
   const { revision } = c.submit('a', unique());
@@ -37,7 +37,7 @@ t.test('ignore: the answer names the one that has the key', async (t) => {
   t.equal(c.state.tasks.size, 1);
 });
 
-t.test('replace: one that waits gives way at once; one that runs is stopped first, and only the newest follows it', async (t) => {
+t.test('replace: a waiting task is replaced at once; a running one is stopped first, and only the newest task follows it', async (t) => {
   const c = new Cluster();
   c.submit('a', unique());
   c.submit('b', unique('replace'));
@@ -47,7 +47,7 @@ t.test('replace: one that waits gives way at once; one that runs is stopped firs
   c.report('b', 'running');
   c.submit('c', unique('replace'));
   t.match(c.events, [{ type: 'stop', taskId: 'b', reason: 'cancelled' }]);
-  t.same(c.place(), {}, 'c waits for the end of b');
+  t.same(c.place(), {}, 'c waits for b to finish');
   t.match(explain(c.state, c.task('c')).summary, /It waits until task b has ended, which has its unique key/);
   t.match(c.one(submit('x', unique()), 'uniqueTaken'), { holder: 'c' });
   c.submit('d', { ...unique('replace'), delay: 50 });
@@ -59,7 +59,7 @@ t.test('replace: one that waits gives way at once; one that runs is stopped firs
   t.same(c.place(), { d: 'n' });
 });
 
-t.test('replace: the one that waits for another may be cancelled, and the key stays with the first', async (t) => {
+t.test('replace: cancelling the waiting replacement leaves the key with the first task', async (t) => {
   const c = new Cluster();
   c.register('n');
   c.submit('a', unique());
@@ -71,7 +71,7 @@ t.test('replace: the one that waits for another may be cancelled, and the key st
   c.submit('c', unique());
 });
 
-t.test('for a time: the key outlives its task, over restarts, and frees itself', async (t) => {
+t.test('a key with a duration outlives its task, survives restarts, and then expires', async (t) => {
   const c = new Cluster();
   c.register('n');
   const { revision } = c.submit('a', unique('reject', 1000));
@@ -85,12 +85,12 @@ t.test('for a time: the key outlives its task, over restarts, and frees itself',
   c.place();
   c.report('b', 'succeeded');
   c.submit('c', unique('replace'));
-  t.equal(c.stateOf('b'), 'succeeded', 'what has ended cannot be replaced, but its key can');
+  t.equal(c.stateOf('b'), 'succeeded', 'a finished task is not replaced, but its key is taken over');
   c.one(cancel('c'), 'ok');
   t.equal(c.state.uniques.size, 0);
 });
 
-t.test('a failed one is not tried again beside another with its key', async (t) => {
+t.test('a failed task cannot be retried while another task holds its key', async (t) => {
   const c = new Cluster();
   c.submit('a', unique('reject', 1000));
   c.one(cancel('a'), 'ok');

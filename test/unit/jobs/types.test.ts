@@ -1,11 +1,11 @@
-/** What compiles against the package and what does not: the compiler is asked once, about all snippets in one file. */
+/** Checks which code compiles against the package. All snippets are in one file, so the compiler runs once. */
 import { spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { packageRoot } from '../../package-root.js';
 
-/** A line that ends with a code of the compiler must have this error, and no other line may have one. */
+/** A line that ends with a compiler error code must have that error. No other line may have an error. */
 const SNIPPETS = `
 import { defineHandlers, QuorateClient, type HandlerContext, type JobRequest, type TaskRequest } from 'quorate';
 import * as v from 'valibot';
@@ -104,7 +104,7 @@ async function compile(file: string): Promise<string> {
   return said;
 }
 
-t.test('names, inputs and results of handlers have their types, and what is wrong does not compile', async (t) => {
+t.test('handler names, inputs and results are typed, and misuse does not compile', async (t) => {
   const folder = join(packageRoot(), '.out', `types-${process.pid}`);
   mkdirSync(folder, { recursive: true });
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));

@@ -1,4 +1,4 @@
-/** Everything that a person can change through the API stands in the record of changes, with who did it. Virtual time. */
+/** Every change that a person can make through the API is in the record of changes, with its author. Uses virtual time. */
 import t from 'tap';
 import { systemRandom } from '../../../src/random.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
@@ -6,23 +6,23 @@ import { makeRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
 import { CHANGE_TYPES, CHANGE_VERBS } from '../../../src/cluster/words/change-types.js';
 import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
-import { type Box, House } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
-/** What processes say, and not people. */
+/** Routes that are called by processes, not by people. */
 type Machine = 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'joinCluster' | 'certify';
 type Change = { [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name }[AnsweringRoute];
 type ByPeople = Exclude<Change, Machine>;
 
 interface Step {
   readonly input: { readonly params?: unknown; readonly body?: unknown };
-  /** VERB KIND.STATE ID of what has to be in the record. */
+  /** The expected change, as VERB KIND.STATE ID. */
   readonly told: string;
 }
 
 const work = { type: 'handler', name: 'work' } as const;
 const named = (id: string) => ({ params: { id } });
 
-/** In this order. A route that is missing here does not compile. */
+/** The routes are called in this order. Omitting one is a compile error. */
 const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   submitTasks: { input: { body: { id: 'a', run: work, delay: '1h' } }, told: 'submit task.pending a' },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
@@ -59,25 +59,27 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
 
 const boss: Caller = { name: 'boss', role: 'admin', boundTo: null, token: 'k', authorization: null };
 
-t.test('each route that changes something is in the record with its caller', async (t) => {
-  const house = await House.open({ managers: 3 });
-  const leader = house.leading as Box;
-  await house.ask(house.register(leader, 'n1'));
-  await house.ask(leader.replica.propose([{ type: 'putAuthority', authority: makeAuthority(systemRandom, 'house', 1_700_000_000_000, null), after: null }], 1));
+t.test('each route that changes something is recorded with its caller', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const leader = sim.leading as VirtualManager;
+  await sim.wait(sim.register(leader, 'n1'));
+  await sim.wait(
+    leader.replica.propose([{ type: 'putAuthority', authority: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null), after: null }], 1),
+  );
   const steps = STEPS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
   for (const [route, { input, told }] of Object.entries(steps) as [ByPeople, Step][]) {
-    // Whether managers may be changed so at the moment does not matter: what was asked of them is told before it is done.
-    const code = await house.codeOf(house.call(leader, route, input, { caller: boss }));
+    // It does not matter whether the membership change is allowed now: the request is recorded before it is carried out.
+    const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
-    const { changes } = await house.ask(house.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }));
+    const { changes } = await sim.wait(sim.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }));
     t.equal(changes.map(({ verb, type, id }) => `${verb} ${type} ${id}`)[0], told, route);
   }
-  const { changes } = await house.ask(house.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }));
-  for (const { type, verb } of changes) t.ok(CHANGE_TYPES.includes(type) && CHANGE_VERBS.includes(verb), `${verb} ${type} can be asked for`);
-  t.equal(changes.length, Object.keys(steps).length - 1, 'all but submitted tasks stand in the record of what people did');
-  const { changes: seen } = await house.ask(house.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: { ...boss, role: 'operate' } }));
+  const { changes } = await sim.wait(sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }));
+  for (const { type, verb } of changes) t.ok(CHANGE_TYPES.includes(type) && CHANGE_VERBS.includes(verb), `${verb} ${type} is a valid filter`);
+  t.equal(changes.length, Object.keys(steps).length - 1, 'everything except submits is in the record of changes by people');
+  const { changes: seen } = await sim.wait(sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: { ...boss, role: 'operate' } }));
   t.notOk(
     seen.some(({ kind }) => /token|authorit|Key/.test(kind)),
-    'who may do what is for admin only',
+    'changes of access rights are visible to admins only',
   );
 });

@@ -1,4 +1,4 @@
-/** What a backup file is worth: everything that was acknowledged before it, whole or refused. */
+/** A backup contains everything acknowledged before it was made. An incomplete file is refused. */
 import { randomBytes } from 'node:crypto';
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { mkdtemp, readdir, rm } from 'node:fs/promises';
@@ -15,7 +15,7 @@ import { scheduleBackups } from '../../../src/manager/backup/schedule.js';
 import { SealCheck } from '../../../src/manager/backup/seal.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../storage/snapshots.js';
-import { ManualClock } from '../client/manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
 import { memoryLogger, until } from './shell-kit.js';
 import { tasks, Trio } from './trio.js';
 
@@ -49,29 +49,29 @@ async function folder(t: Test): Promise<string> {
   return directory;
 }
 
-t.test('a file holds what was written, and any program that knows gzip reads it', async (t) => {
+t.test('a backup file round-trips, and is valid gzip', async (t) => {
   const file = join(await folder(t), 'b');
   const chunks = [Buffer.from('one'), Buffer.alloc(700_000, 'x'), Buffer.alloc(0), Buffer.from('\n')];
   const size = await saveBackup(file, packBackup(HEAD, from(chunks)));
   t.equal(size, statSync(file).size);
-  t.equal(statSync(file).mode & 0o777, 0o600, 'for its owner alone');
+  t.equal(statSync(file).mode & 0o777, 0o600, 'only its owner can read it');
   const backup = await openBackup(file);
   t.same(backup.head, HEAD);
   t.same(await all(backup.chunks()), chunks);
-  t.same(await all(backup.chunks()), chunks, 'as often as one likes');
+  t.same(await all(backup.chunks()), chunks, 'it can be read repeatedly');
   const text = gunzipSync(readFileSync(file)).toString('latin1');
   t.ok(text.startsWith(`${JSON.stringify(HEAD)}\n`));
   t.match(text, /sha256 [0-9a-f]{64}\n$/);
 });
 
-t.test('a file that was cut, or has one flipped bit, is refused', async (t) => {
+t.test('a backup file that is truncated or has a flipped bit is refused', async (t) => {
   const directory = await folder(t);
   const file = join(directory, 'b');
   await saveBackup(file, packBackup(HEAD, from([Buffer.from('a chunk')])));
   const whole = readFileSync(file);
   const holds = (bytes: Uint8Array): boolean => {
     const check = new SealCheck();
-    // In pieces, as a disk gives them.
+    // In chunks, as if read from disk.
     for (let at = 0; at < bytes.length; at += 100) check.add(bytes.subarray(at, at + 100));
     return check.holds();
   };
@@ -92,7 +92,7 @@ t.test('a file that was cut, or has one flipped bit, is refused', async (t) => {
   await t.rejects(openBackup(file), { code: 'backupFormat', message: /1\.2\.3/ });
 });
 
-t.test('what does not come whole leaves no file, and the one before it stays', async (t) => {
+t.test('an incomplete backup leaves no file, and the previous file is kept', async (t) => {
   const directory = await folder(t);
   const file = join(directory, 'b');
   await saveBackup(file, packBackup(HEAD, from([])));
@@ -107,7 +107,7 @@ t.test('what does not come whole leaves no file, and the one before it stays', a
   t.same(readFileSync(file), before);
 });
 
-t.test('the picture of the database is closed when its time is over, also if nobody reads on', async (t) => {
+t.test('the database snapshot is closed at its timeout, even if the reader has stalled', async (t) => {
   const closed: string[] = [];
   const clock = new ManualClock();
   const picture = (name: string) => ({
@@ -152,7 +152,7 @@ t.test('the picture of the database is closed when its time is over, also if nob
   t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
 });
 
-t.test('any manager gives everything that was acknowledged before', async (t) => {
+t.test('a backup from any manager contains everything acknowledged before it', async (t) => {
   const trio = await Trio.make(3);
   t.teardown(() => trio.close());
   const directory = await folder(t);
@@ -167,14 +167,14 @@ t.test('any manager gives everything that was acknowledged before', async (t) =>
     const reader = new ChunkReader(head.clusterId, head.meta);
     const keys: string[] = [];
     for await (const chunk of chunks()) for (const [key] of reader.read(chunk)) keys.push(key);
-    t.ok(reader.complete, 'the state is whole');
+    t.ok(reader.complete, 'the state is complete');
     t.ok(keys.includes('m'));
   }
   t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), { kind: 'unreachable', reason: /ECONNREFUSED/ });
   t.notOk(existsSync(join(directory, 'b1.part')));
 });
 
-t.test('the leader makes backups in time, keeps the newest, and goes by the files that are there', async (t) => {
+t.test('the leader makes backups on schedule, keeps the newest, and takes existing files into account', async (t) => {
   const directory = join(await folder(t), 'shared');
   const clock = new ManualClock();
   const logger = memoryLogger();
@@ -193,7 +193,7 @@ t.test('the leader makes backups in time, keeps the newest, and goes by the file
   const start = () => scheduleBackups({ replica: replica as unknown as Replica, clock, version: '1', logger }, plan);
   const first = start();
   await clock.advance(60_000);
-  t.notOk(existsSync(directory), 'another one leads');
+  t.notOk(existsSync(directory), 'a follower makes no backups');
   replica.leadership = {};
   const names: string[] = [];
   const times: number[] = [];
@@ -206,7 +206,7 @@ t.test('the leader makes backups in time, keeps the newest, and goes by the file
     names.push((await readdir(directory)).sort().at(-1) as string);
     times.push(first.stats.newestMs as number);
   }
-  for (const at of [1, 2]) t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'none before its time');
+  for (const at of [1, 2]) t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
   await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
   t.same((await readdir(directory)).sort(), names.slice(1));
   t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
@@ -215,9 +215,9 @@ t.test('the leader makes backups in time, keeps the newest, and goes by the file
 
   const second = start();
   await until(() => second.stats.newestMs !== null, 'it has seen them');
-  t.equal(second.stats.made, 0, 'a new leader begins where the other one was');
+  t.equal(second.stats.made, 0, "a new leader continues the previous leader's schedule");
   fails = true;
-  // In steps: it looks again only when the disk has answered.
+  // Advance in steps, because the next check is scheduled only after disk I/O.
   await until(async () => {
     await clock.advance(60_000);
     return second.stats.failed > 0;

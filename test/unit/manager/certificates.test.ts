@@ -1,4 +1,4 @@
-/** Certificates as OpenSSL reads them: each is tried in a TLS handshake. */
+/** Certificates are checked by OpenSSL, in real TLS handshakes. */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import type { AddressInfo } from 'node:net';
 import t from 'tap';
@@ -23,7 +23,7 @@ const first = makeAuthority(systemRandom, 'c1', nowMs, null);
 const second = makeAuthority(systemRandom, 'c1', nowMs, first);
 const third = makeAuthority(systemRandom, 'c1', nowMs, second);
 
-/** What a client that believes `ca` says of a server with these certificates: null if it believes it. */
+/** Returns the error that a client trusting `ca` gets from a server with these certificates, or null if it accepts them. */
 async function judged(certificates: readonly string[], ca: readonly Authority[]): Promise<string | null> {
   const server = createServer({ cert: certificates.join('\n'), key: keys.privateKey }, (socket) => socket.end());
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
@@ -42,28 +42,28 @@ async function judged(certificates: readonly string[], ca: readonly Authority[])
   }
 }
 
-t.test('two authorities under one name: the certificates of both are believed, in whatever order they are known', async (t) => {
+t.test('two certificate authorities with the same name are both trusted, in either order', async (t) => {
   t.equal(new X509Certificate(first.certificate).subject, new X509Certificate(second.certificate).subject);
   for (const signer of [first, second]) {
     t.equal(await judged([by(signer)], [first, second]), null);
     t.equal(await judged([by(signer)], [second, first]), null);
   }
-  t.equal(await judged([by(second)], [first]), 'UNABLE_TO_VERIFY_LEAF_SIGNATURE', 'and nobody believes one that he does not know');
+  t.equal(await judged([by(second)], [first]), 'UNABLE_TO_VERIFY_LEAF_SIGNATURE', 'an unknown certificate authority is not trusted');
 });
 
-t.test('whoever knows only the first authority believes the third: each is vouched for by the one before it', async (t) => {
+t.test('a client that knows only the first certificate authority trusts the third, because each is signed by its predecessor', async (t) => {
   t.equal(await judged([by(third), ...chainOf([first, second, third])], [first]), null);
   t.equal(await judged([by(third), ...chainOf([first, second, third])], [second]), null);
 });
 
-t.test('a certificate is for the IPv6 addresses that it was asked for, however they are written', async (t) => {
+t.test('a certificate covers the requested IPv6 addresses, in any notation', async (t) => {
   for (const host of ['::1', 'fd00::a', '::ffff:10.0.0.3', '64:ff9b::192.0.2.1']) {
     const certificate = new X509Certificate(certify(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }));
     t.equal(certificate.checkIP(host), host);
   }
 });
 
-t.test('a certificate says whom it is for, and begins a day before it was made', async (t) => {
+t.test('a certificate names its holder, and is valid from a day before it was issued', async (t) => {
   const certificate = new X509Certificate(by(first));
   t.same(certifiedAs(certificate.subjectAltName), holder);
   t.equal(certificate.checkHost('m3.example'), 'm3.example');

@@ -1,4 +1,4 @@
-/** The page that managers serve: its files, what they may do in a browser, and who is let in. */
+/** The dashboard that managers serve: its files, its content security policy, and its login. */
 import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
 import t from 'tap';
@@ -13,7 +13,7 @@ t.setTimeout(300_000);
 const PATHS = ['/', '/app.js', '/app.css', '/icon.svg'];
 const BYTES_MAX = 150_000;
 
-t.test('four files, less than 150 kB compressed, that run no script but their own', async (t) => {
+t.test('the dashboard is four files, under 150 kB compressed, and runs only its own scripts', async (t) => {
   const { server, base } = await serve();
   t.teardown(() => server.close());
   let bytes = 0;
@@ -24,12 +24,12 @@ t.test('four files, less than 150 kB compressed, that run no script but their ow
     t.match(policy, /default-src 'none'; script-src 'self'; style-src 'self';.*connect-src 'self'.*frame-ancestors 'none'/, path);
     t.notMatch(policy, /unsafe|\*|http/);
     const again = await ask(base, 'GET', path, undefined, { 'if-none-match': etag });
-    t.match(again, { status: 304, text: '' }, 'a browser that has it gets it no more');
+    t.match(again, { status: 304, text: '' }, 'a cached file is not sent again');
     bytes += await compressed(base, path, answer.text);
   }
   t.ok(bytes > 5000 && bytes < BYTES_MAX, `${bytes} bytes`);
   const page = (await ask(base, 'GET', '/')).text;
-  t.notMatch(page, /<script(?![^>]*src=)|<style|\son\w+=|style=|https?:/, 'nothing inline, nothing from elsewhere');
+  t.notMatch(page, /<script(?![^>]*src=)|<style|\son\w+=|style=|https?:/, 'no inline or external resources');
   isProblem(t, await ask(base, 'POST', '/'), 'methodNotAllowed', /use GET, HEAD/);
 });
 
@@ -45,7 +45,7 @@ async function compressed(base: string, path: string, text: string): Promise<num
   return zipped.length;
 }
 
-t.test('a browser that gives a token is let in, and no other page is with it', async (t) => {
+t.test('a browser logs in with a token, and other sites cannot use its session', async (t) => {
   const trio = await Trio.make(1, { tokens: true });
   t.teardown(() => trio.close());
   const key = readConsoleKey(trio.directoryOf(1));
@@ -83,7 +83,7 @@ t.test('a browser that gives a token is let in, and no other page is with it', a
   isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { cookie }), 'tokenUnknown', /./, 'it was revoked');
 });
 
-t.test('the cookie of another cluster on the same host is not taken for ours', async (t) => {
+t.test('the cookie of another cluster on the same host is ignored', async (t) => {
   const request = { method: 'GET', headers: { cookie: 'quorate-11111111=theirs; quorate-22222222=ours' } };
   t.equal(sessionOf(request, '22222222'), 'Bearer ours');
   t.equal(sessionOf(request, '33333333'), undefined);

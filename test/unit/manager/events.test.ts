@@ -1,10 +1,10 @@
-/** The stream of events of one manager, as HTTP clients see it. */
+/** A manager's event stream, as HTTP clients see it. */
 import { get, type IncomingMessage } from 'node:http';
 import t from 'tap';
 import { QuorateClient } from '../../../src/client/index.js';
 import type { EventLine, EventView } from '../../../src/protocol/events.js';
 import type { Problem } from '../../../src/protocol/errors.js';
-import { ManualClock } from '../client/manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
 import { ask, serve } from './shell-http-kit.js';
 import { until } from './shell-kit.js';
 import { tasks, Trio } from './trio.js';
@@ -17,7 +17,7 @@ const linesOf = (text: string): EventLine[] =>
     .filter((line) => line !== '')
     .map((line) => JSON.parse(line) as EventLine);
 
-t.test('events come as lines or as server-sent events, from a cursor on, and only those that fit', async (t) => {
+t.test('events are streamed as lines or as server-sent events, from a cursor, and filtered', async (t) => {
   const trio = await Trio.make(1);
   t.teardown(() => trio.close());
   const base = trio.at(1).apiAddress;
@@ -40,12 +40,12 @@ t.test('events come as lines or as server-sent events, from a cursor on, and onl
     linesOf((await ask(base, 'GET', path(query))).text).flatMap((line) => ('id' in line ? [`${line.id} ${line.type}`] : []));
   for (const [at, line] of all.entries()) {
     const rest = all.slice(at + 1).flatMap((each) => ('id' in each ? [`${each.id} ${each.type}`] : []));
-    t.strictSame(await read({ after: line.cursor }), rest, `behind line ${at}`);
+    t.strictSame(await read({ after: line.cursor }), rest, `after line ${at}`);
   }
   t.strictSame(await read({ sinceMs: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
   t.strictSame(await read({ sinceMs: '0', task: 'a-2' }), ['a-2 task.pending']);
   t.strictSame(await read({ sinceMs: '0', handler: 'other' }), []);
-  t.strictSame(await read({}), [], 'from now on');
+  t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
 
   const sse = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, { accept: 'text/event-stream' });
   t.match(sse.headers['content-type'], 'text/event-stream');
@@ -59,7 +59,7 @@ t.test('events come as lines or as server-sent events, from a cursor on, and onl
     'last-event-id': messages[1]?.['id'] as string,
   });
   t.match(again.text, /cancelled/);
-  t.notMatch(again.text, /"type":"task.pending"/, 'a browser that asks again goes on where it was');
+  t.notMatch(again.text, /"type":"task.pending"/, 'a browser that reconnects resumes where it was');
 
   t.match(JSON.parse((await ask(base, 'GET', path({ after: 'nonsense' }))).text), { code: 'invalidRequest' });
   const refused = async (route: string): Promise<string> => (JSON.parse((await ask(base, 'GET', route)).text) as Problem).detail;
@@ -70,7 +70,7 @@ t.test('events come as lines or as server-sent events, from a cursor on, and onl
   const [number, word] = era.split('.') as [string, string];
   const old = JSON.parse((await ask(base, 'GET', path({ after: `${Number(number) - 1}.${word}:1.0` }))).text) as Problem;
   t.match(old, { code: 'compacted', status: 410 });
-  t.strictSame((await read({ after: old.cursor as string })).length, 4, 'it says where to begin again');
+  t.strictSame((await read({ after: old.cursor as string })).length, 4, 'it gives a cursor to resume from');
 
   const seen: EventView[] = [];
   const stop = new AbortController();
@@ -90,7 +90,7 @@ t.test('events come as lines or as server-sent events, from a cursor on, and onl
   await until(() => trio.at(1).replica.waiters.changes.size === 0, 'the reader to be gone');
 });
 
-t.test('a reader that takes nothing is ended with the reason, and memory stays as it is', async (t) => {
+t.test('a stalled reader is disconnected with a reason, and memory does not grow', async (t) => {
   const clock = new ManualClock();
   let told = 0;
   let ended = false;
@@ -108,14 +108,14 @@ t.test('a reader that takes nothing is ended with the reason, and memory stays a
     },
     { clock },
   );
-  /** The system takes some megabytes for the connection. From then on nothing is made for this reader, and after ten seconds it is ended. */
+  /** The kernel buffers a few megabytes. After that nothing is produced for this reader, and it is disconnected after ten seconds. */
   const open = async (): Promise<IncomingMessage> => {
     ended = false;
     told = 0;
     const response = await new Promise<IncomingMessage>((resolve, reject) => get(`${base}/v1/events`, { agent: false }, resolve).on('error', reject));
     for (let seconds = 0; !ended && seconds < 1000; seconds++) await clock.advance(1000);
     t.ok(ended, 'the stream ended');
-    t.ok(told < 500, `${told} lines of 100 kB were made`);
+    t.ok(told < 500, `${told} lines of 100 kB were produced`);
     await until(() => server.stats.readers === 0, 'its place to be free');
     return response;
   };

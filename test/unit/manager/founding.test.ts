@@ -1,4 +1,4 @@
-/** Who founds a cluster: every order in which three managers can start, be cut off, and come back with an empty disk. */
+/** Founding a cluster, while three managers start, are cut off and return with empty disks in any order. */
 import fc from 'fast-check';
 import t from 'tap';
 import { intentToJoin } from '../../../src/manager/founding/join-intent.js';
@@ -13,7 +13,7 @@ const member = (clusterId = 'c'): Answer => ({ state: 'member', clusterId });
 const own = (name: string, more: Partial<Own> = {}): Own => ({ name, expects: NAMES, follows: null, requestedCluster: null, ...more });
 const ask = (who: Own, ...answers: [string, Answer][]): Decision => decide(who, new Map(answers));
 
-t.test('the smallest name founds, once all others have written down that they follow it', async (t) => {
+t.test('the manager with the smallest name founds the cluster, once all others have durably agreed', async (t) => {
   t.match(ask(own('m1'), ['m2', blank()], ['m3', blank('m1')]), { do: 'wait', text: /^m2 must first record/ });
   t.same(ask(own('m2'), ['m1', blank()], ['m3', blank()]), { do: 'follow', founder: 'm1' });
   t.match(ask(own('m2', { follows: 'm1' }), ['m1', blank()], ['m3', blank()]), { do: 'wait', text: /m1 will found/ });
@@ -21,7 +21,7 @@ t.test('the smallest name founds, once all others have written down that they fo
   t.same(ask(own('m1', { expects: ['m1'] })), { do: 'found' }, 'alone');
 });
 
-t.test('nobody founds beside a manager that may remember a cluster (trap A59)', async (t) => {
+t.test('no cluster is founded while some manager may remember an existing one (trap A59)', async (t) => {
   t.match(ask(own('m1'), ['m2', blank('m1')], ['m3', silent]), { do: 'wait', text: /^m3 must answer.*may already exist/ });
   t.same(ask(own('m1'), ['m2', blank('m1')], ['m3', member()]), { do: 'join', through: 'm3' });
   t.same(ask(own('m1'), ['m2', silent], ['m3', member()]), { do: 'join', through: 'm3' });
@@ -30,7 +30,7 @@ t.test('nobody founds beside a manager that may remember a cluster (trap A59)', 
   t.match(ask(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), { do: 'wait', text: /m2 was started with --expect m1,m2.*same list/ });
 });
 
-t.test('a disk that is prepared to join knows every manager: the one that was asked may be gone when it starts', async (t) => {
+t.test("a disk prepared to join stores every manager's address, in case the one it asked is gone when it starts", async (t) => {
   const answers: Record<string, object> = {
     getManager: { name: 'm1', clusterId: 'c' },
     listManagers: { managers: [{ api: 'http://m1' }, { api: 'http://m2' }] },
@@ -46,20 +46,20 @@ t.test('a disk that is prepared to join knows every manager: the one that was as
   await t.rejects(intentToJoin(call, 'http://m1', false, systemRandom), { code: 'notFounded' });
 });
 
-t.test('in any order of looks, crashes and emptied disks there is never a second cluster beside one that took work', async (t) => {
+t.test('no order of probes, crashes and wiped disks founds a second cluster after one has accepted work', async (t) => {
   const step = fc.record({ who: fc.nat(2), what: fc.constantFrom('look', 'look', 'look', 'stop', 'start', 'empty') });
   fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
       const disks = NAMES.map((name) => ({ name, up: true, follows: null as string | null, cluster: null as string | null }));
       let founded = 0;
-      /** Clusters of which three managers were members at once: they may have taken work. */
+      /** Clusters that had three members at once, and so may have accepted work. */
       const open = new Set<string>();
       for (const { who, what } of steps) {
         const disk = disks[who] as (typeof disks)[number];
         if (what === 'stop') disk.up = false;
         else if (what === 'start') disk.up = true;
         else if (what === 'empty') {
-          // As many as a majority forgets would let a cluster be lost: here one disk at a time stays behind.
+          // Wiping a majority would lose the cluster, so only one disk is wiped at a time.
           if (disks.some((other) => other !== disk && other.cluster !== null) || open.size === 0) Object.assign(disk, { follows: null, cluster: null });
         } else if (disk.up && disk.cluster === null) {
           const answers = disks

@@ -1,7 +1,7 @@
-/** Every read of the API on a cluster in which nobody writes: no answer may wait for the next write. Virtual time. */
+/** Runs every API read on an idle cluster: no answer may wait for the next write. Uses virtual time. */
 import t, { type Test } from 'tap';
 import type { routes } from '../../../src/protocol/routes.js';
-import { type Box, House } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
 type ReadRoute = { [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never }[keyof typeof routes];
 type Ask = () => Promise<unknown>;
@@ -9,64 +9,64 @@ type Ask = () => Promise<unknown>;
 /** Enough for a round trip to the leader, the next tick of a follower and a write to the disk; far less than any time-out. */
 const SOON_MS = 250;
 
-/** The ways to ask one manager. A read route that is missing here does not compile. */
-const asksOf = (house: House, box: Box, session: number): Record<ReadRoute, Ask[]> => ({
+/** The requests for each read route. Omitting a route is a compile error. */
+const asksOf = (sim: VirtualCluster, manager: VirtualManager, session: number): Record<ReadRoute, Ask[]> => ({
   listTasks: [
-    ...eachConsistency((query) => house.call(box, 'listTasks', { query })),
-    ...['pending', 'assigned', 'succeeded'].map((state) => () => house.call(box, 'listTasks', { query: { state } })),
-    () => house.call(box, 'listTasks', { query: { nodeId: 'n1' } }),
+    ...eachConsistency((query) => sim.call(manager, 'listTasks', { query })),
+    ...['pending', 'assigned', 'succeeded'].map((state) => () => sim.call(manager, 'listTasks', { query: { state } })),
+    () => sim.call(manager, 'listTasks', { query: { nodeId: 'n1' } }),
   ],
-  getTask: eachConsistency((query) => house.call(box, 'getTask', { params: { id: 'a' }, query })),
-  getLog: eachConsistency((query) => house.call(box, 'getLog', { params: { id: 'a' }, query })),
-  explainTask: [() => house.call(box, 'explainTask', { params: { id: 'a' } })],
-  listSchedules: eachConsistency((query) => house.call(box, 'listSchedules', { query })),
-  getSchedule: eachConsistency((query) => house.call(box, 'getSchedule', { params: { id: 'never' }, query })),
-  getCalendar: eachConsistency((query) => house.call(box, 'getCalendar', { query })),
-  getOverview: eachConsistency((query) => house.call(box, 'getOverview', { query })),
-  listFailures: eachConsistency((query) => house.call(box, 'listFailures', { query })),
-  listNodes: eachConsistency((query) => house.call(box, 'listNodes', { query })),
-  getNode: eachConsistency((query) => house.call(box, 'getNode', { params: { id: 'n1' }, query })),
+  getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
+  getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
+  explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
+  listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),
+  getSchedule: eachConsistency((query) => sim.call(manager, 'getSchedule', { params: { id: 'never' }, query })),
+  getCalendar: eachConsistency((query) => sim.call(manager, 'getCalendar', { query })),
+  getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
+  listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),
+  listNodes: eachConsistency((query) => sim.call(manager, 'listNodes', { query })),
+  getNode: eachConsistency((query) => sim.call(manager, 'getNode', { params: { id: 'n1' }, query })),
   watchAssignments: [
     async () => {
       const input = { params: { id: 'n1' }, query: { session }, body: null };
-      const lines = await box.handlers.watchAssignments(input, { forwarded: false, signal: new AbortController().signal });
+      const lines = await manager.handlers.watchAssignments(input, { forwarded: false, signal: new AbortController().signal });
       return lines[Symbol.asyncIterator]().next();
     },
   ],
-  listChanges: eachConsistency((query) => house.call(box, 'listChanges', { query })),
+  listChanges: eachConsistency((query) => sim.call(manager, 'listChanges', { query })),
   watchEvents: [{}, { sinceMs: 0 }, { sinceMs: 0, follow: 'no' as const }].map((query) => async () => {
-    const lines = await box.handlers.watchEvents({ params: {}, query, body: null }, { forwarded: false, signal: new AbortController().signal });
+    const lines = await manager.handlers.watchEvents({ params: {}, query, body: null }, { forwarded: false, signal: new AbortController().signal });
     return lines[Symbol.asyncIterator]().next();
   }),
-  getLeader: [() => house.call(box, 'getLeader', {})],
-  getCluster: [() => house.call(box, 'getCluster', {})],
-  getManager: [() => house.call(box, 'getManager', {})],
-  listManagers: [() => house.call(box, 'listManagers', {})],
-  listTargets: [() => house.call(box, 'listTargets', {})],
-  getBackup: [() => box.handlers.getBackup({ params: {}, query: {}, body: null }, { forwarded: false, signal: new AbortController().signal })],
-  getCaller: [() => house.call(box, 'getCaller', {})],
-  getAuthority: [() => house.call(box, 'getAuthority', {})],
-  listTokens: [() => house.call(box, 'listTokens', {})],
-  mayStopManager: [() => house.call(box, 'mayStopManager', { params: { id: 'm1' } })],
+  getLeader: [() => sim.call(manager, 'getLeader', {})],
+  getCluster: [() => sim.call(manager, 'getCluster', {})],
+  getManager: [() => sim.call(manager, 'getManager', {})],
+  listManagers: [() => sim.call(manager, 'listManagers', {})],
+  listTargets: [() => sim.call(manager, 'listTargets', {})],
+  getBackup: [() => manager.handlers.getBackup({ params: {}, query: {}, body: null }, { forwarded: false, signal: new AbortController().signal })],
+  getCaller: [() => sim.call(manager, 'getCaller', {})],
+  getAuthority: [() => sim.call(manager, 'getAuthority', {})],
+  listTokens: [() => sim.call(manager, 'listTokens', {})],
+  mayStopManager: [() => sim.call(manager, 'mayStopManager', { params: { id: 'm1' } })],
 });
 
 function eachConsistency(ask: (query: { consistency?: 'linearizable' | 'stale' }) => Promise<unknown>): Ask[] {
   return [() => ask({}), () => ask({ consistency: 'linearizable' }), () => ask({ consistency: 'stale' })];
 }
 
-/** Asks every manager everything, one question at a time, so that none is answered because of another. */
-async function readAll(t: Test, house: House, session: number, others: Partial<Record<ReadRoute, string>>): Promise<void> {
+/** Sends every request to every manager, one at a time, so that no request unblocks another. */
+async function readAll(t: Test, sim: VirtualCluster, session: number, others: Partial<Record<ReadRoute, string>>): Promise<void> {
   const expected: Partial<Record<ReadRoute, string>> = { getSchedule: 'scheduleNotFound', ...others };
-  for (const box of house.boxes.filter(({ up }) => up)) {
-    const leads = box === house.leading;
-    for (const [route, asks] of Object.entries(asksOf(house, box, session))) {
+  for (const manager of sim.managers.filter(({ up }) => up)) {
+    const leads = manager === sim.leading;
+    for (const [route, asks] of Object.entries(asksOf(sim, manager, session))) {
       for (const [at, ask] of asks.entries()) {
         const who = `${route} (${at + 1}) on ${leads ? 'the leader' : 'a follower'}`;
-        const startedMs = house.scheduler.nowMs;
-        const code = await house.codeOf(ask());
-        // A stream of assignments is the leader's; a follower says who leads.
+        const startedMs = sim.scheduler.nowMs;
+        const code = await sim.codeOf(ask());
+        // Only the leader streams assignments. A follower names the leader.
         t.equal(code, route === 'watchAssignments' && !leads ? 'noLeader' : (expected[route as ReadRoute] ?? 'ok'), who);
-        t.ok(house.scheduler.nowMs - startedMs < SOON_MS, `${who} took ${house.scheduler.nowMs - startedMs} ms`);
+        t.ok(sim.scheduler.nowMs - startedMs < SOON_MS, `${who} took ${sim.scheduler.nowMs - startedMs} ms`);
       }
     }
   }
@@ -81,43 +81,43 @@ const NOTHING_THERE = {
 } as const;
 
 for (const managers of [1, 3]) {
-  t.test(`reads of a fresh cluster of ${managers}, before anything was ever written`, async (t) => {
-    const house = await House.open({ managers });
-    await readAll(t, house, 1, NOTHING_THERE);
+  t.test(`reads are answered promptly in a new cluster of ${managers}, before any write`, async (t) => {
+    const sim = await VirtualCluster.open({ managers });
+    await readAll(t, sim, 1, NOTHING_THERE);
   });
 
-  t.test(`reads after all ${managers} managers were killed and started again, with nothing written since`, async (t) => {
-    const house = await House.open({ managers });
-    const { session } = await house.ask(house.register(house.leader, 'n1'));
-    await house.ask(house.submit(house.leader, { id: 'a' }));
+  t.test(`reads are answered promptly after all ${managers} managers crash and restart, without a write`, async (t) => {
+    const sim = await VirtualCluster.open({ managers });
+    const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+    await sim.wait(sim.submit(sim.leader, { id: 'a' }));
     for (let round = 1; round <= 2; round += 1) {
-      // Once with what the log alone holds, once with everything in the records.
-      for (const box of house.boxes) house.crash(box);
-      for (const box of house.boxes) await house.ask(house.boot(box));
-      await house.until(() => house.leading !== null, 'somebody leads');
-      await readAll(t, house, session, {});
-      await house.elapse(3000);
+      // Once with the state only in the log, and once with all of it in the records.
+      for (const manager of sim.managers) sim.crash(manager);
+      for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+      await sim.until(() => sim.leading !== null, 'there is a leader');
+      await readAll(t, sim, session, {});
+      await sim.elapse(3000);
     }
   });
 }
 
-t.test('reads after one failover and after a second one, with nothing written since', async (t) => {
-  const house = await House.open({ managers: 5 });
-  const { session } = await house.ask(house.register(house.leader, 'n1'));
-  await house.ask(house.submit(house.leader, { id: 'a' }));
-  await house.elapse(3000);
+t.test('reads are answered promptly after one failover and after a second, without a write', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 5 });
+  const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+  await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+  await sim.elapse(3000);
   for (let round = 1; round <= 2; round += 1) {
-    const old = house.leader;
-    house.crash(old);
-    await house.until(() => house.leading !== null && house.leading !== old, 'another one leads');
-    await readAll(t, house, session, {});
+    const old = sim.leader;
+    sim.crash(old);
+    await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
+    await readAll(t, sim, session, {});
   }
 });
 
-t.test('reads after leadership was handed over on an empty cluster', async (t) => {
-  const house = await House.open({ managers: 3 });
-  const old = house.leader;
-  t.equal(await house.ask(old.replica.handOver()), true);
-  await house.until(() => house.leading !== null && house.leading !== old, 'another one leads');
-  await readAll(t, house, 1, NOTHING_THERE);
+t.test('reads are answered promptly after a leadership transfer in an empty cluster', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const old = sim.leader;
+  t.equal(await sim.wait(old.replica.handOver()), true);
+  await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
+  await readAll(t, sim, 1, NOTHING_THERE);
 });

@@ -1,52 +1,52 @@
-/** What the metrics of a leader count. Virtual time; real core and state machine. */
+/** The metrics of a leader. Uses virtual time. */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { ReplicationLag } from '../../../src/manager/replica/lag.js';
-import { House, succeeded } from './logic-kit.js';
+import { VirtualCluster, succeeded } from './logic-kit.js';
 
-t.test('the end of a task is counted by the manager that led, and by nobody that only copies or catches up', async (t) => {
-  const house = await House.open({ managers: 3 });
-  const { leader } = house;
-  const { session } = await house.ask(house.register(leader, 'n1', { slots: 1 }));
-  await house.ask(house.submit(leader, { id: 'a' }));
+t.test('a finished task is counted by the leader only, not by managers that replicate or catch up', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
+  await sim.wait(sim.submit(leader, { id: 'a' }));
   const { state } = leader.replica;
-  await house.until(() => state.nodes.get('n1' as never)?.assigned.size === 1, 'it is assigned');
+  await sim.until(() => state.nodes.get('n1' as never)?.assigned.size === 1, 'it is assigned');
   const epoch = state.epoch as number;
   const elapse = async (ms: number): Promise<void> => {
     for (let left = ms; left > 0; left -= 500) {
-      await house.elapse(500);
-      await house.ask(house.report(leader, 'n1', session, []));
+      await sim.elapse(500);
+      await sim.wait(sim.report(leader, 'n1', session, []));
     }
   };
   await elapse(3000);
-  await house.ask(house.submit(leader, { id: 'waits' }));
+  await sim.wait(sim.submit(leader, { id: 'waits' }));
   const since = longestWaitSinceMs(state.queues, state.paused) as number;
   await elapse(2000);
-  t.equal(longestWaitSinceMs(state.queues, state.paused), since, 'it waits since then');
+  t.equal(longestWaitSinceMs(state.queues, state.paused), since, 'the start of the longest wait is known');
   t.ok(since > 0 && since <= state.nowMs);
-  await house.ask(house.report(leader, 'n1', session, [succeeded('a', epoch)]));
-  const others = house.boxes.filter((box) => box !== leader);
-  await house.until(() => others.every(({ replica }) => replica.state.counts.succeeded === 1), 'the others know it too');
+  await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch)]));
+  const others = sim.managers.filter((manager) => manager !== leader);
+  await sim.until(() => others.every(({ replica }) => replica.state.counts.succeeded === 1), 'the others know it too');
   t.same([...leader.replica.led.ends.byHandler.values()], [{ succeeded: 1, failed: 0, cancelled: 0 }]);
   t.ok(leader.replica.led.runSeconds.sum >= 5, `it ran for ${leader.replica.led.runSeconds.sum} s`);
   for (const { replica } of others) t.equal(replica.led.ends.byHandler.size, 0);
-  await house.until(() => leader.replica.led.waitSeconds.count === 2, 'the next one is given to the node');
+  await sim.until(() => leader.replica.led.waitSeconds.count === 2, 'the next one is given to the node');
   t.ok(leader.replica.led.waitSeconds.sum >= 2, `both waited ${leader.replica.led.waitSeconds.sum} s`);
   t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
-  const lags = () => house.boxes.map(({ replica, process }) => [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms));
+  const lags = () => sim.managers.map(({ replica, process }) => [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms));
   t.same(
     lags()
       .map(({ length }) => length)
       .sort(),
     [0, 0, 2],
-    'the leader knows how far the others are',
+    'only the leader knows the lag of the others',
   );
 });
 
-t.test('names of handlers are bounded: those that come late share one', async (t) => {
+t.test('the number of handler labels is limited, and further handlers share one', async (t) => {
   const counts = new LeaderCounts();
   for (let at = 0; at < 1000; at += 1) counts.finished('failed', `h${at}`, null);
   counts.finished('succeeded', 'h0', 1);
@@ -55,7 +55,7 @@ t.test('names of handlers are bounded: those that come late share one', async (t
   t.same(counts.ends.byHandler.get('(others)'), { succeeded: 0, failed: 950, cancelled: 0 });
 });
 
-t.test('the lag of a manager is the age of what it has, not of the last write', async (t) => {
+t.test("a manager's lag is the age of its data, not of the last write", async (t) => {
   const lag = new ReplicationLag();
   const see = (nowMs: number, lastIndex: number, match: number): number => {
     lag.observe({ lastIndex, progress: [{ server: serverId(2), match }] } as never, nowMs);
@@ -64,10 +64,10 @@ t.test('the lag of a manager is the age of what it has, not of the last write', 
   t.equal(see(0, 10, 10), 0);
   t.equal(see(60_000, 10, 10), 0, 'an idle cluster has no lag');
   t.equal(see(60_200, 20, 10), 200);
-  t.equal(see(61_200, 30, 15), 1200, 'it gets on, but is not where the log was at 60,200');
-  t.equal(see(61_400, 40, 20), 1200, 'now it is');
-  t.equal(see(61_600, 50, 49), 200, 'it has what there was at 61,400');
+  t.equal(see(61_200, 30, 15), 1200, "it makes progress, but has not reached the log's position at 60,200");
+  t.equal(see(61_400, 40, 20), 1200, 'now it has reached that position');
+  t.equal(see(61_600, 50, 49), 200, "it has reached the log's position at 61,400");
   t.equal(see(61_800, 50, 50), 0);
   lag.observe(null, 62_000);
-  t.same([...lag.read(62_000)], [], 'a manager that does not lead knows nothing of it');
+  t.same([...lag.read(62_000)], [], 'a follower reports no lag');
 });

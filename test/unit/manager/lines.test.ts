@@ -7,7 +7,7 @@ import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import type { LeaderWord } from '../../../src/protocol/line.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
-import { ManualClock, settle } from '../client/manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './shell-kit.js';
 
 const BEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
@@ -57,7 +57,7 @@ function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
 
 const register = { params: {}, query: {}, body: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] } };
 
-t.test('a new leader takes its workers in turn: a few at a time, each over its open line', async (t) => {
+t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
   let most = 0;
   const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
   const workers = Array.from({ length: 1000 }, connect);
@@ -85,12 +85,12 @@ t.test('a new leader takes its workers in turn: a few at a time, each over its o
   t.ok(most <= 64, `${most} at once`);
   t.match(workers[999]?.heard, [{ leader: { term: 4, ready: true } }, { id: 1, answer: { session: 1 } }]);
 
-  // One that is busy holds nobody up.
+  // A busy worker does not delay the others.
   leading.word = { term: 5, address: 'http://a:1', ready: true };
   await clock.until(() => invited().filter(({ heard }) => heard.length === 3).length === 1000, 'all are invited though none registers', 30_000);
 });
 
-t.test('a worker that asks before its turn is answered: it keeps its line, and its place', async (t) => {
+t.test('a worker that asks before its turn gets an answer, and keeps its line and its place in the queue', async (t) => {
   const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
   leading.word = { term: 4, address: 'http://a:1', ready: true };
   await clock.advance(100);
@@ -103,7 +103,7 @@ t.test('a worker that asks before its turn is answered: it keeps its line, and i
   await settle();
   t.match(waiting?.heard, [{ leader: { ready: false } }, { leader: { ready: true } }], 'its turn has come');
 
-  // One that registers all the same learns that it may.
+  // A worker that registers without an invitation is told that the leader is ready.
   const late = connect();
   for (const { say } of Array.from({ length: 64 }, () => connect())) say({ hello: true });
   late.say({ hello: true });
@@ -112,7 +112,7 @@ t.test('a worker that asks before its turn is answered: it keeps its line, and i
   t.match(late.heard, [{ leader: { ready: false } }, { leader: { ready: true } }, { id: 1, answer: { session: 1 } }]);
 });
 
-t.test('registrations that take long make no room for more, and who waits for its turn counts as alive', async (t) => {
+t.test('slow registrations do not let more workers in, and workers waiting for their turn count as alive', async (t) => {
   const answers: (() => void)[] = [];
   const waited: string[] = [];
   const registerNode = () => new Promise((resolve) => answers.push(() => resolve({ session: 1 })));
@@ -141,7 +141,7 @@ t.test('registrations that take long make no room for more, and who waits for it
   t.same(waited, []);
 });
 
-t.test('calls are those of the API; what is wrong is said, and ends the line only if it is no message at all', async (t) => {
+t.test('a line carries API calls; errors are answered, and only a malformed message closes the line', async (t) => {
   const seen: unknown[] = [];
   const { connect, logger } = setUp({
     getNode: async (input: unknown) => {
@@ -174,7 +174,7 @@ t.test('calls are those of the API; what is wrong is said, and ends the line onl
   t.ok(other.state.closed);
 });
 
-t.test('a worker that is let in no more is told so, and its line ends: the door tells it the same', async (t) => {
+t.test('a worker that is no longer authorized is told so, and its line is closed', async (t) => {
   const { connect } = setUp({ registerNode: async () => ({ session: 1 }) });
   let refusal: QuorateError | null = null;
   const admit = (): Caller => {
@@ -199,7 +199,7 @@ t.test('a worker that is let in no more is told so, and its line ends: the door 
   t.ok(state.closed);
 });
 
-t.test('a worker of another cluster is not served; what it knows of its own is passed on', async (t) => {
+t.test('a worker of another cluster is not served, and the cluster that it names is passed on', async (t) => {
   const met: unknown[] = [];
   const { connect } = setUp(
     {},
@@ -227,7 +227,7 @@ t.test('a worker of another cluster is not served; what it knows of its own is p
   );
 });
 
-t.test('streams: the leader has its own, a follower passes on; a worker that stops reading ends it', async (t) => {
+t.test('streams: the leader serves them, a follower relays them, and a worker ends one by no longer reading', async (t) => {
   let signal: AbortSignal | null = null;
   async function* endless(): AsyncGenerator<AssignmentLine> {
     for (let at = 0; at < 3; at += 1) yield BEAT;
@@ -272,7 +272,7 @@ t.test('streams: the leader has its own, a follower passes on; a worker that sto
   t.same(second.heard.at(-1), { id: 9, end: true });
 });
 
-t.test('a task is sent at once; one that comes out of a report leaves with its answer', async (t) => {
+t.test('an assignment is sent at once, or with the answer to the report that caused it', async (t) => {
   let give: (line: AssignmentLine) => void = () => {};
   let answer: (verdicts: object) => void = () => {};
   async function* stream() {
@@ -304,7 +304,7 @@ t.test('a task is sent at once; one that comes out of a report leaves with its a
   t.match([heard.length, state.flushes], [5, 2]);
 });
 
-t.test('a heartbeat confirms what has come; no more than was sent counts', async (t) => {
+t.test('a heartbeat confirms received messages, but never more than were sent', async (t) => {
   let received = 0;
   async function* three(): AsyncGenerator<AssignmentLine> {
     for (let at = 0; at < 3; at += 1) yield BEAT;
@@ -328,7 +328,7 @@ t.test('a heartbeat confirms what has come; no more than was sent counts', async
   }
 });
 
-t.test('heartbeats of many lines go on in one call', async (t) => {
+t.test('heartbeats from many lines are forwarded in one call', async (t) => {
   const calls: { body: { beats: unknown[] } }[] = [];
   const { clock, connect } = setUp({
     beatNodes: async (input: (typeof calls)[number]) => {

@@ -1,19 +1,19 @@
-/** Lists of tasks: what the filters leave is what a look at every task finds, in both orders, and packs that cannot have it are not read. */
+/** Filtered task lists match a full scan, in both orders, and skip packs that cannot match. */
 import t from 'tap';
 import type { Task } from '../../../src/cluster/words/model.js';
 import { ANY_TASK, timeOfTask } from '../../../src/cluster/rules/pages.js';
 import { findTask } from '../../../src/cluster/rules/views.js';
 import { type ListSource, pageOfTasks, type Wanted } from '../../../src/manager/api/handlers/list-tasks.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
-import { House, succeeded } from './logic-kit.js';
+import { VirtualCluster, succeeded } from './logic-kit.js';
 
 const MANY = 300;
 
-/** 300 tasks, 200 of which have ended, over ten seconds and four packs; some of those were tried again, and one has ended once more. */
+/** 300 tasks, of which 200 finished over ten seconds and fill four packs. Some of those were retried, and one has finished again. */
 async function filled() {
-  const house = await House.open();
-  const { leader } = house;
-  const { session } = await house.ask(house.register(leader, 'n1', { slots: MANY }));
+  const sim = await VirtualCluster.open();
+  const { leader } = sim;
+  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: MANY }));
   const ids = Array.from({ length: MANY }, (_, at) => `t${at}`);
   const body = ids.map((id, at) => ({
     id,
@@ -22,29 +22,29 @@ async function filled() {
     attemptsMax: 1,
     ...(at % 10 === 0 ? { unique: `key ${at}` } : {}),
   }));
-  await house.ask(house.call(leader, 'submitTasks', { body }));
-  await house.until(() => leader.replica.state.counts.assigned === MANY, 'assigned');
+  await sim.wait(sim.call(leader, 'submitTasks', { body }));
+  await sim.until(() => leader.replica.state.counts.assigned === MANY, 'assigned');
   const find = (id: string): Task => findTask(leader.replica.state, id as never, (key) => leader.replica.storagePort.getState(key)) as Task;
   const end = async (from: number, to: number): Promise<void> => {
     const items = ids.slice(from, to).map((id, at) => {
       const item = succeeded(id, find(id).epoch);
       return at % 4 === 0 ? { ...(item as object), state: 'failed' as const, result: { error: `${id} went\n"wrong"` } } : item;
     });
-    await house.ask(house.report(leader, 'n1', session, items));
+    await sim.wait(sim.report(leader, 'n1', session, items));
   };
   for (let from = 0; from < 200; from += 20) {
     await end(from, from + 20);
-    await house.elapse(1000);
+    await sim.elapse(1000);
   }
-  for (const id of ['t0', 't40', 't196']) await house.ask(house.call(leader, 'retryTask', { params: { id } }));
-  await house.until(() => leader.replica.state.counts.pending === 0, 'assigned again');
+  for (const id of ['t0', 't40', 't196']) await sim.wait(sim.call(leader, 'retryTask', { params: { id } }));
+  await sim.until(() => leader.replica.state.counts.pending === 0, 'assigned again');
   await end(40, 41);
-  await house.ask(leader.replica.flush());
-  return { house, leader, tasks: ids.map(find) };
+  await sim.wait(leader.replica.flush());
+  return { sim, leader, tasks: ids.map(find) };
 }
 
-t.test('every filter, in every order, page by page', async (t) => {
-  const { house, leader, tasks } = await filled();
+t.test('every filter matches a full scan, in every order and across pages', async (t) => {
+  const { sim, leader, tasks } = await filled();
   const ofHandler = (name: string) => (task: Task) => task.spec.run.type === 'handler' && task.spec.run.name === name;
   const since = timeOfTask(tasks[65] as Task);
   const until = timeOfTask(tasks[130] as Task);
@@ -76,8 +76,8 @@ t.test('every filter, in every order, page by page', async (t) => {
         const ids: string[] = [];
         let cursor: string | null = null;
         do {
-          const page: { tasks: { id: string }[]; cursor: string | null } = await house.ask(
-            house.call(leader, 'listTasks', { query: { ...query, limit, ...(order === undefined ? {} : { order }), ...(cursor === null ? {} : { cursor }) } }),
+          const page: { tasks: { id: string }[]; cursor: string | null } = await sim.wait(
+            sim.call(leader, 'listTasks', { query: { ...query, limit, ...(order === undefined ? {} : { order }), ...(cursor === null ? {} : { cursor }) } }),
           );
           ids.push(...page.tasks.map(({ id }) => id));
           ({ cursor } = page);
@@ -90,11 +90,11 @@ t.test('every filter, in every order, page by page', async (t) => {
       }
     }
   }
-  t.equal(await house.codeOf(house.call(leader, 'listTasks', { query: { label: 'no value' } })), 'invalidRequest');
-  t.equal(await house.codeOf(house.call(leader, 'listTasks', { query: { since: 'yesterday' } })), 'invalidRequest');
+  t.equal(await sim.codeOf(sim.call(leader, 'listTasks', { query: { label: 'no value' } })), 'invalidRequest');
+  t.equal(await sim.codeOf(sim.call(leader, 'listTasks', { query: { since: 'yesterday' } })), 'invalidRequest');
 });
 
-t.test('what a pack cannot have is not looked for in it; a page ends in time, and says how far it has come', async (t) => {
+t.test('packs that cannot match are skipped, and a page ends in time and reports how far it searched', async (t) => {
   const { leader, tasks } = await filled();
   const { storagePort: storage } = leader.replica;
   let nowMs = 0;
@@ -131,16 +131,16 @@ t.test('what a pack cannot have is not looked for in it; a page ends in time, an
     const page: Awaited<ReturnType<typeof pageOfTasks>> = await pageOfTasks(source, wanted({}), place, MANY);
     seen.push(...page.tasks);
     if (page.next === null) break;
-    t.ok((page.reachedMs as number) <= (page.tasks.at(-1)?.finishedAtMs as number), 'it has looked at least as far back as it shows');
+    t.ok((page.reachedMs as number) <= (page.tasks.at(-1)?.finishedAtMs as number), 'it searched at least as far back as its oldest result');
     place = page.next;
   }
   t.ok(pages >= 1, `${pages} more pages`);
   t.equal(seen.length, tasks.filter(({ state }) => state === 'succeeded').length);
 });
 
-t.test('a task that is tried again when the alive ones have been read is in the list, once', async (t) => {
+t.test('a task retried after the alive tasks were read is listed exactly once', async (t) => {
   for (const order of ['newest', 'oldest']) {
-    const { house, leader } = await filled();
+    const { sim, leader } = await filled();
     const { storagePort: storage } = leader.replica;
     const scan = storage.scanState.bind(storage);
     let goOn = (): void => {};
@@ -151,11 +151,11 @@ t.test('a task that is tried again when the alive ones have been read is in the 
       yield* scan(range);
       await held;
     };
-    const list = house.call(leader, 'listTasks', { query: { limit: 1000, order } });
-    await house.elapse(10);
-    await house.ask(house.call(leader, 'retryTask', { params: { id: 't4' } }));
+    const list = sim.call(leader, 'listTasks', { query: { limit: 1000, order } });
+    await sim.elapse(10);
+    await sim.wait(sim.call(leader, 'retryTask', { params: { id: 't4' } }));
     goOn();
-    const ids = (await house.ask(list)).tasks.map(({ id }) => id);
+    const ids = (await sim.wait(list)).tasks.map(({ id }) => id);
     t.equal(ids.length, MANY);
     t.equal(new Set(ids).size, MANY);
   }

@@ -1,53 +1,53 @@
-/** Who is alive, as the leader hears it: leases, stalls, the brake. */
+/** How the leader decides which nodes are alive: leases, stalls, and the brake on mass loss. */
 import t from 'tap';
 import { type NodeId, nodeId, session } from '../../../src/cluster/words/ids.js';
 import { Liveness } from '../../../src/manager/leadership/liveness.js';
 
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((each) => each.nodeId);
 
-t.test('liveness: the lease counts from the last word under the current session', async (t) => {
+t.test('liveness: the lease counts from the last message in the current session', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
   liveness.admit(nodeId('b'), session(2), 0);
   liveness.heard(nodeId('a'), session(1), 5000);
   liveness.heard(nodeId('b'), session(1), 5000);
   t.same(names(liveness.due(5999)), []);
-  t.same(liveness.due(6000), [{ nodeId: 'b', session: 2 }], 'a word under an old session does not count');
-  t.same(names(liveness.due(6001)), [], 'each is given once');
+  t.same(liveness.due(6000), [{ nodeId: 'b', session: 2 }], 'a message from an old session does not count');
+  t.same(names(liveness.due(6001)), [], 'each node is returned once');
   liveness.declarationFailed(nodeId('b'), session(2), 6100);
   t.same(names(liveness.due(7099)), []);
-  t.same(names(liveness.due(7100)), ['b'], 'a verdict that could not be written comes again a second later');
-  t.same(names(liveness.due(9000)), [], 'and is given once');
+  t.same(names(liveness.due(7100)), ['b'], 'a verdict that could not be written is repeated a second later');
+  t.same(names(liveness.due(9000)), [], 'and is returned once');
   liveness.heard(nodeId('b'), session(2), 9000);
   liveness.declarationFailed(nodeId('b'), session(2), 9100);
   t.same(names(liveness.due(11_100)), ['a']);
   liveness.admit(nodeId('a'), session(1), 11_200);
   t.same(names(liveness.due(15_099)), []);
-  t.same(names(liveness.due(15_100)), ['b'], 'a node that was heard before its verdict was written has a lease again');
+  t.same(names(liveness.due(15_100)), ['b'], 'a node that reports before its verdict is written gets a new lease');
   liveness.admit(nodeId('a'), session(1), 16_000);
-  t.same(names(liveness.due(17_200)), ['a'], 'being named again under the same session is no word of its own');
+  t.same(names(liveness.due(17_200)), ['a'], 'admitting the same session again does not renew the lease');
   liveness.declarationFailed(nodeId('a'), session(9), 17_300);
   liveness.dismiss(nodeId('a'));
   liveness.declarationFailed(nodeId('a'), session(1), 17_300);
-  t.equal(liveness.size, 0, 'who is gone stays gone');
+  t.equal(liveness.size, 0, 'a removed node stays removed');
 });
 
-t.test('liveness: who waits for its turn to register at a new leader is not silent', async (t) => {
+t.test('liveness: a node waiting for its turn to register with a new leader does not count as silent', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
   liveness.begin([node('waiting', 1), node('gone', 2), node('silent', 3)], new Set([session(3)]), 0);
   for (const id of ['waiting', 'silent', 'unknown']) liveness.waits(nodeId(id), 2000);
-  t.same(names(liveness.due(3000)), ['silent'], 'one that had fallen silent before has the rest of its lease');
+  t.same(names(liveness.due(3000)), ['silent'], 'a node that was already silent keeps only the rest of its lease');
   t.same(names(liveness.due(6000)), ['gone']);
   t.same(names(liveness.due(7999)), []);
   t.same(names(liveness.due(8000)), ['waiting'], 'the lease begins with its turn');
 
   liveness.admit(nodeId('known'), session(4), 8000);
   liveness.waits(nodeId('known'), 9000);
-  t.same(names(liveness.due(14_000)), ['known'], 'one that has registered speaks for itself');
+  t.same(names(liveness.due(14_000)), ['known'], 'a registered node must renew its own lease');
 });
 
-t.test('liveness: while the leader could not hear, nobody was silent', async (t) => {
+t.test('liveness: a stall of the leader does not count against leases', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   liveness.admit(nodeId('a'), session(1), 0);
   liveness.stalled(60_000, 60_000);
@@ -55,10 +55,10 @@ t.test('liveness: while the leader could not hear, nobody was silent', async (t)
   liveness.admit(nodeId('b'), session(2), 65_999);
   t.same(names(liveness.due(66_000)), ['a']);
   t.same(names(liveness.due(71_998)), []);
-  t.same(names(liveness.due(71_999)), ['b'], 'who came after the stall has one lease, not more');
+  t.same(names(liveness.due(71_999)), ['b'], 'a node admitted after the stall gets exactly one lease');
 });
 
-t.test('liveness: a node that dies after the leader stood still is lost in the usual time', async (t) => {
+t.test('liveness: a node that dies after a stall of the leader is lost in the usual time', async (t) => {
   for (const stalls of [1, 5]) {
     const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
     liveness.admit(nodeId('a'), session(1), 0);
@@ -67,7 +67,7 @@ t.test('liveness: a node that dies after the leader stood still is lost in the u
       nowMs += 1000;
       liveness.heard(nodeId('a'), session(1), nowMs);
       nowMs += 30_000;
-      // The event loop reads what came in before its timers say that it stood still.
+      // The event loop reads incoming messages before its timers detect the stall.
       liveness.heard(nodeId('a'), session(1), nowMs);
       liveness.stalled(30_000, nowMs);
     }
@@ -76,19 +76,19 @@ t.test('liveness: a node that dies after the leader stood still is lost in the u
   }
 });
 
-t.test('liveness: a new leader gives a full lease, and half of one to nodes that had fallen silent', async (t) => {
+t.test('liveness: a new leader grants a full lease, and half a lease to nodes that were already silent', async (t) => {
   const old = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, at) => ({ id: nodeId(id), session: session(at + 1) }));
   old.begin(nodes, new Set(), 0);
   for (const { id, session } of nodes.slice(2)) old.heard(id, session, 2000);
-  t.same(old.silent(3000), [], 'nobody that this leader has never heard: they may still look for it');
+  t.same(old.silent(3000), [], 'nodes that never reached this leader are not silent: they may still be looking for it');
   for (const { id, session } of nodes) old.heard(id, session, 3000);
   for (const { id, session } of nodes.slice(2)) old.heard(id, session, 4000);
   t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
   for (const { id, session } of nodes.slice(2)) old.heard(id, session, 8000);
   t.same(names(old.due(9000)), ['a', 'b']);
-  t.same(old.silent(9000), [1, 2], 'while their verdict is on its way, too');
-  t.same(old.silent(12_000), [], 'all five are silent: that is rather the network');
+  t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
+  t.same(old.silent(12_000), [], 'all five are silent, which suggests a network fault');
 
   const next = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   next.begin(nodes, new Set([session(1), session(2)]), 20_000);
@@ -101,7 +101,7 @@ t.test('liveness: a new leader gives a full lease, and half of one to nodes that
   t.same(names(next.due(26_000)), ['c'], 'a full lease');
 });
 
-t.test('liveness: the brake', async (t) => {
+t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
   const make = (count: number): Liveness => {
     const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
     for (let at = 0; at < count; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
@@ -111,33 +111,33 @@ t.test('liveness: the brake', async (t) => {
     for (let at = from; at < to; at += 1) liveness.heard(nodeId(`n${at}`), session(at + 1), nowMs);
   };
   const two = make(2);
-  t.equal(two.due(6000).length, 2, 'two are never a large part: the brake needs three');
+  t.equal(two.due(6000).length, 2, 'the brake needs at least three silent nodes');
   const half = make(6);
   say(half, 0, 3, 5000);
-  t.equal(half.due(6000).length, 3, 'half is not more than half');
+  t.equal(half.due(6000).length, 3, 'exactly half does not trigger the brake');
   const most = make(7);
   say(most, 0, 3, 5000);
   t.equal(most.due(6000).length, 0);
   t.match(most.notice(), /4 of 7 nodes fell silent at once/);
   say(most, 0, 3, 11_000);
   t.equal(most.due(11_999).length, 0);
-  t.equal(most.due(12_000).length, 4, 'after one more lease they are lost all the same');
+  t.equal(most.due(12_000).length, 4, 'after one more lease they are lost anyway');
   t.equal(most.notice(), null);
   const staggered = make(10);
-  // They fell silent one after the other within a heartbeat: the first to run out must not slip through.
+  // They fell silent within one heartbeat interval. The brake must also protect the first whose lease expires.
   for (let at = 0; at < 10; at += 1) if (at >= 3) say(staggered, at, at + 1, at * 150);
   say(staggered, 0, 3, 5800);
   t.same(staggered.due(6460), [], 'seven of ten have been silent for more than half a lease');
   say(staggered, 3, 8, 7000);
-  t.equal(staggered.due(7360).length, 2, 'five came back: the rest is lost');
+  t.equal(staggered.due(7360).length, 2, 'five returned, so the rest are lost');
   const back = make(5);
   t.equal(back.due(6000).length, 0);
   say(back, 0, 5, 6500);
   t.equal(back.due(7000).length, 0);
-  t.equal(back.notice(), null, 'everybody came back');
+  t.equal(back.notice(), null, 'all nodes returned');
 });
 
-/** How many entries the iterations of maps give while `run` runs. */
+/** Counts the entries that Map iterators yield during `run`. */
 function entriesRead(run: () => void): number {
   const { values, entries } = Map.prototype;
   let read = 0;
@@ -164,7 +164,7 @@ function entriesRead(run: () => void): number {
   return read;
 }
 
-t.test('PERF of liveness: a look at 10,000 well nodes reads one of them', async (t) => {
+t.test('liveness: checking 10,000 healthy nodes reads only one of them', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
   for (let at = 0; at < 10_000; at += 1) liveness.admit(nodeId(`n${at}`), session(at + 1), 0);
   let lost = 0;
@@ -175,6 +175,6 @@ t.test('PERF of liveness: a look at 10,000 well nodes reads one of them', async 
   t.equal(
     entriesRead(() => liveness.due(1_000_000)),
     10_001,
-    'the brake, which looks at all of them, is counted',
+    'the counter does see the brake, which reads all nodes',
   );
 });

@@ -24,22 +24,22 @@ import { SimDisk } from '../../sim/disk.js';
 import { SimRandom } from '../../sim/random.js';
 import { type Process, Scheduler } from '../../sim/scheduler.js';
 
-export interface Box {
+export interface VirtualManager {
   readonly id: number;
   readonly config: ManagerConfig;
   readonly disk: SimDisk;
   process: Process;
   replica: Replica;
   handlers: Handlers;
-  /** What it asks workers. */
+  /** The manager's requests to workers. */
   questions: Questions;
   up: boolean;
   fatal: Error | null;
-  /** Free space of 100 GB. */
+  /** The free space on a disk of 100 GB. */
   freeBytes: number;
 }
 
-export interface HouseOptions {
+export interface VirtualClusterOptions {
   readonly managers?: number;
   readonly witnesses?: readonly number[];
   readonly timing?: Partial<Timing>;
@@ -47,60 +47,60 @@ export interface HouseOptions {
   readonly raft?: Partial<RaftOptions>;
   readonly writeMs?: () => number;
   readonly seed?: number;
-  /** How fast the monotonic clock of a manager runs; 1 is right. */
+  /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
-  /** What the clocks on the wall show at the beginning, in milliseconds since 1970. */
+  /** The initial wall clock time, in milliseconds since 1970. */
   readonly wallStartMs?: number;
-  /** A manager was told that it has to stop. */
+  /** Called when a manager learns that it must stop. */
   readonly over?: (code: string) => void;
-  /** What a manager gives to its network and its disk, in order: entries or their acknowledgement for a peer, the word that what was sent shall leave, a write. */
+  /** Called, in order, for each append or acknowledgement that a manager sends, each network flush, and each disk write. */
   readonly trace?: (id: number, step: Step) => void;
 }
 type Step = 'append' | 'acknowledge' | 'flush' | 'write';
 
 type Unary = AnsweringRoute;
 
-/** Managers without HTTP, on virtual time: the production loop, core, state machine and storage engine; the network and the disk are the simulation's. */
-export class House {
+/** Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are real; the network and the disk are simulated. */
+export class VirtualCluster {
   readonly scheduler = new Scheduler();
   readonly random: SimRandom;
   readonly network: Network = new Network();
-  readonly boxes: Box[] = [];
-  /** What one manager asked of another. */
+  readonly managers: VirtualManager[] = [];
+  /** The calls between managers. */
   readonly called: { readonly address: string; readonly route: RouteName; readonly timeoutMs: number; readonly signal: AbortSignal | undefined }[] = [];
   readonly logged: { readonly id: number; readonly level: string; readonly message: string; readonly fields: Record<string, unknown> | undefined }[] = [];
-  private readonly options: HouseOptions;
+  private readonly options: VirtualClusterOptions;
   private readonly founded: Founded;
 
-  constructor(options: HouseOptions = {}) {
+  constructor(options: VirtualClusterOptions = {}) {
     this.options = options;
     this.random = new SimRandom(options.seed ?? 1);
     const { managers = 1, witnesses = [] } = options;
     this.founded = founded(managers, { witnesses });
-    for (let id = 1; id <= managers; id += 1) this.boxes.push(this.build(id));
+    for (let id = 1; id <= managers; id += 1) this.managers.push(this.build(id));
   }
 
-  /** Starts everybody, and waits for a leader. */
-  static async open(options: HouseOptions = {}): Promise<House> {
-    const house = new House(options);
-    for (const box of house.boxes) await house.ask(house.boot(box));
-    await house.until(() => house.leading !== null, 'somebody leads');
-    return house;
+  /** Starts all managers, and waits for a leader. */
+  static async open(options: VirtualClusterOptions = {}): Promise<VirtualCluster> {
+    const sim = new VirtualCluster(options);
+    for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+    await sim.until(() => sim.leading !== null, 'there is a leader');
+    return sim;
   }
 
-  private build(id: number): Box {
+  private build(id: number): VirtualManager {
     const { timing = {}, limits = {} } = this.options;
-    const config = configOf(this.founded, id, { clusterId: 'house', timing, limits });
+    const config = configOf(this.founded, id, { clusterId: 'virtual', timing, limits });
     const process = this.newProcess(id);
     const random = this.random.fork(`disk ${id}`);
     const clock = {
-      nowMs: () => box.process.clock.nowMs(),
-      wallMs: () => box.process.clock.wallMs(),
-      after: (ms: number, call: () => void) => box.process.clock.after(ms, call),
-      soon: (call: () => void) => box.process.clock.soon(call),
+      nowMs: () => manager.process.clock.nowMs(),
+      wallMs: () => manager.process.clock.wallMs(),
+      after: (ms: number, call: () => void) => manager.process.clock.after(ms, call),
+      soon: (call: () => void) => manager.process.clock.soon(call),
     };
     const disk = new SimDisk({ clock, random, writeMs: this.options.writeMs ?? (() => 1) });
-    const box: Box = {
+    const manager: VirtualManager = {
       id,
       config,
       disk,
@@ -112,7 +112,7 @@ export class House {
       fatal: null,
       freeBytes: 100e9,
     };
-    return box;
+    return manager;
   }
 
   private newProcess(id: number): Process {
@@ -123,36 +123,36 @@ export class House {
     });
   }
 
-  async boot(box: Box): Promise<void> {
-    if (!box.process.alive) box.process = this.newProcess(box.id);
-    const { process } = box;
-    const random = this.random.fork(`m${box.id}`);
-    const storage = await box.disk.open({
-      clusterId: 'house',
-      serverId: serverId(box.id),
+  async boot(manager: VirtualManager): Promise<void> {
+    if (!manager.process.alive) manager.process = this.newProcess(manager.id);
+    const { process } = manager;
+    const random = this.random.fork(`m${manager.id}`);
+    const storage = await manager.disk.open({
+      clusterId: 'virtual',
+      serverId: serverId(manager.id),
       bootstrap: this.founded.bootstrap,
       tailBytesMax: 1 << 20,
-      randomIncarnation: () => `m${box.id}`,
+      randomIncarnation: () => `m${manager.id}`,
     });
-    const tell = (what: Step): void => this.options.trace?.(box.id, what);
+    const trace = (what: Step): void => this.options.trace?.(manager.id, what);
     const write = storage.write.bind(storage);
     storage.write = (batch) => {
-      tell('write');
+      trace('write');
       return write(batch);
     };
-    const transport = new Link(this.network, process, `m${box.id}`, tell);
+    const transport = new Link(this.network, process, `m${manager.id}`, trace);
     const logger: Logger = {
       log: (level, message, fields) => {
-        this.logged.push({ id: box.id, level, message, fields });
+        this.logged.push({ id: manager.id, level, message, fields });
       },
       child: () => logger,
     };
     const directory = directoryOf(this.founded);
-    // Here they meet without a handshake.
-    for (const { config } of this.boxes) directory.versions.record(config.serverId, newestOf(directory.versions.own));
-    box.fatal = null;
-    box.replica = new Replica({
-      config: box.config,
+    // There is no handshake here, so record the versions directly.
+    for (const { config } of this.managers) directory.versions.record(config.serverId, newestOf(directory.versions.own));
+    manager.fatal = null;
+    manager.replica = new Replica({
+      config: manager.config,
       storage,
       transport,
       members: directory,
@@ -160,60 +160,60 @@ export class House {
       random,
       logger,
       ...(this.options.raft === undefined ? {} : { raft: this.options.raft }),
-      disk: () => ({ freeBytes: box.freeBytes, sizeBytes: 100e9 }),
+      disk: () => ({ freeBytes: manager.freeBytes, sizeBytes: 100e9 }),
       onFatal: (error) => {
-        box.fatal = error;
+        manager.fatal = error;
       },
     });
-    await box.replica.start();
-    box.questions = new Questions(process.clock);
-    box.handlers = createHandlers({
-      replica: box.replica,
-      config: box.config,
+    await manager.replica.start();
+    manager.questions = new Questions(process.clock);
+    manager.handlers = createHandlers({
+      replica: manager.replica,
+      config: manager.config,
       call: this.callPort(),
-      questions: box.questions,
+      questions: manager.questions,
       clock: process.clock,
       random,
       logger,
       version: 'test',
       ...(this.options.over === undefined ? {} : { over: this.options.over }),
     });
-    box.up = true;
+    manager.up = true;
   }
 
-  crash(box: Box): void {
-    box.disk.crash();
-    box.process.end();
-    box.up = false;
+  crash(manager: VirtualManager): void {
+    manager.disk.crash();
+    manager.process.end();
+    manager.up = false;
   }
 
-  box(id: number): Box {
-    return this.boxes[id - 1] as Box;
+  manager(id: number): VirtualManager {
+    return this.managers[id - 1] as VirtualManager;
   }
 
-  /** The manager whose leadership object stands, of the highest term. */
-  get leading(): Box | null {
-    let found: Box | null = null;
-    for (const box of this.boxes) {
-      const term = box.up ? (box.replica.leadership?.term ?? 0) : 0;
-      if (term > (found?.replica.leadership?.term ?? 0)) found = box;
+  /** The manager with the leadership of the highest term, or null. */
+  get leading(): VirtualManager | null {
+    let found: VirtualManager | null = null;
+    for (const manager of this.managers) {
+      const term = manager.up ? (manager.replica.leadership?.term ?? 0) : 0;
+      if (term > (found?.replica.leadership?.term ?? 0)) found = manager;
     }
     return found;
   }
 
-  get leader(): Box {
+  get leader(): VirtualManager {
     const { leading } = this;
     if (leading === null) throw new Error('nobody leads');
     return leading;
   }
 
-  get followers(): Box[] {
-    return this.boxes.filter((box) => box.up && box !== this.leading);
+  get followers(): VirtualManager[] {
+    return this.managers.filter((manager) => manager.up && manager !== this.leading);
   }
 
   async elapse(ms: number): Promise<void> {
     const untilMs = this.scheduler.nowMs + ms;
-    // Paused managers have no events of their own that would move time on.
+    // Paused managers have no events that would advance time.
     void this.scheduler.sleep(ms);
     await this.scheduler.run(() => this.scheduler.nowMs >= untilMs);
   }
@@ -224,8 +224,8 @@ export class House {
     if (!condition()) throw new Error(`not within ${withinMs} ms: ${what}`);
   }
 
-  /** Lets virtual time go on until the promise has settled. */
-  async ask<Value>(promise: Promise<Value>, withinMs = 60_000): Promise<Value> {
+  /** Advances virtual time until the promise settles. */
+  async wait<Value>(promise: Promise<Value>, withinMs = 60_000): Promise<Value> {
     let settled = false;
     promise.then(
       () => {
@@ -241,10 +241,10 @@ export class House {
     return promise;
   }
 
-  /** The code of the QuorateError that it rejects with, or 'ok'. */
+  /** Returns the code of the QuorateError that the promise rejects with, or 'ok'. */
   async codeOf(promise: Promise<unknown>): Promise<string> {
     try {
-      await this.ask(promise);
+      await this.wait(promise);
       return 'ok';
     } catch (error) {
       if (error instanceof QuorateError) return error.code;
@@ -253,50 +253,56 @@ export class House {
   }
 
   call<Name extends Unary>(
-    box: Box,
+    manager: VirtualManager,
     name: Name,
     input: { params?: unknown; query?: unknown; body?: unknown },
     context: Partial<CallContext> = {},
   ): ReturnType<Handlers[Name]> {
     const full = { params: input.params ?? {}, query: input.query ?? {}, body: input.body ?? null };
-    const handler = box.handlers[name] as (input: unknown, context: CallContext) => ReturnType<Handlers[Name]>;
+    const handler = manager.handlers[name] as (input: unknown, context: CallContext) => ReturnType<Handlers[Name]>;
     return handler(full, { forwarded: false, signal: new AbortController().signal, ...context });
   }
 
-  submit(box: Box, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {
-    return this.call(box, 'submitTasks', { body: { run: { type: 'handler', name: 'work' }, ...request } }) as Promise<SubmitResult>;
+  submit(manager: VirtualManager, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {
+    return this.call(manager, 'submitTasks', { body: { run: { type: 'handler', name: 'work' }, ...request } }) as Promise<SubmitResult>;
   }
 
-  /** A worker comes: it registers, and reads what it is given, unless a test does (`watch`) or `reads` is false. */
-  async register(box: Box, id: string, more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {}): Promise<RegisterAnswer> {
-    const answer = await this.call(box, 'registerNode', {
+  /** Registers a worker. Unless `reads` is false, its assignments are read and discarded until the test calls `watch`. */
+  async register(
+    manager: VirtualManager,
+    id: string,
+    more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
+  ): Promise<RegisterAnswer> {
+    const answer = await this.call(manager, 'registerNode', {
       body: { id, capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 }, incarnation: more.incarnation ?? 'i1', held: more.held ?? [] },
     });
-    const leading = this.boxes.find((each) => each.up && each.replica.leadership !== null);
+    const leading = this.managers.find((each) => each.up && each.replica.leadership !== null);
     if (more.reads !== false && leading !== undefined) void drain(leading.replica.leadership?.watch(nodeId(id), session(answer.session)));
     return answer;
   }
 
-  report(box: Box, id: string, session: number, items: unknown[] = []): ReturnType<Handlers['reportNode']> {
-    return this.call(box, 'reportNode', { params: { id }, body: { session, items } });
+  report(manager: VirtualManager, id: string, session: number, items: unknown[] = []): ReturnType<Handlers['reportNode']> {
+    return this.call(manager, 'reportNode', { params: { id }, body: { session, items } });
   }
 
-  async watch(box: Box, id: string, session: number): Promise<Reader> {
+  async watch(manager: VirtualManager, id: string, session: number): Promise<Reader> {
     const abort = new AbortController();
-    const lines = await this.ask(box.handlers.watchAssignments({ params: { id }, query: { session }, body: null }, { forwarded: false, signal: abort.signal }));
+    const lines = await this.wait(
+      manager.handlers.watchAssignments({ params: { id }, query: { session }, body: null }, { forwarded: false, signal: abort.signal }),
+    );
     return new Reader(lines, abort);
   }
 
   checkAll(): void {
-    for (const box of this.boxes) if (box.up) checkInvariants(box.replica.state);
+    for (const manager of this.managers) if (manager.up) checkInvariants(manager.replica.state);
   }
 
-  /** Calls the other manager's handlers, half a millisecond away. */
+  /** Calls another manager's handlers, with half a millisecond of latency. */
   private callPort(): CallPort {
     return {
       call: async (address, route, input, options) => {
         this.called.push({ address, route, timeoutMs: options.timeoutMs, signal: options.signal });
-        const target = this.boxes.find((box) => box.config.at.api === address);
+        const target = this.managers.find((manager) => manager.config.at.api === address);
         await new Promise<void>((resolve) => {
           this.scheduler.at(0.5, null, 'call', resolve);
         });
@@ -315,7 +321,7 @@ export class House {
   }
 }
 
-/** Which ways are cut, and who listens. Ends are named m1, m2, ... */
+/** The endpoints, named m1, m2, ..., and the links between them that are cut. */
 class Network {
   readonly stats = { messages: 0, cut: 0 };
   readonly links = new Map<string, Link>();
@@ -341,19 +347,19 @@ class Network {
 
 const LATENCY_MS = 0.5;
 
-/** One manager's end: messages go as bytes through the real codec, in order, half a millisecond later. */
+/** One manager's transport. Messages pass through the real codec, and arrive in order half a millisecond later. */
 class Link implements Transport {
   private readonly network: Network;
   private readonly process: Process;
   private readonly name: string;
-  private readonly did: (what: Step) => void;
+  private readonly trace: (what: Step) => void;
   private events: TransportEvents | null = null;
 
-  constructor(network: Network, process: Process, name: string, did: (what: Step) => void) {
+  constructor(network: Network, process: Process, name: string, trace: (what: Step) => void) {
     this.network = network;
     this.process = process;
     this.name = name;
-    this.did = did;
+    this.trace = trace;
   }
 
   async start(events: TransportEvents): Promise<void> {
@@ -365,9 +371,9 @@ class Link implements Transport {
     this.events = null;
   }
 
-  /** It has left already. */
+  /** Nothing is buffered, so this is only traced. */
   flush(): void {
-    this.did('flush');
+    this.trace('flush');
   }
 
   silentMs(): number {
@@ -380,8 +386,8 @@ class Link implements Transport {
   send(message: Message): void {
     if (this.events === null) return;
     this.network.stats.messages += 1;
-    if (message.type === 'appendRequest' && message.entries.length > 0) this.did('append');
-    if (message.type === 'appendResponse') this.did('acknowledge');
+    if (message.type === 'appendRequest' && message.entries.length > 0) this.trace('append');
+    if (message.type === 'appendResponse') this.trace('acknowledge');
     const to = `m${message.to}`;
     const target = this.network.links.get(to);
     if (this.network.isCut(this.name, to) || target === undefined || !target.process.alive) {
@@ -416,7 +422,7 @@ class Link implements Transport {
   }
 }
 
-/** Reads a stream line by line, as fast as it comes. `slow` readers call `step` themselves. */
+/** Reads an assignment stream: all of it with `drain`, or line by line with `step`. */
 export class Reader {
   readonly lines: AssignmentLine[] = [];
   done = false;
@@ -428,7 +434,7 @@ export class Reader {
     this.abort = abort;
   }
 
-  /** Takes one line, when there is one. */
+  /** Waits for one line. */
   async step(): Promise<void> {
     const { done, value } = await this.iterator.next();
     if (done === true) this.done = true;

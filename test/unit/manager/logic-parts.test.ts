@@ -1,10 +1,9 @@
-/** The small parts of a manager: watches, timeouts, clocks, queues, measures, lines. */
+/** Small parts of a manager: watches, timeouts, clocks, queues, size estimates and assignment lines. */
 import t from 'tap';
 import { LazyHandlerRun } from '../../../src/cluster/rules/views.js';
 import { lineText } from '../../../src/manager/leadership/assignment-line.js';
 import type { Assignment, AssignmentLine, StopOrder } from '../../../src/protocol/worker-schemas.js';
 import { logIndex, term } from '../../../raft/ids.js';
-import type { Clock } from '../../../src/clock.js';
 import { newState } from '../../../src/cluster/state/state.js';
 import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';
 import { Fifo } from '../../../src/manager/shared/fifo.js';
@@ -14,10 +13,11 @@ import { TaskIds } from '../../../src/manager/api/handlers/task-ids.js';
 import { Ticker } from '../../../src/manager/replica/ticker.js';
 import { AttemptTimeouts } from '../../../src/manager/leadership/timeouts.js';
 import { Watches } from '../../../src/manager/leadership/watches.js';
+import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';
-import { settle, tick } from './promises.js';
+import { track, tick } from './promises.js';
 
-t.test('a watch that has not been read: what was given and taken again is not said; an old stop is', async (t) => {
+t.test('an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one', async (t) => {
   const state = newState();
   const watches = new Watches({ term: 3, state }, 1000);
   const node = { assigned: new Map() };
@@ -43,19 +43,19 @@ t.test('a watch that has not been read: what was given and taken again is not sa
   watches.flush();
   t.match(await next(), { type: 'change', start: [{ taskId: 'b', epoch: 6 }], stop: [{ taskId: 'old', epoch: 2 }] });
   watches.tick(999);
-  const waiting = settle(next());
+  const waiting = track(next());
   await tick();
   t.equal(waiting.text, 'waiting');
   watches.tick(1000);
   await tick();
   t.match(JSON.parse(waiting.text), { type: 'beat', term: 3 });
-  const last = settle(next());
+  const last = track(next());
   watch.close();
   await tick();
-  t.equal(last.text, undefined as never, 'closed without a word');
+  t.equal(last.text, undefined as never, 'closed without a final line');
 });
 
-t.test('a watch of many large inputs: lines of some megabytes, the set says what comes behind it, and nothing is said twice', async (t) => {
+t.test('a watch splits large inputs into lines of a few megabytes, announces the rest in the set, and repeats nothing', async (t) => {
   const state = newState();
   const watches = new Watches({ term: 3, state }, 1000);
   const node = { assigned: new Map() };
@@ -81,7 +81,7 @@ t.test('a watch of many large inputs: lines of some megabytes, the set says what
   t.same(
     second.start.map(({ epoch }) => epoch),
     [4, 6],
-    'what runs there is known there',
+    'running attempts are not sent again',
   );
   for (let epoch = 7; epoch <= 11; epoch++) {
     assign(epoch, 'assigned');
@@ -94,13 +94,13 @@ t.test('a watch of many large inputs: lines of some megabytes, the set says what
     last.start.map(({ epoch }) => epoch),
     [10, 11],
   );
-  const waiting = settle(next());
+  const waiting = track(next());
   await tick();
   t.equal(waiting.text, 'waiting');
   watch.close();
 });
 
-t.test('thousands of watches get their lines some at a time, and each its line once', async (t) => {
+t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = newState();
   const watches = new Watches({ term: 3, state }, 1000);
   const got: string[] = [];
@@ -126,7 +126,7 @@ t.test('thousands of watches get their lines some at a time, and each its line o
   );
 });
 
-t.test('timeouts: in order, once, only what still runs; memory follows what runs', async (t) => {
+t.test('timeouts fire in order, once, and only for running attempts; memory is proportional to those attempts', async (t) => {
   const state = newState();
   const run = (id: string, epoch: number): void => {
     state.tasks.delete(id as never);
@@ -152,70 +152,48 @@ t.test('timeouts: in order, once, only what still runs; memory follows what runs
     timeouts.add(id as never, at as never, 3_600_000, 0, 0, state);
     if (at >= 10) state.tasks.delete(`t${at - 10}` as never);
   }
-  t.ok(timeouts.size < 3000, `${timeouts.size} entries for 10 that run`);
+  t.ok(timeouts.size < 3000, `${timeouts.size} entries for 10 running attempts`);
 });
 
-const clockAt = (times: { nowMs: number; wallMs: number }): Clock & { fire(): void } => {
-  let armed: (() => void) | null = null;
-  return {
-    nowMs: () => times.nowMs,
-    wallMs: () => times.wallMs,
-    soon: () => {},
-    after: (_ms, call) => {
-      armed = call;
-      return {
-        cancel: () => {
-          armed = null;
-        },
-      };
-    },
-    fire: () => {
-      const call = armed;
-      armed = null;
-      call?.();
-    },
-  };
-};
-
-t.test('the cluster clock and the ticker', async (t) => {
-  const times = { nowMs: 1000, wallMs: 50_000 };
-  const clock = clockAt(times);
+t.test('the cluster clock is monotonic and converges on the date, and the ticker makes up for late ticks', async (t) => {
+  const clock = new ManualClock();
+  clock.wallOffsetMs = 50_000 - clock.nowMs();
   const time = new ClusterClock(clock, 0, null);
-  t.equal(time.nowMs(), 50_000, 'a new cluster begins with the date');
-  times.wallMs = 1;
-  times.nowMs = 1010.7;
-  t.equal(time.nowMs(), 50_010, 'whole, and carried by the monotonic clock');
-  times.nowMs = 900;
-  t.equal(time.nowMs(), 50_010, 'never back');
+  t.equal(time.nowMs(), 50_000, 'a new cluster starts at the wall clock time');
+  clock.wallOffsetMs = 1;
+  clock.set(1010.7);
+  t.equal(time.nowMs(), 50_010, 'it follows the monotonic clock, in whole milliseconds');
+  clock.set(900);
+  t.equal(time.nowMs(), 50_010, 'it never runs backwards');
   const none = { fromMs: 0, offMs: 0, aheadMs: 0 };
   for (const byMs of [-1500, 0, 1500]) {
-    times.nowMs = 0;
+    clock.set(0);
     const inherited = new ClusterClock(clock, 60_000, 70_000);
-    t.equal(inherited.nowMs(), 70_000, "the last leader's word counts more than any wall clock");
+    t.equal(inherited.nowMs(), 70_000, "the previous leader's time overrides the wall clock");
     t.equal(inherited.follow(70_000 + byMs, none), null);
-    times.nowMs = 1_000_000;
-    t.equal(inherited.nowMs(), 1_070_000 + Math.sign(byMs) * 1000, 'it approaches the date by a thousandth');
-    times.nowMs = 4_000_000;
-    t.equal(inherited.nowMs(), 4_070_000 + byMs, 'and no further');
+    clock.set(1_000_000);
+    t.equal(inherited.nowMs(), 1_070_000 + Math.sign(byMs) * 1000, 'it approaches the date by 1 ms per second');
+    clock.set(4_000_000);
+    t.equal(inherited.nowMs(), 4_070_000 + byMs, 'and does not overshoot');
   }
-  times.nowMs = 0;
+  clock.set(0);
   const other = new ClusterClock(clock, 60_000, 70_000);
-  t.same(other.follow(10_000, none), { type: 'setClock', offMs: 0, aheadMs: -60_000 }, 'the date is another one; time goes on');
+  t.same(other.follow(10_000, none), { type: 'setClock', offMs: 0, aheadMs: -60_000 }, 'the date changes, and cluster time continues');
   t.equal(other.follow(10_000, { ...none, aheadMs: -60_000 }), null);
   t.equal(other.nowMs(), 70_000);
   const woken = new ClusterClock(clock, 60_000, null);
-  t.equal(woken.nowMs(), 60_000, 'nobody knows yet for how long all were off');
+  t.equal(woken.nowMs(), 60_000, 'the downtime is not known yet');
   t.same(woken.follow(99_000, none), { type: 'setClock', offMs: 39_000, aheadMs: 0 });
   t.equal(woken.nowMs(), 99_000);
   t.same(new ClusterClock(clock, 60_000, null).follow(10_000, none), { type: 'setClock', offMs: 0, aheadMs: -50_000 }, 'time never runs backwards');
 
   const ticks: [number, number][] = [];
-  times.nowMs = 0;
+  clock.set(0);
   const ticker = new Ticker(clock, 50, (count, _nowMs, stalledMs) => ticks.push([count, stalledMs]));
   ticker.start();
   for (const nowMs of [51, 100, 149, 310, 60_310, 60_361]) {
-    times.nowMs = nowMs;
-    clock.fire();
+    clock.set(nowMs);
+    clock.fireNext();
   }
   t.same(
     ticks,
@@ -227,11 +205,11 @@ t.test('the cluster clock and the ticker', async (t) => {
       [1, 60_010],
       [1, 0],
     ],
-    'late ones are made up for, a stall is one tick',
+    'late ticks are made up for, and a stall is one tick',
   );
 });
 
-t.test('small things: the queue, measures of JSON, ids, the size of the log', async (t) => {
+t.test('the queue, JSON size estimates, id generation and log size tracking work', async (t) => {
   const fifo = new Fifo<number>();
   const model: number[] = [];
   const random = new SimRandom(5);
@@ -266,11 +244,11 @@ t.test('small things: the queue, measures of JSON, ids, the size of the log', as
   t.equal(largerThan(euro, measureJson(euro, 1), 3002), false);
   t.equal(largerThan(euro, measureJson(euro, 1), 3001), true, 'bytes, not characters');
 
-  const times = { nowMs: 0, wallMs: 1_700_000_000_000 };
-  const ids = new TaskIds(clockAt(times), new SimRandom(1));
-  const other = new TaskIds(clockAt(times), new SimRandom(2));
+  const clock = new ManualClock();
+  const ids = new TaskIds(clock, new SimRandom(1));
+  const other = new TaskIds(clock, new SimRandom(2));
   const given = Array.from({ length: 10_000 }, (_, at) => {
-    if (at % 1000 === 0) times.wallMs += 1;
+    if (at % 1000 === 0) clock.jump(1);
     return ids.next() as string;
   });
   t.same([...given].sort(), given, 'in order');
@@ -289,13 +267,13 @@ t.test('small things: the queue, measures of JSON, ids, the size of the log', as
   t.equal(size.due(at(8), false), null);
   apply(9, 20);
   t.equal(size.due(at(0), false), null, 'never beyond what is durable');
-  t.equal(size.due(at(20), true), null, 'a state on its way out keeps the log behind it');
+  t.equal(size.due(at(20), true), null, 'an outgoing snapshot keeps the log after it');
   t.equal(size.due(at(10), false)?.index, 10);
   t.equal(size.due(at(20), false)?.index, 12, '8,000 bytes stay');
   t.equal(size.due(at(20), false), null, 'each once');
 });
 
-t.test('a line of assignments is the same JSON that it would be written whole', async (t) => {
+t.test('an assignment line built from parts equals the JSON of the whole', async (t) => {
   const run = (input: unknown) => new LazyHandlerRun('work "x"', JSON.stringify(input));
   const assignment = (taskId: string, what: Assignment['run']): Assignment => ({
     taskId,

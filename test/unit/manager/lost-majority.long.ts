@@ -5,4 +5,4 @@ t.setTimeout(1_800_000);
 
 const ROUNDS = Number(process.env['ROUNDS'] ?? '12');
 
-t.test(`the same ${ROUNDS} times, with other survivors and in other orders of starting (ROUNDS=50 for more)`, (t) => lostMajority(t, ROUNDS));
+t.test(`recovery from a lost majority works ${ROUNDS} times, with varying survivors and start orders (ROUNDS=50 for more)`, (t) => lostMajority(t, ROUNDS));

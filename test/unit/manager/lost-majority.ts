@@ -1,6 +1,6 @@
 /**
- * Two of three managers are replaced by empty ones at once. The empty ones wait and say for whom; then `recover` brings back all that the survivor has. Each round takes other
- * managers, in another order of starting, and puts the two old disks back at its end.
+ * Replaces two of three managers by empty ones, which must wait and report for whom. Then `recover` restores the survivor's data. Each round uses different
+ * managers and a different start order, and ends by putting the two old disks back.
  */
 import { rename } from 'node:fs/promises';
 import type { Test } from 'tap';
@@ -48,7 +48,7 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
       };
       await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${said}`);
     }
-    t.equal(trio.leader, null, `${what}: nobody leads, nobody founds`);
+    t.equal(trio.leader, null, `${what}: there is no leader, and no cluster is founded`);
 
     await trio.stop(survivor);
     const recovery = await Recovery.open(trio.directoryOf(survivor));

@@ -45,7 +45,7 @@ const configuration = (voters: number[], of: AddressBook, more: Partial<Configur
   book: bookText(of),
   ...more,
 });
-/** Everybody is here but these, who have been silent for `silentMs`; and has caught up, but for `behind`. */
+/** All managers are up, except the given ones, which have been silent for `silentMs`. All have caught up, except those in `behind`. */
 const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ServerFacts => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
@@ -57,14 +57,14 @@ const targetOf = (ordered: MembershipDecision): Target => {
   return ordered.target;
 };
 
-t.test('voters come in odd numbers: the second manager stays a learner until there is a third', async (t) => {
+t.test('the number of voters is odd: the second manager stays a learner until there is a third', async (t) => {
   const two = book([entry(1), entry(2)]);
   t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
   const three = book([entry(1), entry(2), entry(3)], { votersWanted: 3 });
   t.match(reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()), { voters: [1, 2, 3], learners: [] }, 'both at once');
-  t.equal(reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])), null, 'not while one of them is away');
+  t.equal(reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])), null, 'not while one of them is down');
   const opened = reconcile(configuration([1, 2, 3], three), facts());
-  t.equal(bookOf({ book: opened?.book ?? '' }).votersWanted, 0, 'with three voters the cluster is open');
+  t.equal(bookOf({ book: opened?.book ?? '' }).votersWanted, 0, 'with three voters the cluster accepts work');
   const four = book([entry(1), entry(2), entry(3), entry(4)]);
   t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), facts()), null);
   const six = book([1, 2, 3, 4, 5, 6].map((id) => entry(id)));
@@ -72,19 +72,19 @@ t.test('voters come in odd numbers: the second manager stays a learner until the
   const left = book([entry(1), entry(2), entry(4)]);
   t.match(reconcile(configuration([1, 2], left, { learners: ids(4) }), facts()), { voters: [1, 2, 4] }, 'after a removal a learner makes the number odd again');
   const demoted = book([entry(1), entry(2), entry(3, { votes: false })]);
-  t.equal(reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()), null, 'a demoted one is not asked');
+  t.equal(reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()), null, 'a demoted manager is not promoted');
   const small = book([entry(1), entry(2), entry(3, { witness: true })]);
   t.match(reconcile(configuration([1], small, { learners: ids(2) }), facts()), { voters: [1, 2, 3], witnesses: [3] });
   const thin = book([entry(1), entry(2, { witness: true }), entry(3, { witness: true })]);
   t.equal(reconcile(configuration([1], thin), facts()), null, 'never a majority of witnesses');
-  t.equal(reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()), null, 'nothing is asked for while the configuration is joint');
+  t.equal(reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()), null, 'no change is proposed while the configuration is joint');
 });
 
-t.test('a new disk takes the place of the one before it, and then that one is out', async (t) => {
+t.test('a new disk replaces its predecessor, which is then removed', async (t) => {
   const replacing = book([entry(1), entry(2), entry(3), entry(4, { name: 'm3', replaces: serverId(3) })]);
   const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3]));
   t.match(swap, { voters: [1, 2, 4], learners: [3] });
-  t.equal(reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])), null, 'not while it is away itself');
+  t.equal(reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])), null, 'not while the new disk is down');
   const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), facts([3]));
   t.match(done, { voters: [1, 2, 4], learners: [] });
   const after = bookOf({ book: done?.book ?? '' });
@@ -97,16 +97,16 @@ t.test('a new disk takes the place of the one before it, and then that one is ou
     ],
   );
   t.ok(wasRemoved(after, serverId(3)));
-  t.notOk(wasRemoved(after, serverId(5)), 'one that is not known yet is not out');
+  t.notOk(wasRemoved(after, serverId(5)), 'an unknown server does not count as removed');
 });
 
-t.test('a disk that joins gets an id of its own, once; a name only from a holder that is silent', async (t) => {
+t.test('a joining disk gets one new id, and can take over a name only from a silent manager', async (t) => {
   const three = book([entry(1), entry(2), entry(3)]);
   const now = configuration([1, 2, 3], three);
   const joined = targetOf(join(request('m4'), 60_000)(now, facts()));
   t.match(joined, { voters: [1, 2, 3], learners: [4] });
   const next = { ...now, learners: ids(4), book: joined.book as string };
-  t.match(join(request('m4'), 60_000)(next, facts()), { code: 'done', manager: { id: 4 } }, 'asked again: the same server');
+  t.match(join(request('m4'), 60_000)(next, facts()), { code: 'done', manager: { id: 4 } }, 'a repeated request returns the same server');
   const without = { ...next, learners: [], book: targetOf(remove('m4')(next, facts())).book as string };
   t.match(join(request('m5'), 60_000)(without, facts()), { manager: { id: 5 } }, 'the id of a server that was removed is never used again');
   t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
@@ -133,17 +133,17 @@ t.test('a disk that joins gets an id of its own, once; a name only from a holder
   );
 });
 
-t.test('managers that are expected have their ids before they join', async (t) => {
+t.test('expected managers get their ids before they join', async (t) => {
   const places = ['m1', 'm2', 'm3'].map((name) => ({ name, peer: `${name}:7201`, api: `http://${name}:7101` }));
   const first = initialBook(ERA, request('m1'), places);
   t.match(first, { nextId: 4, votersWanted: 3, managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }] });
   const founded = configuration([1], first);
   t.match(join(request('m3'), 60_000)(founded, facts()), { code: 'target', manager: { id: 3, replaces: 0 }, target: { voters: [1], learners: [3] } });
   t.match(join(request('m9'), 60_000)(founded, facts()), { manager: { id: 4 } });
-  for (const alone of [[], places.slice(0, 1)]) t.equal(initialBook(ERA, request('m1'), alone).votersWanted, 0, 'alone it is open at once');
+  for (const alone of [[], places.slice(0, 1)]) t.equal(initialBook(ERA, request('m1'), alone).votersWanted, 0, 'a single manager accepts work at once');
 });
 
-t.test('orders that would cost the quorum are refused, and say what to do first', async (t) => {
+t.test('requests that would lose the quorum are refused, with advice on what to do first', async (t) => {
   const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
   t.match(remove('m3')(now, facts([3])), { code: 'target', target: { voters: [1, 2], learners: [] } });
   t.match(remove('m3')(now, facts([2])), {
@@ -151,7 +151,7 @@ t.test('orders that would cost the quorum are refused, and say what to do first'
     reason: 'quorumAtRisk',
     text: /1 can be reached and have caught up, but 2 are needed. Start/,
   });
-  t.match(remove('m3')(now, facts([], 0, [2])), { code: 'refused', reason: 'quorumAtRisk' }, 'one that copies the state yet cannot be counted on');
+  t.match(remove('m3')(now, facts([], 0, [2])), { code: 'refused', reason: 'quorumAtRisk' }, 'a manager that is still copying the state does not count');
   t.match(remove('m9')(now, facts()), { code: 'refused', reason: 'managerNotFound', text: /the cluster has m1, m2, m3/ });
   t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), { code: 'refused', reason: 'quorumAtRisk', text: /the only voter/ });
   t.match(setVotes('m2', false)(now, facts()), { code: 'target', target: { voters: [1, 3], learners: [2] } });
@@ -172,13 +172,13 @@ t.test('orders that would cost the quorum are refused, and say what to do first'
   t.equal(refusalToStop(now, 'm1', facts()), null);
   t.match(refusalToStop(now, 'm1', facts([], 0, [3])), { reason: 'quorumAtRisk', isTemporary: true }, 'm3 is back, and has not caught up');
   t.match(refusalToStop(now, 'm1', facts([2])), { reason: 'quorumAtRisk', text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/ });
-  t.equal(refusalToStop(now, 'm2', facts([2])), null, 'one that is down already costs nothing more');
+  t.equal(refusalToStop(now, 'm2', facts([2])), null, 'a manager that is already down does not affect the quorum');
   t.match(refusalToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), { reason: 'changeUnderWay' });
   const witnessed = configuration([1, 2, 3], book([entry(1), entry(2), entry(3, { witness: true })]));
   t.equal(refusalToStop(witnessed, 'm1', facts()), null);
 });
 
-t.test('eras', async (t) => {
+t.test('eras are parsed and compared', async (t) => {
   t.same(parseEra('2.abc'), { number: 2, word: 'abc' });
   for (const text of ['', '2', '2.', 'x.y', '2.a b']) t.equal(parseEra(text), null, text);
   t.equal(compareEras(ERA, ERA), 'same');
@@ -187,7 +187,7 @@ t.test('eras', async (t) => {
   t.equal(compareEras(ERA, { number: 1, word: 'b' }), 'stranger');
 });
 
-t.test('a manager that has moved stays known by both addresses until the book has the new one', async (t) => {
+t.test('a manager that has moved is known by both addresses until the address book has the new one', async (t) => {
   const text = bookText(book([entry(1), entry(2)]));
   const directory = new Members({ index: 1 as LogIndex, text }, () => {});
   const [id] = ids(2) as [ServerId];
@@ -195,10 +195,10 @@ t.test('a manager that has moved stays known by both addresses until the book ha
   const tried = (): string | undefined => directory.addressesOf(id)?.peer;
   directory.learnAddresses(id, moved);
   t.equal(tried(), 'm2:9999');
-  // A try at the old address may fail after the manager has said where it is.
+  // A connection to the old address may fail after the manager has announced the new one.
   directory.noteUnreachable(id);
   t.equal(tried(), 'm2:7201');
-  t.match([...directory.moved], [[id, moved]], 'the leader still writes it down');
+  t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
   directory.noteUnreachable(id);
   t.equal(tried(), 'm2:9999');
   directory.learn({ index: 2 as LogIndex, text: bookText(book([entry(1), entry(2, moved)])) });

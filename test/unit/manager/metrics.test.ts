@@ -8,7 +8,7 @@ import { tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
-t.test('/metrics can be read by Prometheus: one family each, base units, bounded labels', async (t) => {
+t.test('/metrics is valid for Prometheus: unique families, base units and bounded labels', async (t) => {
   const trio = await Trio.make(1);
   await trio.submit(1, tasks('a', 2));
   await trio.ask(1, 'cancelTask', { params: { id: 'a-1' }, query: {}, body: {} }, ({ state }) => state === 'cancelled');
@@ -24,7 +24,7 @@ t.test('/metrics can be read by Prometheus: one family each, base units, bounded
   t.match(text, /^quorate_event_loop_delay_seconds_count \d+$/m);
 
   const offset = Number(/^quorate_clock_offset_seconds (\S+)$/m.exec(text)?.[1]);
-  t.ok(Math.abs(offset) < 60, `one manager's clock is the cluster's, and ${offset} s off`);
+  t.ok(Math.abs(offset) < 60, `a single manager's clock is the cluster's: the offset is ${offset} s`);
   const [free, size] = ['free', 'size'].map((what) => Number(new RegExp(`^quorate_storage_${what}_bytes (\\S+)$`, 'm').exec(text)?.[1])) as [number, number];
   t.ok(free > 0 && free <= size, `${free} of ${size} bytes are free`);
 
@@ -32,11 +32,11 @@ t.test('/metrics can be read by Prometheus: one family each, base units, bounded
   t.same(
     missingIn(text, (name) => !name.startsWith('quorate_worker_')),
     [],
-    'what alerts, dashboard and pages speak of is there',
+    'every metric used in alerts, dashboard and documentation exists',
   );
 });
 
-t.test('each alert fires and clears, keeps silent on planned work, and has its section in the runbook', async (t) => {
+t.test('each alert fires and clears, stays quiet during planned work, and has a section in the runbook', async (t) => {
   promtool(t, ['check', 'rules', RULES]);
   promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
   const rules = readFileSync(RULES, 'utf8');
@@ -52,7 +52,7 @@ t.test('each alert fires and clears, keeps silent on planned work, and has its s
   for (const name of alerts) t.match(tested, `alertname="${name}"`, `${name} is tested`);
 });
 
-t.test('a text that promtool refuses is refused by the rules here, too', async (t) => {
+t.test('our metric rules refuse what promtool refuses', async (t) => {
   t.same(faultsOf('# HELP quorate_a Late\n# TYPE quorate_a gauge\nquorate_a{quantile="1"} 1\n# TYPE quorate_b counter\nquorate_b 1\n'), [
     'quorate_a{quantile="1"} 1: quantile is for a summary',
     'quorate_b: no help',

@@ -1,10 +1,10 @@
-/** Cron patterns over changes of the clock. Right is what Debian's cron 3.0 does, once for each moment. */
+/** Cron patterns across daylight saving changes. The reference is Debian's cron 3.0, with at most one run per instant. */
 import t from 'tap';
 import { nextRun } from '../../../src/manager/leadership/next-run.js';
 
 const HOUR = 3_600_000;
 
-/** All runs from `from` up to, and without, `to`. */
+/** All runs from `from` (inclusive) to `to` (exclusive). */
 function runs(pattern: string, zone: string, from: string, to: string): string[] {
   const found: string[] = [];
   for (let next = nextRun(pattern, zone, Date.parse(from) - 1); next !== null && next < Date.parse(to); next = nextRun(pattern, zone, next))
@@ -12,22 +12,22 @@ function runs(pattern: string, zone: string, from: string, to: string): string[]
   return found;
 }
 
-t.test('the table of cases that cron libraries get wrong', async (t) => {
+t.test('cases that cron libraries often get wrong are handled correctly', async (t) => {
   const spring = ['2027-03-27T23:00Z', '2027-03-28T22:00Z'] as const;
   const autumn = ['2027-10-30T22:00Z', '2027-10-31T23:00Z'] as const;
-  t.same(runs('30 2 * * *', 'Europe/Berlin', ...spring), ['2027-03-28T01:00'], 'skipped: at the first moment after it');
-  t.same(runs('0,30 2 * * *', 'Europe/Berlin', ...spring), ['2027-03-28T01:00'], 'two that were skipped are one moment');
+  t.same(runs('30 2 * * *', 'Europe/Berlin', ...spring), ['2027-03-28T01:00'], 'a skipped time runs right after the change');
+  t.same(runs('0,30 2 * * *', 'Europe/Berlin', ...spring), ['2027-03-28T01:00'], 'two skipped times become one run');
   t.same(runs('15 2 * * *', 'Australia/Lord_Howe', '2027-10-02T13:30Z', '2027-10-03T13:00Z'), ['2027-10-02T15:30'], 'a change by half an hour');
-  t.same(runs('0,30 2 * * *', 'Europe/Berlin', ...autumn), ['2027-10-31T00:00', '2027-10-31T00:30'], 'a fixed time comes once');
+  t.same(runs('0,30 2 * * *', 'Europe/Berlin', ...autumn), ['2027-10-31T00:00', '2027-10-31T00:30'], 'a fixed time in the repeated hour runs once');
   t.same(
     runs('*/30 * * * *', 'Europe/Berlin', '2027-10-31T00:00Z', '2027-10-31T02:00Z'),
     ['2027-10-31T00:00', '2027-10-31T00:30', '2027-10-31T01:00', '2027-10-31T01:30'],
-    'every half hour is every half hour',
+    'a half-hourly pattern keeps its interval',
   );
-  t.same(runs('0 0 */2 * 1', 'UTC', '2027-03-01T00:00Z', '2027-04-01T00:00Z').length, 3, 'with a star both days must fit');
+  t.same(runs('0 0 */2 * 1', 'UTC', '2027-03-01T00:00Z', '2027-04-01T00:00Z').length, 3, 'with a star, both day fields must match');
 });
 
-/** As cron does it, written minute by minute: it wakes each minute, and catches up with the fixed jobs of minutes that the clock skipped. */
+/** A reference model of cron: it wakes every minute, and catches up on fixed-time jobs in minutes that the clock skipped. */
 function counted(minute: number | null, hour: number | null, zone: string, fromMs: number, toMs: number): number[] {
   const format = new Intl.DateTimeFormat('en-GB', {
     timeZone: zone,
@@ -61,7 +61,7 @@ function counted(minute: number | null, hour: number | null, zone: string, fromM
   return found;
 }
 
-t.test('the same as minute by minute, in all nights of a change, from each moment on', async (t) => {
+t.test('next runs match a minute-by-minute model around every clock change, from any starting time', async (t) => {
   const nights: readonly [string, string][] = [
     ['Europe/Berlin', '2027-03-28T01:00Z'],
     ['Europe/Berlin', '2027-10-31T01:00Z'],
@@ -90,7 +90,7 @@ t.test('the same as minute by minute, in all nights of a change, from each momen
       const expected = counted(minute, hour, zone, at - 4 * HOUR, at + 4 * HOUR);
       const found = runs(pattern, zone, new Date(at - 4 * HOUR).toISOString(), new Date(at + 4 * HOUR).toISOString()).map((text) => Date.parse(`${text}Z`));
       t.same(found, expected, `${pattern} in ${zone} around ${change}`);
-      // A leader that begins in the middle of it finds the same run.
+      // A leader that starts in between finds the same run.
       for (let ms = at - 2 * HOUR; ms < at + 2 * HOUR; ms += 60_000 * 7) {
         const next = expected.find((each) => each > ms);
         if (next !== undefined) t.equal(nextRun(pattern, zone, ms), next, `${pattern} in ${zone} after ${new Date(ms).toISOString()}`);
@@ -99,7 +99,7 @@ t.test('the same as minute by minute, in all nights of a change, from each momen
   }
 });
 
-t.test('what is wrong is named', async (t) => {
+t.test('an invalid pattern or time zone is reported with its field', async (t) => {
   t.equal(nextRun('0 0 30 2 *', 'UTC', 0), null, 'there is no 30th of February');
   t.throws(() => nextRun('0 0 * *', 'UTC', 0), { field: 'cron', message: /4 fields; expected five/ });
   t.throws(() => nextRun('61 0 * * *', 'UTC', 0), { field: 'cron', message: /minute: 61/ });

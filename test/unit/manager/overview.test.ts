@@ -1,4 +1,4 @@
-/** What the dashboard is told at once: counts of ended tasks, failures by their kind, and what needs a person. */
+/** The dashboard's overview: counts of finished tasks, failures by kind, and problems that need attention. */
 import t from 'tap';
 import { EndedCounts, STEP_MS, STEPS } from '../../../src/manager/api/handlers/overview/ended-counts.js';
 import { alike, familiesOf } from '../../../src/manager/api/handlers/overview/families.js';
@@ -14,7 +14,7 @@ import { bareAt, Cluster, item, NOTHING, register, submit } from '../cluster/kit
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
-t.test('ended tasks are counted by the minute, whenever somebody looks, and again by a manager that was started anew', async (t) => {
+t.test('finished tasks are counted per minute, whenever the overview is read, and recounted after a restart', async (t) => {
   const c = new Cluster();
   c.atMs = 1000 * STEP_MS;
   c.register('n', { capacity: { slots: 1000, cpuMillis: 0, memoryMiB: 0 } });
@@ -50,10 +50,10 @@ t.test('ended tasks are counted by the minute, whenever somebody looks, and agai
     t.equal(sum(cancelled), 0);
   }
   c.wait(STEPS * STEP_MS);
-  t.equal(sum(read(looking).succeeded), 0, 'what is older is not shown');
+  t.equal(sum(read(looking).succeeded), 0, 'older tasks are not shown');
 });
 
-t.test('failures with the same error are one kind, whatever numbers and names are in it', async (t) => {
+t.test('failures are grouped by error, ignoring the numbers and names in it', async (t) => {
   t.equal(alike('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'), 'no user … at … in … after … s');
   t.equal(alike('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
   const c = new Cluster();
@@ -81,7 +81,7 @@ t.test('failures with the same error are one kind, whatever numbers and names ar
   t.equal((found[0]?.lastMs ?? 0) - (found[0]?.firstMs ?? 0), 1000);
 });
 
-t.test('what needs a person comes first, the worst before all', async (t) => {
+t.test('problems that need attention are listed worst first', async (t) => {
   const none = Array.from({ length: STEPS }, () => 0);
   const well = {
     atMs: 0,
@@ -129,10 +129,10 @@ t.test('what needs a person comes first, the worst before all', async (t) => {
   const node = { used: { cpuMillis: 500, memoryMiB: 900, slots: 0 }, capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 } };
   const devices = { gpu: ['0', '1'] };
   t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
-  t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }), 100, 'what is scarcest');
+  t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }), 100, 'the scarcest resource counts');
 });
 
-t.test('tasks that no node can run, however empty it is', async (t) => {
+t.test('tasks that fit no node, even an empty one, are reported as stuck', async (t) => {
   const { state, apply } = bareAt();
   apply(1, register('n', { runs: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }));
   apply(1, submit('busy'), submit('waits'), submit('large', { resources: { slots: 2 } }), submit('a', { run: { type: 'handler', name: 'gone', input: null } }));
@@ -144,10 +144,10 @@ t.test('tasks that no node can run, however empty it is', async (t) => {
   apply(1, ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })));
   t.match(stuckIn(state), { told: { length: 3 }, more: 2 });
   apply(1, ...['gone', 'x', 'y', 'z'].map((handler) => ({ type: 'pause' as const, handler })));
-  t.match(stuckIn(state), { told: [large], more: 0 }, 'what is paused is meant to wait');
+  t.match(stuckIn(state), { told: [large], more: 0 }, 'paused tasks are not stuck');
 });
 
-t.test('runs of tasks alike: of those that run and of those that have finished, as far back as all are known', async (t) => {
+t.test('runs of similar tasks include running and finished ones, as far back as the history is complete', async (t) => {
   const { state, apply } = bareAt();
   const resources = { slots: 1, cpuMillis: 0, memoryMiB: 0 };
   const at: { [name: string]: number[] } = { work: [], rare: [] };
@@ -172,7 +172,7 @@ t.test('runs of tasks alike: of those that run and of those that have finished, 
     end(`rare-${of}`);
   }
   start('long', 'work');
-  // More than are read for everybody.
+  // More tasks than the overview reads.
   for (let of = 0; of < 22 * 64; of++) {
     start(`t${of}`, 'work');
     end(`t${of}`);
@@ -184,7 +184,7 @@ t.test('runs of tasks alike: of those that run and of those that have finished, 
   for (const [like, known] of runs) {
     t.ok(known.length > 20, `${known.length} are known`);
     const startedMs = known.map((run) => run.startedMs);
-    t.same(startedMs, (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length), 'the newest, and none left out');
+    t.same(startedMs, (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length), 'the newest runs, without gaps');
     t.same(known[1], { waitedFromMs: startedMs[1], startedMs: startedMs[1], endedMs: startedMs[1] });
   }
 });

@@ -6,9 +6,9 @@ import { FrameReader, type FrameType, PREAMBLE } from '../../../src/manager/peer
 import { parseEndpoint } from '../../../src/endpoint.js';
 import { frame } from './shell-kit.js';
 
-/** What a link between managers is made of: frames, what a connection writes when, the names of its ends. */
+/** The parts of a link between managers: frames, write batching and endpoints. */
 
-t.test('frames: any cut of the bytes gives the same frames; any damage gives a fault and nothing after it', async (t) => {
+t.test('frames: any chunking gives the same frames, and any damage gives a fault and no further frames', async (t) => {
   const frames = fc.array(fc.tuple(fc.constantFrom<FrameType>('message', 'snapshotChunk', 'keepalive'), fc.uint8Array({ maxLength: 300 })), {
     minLength: 1,
     maxLength: 8,
@@ -36,7 +36,7 @@ t.test('frames: any cut of the bytes gives the same frames; any damage gives a f
       );
       t.ok(
         got.every(([, payload]) => payload.buffer !== bytes.buffer),
-        'no frame aliases what came in',
+        'no frame aliases the input buffer',
       );
     }),
     { numRuns: 200 },
@@ -47,7 +47,7 @@ t.test('frames: any cut of the bytes gives the same frames; any damage gives a f
       const at = where % bytes.length;
       bytes[at] = (bytes[at] as number) ^ flip;
       const { got, fault } = read([bytes]);
-      // A damaged length may leave the reader waiting for more, but no damaged frame comes out, and none behind it.
+      // A damaged length may leave the reader waiting, but neither the damaged frame nor a later one is delivered.
       t.ok(fault !== null || got.length < list.length);
       t.same(
         got.map(([type, payload]) => [type, [...payload]]),
@@ -68,7 +68,7 @@ const turnEnds = (): Promise<void> =>
     setImmediate(done);
   });
 
-t.test('what is written leaves with the end of the turn, or at once where it is flushed: once', async (t) => {
+t.test('written data is sent once: at the end of the turn, or immediately on flush', async (t) => {
   const listener = createServer((socket) => socket.on('data', () => {}).on('error', () => {}));
   await new Promise<void>((done) => {
     listener.listen(0, '127.0.0.1', done);
@@ -84,17 +84,17 @@ t.test('what is written leaves with the end of the turn, or at once where it is 
   const flushed = socket.bytesWritten;
   t.ok(flushed > 0, 'before the turn ends');
   await turnEnds();
-  t.equal(socket.bytesWritten, flushed, 'not once more');
+  t.equal(socket.bytesWritten, flushed, 'it is not sent again');
   connection.write('keepalive');
   await turnEnds();
-  t.ok(socket.bytesWritten > flushed, 'with the end of the turn');
+  t.ok(socket.bytesWritten > flushed, 'at the end of the turn');
   connection.close('done');
   await new Promise((done) => {
     listener.close(done);
   });
 });
 
-t.test('endpoints', async (t) => {
+t.test('endpoints are parsed, and invalid ones are refused', async (t) => {
   t.same(parseEndpoint('127.0.0.1:7201'), { host: '127.0.0.1', port: 7201 });
   t.same(parseEndpoint('[::1]:7201'), { host: '::1', port: 7201 });
   t.same(parseEndpoint('manager-1.example:0'), { host: 'manager-1.example', port: 0 });

@@ -1,4 +1,4 @@
-/** Prometheus finds managers and workers by itself, and keeps them while they elect. */
+/** Prometheus discovers managers and workers, and keeps them as targets during an election. */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
@@ -18,7 +18,7 @@ interface Target {
 const PATH = '/v1/prometheus/targets';
 
 t.test(
-  'the targets are all managers and the workers that serve metrics, with labels that Prometheus takes; without a leader there is no answer, not an empty one',
+  'the targets are all managers and the workers with metrics, with valid labels; without a leader the request fails instead of listing none',
   async (t) => {
     const trio = await Trio.make(3, { label: ['zone=a', 'rack.no=7'] });
     const asked = async (id: number): Promise<{ status: number; list: Target[] }> => {
@@ -52,7 +52,7 @@ t.test(
     for (const body of [{ id: 'w1', metrics, labels: { zone: 'b' } }, { id: 'w2' }])
       await trio.ask(1, 'registerNode', { params: {}, query: {}, body: { capacity, incarnation: 'i1', held: [], ...body } }, () => true);
     t.match((await asked(1)).list.slice(3), [{ targets: [metrics], labels: { __scheme__: 'http', component: 'worker', name: 'w1', label_zone: 'b' } }]);
-    t.equal((await asked(1)).list.length, 4, 'a worker without metrics is no target');
+    t.equal((await asked(1)).list.length, 4, 'a worker without metrics is not a target');
 
     await discovered(t, trio);
 
@@ -60,7 +60,7 @@ t.test(
     for (const id of [1, 2, 3]) if (id !== left) await trio.stop(id);
     let alone = await asked(left);
     while (alone.status === 200) {
-      t.equal(alone.list.length, 4, 'an answer has all of them');
+      t.equal(alone.list.length, 4, 'a successful answer lists all targets');
       alone = await asked(left);
     }
     t.match(alone, { status: 503, list: { code: 'noLeader' } });
@@ -68,7 +68,7 @@ t.test(
   },
 );
 
-/** With the real one, if it is installed: told of two managers, it scrapes each of the three once, and the worker. */
+/** Uses a real Prometheus, if installed. Configured with two managers, it scrapes all three and the worker, once each. */
 async function discovered(t: Tap.Test, trio: Trio): Promise<void> {
   if (spawnSync('prometheus', ['--version']).error !== undefined) {
     t.pass('Prometheus finds them', { skip: "NOT CHECKED: Debian's package prometheus is not installed" });

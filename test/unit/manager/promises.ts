@@ -1,5 +1,5 @@
-/** What a promise has come to so far: 'waiting', its value as JSON, or the code of its error. */
-export const settle = (promise: Promise<unknown>): { text: string } => {
+/** Tracks the state of a promise: 'waiting', its value as JSON, or its error code. */
+export const track = (promise: Promise<unknown>): { text: string } => {
   const seen = { text: 'waiting' };
   promise.then(
     (value) => {
@@ -11,7 +11,7 @@ export const settle = (promise: Promise<unknown>): { text: string } => {
   );
   return seen;
 };
-/** What settles without time has settled behind it. */
+/** Waits one event loop turn, so that pending promise callbacks have run. */
 export const tick = (): Promise<void> =>
   new Promise((resolve) => {
     setImmediate(resolve);

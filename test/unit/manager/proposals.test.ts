@@ -1,15 +1,15 @@
-/** What waits before the log and what waits for reads: packed, bounded, and answered honestly when the leadership goes. */
+/** Queued proposals and reads: batching, limits, and their outcomes when leadership is lost. */
 import t from 'tap';
 import { logIndex, term } from '../../../raft/ids.js';
 import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
 import { revision } from '../../../src/cluster/words/ids.js';
 import { type Placed, Proposals } from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
-import { settle, tick } from './promises.js';
+import { track, tick } from './promises.js';
 
 const submit = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
-/** A log that takes blocks: the n-th gets index n. */
+/** A fake log in which the n-th block gets index n. */
 function log(answers: Placed[] = []): { blocks: Block[]; pack: (proposals: Proposals) => boolean } {
   const blocks: Block[] = [];
   return {
@@ -27,14 +27,14 @@ function log(answers: Placed[] = []): { blocks: Block[]; pack: (proposals: Propo
   };
 }
 
-t.test('proposals: packed in order, answered in slices, refused beyond the bounds', async (t) => {
+t.test('proposals: are packed in order, answered separately, and refused beyond the limits', async (t) => {
   const proposals = new Proposals({ commandsMax: 5, bytesMax: 1000, timeoutMs: 100 });
   const { blocks, pack } = log();
-  const a = settle(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
-  const b = settle(proposals.add([submit('c')], 10, 'client', 0));
-  const c = settle(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
-  const d = settle(proposals.add([submit('w')], 10, 'worker', 0));
-  const e = settle(proposals.add([submit('i')], 5000, 'internal', 0));
+  const a = track(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
+  const b = track(proposals.add([submit('c')], 10, 'client', 0));
+  const c = track(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
+  const d = track(proposals.add([submit('w')], 10, 'worker', 0));
+  const e = track(proposals.add([submit('i')], 5000, 'internal', 0));
   t.equal(pack(proposals), true);
   t.equal(pack(proposals), false, 'nothing is left');
   t.same(
@@ -54,7 +54,7 @@ t.test('proposals: packed in order, answered in slices, refused beyond the bound
   );
   t.equal(c.text, 'overloaded');
   t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
-  const big = settle(
+  const big = track(
     proposals.add(
       Array.from({ length: 9 }, () => submit('x')),
       5000,
@@ -63,38 +63,38 @@ t.test('proposals: packed in order, answered in slices, refused beyond the bound
     ),
   );
   await tick();
-  t.equal(big.text, 'waiting', 'one that is larger than the bound passes when nothing else waits');
+  t.equal(big.text, 'waiting', 'an oversized proposal is accepted when the queue is empty');
 });
 
-t.test('proposals: large ones get blocks of their own, a busy log keeps its place, a refused one was not taken', async (t) => {
+t.test('proposals: large ones get their own blocks, a block waits while the log is busy, and a refused block is not applied', async (t) => {
   const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
   const { blocks, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
-  for (const id of ['a', 'b', 'c']) settle(proposals.add([submit(id)], 600_000, 'client', 0));
+  for (const id of ['a', 'b', 'c']) track(proposals.add([submit(id)], 600_000, 'client', 0));
   t.equal(pack(proposals), true);
   t.equal(blocks.length, 2, 'the second was packed, and found the log busy');
-  t.equal(proposals.ready, false, 'no use in asking at once again');
+  t.equal(proposals.ready, false, 'it is not retried immediately');
   t.equal(pack(proposals), true);
-  t.equal(blocks.length, 3, 'the stuck block is offered again as it is');
+  t.equal(blocks.length, 3, 'the waiting block is offered again unchanged');
   t.equal(proposals.blocksInFlight, 3);
 
   const refused = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-  const seen = settle(refused.add([submit('a')], 1, 'client', 0));
+  const seen = track(refused.add([submit('a')], 1, 'client', 0));
   log(['refused']).pack(refused);
   await tick();
   t.equal(seen.text, 'noLeader');
   t.equal(refused.pendingCommands, 0);
 });
 
-t.test('proposals: writers share a block and some have given up: each of the others gets the outcome of its own commands', async (t) => {
+t.test('proposals: when some writers of a block time out, each of the others gets the outcomes of its own commands', async (t) => {
   const counts = [2, 1, 3, 1];
   for (const busy of [false, true]) {
     for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
       const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
       let number = 0;
-      // The id of each command says at which place of the block it stands.
+      // The id of each command gives its position in the block.
       const writers = counts.map((count, at) => {
         const ids = Array.from({ length: count }, () => `${++number}`);
-        return { ids, seen: settle(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
+        return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
       });
       const blocks: Block[] = [];
       const answers: Placed[] = busy ? ['busy'] : [];
@@ -106,7 +106,7 @@ t.test('proposals: writers share a block and some have given up: each of the oth
             return new Uint8Array(1);
           },
           () => answers.shift() ?? { index: logIndex(1), term: term(1) },
-          // The leader's own word stands last.
+          // The leader's own command comes last.
           () => submit('own'),
         );
       pack();
@@ -132,11 +132,11 @@ t.test('proposals: writers share a block and some have given up: each of the oth
   }
 });
 
-t.test('proposals: what a change of leadership leaves behind has an honest answer', async (t) => {
+t.test('proposals: after a change of leader, each gets an accurate outcome', async (t) => {
   const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
   const placed = (index: number, inTerm: number): Placed => ({ index: logIndex(index), term: term(inTerm) });
   const propose = (placement: Placed | null): { text: string } => {
-    const seen = settle(proposals.add([submit('x')], 1, 'client', 0));
+    const seen = track(proposals.add([submit('x')], 1, 'client', 0));
     if (placement !== null) log([placement]).pack(proposals);
     return seen;
   };
@@ -151,11 +151,11 @@ t.test('proposals: what a change of leadership leaves behind has an honest answe
   );
   proposals.rejected(logIndex(7), term(2));
   await tick();
-  t.equal(queued.text, 'noLeader', 'never in the log: not taken');
-  t.equal(third.text, 'waiting', 'another term is another entry');
+  t.equal(queued.text, 'noLeader', 'it never reached the log, so it is refused');
+  t.equal(third.text, 'waiting', 'an entry of another term is a different entry');
   proposals.rejected(logIndex(7), term(1));
-  t.equal(proposals.take(logIndex(5), term(1)) === null, false, 'what commits under its own term is answered');
-  t.equal(proposals.take(logIndex(6), term(3)), null, 'another entry stands in its place');
+  t.equal(proposals.take(logIndex(5), term(1)) === null, false, 'a block committed in its own term is answered');
+  t.equal(proposals.take(logIndex(6), term(3)), null, 'another entry has replaced it');
   await tick();
   t.same([first.text, second.text, third.text], ['waiting', 'outcomeUnknown', 'outcomeUnknown']);
 
@@ -163,7 +163,11 @@ t.test('proposals: what a change of leadership leaves behind has an honest answe
   const truncated = propose(placed(10, 5));
   const replaced = propose(placed(9, 7));
   await tick();
-  t.same([again.text, truncated.text, replaced.text], ['outcomeUnknown', 'outcomeUnknown', 'waiting'], 'a new block at an old place: what stood there is gone');
+  t.same(
+    [again.text, truncated.text, replaced.text],
+    ['outcomeUnknown', 'outcomeUnknown', 'waiting'],
+    'a new block at the same index means that the old one is lost',
+  );
   t.not(proposals.take(logIndex(9), term(7)), null);
 
   const late = propose(placed(11, 7));
@@ -180,7 +184,7 @@ t.test('proposals: what a change of leadership leaves behind has an honest answe
   const never = propose(null);
   proposals.expire(200);
   await tick();
-  t.equal(never.text, 'noLeader', 'timed out before it reached the log: surely not taken');
+  t.equal(never.text, 'noLeader', 'it timed out before reaching the log, so it was certainly not applied');
   const remaining = propose(placed(13, 8));
   proposals.refuseAll(
     new (class extends Error {
@@ -192,17 +196,17 @@ t.test('proposals: what a change of leadership leaves behind has an honest answe
   t.equal(proposals.pendingCommands, 2, 'the two that were taken out to be applied');
 });
 
-t.test('reads: who came before a round shares it; a lost round is asked again; each is served at its index', async (t) => {
+t.test('reads: waiting reads share a round, a lost round is retried, and each read is served at its index', async (t) => {
   const reads = new Reads(5000, 1000);
   const asked: number[] = [];
   const ask = (context: number): boolean => {
     asked.push(context);
     return true;
   };
-  const a = settle(reads.add(0));
-  const b = settle(reads.add(0));
+  const a = track(reads.add(0));
+  const b = track(reads.add(0));
   reads.begin(0, ask);
-  const c = settle(reads.add(1));
+  const c = track(reads.add(1));
   t.same(asked, [1]);
   reads.begin(1, ask);
   reads.granted(1, true, logIndex(10));
@@ -217,24 +221,24 @@ t.test('reads: who came before a round shares it; a lost round is asked again; e
   t.same(asked, [1, 2], 'not lost yet');
   reads.expire(1002);
   reads.begin(1002, ask);
-  t.same(asked, [1, 2, 3], 'asked again, under a new number');
+  t.same(asked, [1, 2, 3], 'retried with a new number');
   reads.granted(2, true, logIndex(1));
   reads.applied(logIndex(100));
   await tick();
-  t.equal(c.text, 'waiting', "an answer to the round before is nobody's (trap A45)");
+  t.equal(c.text, 'waiting', 'an answer to the previous round is ignored (trap A45)');
   reads.granted(3, false, logIndex(0));
   await tick();
   t.equal(c.text, 'noLeader');
-  const d = settle(reads.add(2000));
+  const d = track(reads.add(2000));
   reads.expire(7000);
   await tick();
   t.equal(d.text, 'noLeader');
-  const e = settle(reads.add(8000));
+  const e = track(reads.add(8000));
   reads.begin(8000, () => false);
   await tick();
   t.equal(e.text, 'noLeader');
   for (let round = 0; round < 6; round += 1) {
-    settle(reads.add(9000));
+    track(reads.add(9000));
     reads.begin(9000, ask);
   }
   t.equal(asked.length, 7, 'at most four rounds at once');

@@ -1,4 +1,4 @@
-/** What `quorate recover` makes of a survivor's directory. With the processes around it: lost-majority.test.ts. */
+/** How `quorate recover` changes a survivor's directory. lost-majority.test.ts covers it with running managers. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -31,6 +31,6 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   t.match(configuration, { learners: [], outgoing: null, next: null });
   const book = bookOf({ book: configuration?.book ?? '' });
   t.match(book, { era: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
-  t.equal(book.managers.length, 1, 'the old disks are out');
+  t.equal(book.managers.length, 1, 'the old disks are removed');
   t.equal(era, `3.${book.era.word}`);
 });

@@ -1,4 +1,4 @@
-/** A cluster with TLS and a worker is lost, and comes back from a backup: paused, with the same worker, which nobody had to touch. */
+/** A cluster with TLS is lost and restored from a backup. It starts paused, and its worker reconnects unchanged. */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -28,14 +28,14 @@ t.setTimeout(300_000);
 const wallMs = Date.now();
 const AT = { random: systemRandom, wallMs };
 
-t.test('only the recovery key opens what was sealed for it', async (t) => {
+t.test('only the matching recovery key opens a sealed secret', async (t) => {
   const [mine, other] = [makeRecoveryKey(), makeRecoveryKey()];
   const sealed = sealFor(mine.publicKey, 'a secret');
   t.equal(unseal(mine.text, sealed), 'a secret');
-  t.notSame(sealFor(mine.publicKey, 'a secret'), sealed, 'it looks different each time');
+  t.notSame(sealFor(mine.publicKey, 'a secret'), sealed, 'the ciphertext differs each time');
   t.equal(unseal(other.text, sealed), null);
   t.equal(unseal('nonsense', sealed), null);
-  t.equal(unseal(mine.text, { ...sealed, box: `${sealed.box.startsWith('A') ? 'B' : 'A'}${sealed.box.slice(1)}` }), null, 'it was changed');
+  t.equal(unseal(mine.text, { ...sealed, box: `${sealed.box.startsWith('A') ? 'B' : 'A'}${sealed.box.slice(1)}` }), null, 'tampering is detected');
 });
 
 interface House {
@@ -89,7 +89,7 @@ async function backupOf({ address, token, folder }: House): Promise<Backup> {
   return openBackup(file);
 }
 
-t.test('a lost cluster comes back from its backup, paused, and its worker with it', async (t) => {
+t.test('a lost cluster is restored from its backup, paused, and its worker reconnects', async (t) => {
   const house = await open(t);
   const { folder, client, recoveryKey } = house;
   const old = await house.start(join(folder, 'first'));
@@ -126,7 +126,7 @@ t.test('a lost cluster comes back from its backup, paused, and its worker with i
   const backup = await backupOf(house);
   t.match(backup.head, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
   const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
-  t.notMatch(content, /PRIVATE KEY/, 'the key of the authority is not in it as it is');
+  t.notMatch(content, /PRIVATE KEY/, 'the key of the certificate authority is not stored in the clear');
   const { epoch, session } = old.replica.state;
   await client.submit({ id: 'later', run });
   await old.stop();
@@ -143,21 +143,21 @@ t.test('a lost cluster comes back from its backup, paused, and its worker with i
   await until(() => next.replica.state.nodes.get('n1' as never)?.state === 'ready', 'the worker is back, with the certificate that it has');
   await until(() => ended.includes('running'), 'it has ended what it ran');
   t.equal(worker.nodeId, 'n1');
-  t.equal((await client.getTask('done')).state, 'succeeded', 'it shows what was');
-  await t.rejects(client.getTask('later'), { code: 'taskNotFound' }, 'what came after the backup is lost');
-  t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch comes again');
+  t.equal((await client.getTask('done')).state, 'succeeded', 'earlier tasks are restored');
+  await t.rejects(client.getTask('later'), { code: 'taskNotFound' }, 'tasks submitted after the backup are lost');
+  t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
   t.ok(next.replica.state.session >= session + 2 ** 40);
   t.same([...next.replica.state.paused.keys()].length, 1);
   hold = false;
   await client.submit({ id: 'new', run });
   for (const id of ['running', 'waiting', 'new']) t.equal((await client.getTask(id)).state, 'pending', id);
-  t.same(started, ['done', 'running'], 'nothing is started before somebody says so');
+  t.same(started, ['done', 'running'], 'nothing starts until the cluster is resumed');
   await client.resume();
   for (const id of ['running', 'waiting', 'new']) t.equal((await client.waitFor(id)).state, 'succeeded', id);
-  await until(async () => (await client.listManagers()).managers[0]?.api === house.address, 'it has told where it is reached now');
+  await until(async () => (await client.listManagers()).managers[0]?.api === house.address, 'it has announced its new address');
 });
 
-t.test('without the recovery key another authority signs; a state that breaks off leaves an empty directory', async (t) => {
+t.test('without the recovery key a new certificate authority is used, and a truncated state leaves an empty directory', async (t) => {
   const house = await open(t);
   const { folder } = house;
   const old = await house.start(join(folder, 'first'));
@@ -178,10 +178,14 @@ t.test('without the recovery key another authority signs; a state that breaks of
   const how = { directory: data, name: 'm1', authorities: null, ...AT };
   const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
   await t.rejects(restore(other, how), { code: 'backupFormat' });
-  await t.rejects(restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how), { code: 'backupFormat' }, 'of a newer cluster');
+  await t.rejects(
+    restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how),
+    { code: 'backupFormat' },
+    'a backup of a newer cluster version is refused',
+  );
   t.notOk(existsSync(data), 'nothing was touched');
   await t.rejects(restore(broken, how), { message: 'the disk broke' });
-  t.equal(await readIdentity(data), null, 'it belongs to nobody');
+  t.equal(await readIdentity(data), null, 'the directory has no identity');
   await restore(backup, how);
   t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
   const next = await house.start(data);

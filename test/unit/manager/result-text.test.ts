@@ -1,4 +1,4 @@
-/** The answer of a submit is written by hand: it must be the JSON that anybody else would write. */
+/** Submit answers have a hand-written serializer, which must match JSON.stringify. */
 import t from 'tap';
 import { textOf } from '../../../src/manager/api/http/result-text.js';
 import type { SubmitResult } from '../../../src/protocol/schemas.js';
@@ -12,14 +12,14 @@ const results: SubmitResult[] = [
   done('d', { state: null }),
 ];
 
-t.test('one, many, none, and refused ones among them', async (t) => {
+t.test('submit answers match JSON.stringify for one, many, no and refused tasks', async (t) => {
   for (const one of results) t.equal(textOf('submitTasks', one), JSON.stringify(one), one.id);
   t.equal(textOf('submitTasks', { results }), JSON.stringify({ results }));
   t.equal(textOf('submitTasks', { results: results.slice(0, 1) }), JSON.stringify({ results: results.slice(0, 1) }));
   t.equal(textOf('submitTasks', { results: [] }), JSON.stringify({ results: [] }));
 });
 
-t.test('of other routes nothing is assumed', async (t) => {
+t.test('answers of other routes use plain JSON.stringify', async (t) => {
   const other = { id: 'a"b', state: 'x', existing: false, revision: 1, error: null, results: 3 };
   t.equal(textOf('getTask', other), JSON.stringify(other));
 });

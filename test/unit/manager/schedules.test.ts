@@ -6,23 +6,23 @@ import { duesByHour } from '../../../src/manager/leadership/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/schedules.js';
 import { duesOf, nextDue } from '../../../src/manager/leadership/timetable.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schedule-schemas.js';
-import { House, type HouseOptions } from './logic-kit.js';
+import { VirtualCluster, type VirtualClusterOptions } from './logic-kit.js';
 
 t.setTimeout(300_000);
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const TASK = { run: { type: 'handler', name: 'work' } } as const;
-/** Seldom ticks make an hour of virtual time cheap. */
-const SLOW: HouseOptions = { timing: { tickMs: 500, workerHeartbeatMs: 60_000, leaseMs: 600_000 } };
+/** Infrequent ticks make an hour of virtual time cheap. */
+const SLOW: VirtualClusterOptions = { timing: { tickMs: 500, workerHeartbeatMs: 60_000, leaseMs: 600_000 } };
 
-const put = (house: House, body: Partial<ScheduleBody>): Promise<ScheduleView> =>
-  house.ask(house.call(house.leader, 'putSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
+const put = (sim: VirtualCluster, body: Partial<ScheduleBody>): Promise<ScheduleView> =>
+  sim.wait(sim.call(sim.leader, 'putSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
 /** The ids of all tasks, as the leader knows them. */
-const tasks = async (house: House): Promise<string[]> =>
-  (await house.ask(house.call(house.leader, 'listTasks', { query: { limit: 1000 } }))).tasks.map(({ id }) => id).sort();
+const tasks = async (sim: VirtualCluster): Promise<string[]> =>
+  (await sim.wait(sim.call(sim.leader, 'listTasks', { query: { limit: 1000 } }))).tasks.map(({ id }) => id).sort();
 
-t.test('missed runs: the newest of the last hour, or all of them up to a hundred', async (t) => {
+t.test('missed runs: either the newest of the last hour is run, or all of them up to 100', async (t) => {
   const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
   const hourly = { type: 'every', everyMs: HOUR } as const;
   const at = Date.parse('2027-01-01T12:00:30Z');
@@ -42,20 +42,24 @@ t.test('missed runs: the newest of the last hour, or all of them up to a hundred
     nextMs: due + 15 * HOUR,
   });
   const many = dues(minutely, 'all', due - 149 * MINUTE);
-  t.same([many.runs.length, many.runs[0], many.leftOut, many.nextMs], [100, due - 149 * MINUTE, 50, due + MINUTE], 'the oldest first, and the rest is counted');
+  t.same(
+    [many.runs.length, many.runs[0], many.leftOut, many.nextMs],
+    [100, due - 149 * MINUTE, 50, due + MINUTE],
+    'the oldest run first, and the rest are counted',
+  );
   const intervals = dues(hourly, 'all', at - 1000 * HOUR);
   t.same([intervals.runs.length, intervals.leftOut, intervals.nextMs], [100, 901, at + HOUR]);
   t.same(
     duesOf({ timetable: { type: 'once', atMs: 5 }, missed: 'one', dueAtMs: 5 }, at),
     { runs: [5], leftOut: 0, nextMs: null },
-    'a single due time is never too late',
+    'a one-off run is never too late',
   );
 });
 
-t.test('what makes no sense is refused, with the field and the reason', async (t) => {
-  const house = await House.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });
+t.test('an invalid schedule is refused, with the field and the reason', async (t) => {
+  const sim = await VirtualCluster.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });
   const refused = async (body: Partial<ScheduleBody>, message: RegExp): Promise<void> => {
-    await t.rejects(put(house, body), { code: 'invalidRequest', message });
+    await t.rejects(put(sim, body), { code: 'invalidRequest', message });
   };
   await refused({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
   await refused({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
@@ -69,13 +73,13 @@ t.test('what makes no sense is refused, with the field and the reason', async (t
   await refused({}, /^schedule\.cron: give one of cron, every and at, not none/);
   await refused({ every: '1h', cron: '* * * * *' }, /not several/);
   await refused({ every: '1h', overlap: 'skip', task: { ...TASK, unique: 'mine' } }, /^schedule\.overlap: skip uses a unique key itself/);
-  t.equal(house.leader.replica.state.schedules.size, 0);
+  t.equal(sim.leader.replica.state.schedules.size, 0);
 });
 
-t.test('a schedule through its life: shown, run, paused, resumed, changed, listed, removed', async (t) => {
+t.test('a schedule can be shown, run, paused, resumed, changed, listed and removed', async (t) => {
   const start = Date.parse('2027-01-01T00:00:10Z');
-  const house = await House.open({ ...SLOW, wallStartMs: start });
-  const view = await put(house, { cron: '*/10 * * * *', timeZone: 'Asia/Kolkata' });
+  const sim = await VirtualCluster.open({ ...SLOW, wallStartMs: start });
+  const view = await put(sim, { cron: '*/10 * * * *', timeZone: 'Asia/Kolkata' });
   const ten = 10 * MINUTE;
   const first = start - 10_000 + ten;
   t.match(view, {
@@ -86,33 +90,33 @@ t.test('a schedule through its life: shown, run, paused, resumed, changed, liste
     submitted: 0,
     paused: false,
   });
-  await house.elapse(ten);
-  t.same(await tasks(house), ['nightly:2027-01-01T00:10:00Z']);
+  await sim.elapse(ten);
+  t.same(await tasks(sim), ['nightly:2027-01-01T00:10:00Z']);
   const change = (name: 'pauseSchedule' | 'resumeSchedule' | 'removeSchedule') =>
-    house.ask(house.call(house.leader, name, { params: { id: 'nightly' } }) as Promise<unknown>);
+    sim.wait(sim.call(sim.leader, name, { params: { id: 'nightly' } }) as Promise<unknown>);
   t.match(await change('pauseSchedule'), { paused: true, next: [] });
-  await house.elapse(3 * ten);
+  await sim.elapse(3 * ten);
   t.match(await change('resumeSchedule'), { paused: false, next: [first + 4 * ten] });
-  await house.elapse(ten);
-  t.same(await tasks(house), ['nightly:2027-01-01T00:10:00Z', 'nightly:2027-01-01T00:50:00Z'], 'what came due during the pause was not missed');
-  await put(house, { every: '1h' });
-  await put(house, { id: 'a', at: start + 2 * HOUR });
-  const page = await house.ask(house.call(house.leader, 'listSchedules', { query: { limit: 1 } }));
+  await sim.elapse(ten);
+  t.same(await tasks(sim), ['nightly:2027-01-01T00:10:00Z', 'nightly:2027-01-01T00:50:00Z'], 'due times during the pause do not count as missed');
+  await put(sim, { every: '1h' });
+  await put(sim, { id: 'a', at: start + 2 * HOUR });
+  const page = await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { limit: 1 } }));
   t.match(page, { schedules: [{ id: 'a', at: start + 2 * HOUR, next: [start + 2 * HOUR] }] });
-  t.match(await house.ask(house.call(house.leader, 'listSchedules', { query: { cursor: page.cursor } })), {
+  t.match(await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { cursor: page.cursor } })), {
     schedules: [{ id: 'nightly', every: HOUR }],
     cursor: null,
   });
   await change('removeSchedule');
   await t.rejects(change('removeSchedule'), { code: 'scheduleNotFound' });
-  await house.elapse(2 * HOUR);
-  t.equal((await tasks(house)).length, 3, 'the one-off ran');
-  t.match(await house.ask(house.call(house.leader, 'getSchedule', { params: { id: 'a' } })), { next: [], submitted: 1 });
-  const { state } = house.leader.replica;
-  const due = new DueSchedules(house.leader.process.clock, silentLogger);
+  await sim.elapse(2 * HOUR);
+  t.equal((await tasks(sim)).length, 3, 'the one-off ran');
+  t.match(await sim.wait(sim.call(sim.leader, 'getSchedule', { params: { id: 'a' } })), { next: [], submitted: 1 });
+  const { state } = sim.leader.replica;
+  const due = new DueSchedules(sim.leader.process.clock, silentLogger);
   const batch = due.take(state, start + 27 * HOUR);
   t.match(batch.commands, [{ type: 'removeSchedule', id: 'a' }], 'and is forgotten after a day');
-  t.same(due.take(state, start + 27 * HOUR).commands, [], 'what is under way is not proposed again');
+  t.same(due.take(state, start + 27 * HOUR).commands, [], 'a command in flight is not proposed again');
   due.done(batch);
   t.equal(due.take(state, start + 27 * HOUR).commands.length, 1, 'until it has failed');
 });
@@ -123,42 +127,42 @@ for (const [night, from, to] of [
   ['spring', '2027-03-28T00:00:40Z', '2027-03-28T02:10:00Z'],
   ['autumn', '2027-10-30T23:50:40Z', '2027-10-31T02:40:00Z'],
 ] as const) {
-  t.test(`each due time runs once, while a leader dies in every minute of the night of the change in ${night}`, async (t) => {
+  t.test(`each due time runs once, while a leader dies every minute during the clock change in ${night}`, async (t) => {
     const start = Date.parse(from);
-    const house = await House.open({ ...SLOW, managers: 3, wallStartMs: start });
-    for (const [at, cron] of PATTERNS.entries()) await put(house, { id: `p${at}`, cron, timeZone: 'Europe/Berlin' });
+    const sim = await VirtualCluster.open({ ...SLOW, managers: 3, wallStartMs: start });
+    for (const [at, cron] of PATTERNS.entries()) await put(sim, { id: `p${at}`, cron, timeZone: 'Europe/Berlin' });
     let deaths = 0;
-    while (start + house.scheduler.nowMs < Date.parse(to)) {
-      const { leader } = house;
-      // Now a little before a minute is full, now a little after.
-      const now = start + house.scheduler.nowMs;
+    while (start + sim.scheduler.nowMs < Date.parse(to)) {
+      const { leader } = sim;
+      // Sometimes just before the full minute, and sometimes just after.
+      const now = start + sim.scheduler.nowMs;
       const nextMinute = Math.ceil((now + 1000) / MINUTE) * MINUTE;
-      await house.elapse(nextMinute - now + ((deaths * 37) % 11) * 100 - 500);
-      house.crash(leader);
+      await sim.elapse(nextMinute - now + ((deaths * 37) % 11) * 100 - 500);
+      sim.crash(leader);
       deaths++;
-      await house.until(() => house.leading !== null, 'another one leads', 60_000);
-      await house.ask(house.boot(leader));
-      await house.elapse(10_000);
+      await sim.until(() => sim.leading !== null, 'another one leads', 60_000);
+      await sim.wait(sim.boot(leader));
+      await sim.elapse(10_000);
     }
     t.ok(deaths > 120, `${deaths} deaths`);
-    await house.elapse(MINUTE + 30_000 - ((start + house.scheduler.nowMs) % MINUTE));
-    const seen = house.leader.replica.state;
-    const endMs = start + house.scheduler.nowMs;
+    await sim.elapse(MINUTE + 30_000 - ((start + sim.scheduler.nowMs) % MINUTE));
+    const seen = sim.leader.replica.state;
+    const endMs = start + sim.scheduler.nowMs;
     const expected: string[] = [];
     for (const [at, cron] of PATTERNS.entries()) {
       for (let next = nextRun(cron, 'Europe/Berlin', start + 15_000); next !== null && next < endMs; next = nextRun(cron, 'Europe/Berlin', next))
         expected.push(`p${at}:${new Date(next).toISOString().replace('.000', '')}`);
     }
     t.equal(seen.tasks.size, expected.length);
-    t.same(await tasks(house), expected.sort());
-    house.checkAll();
+    t.same(await tasks(sim), expected.sort());
+    sim.checkAll();
   });
 }
 
-t.test('the calendar: as many runs in each hour as there are due times', async (t) => {
+t.test('the calendar counts the due times in each hour', async (t) => {
   const from = Date.parse('2027-03-26T22:00:00Z');
   const HOURS = 60;
-  // The clocks of Berlin are changed in the second night.
+  // Berlin's clocks change during the second night.
   const patterns = ['* * * * *', '*/20 8-10 * * *', '5,35 4 * * *', '0 0 1 1 *', '30 9 * * 1'];
   for (const pattern of patterns) {
     const timetable = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
@@ -169,7 +173,7 @@ t.test('the calendar: as many runs in each hour as there are due times', async (
   }
   const every = { type: 'every', everyMs: 25 * MINUTE } as const;
   t.same(duesByHour({ timetable: every, dueAtMs: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
-  t.same(duesByHour({ timetable: every, dueAtMs: from - 15 * MINUTE }, from, 4), [2, 3, 2, 3], 'from a due time that is over');
+  t.same(duesByHour({ timetable: every, dueAtMs: from - 15 * MINUTE }, from, 4), [2, 3, 2, 3], 'starting from a due time in the past');
   t.same(duesByHour({ timetable: { type: 'once', atMs: from + HOUR }, dueAtMs: from + HOUR }, from, 3), [0, 1, 0]);
   t.same(duesByHour({ timetable: every, dueAtMs: null }, from, 2), [0, 0]);
 });

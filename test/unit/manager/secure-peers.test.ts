@@ -1,4 +1,4 @@
-/** The peer port over TLS: all that it does without, and who is refused. */
+/** The peer port over TLS: the transport contract, and which certificates are refused. */
 import { generateKeyPairSync } from 'node:crypto';
 import t, { type Test } from 'tap';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
@@ -31,7 +31,7 @@ function keysOf(id: number, { by = authority, atMs = Date.now() }: { readonly by
 
 transportContract('TLS', () => tcpWorld((id) => keysOf(id)));
 
-/** Server 1 is as it should be; server 2 has these keys and sends it a message. Returns what both of them log. */
+/** Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs of both. */
 async function knock(t: Test, keys: PeerKeys | null): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
   const ports = [await freePort(), await freePort()];
   const cluster = founded(3, { peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`) });
@@ -59,7 +59,7 @@ async function knock(t: Test, keys: PeerKeys | null): Promise<{ readonly heard: 
   return { heard, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
 }
 
-t.test('a manager with its own certificate is heard', async (t) => {
+t.test('a manager with its own certificate is accepted', async (t) => {
   const { heard, logs } = await knock(t, keysOf(2));
   await until(
     () => heard.length > 0,

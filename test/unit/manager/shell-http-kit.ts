@@ -25,7 +25,7 @@ export interface Answer {
 
 export const taken = (id: string | undefined): SubmitResult => ({ id: id ?? 'made', state: 'pending', existing: false, revision: 7, error: null });
 
-/** A server on a free port whose handlers note what they get. */
+/** A server on a free port whose handlers record their calls. */
 export async function serve(
   overrides: Partial<Handlers> = {},
   options: Partial<HttpOptions> = {},
@@ -62,7 +62,7 @@ export async function serve(
   return { server, base, port: Number(new URL(base).port), calls, logger };
 }
 
-/** Node's own client: headers as given (fetch sets Host and Origin itself). */
+/** Uses node:http, which sends headers as given. fetch would set Host and Origin itself. */
 export function ask(base: string, method: string, path: string, body?: string | Buffer, headers: Record<string, string> = {}): Promise<Answer> {
   return new Promise((resolve, reject) => {
     const request = httpRequest(

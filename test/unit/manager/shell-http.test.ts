@@ -14,7 +14,7 @@ import { ask, isProblem, pushed, serve, TASK, taken } from './shell-http-kit.js'
 
 t.setTimeout(300_000);
 
-t.test('every route reaches its handler with its input, as the table says; the client agrees', async (t) => {
+t.test('every route reaches its handler with its input, and the client agrees with the route table', async (t) => {
   const { server, base, calls } = await serve({
     getTask: async () => {
       throw new QuorateError('taskNotFound', 'there is no task t1');
@@ -63,7 +63,7 @@ t.test('every route reaches its handler with its input, as the table says; the c
   await server.close();
 });
 
-t.test('what is refused before a handler: a problem each, with a precise detail', async (t) => {
+t.test('a request refused before its handler gets a problem with a precise detail', async (t) => {
   const { server, base, calls } = await serve({}, { limits: { ...DEFAULT_LIMITS, bodyBytesMax: 600 << 10 } });
   const json = (value: unknown): string => JSON.stringify(value);
   const cases: [string, string, string, string | Buffer | undefined, Record<string, string>, ErrorCode, RegExp][] = [
@@ -166,9 +166,9 @@ t.test('what is refused before a handler: a problem each, with a precise detail'
     ['a sandboxed web page', 'POST', '/v1/nodes/n/drain', undefined, { origin: 'null' }, 'invalidRequest', /^header origin/],
   ];
   for (const [name, method, path, body, headers, code, detail] of cases) isProblem(t, await ask(base, method, path, body, headers), code, detail, name);
-  t.same(calls, [], 'no handler saw any of it');
+  t.same(calls, [], 'no handler was called');
   t.equal((await ask(base, 'PUT', '/v1/tasks')).headers['allow'], 'POST, GET');
-  t.match(await ask(base, 'HEAD', '/v1/leader'), { status: 405, headers: { allow: 'GET' } }, 'routes of the API take the method of the table, and no other');
+  t.match(await ask(base, 'HEAD', '/v1/leader'), { status: 405, headers: { allow: 'GET' } }, 'a route accepts only its own method');
 
   for (const [what, headers] of [
     ['its address', {}],
@@ -178,7 +178,7 @@ t.test('what is refused before a handler: a problem each, with a precise detail'
     ['its own page', { host: 'localhost:5', origin: 'http://localhost:5' }],
   ] as [string, Record<string, string>][])
     t.equal((await ask(base, 'GET', '/v1/leader', undefined, headers)).status, 200, what);
-  t.equal((await ask(base, 'POST', '/v1/tasks/a/cancel')).status, 200, 'a body of which nothing is needed may be left out');
+  t.equal((await ask(base, 'POST', '/v1/tasks/a/cancel')).status, 200, 'a body without required fields may be omitted');
   t.equal((await ask(base, 'POST', '/v1/tasks', json(TASK), { 'content-type': 'application/json; charset=utf-8' })).status, 200);
   t.equal(
     (await ask(base, 'POST', '/v1/tasks', json(TASK), { 'content-type': 'application/json;charset="UTF-8"', 'content-encoding': 'identity' })).status,
@@ -190,7 +190,7 @@ t.test('what is refused before a handler: a problem each, with a precise detail'
   await server.close();
 });
 
-t.test('refusals of handlers: their status and code; retryAfterMs becomes Retry-After; what is not foreseen stays inside', async (t) => {
+t.test('handler refusals keep their status and code, retryAfterMs becomes Retry-After, and unexpected errors are not exposed', async (t) => {
   let failure: unknown = null;
   const { server, base, logger } = await serve({
     getNode: async () => {
@@ -212,19 +212,19 @@ t.test('refusals of handlers: their status and code; retryAfterMs becomes Retry-
     t.equal(answer.headers['retry-after'], seconds);
     t.equal((JSON.parse(answer.text) as Problem).retryAfterMs, ms);
   }
-  t.equal(logger.lines.length, 0, 'refusals are no news');
+  t.equal(logger.lines.length, 0, 'refusals are not logged');
   failure = new TypeError('secret of the inside');
   const answer = await ask(base, 'GET', '/v1/nodes/n');
   isProblem(t, answer, 'internal', /getNode failed/);
   t.notMatch(answer.text, /secret/);
   t.ok(
     logger.lines.some((line) => line.level === 'error' && line.message.includes('secret of the inside')),
-    'but the log has it',
+    'the unexpected error is logged',
   );
   await server.close();
 });
 
-t.test('closing: streams get their last line, calls under way their answer, long polls end; nothing hangs', async (t) => {
+t.test('on close, streams get their last line, calls in flight are answered, long polls end, and nothing hangs', async (t) => {
   let release: () => void = () => {};
   const { server, base, port, calls } = await serve({
     submitTasks: async () => {
@@ -266,16 +266,16 @@ t.test('closing: streams get their last line, calls under way their answer, long
   if (watched.kind === 'ok') for await (const line of watched.lines) lines.push(line);
   t.same(lines, [{ type: 'end', reason: 'shuttingDown', leader: null }]);
   release();
-  t.equal((await submitting).status, 200, 'the write under way is answered');
+  t.equal((await submitting).status, 200, 'the write in flight is answered');
   const startedMs = performance.now();
   await closing;
   t.ok(performance.now() - startedMs < graceMs / 2, 'no waiting for the idle connection');
   await until(() => idleEnded, 'the idle connection is closed');
-  await t.rejects(ask(base, 'GET', '/v1/leader'), 'nobody listens any more');
+  await t.rejects(ask(base, 'GET', '/v1/leader'), 'the port is closed');
   await call.close();
 });
 
-t.test('large bodies that arrive at once are bounded, however slowly they come; small ones and lines pass', async (t) => {
+t.test('concurrent large bodies are limited, however slowly they arrive, while small ones and NDJSON pass', async (t) => {
   const bodyBytesMax = 1 << 20;
   const { server, base, port, calls } = await serve({}, { limits: { ...DEFAULT_LIMITS, taskBytesMax: bodyBytesMax, bodyBytesMax } });
   t.teardown(() => server.close(0));
@@ -291,7 +291,7 @@ t.test('large bodies that arrive at once are bounded, however slowly they come; 
     const untilMs = performance.now() + 20_000;
     while ((await refused()) !== wanted) if (performance.now() > untilMs) throw new Error(`not within 20 s: ${what}`);
   };
-  // Nothing of these bodies has come: their length counts.
+  // These bodies have not arrived yet. Their declared length counts.
   const said = Array.from({ length: LARGEST_AT_ONCE - 1 }, () => slow(`content-length: ${bodyBytesMax}`));
   const chunked = slow('transfer-encoding: chunked');
   chunked.write(`${(bodyBytesMax - 10).toString(16)}\r\n${'x'.repeat(bodyBytesMax - 10)}\r\n`);
@@ -302,7 +302,7 @@ t.test('large bodies that arrive at once are bounded, however slowly they come; 
   const pieces = await ask(base, 'POST', '/v1/tasks', large, { 'transfer-encoding': 'chunked', 'content-type': 'application/json' });
   isProblem(t, pieces, 'overloaded', /large bodies/);
   isProblem(t, await ask(base, 'POST', '/v1/tasks', 'x'.repeat(bodyBytesMax + 1)), 'bodyTooLarge', /./);
-  t.equal((await ask(base, 'POST', '/v1/tasks', JSON.stringify(TASK))).status, 200, 'a small one');
+  t.equal((await ask(base, 'POST', '/v1/tasks', JSON.stringify(TASK))).status, 200, 'a small body passes');
   t.equal((await ask(base, 'POST', '/v1/tasks', `${large}\n`, { 'content-type': 'application/x-ndjson' })).status, 200, 'lines');
   said[0]?.destroy();
   await eventually('what the first held is free', false);
@@ -315,7 +315,7 @@ t.test('large bodies that arrive at once are bounded, however slowly they come; 
   t.same(calls[0]?.input.body, JSON.parse(whole), 'a body in chunks arrives whole');
 });
 
-t.test('a body that nobody reads may break off', async (t) => {
+t.test('an unread body that breaks off does no harm', async (t) => {
   const { server, base, port, calls } = await serve({ getNode: () => new Promise(() => {}) });
   t.teardown(() => server.close(0));
   const socket = connect(port, '127.0.0.1');
@@ -326,7 +326,7 @@ t.test('a body that nobody reads may break off', async (t) => {
   t.equal((await ask(base, 'GET', '/v1/leader')).status, 200);
 });
 
-t.test('a handler that never answers delays the end by the grace only', async (t) => {
+t.test('a handler that never answers delays closing only by the grace period', async (t) => {
   const { server, base, calls } = await serve({ getNode: () => new Promise(() => {}) });
   const hanging = ask(base, 'GET', '/v1/nodes/n');
   hanging.catch(() => {});
@@ -335,7 +335,7 @@ t.test('a handler that never answers delays the end by the grace only', async (t
   await t.rejects(hanging);
 });
 
-t.test('what is not HTTP gets an answer in HTTP; many connections are bounded', async (t) => {
+t.test('invalid HTTP gets an HTTP error, and the number of connections is limited', async (t) => {
   const { server, port } = await serve({}, { limits: { ...DEFAULT_LIMITS, connectionsMax: 3 } });
   const raw = (bytes: string): Promise<string> =>
     new Promise((resolve) => {
@@ -354,8 +354,8 @@ t.test('what is not HTTP gets an answer in HTTP; many connections are bounded', 
   t.match(await raw('GET /v1/leader HTTP/1.1\r\nconnection: close\r\n\r\n'), /^HTTP\/1\.1 400 .*problem\+json.*header host: is missing/s);
   t.match(await raw('CONNECT example.com:443 HTTP/1.1\r\nhost: localhost\r\n\r\n'), /^HTTP\/1\.1 405 Method Not Allowed\r\n.*allow: .*methodNotAllowed/s);
   const both = await raw('GET /v1/leader HTTP/1.1\r\nhost: localhost\r\n\r\nnonsense\r\n\r\n');
-  t.match(both, /^HTTP\/1\.1 200 .*answerOf/s, 'what was read is answered');
-  t.notMatch(both, /400/, 'and what follows is not taken for its answer');
+  t.match(both, /^HTTP\/1\.1 200 .*answerOf/s, 'the valid request is answered');
+  t.notMatch(both, /400/, 'the error for the garbage after it is not mistaken for its answer');
   const stubborn = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {});
   let cutOff = false;
   stubborn.on('close', () => {
@@ -366,7 +366,7 @@ t.test('what is not HTTP gets an answer in HTTP; many connections are bounded', 
   await until(() => {
     if (!cutOff) stubborn.write('more\r\n');
     return cutOff;
-  }, 'who goes on sending is cut off');
+  }, 'a client that keeps sending is disconnected');
   const held = [1, 2, 3].map(() => connect(port, '127.0.0.1').on('error', () => {}));
   await until(() => server.stats.connections() === 3, 'three are connected');
   let dropped = false;
@@ -381,7 +381,7 @@ t.test('what is not HTTP gets an answer in HTTP; many connections are bounded', 
   await server.close();
 });
 
-t.test('what machines ask: health, readiness, metrics, the OpenAPI page', async (t) => {
+t.test('health, readiness, metrics and the OpenAPI document are served', async (t) => {
   let alive: string | null = null;
   let ready: string | null = null;
   const { server, base } = await serve({}, { health: { alive: () => alive, ready: () => ready } });
@@ -389,7 +389,7 @@ t.test('what machines ask: health, readiness, metrics, the OpenAPI page', async 
   for (const path of ['/healthz', '/readyz', '/metrics', '/v1/openapi.json']) t.match(await ask(base, 'HEAD', path), { status: 200, text: '' }, `HEAD ${path}`);
   ready = 'no leader is known';
   isProblem(t, await ask(base, 'GET', '/readyz'), 'noLeader', /no leader is known/);
-  t.equal((await ask(base, 'GET', '/healthz')).status, 200, 'not ready is not dead');
+  t.equal((await ask(base, 'GET', '/healthz')).status, 200, 'a manager that is not ready is still healthy');
   alive = 'the disk failed';
   isProblem(t, await ask(base, 'GET', '/healthz'), 'internal', /the disk failed/);
   t.match(await ask(base, 'GET', '/metrics'), { status: 200, text: 'quorate_up 1\n', headers: { 'content-type': /^text\/plain/ } });
@@ -424,17 +424,17 @@ t.test('what machines ask: health, readiness, metrics, the OpenAPI page', async 
   t.match(page.paths['/v1/tasks/{id}/cancel']?.['post']?.requestBody, { required: false });
   t.notOk(page.paths['/v1/nodes/{id}/drain']?.['post']?.requestBody);
   const bodies = JSON.stringify([page.paths['/v1/tasks']?.['post']?.requestBody, page.paths['/v1/nodes']?.['post']?.requestBody]);
-  t.match(bodies, '"patternProperties":{"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$":', 'the names that env takes');
-  t.match(bodies, '"patternProperties":{"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$":', 'and labels');
+  t.match(bodies, '"patternProperties":{"^[^=\\\\x00-\\\\x1f\\\\x7f]{1,256}$":', 'the pattern of env names');
+  t.match(bodies, '"patternProperties":{"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$":', 'the pattern of label names');
   const { ok, refused, failed } = server.stats.answers['other'] as { ok: number; refused: number; failed: number };
-  t.same({ ok, refused, failed }, { ok: 8, refused: 0, failed: 2 }, 'what machines ask is counted too');
+  t.same({ ok, refused, failed }, { ok: 8, refused: 0, failed: 2 }, 'these requests are counted too');
   await server.close();
 });
 
-t.test('the guard alone: names of managers and those that were allowed, and never a foreign origin', async (t) => {
+t.test('the guard accepts manager names and allowed hosts, and never a foreign origin', async (t) => {
   const guard = new HttpGuard(directoryOf(founded(1)), ['Proxy.example']);
   t.equal(guard.check('proxy.example:443', undefined), null);
-  t.equal(guard.check('proxy.example', 'https://proxy.example'), null, 'a page of its own');
+  t.equal(guard.check('proxy.example', 'https://proxy.example'), null, 'a same-origin request');
   t.match(guard.check('anything.example', undefined), /--allow-host/);
   t.match(guard.check('proxy.example', 'http://evil.example'), /origin/);
   const local = new HttpGuard(directoryOf(founded(1)));

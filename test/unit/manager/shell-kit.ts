@@ -3,7 +3,7 @@ import { freePort as freePortBut } from '../../../src/cli/local/children.js';
 import type { Logger, LogLevel } from '../../../src/logger.js';
 import { type FrameType, frameHeader } from '../../../src/manager/peers/frames.js';
 
-/** Comes back when the condition holds; throws with what was waited for after `ms`, which no slow machine is to decide. */
+/** Resolves when the condition holds, or throws with `what` after `ms`. The default is long enough for a slow machine. */
 export async function until(condition: () => boolean | Promise<boolean>, what: string | (() => string), ms = 90_000): Promise<void> {
   const deadlineMs = performance.now() + ms;
   while (!(await condition())) {
@@ -14,10 +14,10 @@ export async function until(condition: () => boolean | Promise<boolean>, what: s
 
 const taken = new Set<number>();
 
-/** A port that was free a moment ago, that no outgoing connection is given, and that nobody else here has been given: its owner may leave it and come back. */
+/** A free port outside the ephemeral range. This process never hands it out twice, so its user can close and reopen it. */
 export const freePort = (): Promise<number> => freePortBut(taken, null);
 
-/** As it goes over the wire between managers. */
+/** A frame as it is sent between managers. */
 export const frame = (type: FrameType, ...chunks: Uint8Array[]): Buffer => Buffer.concat([frameHeader(type, chunks), ...chunks]);
 
 export interface Line {

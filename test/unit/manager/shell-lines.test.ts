@@ -36,7 +36,7 @@ async function setUp(t: Pick<typeof import('tap').t, 'teardown'>, overrides: Par
   return { lines, port, server };
 }
 
-/** What comes back for these bytes, until the manager ends the connection. */
+/** Sends raw bytes, and returns all that the manager answers until it closes the connection. */
 function raw(port: number, text: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const socket = connect(port, '127.0.0.1');
@@ -54,10 +54,10 @@ const upgrade = (port: number, first: string, ...headers: string[]): string =>
   [first, `host: 127.0.0.1:${port}`, 'connection: upgrade', ...headers, '', ''].join('\r\n');
 const WEBSOCKET = ['upgrade: websocket', 'sec-websocket-version: 13', 'sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ=='];
 
-t.test('a line is a WebSocket at the API port, and carries calls', async (t) => {
+t.test('a line is a WebSocket on the API port, and carries calls', async (t) => {
   const { port, lines } = await setUp(t);
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/line`);
-  // Between the calls the line also tells who leads.
+  // The line also announces the leader between answers.
   const answer = await new Promise<unknown>((resolve, reject) => {
     socket.on('error', reject);
     socket.on('open', () => socket.send('{"id":1,"call":"getNode","input":{"params":{"id":"n"}}}'));
@@ -73,7 +73,7 @@ t.test('a line is a WebSocket at the API port, and carries calls', async (t) => 
   await closed;
 });
 
-t.test('no web page opens a line, and there is one path for it', async (t) => {
+t.test('a line cannot be opened from a web page, or on another path', async (t) => {
   const { port, lines } = await setUp(t);
   const page = await raw(port, upgrade(port, 'GET /v1/line HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'));
   t.match(page, /^HTTP\/1\.1 400 .*"code":"invalidRequest".*requests of other web pages/s);
@@ -81,7 +81,7 @@ t.test('no web page opens a line, and there is one path for it', async (t) => {
   t.equal(lines.size, 0);
 });
 
-t.test('another protocol that is offered (curl --http2) is passed over', async (t) => {
+t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => {
   const { port } = await setUp(t);
   t.match(await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')), /^HTTP\/1\.1 200 .*answerOf/s);
   t.match(
@@ -90,7 +90,7 @@ t.test('another protocol that is offered (curl --http2) is passed over', async (
   );
 });
 
-t.test('an answer of many pieces arrives whole, whatever else was offered', async (t) => {
+t.test('a large answer arrives complete after an ignored upgrade', async (t) => {
   const piece = Buffer.alloc(64 << 10, 'x');
   const pieces = async function* () {
     for (let at = 0; at < 40; at += 1) yield piece;
@@ -100,7 +100,7 @@ t.test('an answer of many pieces arrives whole, whatever else was offered', asyn
   t.equal(answer.match(/x{65536}/g)?.length, 40);
 });
 
-t.test('a request that offers another protocol before the one ahead of it was answered ends the connection, not the manager', async (t) => {
+t.test('a pipelined upgrade request closes the connection, and does not crash the manager', async (t) => {
   const { port } = await setUp(t);
   const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
   for (const more of [['upgrade: h2c'], WEBSOCKET]) {
@@ -109,7 +109,7 @@ t.test('a request that offers another protocol before the one ahead of it was an
   }
 });
 
-t.test('a client that offers another protocol, sends more and leaves, leaves no connection behind', async (t) => {
+t.test('a client that requests an upgrade, sends more data and disconnects leaks no connection', async (t) => {
   const { port, server } = await setUp(t);
   const firsts = [
     upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
@@ -122,7 +122,7 @@ t.test('a client that offers another protocol, sends more and leaves, leaves no 
     socket.write(first);
     await once(socket, 'data');
     socket.write('more');
-    await until(() => server.stats.connections() === 0, `no connection behind ${first.slice(0, 20)}`, 10_000);
+    await until(() => server.stats.connections() === 0, `no connection after ${first.slice(0, 20)}`, 10_000);
     t.pass(first.slice(0, 20));
     socket.destroy();
   }

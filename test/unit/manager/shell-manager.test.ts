@@ -15,13 +15,13 @@ import { CALL_MS, NO, tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
-t.test('three managers: any address serves, one that was away gets the state over the wire, a leader that leaves is replaced', async (t) => {
+t.test('three managers: any address serves requests, one that was down gets a snapshot, and a leader that stops is replaced', async (t) => {
   const trio = await Trio.make(3, { logBytesKept: '10000' });
   const { follower } = trio;
   const results = await trio.submit(follower, tasks('forwarded', 3));
   t.ok(
     results.every((result) => result.error === null && result.state === 'pending'),
-    'a follower passes writes on',
+    'a follower forwards writes',
   );
   const input = { params: { id: 'forwarded-2' }, query: {}, body: null };
   const read = await trio.ask(follower, 'getTask', input, ({ id }) => id === 'forwarded-2');
@@ -36,7 +36,7 @@ t.test('three managers: any address serves, one that was away gets the state ove
   await until(() => firstIndex(trio.leader) > lastIndex + 1, 'the log is compacted beyond what the absent one has');
   const back = await trio.start(follower);
   await until(() => back.replica.state.tasks.size === 1003, 'it has caught up');
-  t.ok(back.replica.stats.snapshots.installed > 0, 'by a snapshot over its own connection');
+  t.ok(back.replica.stats.snapshots.installed > 0, 'it caught up by a snapshot');
 
   const old = await trio.leads();
   await trio.stop(old);
@@ -62,7 +62,7 @@ t.test('three managers: any address serves, one that was away gets the state ove
   await trio.close();
 });
 
-t.test('an empty manager that a worker or a client asks for its cluster founds no other one', async (t) => {
+t.test('an empty manager founds no new cluster once a worker or client has asked it for an existing one', async (t) => {
   const ports = await Promise.all([freePort(), freePort(), freePort()]);
   const directory = await mkdtemp(join(tmpdir(), 'quorate-asked-'));
   const call = createHttpCall();
@@ -110,10 +110,10 @@ t.test('an empty manager that a worker or a client asks for its cluster founds n
     t.match(said, /a worker or client asked this manager for cluster older, so that cluster exists/);
   }
   stop();
-  t.same(await Promise.all(managers), [null, null, null], 'nobody has a place');
+  t.same(await Promise.all(managers), [null, null, null], 'no manager has become a member');
 });
 
-t.test('an empty disk takes over the name of a silent manager; the old disk is told that it is out, and keeps its data', async (t) => {
+t.test('an empty disk takes over the name of a silent manager; the old disk learns that it was removed, and keeps its data', async (t) => {
   const trio = await Trio.make(3, { replaceAfterMs: '300' });
   const { follower } = trio;
   const old = `${trio.directoryOf(follower)}.old`;
@@ -121,7 +121,7 @@ t.test('an empty disk takes over the name of a silent manager; the old disk is t
   await trio.stop(follower);
   await rename(trio.directoryOf(follower), old);
   const fresh = await trio.start(follower);
-  t.equal(fresh.config.serverId, 4, 'a server id of its own');
+  t.equal(fresh.config.serverId, 4, 'it gets a new server id');
   const votes = async (): Promise<boolean> => {
     const { managers } = await trio.ask(follower, 'listManagers', NO, () => true);
     return managers.length === 3 && managers.every(({ role }) => role === 'voter' || role === 'leader');
@@ -137,11 +137,11 @@ t.test('an empty disk takes over the name of a silent manager; the old disk is t
   await back.stop();
   await trio.start(follower);
   await trio.submit(await trio.leads(), tasks('b', 3));
-  await until(() => trio.at(follower).replica.state.tasks.size === 6, 'its successor goes on');
+  await until(() => trio.at(follower).replica.state.tasks.size === 6, 'its successor continues');
   await trio.close();
 });
 
-t.test('a manager that is removed while it runs is told so, and stops; the others go on', async (t) => {
+t.test('a running manager that is removed learns of it and stops, and the others continue', async (t) => {
   const trio = await Trio.make(3);
   const { follower } = trio;
   const removed = trio.at(follower);
@@ -153,7 +153,7 @@ t.test('a manager that is removed while it runs is told so, and stops; the other
   await trio.close();
 });
 
-t.test('a manager that comes back under another address is found, and so are three that have all moved', async () => {
+t.test('managers find each other after one, or all three, have changed address', async () => {
   const trio = await Trio.make(3);
   const { follower } = trio;
   await trio.stop(follower);
@@ -172,21 +172,21 @@ t.test('a manager that comes back under another address is found, and so are thr
   await trio.close();
 });
 
-t.test('a disk that fails: the manager stops itself, says why, and acknowledges nothing more', async (t) => {
+t.test('when its disk fails, a manager stops, reports why, and acknowledges nothing more', async (t) => {
   const trio = await Trio.make(1);
   const manager = trio.at(1);
   await trio.submit(1, tasks('safe', 1));
   const broken = new StorageError('storageWriteFailed', 'the disk is gone');
   manager.replica.storagePort.write = () => Promise.reject(broken);
   const result = await trio.call.call(manager.apiAddress, 'submitTasks', { params: {}, query: {}, body: tasks('lost', 1) }, { timeoutMs: CALL_MS });
-  t.not(result.kind, 'ok', 'what cannot be written is not acknowledged');
+  t.not(result.kind, 'ok', 'a failed write is not acknowledged');
   t.equal(await manager.failed, broken);
-  await t.rejects(fetch(`${manager.apiAddress}/healthz`), 'nobody is served any more');
+  await t.rejects(fetch(`${manager.apiAddress}/healthz`), 'it no longer serves requests');
   await manager.stop();
 
   await trio.start(1);
   await until(() => trio.leader === 1, 'started again, on a disk that works');
-  t.ok(trio.at(1).replica.state.tasks.has('safe-0' as never), 'what was acknowledged is there');
+  t.ok(trio.at(1).replica.state.tasks.has('safe-0' as never), 'acknowledged tasks survive');
   await trio.close();
 });
 

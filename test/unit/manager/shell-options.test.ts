@@ -6,7 +6,7 @@ import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING } from '../../../src/manage
 const THREE = ['m1=127.0.0.1:7101', 'm2=127.0.0.1:7102', 'm3=localhost:7103'];
 const GOOD: ManagerOptions = { name: 'm1', data: './data', expect: THREE };
 
-t.test('good options become checked settings', async (t) => {
+t.test('valid options are turned into settings', async (t) => {
   const { settings, expected } = managerSettings(GOOD);
   t.same(settings, {
     name: 'm1',
@@ -25,10 +25,10 @@ t.test('good options become checked settings', async (t) => {
     { name: 'm2', api: 'http://127.0.0.1:7102' },
     { name: 'm3', api: 'http://localhost:7103' },
   ]);
-  t.same(managerSettings({ ...GOOD, expect: THREE.join(',') }).expected, expected, 'one text, with commas');
-  t.same(managerSettings({ ...GOOD, expect: ` ${THREE.join(' ')} ` }).expected, expected, 'or with spaces');
-  t.same(managerSettings({ ...GOOD, name: 'm3' }).settings.listen.api, { host: 'localhost', port: 7103 }, 'it listens where it is expected');
-  t.match(managerSettings({ data: 'd' }), { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } }, 'nobody is expected');
+  t.same(managerSettings({ ...GOOD, expect: THREE.join(',') }).expected, expected, 'one string, separated by commas');
+  t.same(managerSettings({ ...GOOD, expect: ` ${THREE.join(' ')} ` }).expected, expected, 'or by spaces');
+  t.same(managerSettings({ ...GOOD, name: 'm3' }).settings.listen.api, { host: 'localhost', port: 7103 }, 'it listens on its expected address');
+  t.match(managerSettings({ data: 'd' }), { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } }, 'no managers are expected by default');
   t.same(managerSettings({ ...GOOD, listenPeer: '[::1]:9' }).settings.at.peer, '[::1]:9');
   t.same(managerSettings({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, { zone: 'a', rack: 'r=1' });
   t.match(managerSettings({ ...GOOD, leaseMs: '9000', taskBytesMax: '2048', tickMs: '20', replaceAfterMs: '5' }).settings, {
@@ -44,7 +44,7 @@ t.test('good options become checked settings', async (t) => {
   t.same(managerSettings({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings.at, { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' });
 });
 
-t.test('beyond loopback there are TLS and tokens, unless somebody says that it need not be', async (t) => {
+t.test('TLS and tokens are on by default for addresses other than loopback', async (t) => {
   const beyond: ManagerOptions = { name: 'm1', data: 'd', listen: '10.0.0.1:7101' };
   t.match(managerSettings(beyond).settings, { tls: true, tokens: true, at: { api: 'https://10.0.0.1:7101' } });
   t.match(managerSettings({ name: 'm1', data: 'd', listenPeer: '10.0.0.1:7201' }).settings, { tls: true, tokens: true }, 'also for the peer port alone');
@@ -52,7 +52,7 @@ t.test('beyond loopback there are TLS and tokens, unless somebody says that it n
   t.match(managerSettings({ ...beyond, insecure: true }).settings, { tls: undefined, tokens: undefined, at: { api: 'http://10.0.0.1:7101' } });
 });
 
-t.test('where others reach a manager that listens on all addresses follows from what is said once', async (t) => {
+t.test('a manager that listens on all interfaces derives its advertised addresses from one setting', async (t) => {
   const everywhere = { ...GOOD, expect: [], insecure: true, listen: '0.0.0.0:7101' };
   const at = (more: Partial<ManagerOptions>) => managerSettings({ ...everywhere, ...more } as ManagerOptions).settings.at;
   t.same(at({ expect: ['m1=m1.quorate:7101'] }), { api: 'http://m1.quorate:7101', peer: 'm1.quorate:7201' });
@@ -61,7 +61,7 @@ t.test('where others reach a manager that listens on all addresses follows from 
   t.same(at({ advertise: 'a', advertisePeer: 'b:9' }), { api: 'http://a:7101', peer: 'b:9' });
 });
 
-t.test('each wrong option is named, with what would be right', async (t) => {
+t.test('each invalid option is reported, with what was expected', async (t) => {
   for (const [change, text] of [
     [{ name: 'my manager' }, /^--name "my manager": expected a letter or digit/],
     [{ name: 'm4' }, /^--name m4 is not in --expect \(m1, m2, m3\)/],

@@ -15,7 +15,7 @@ import { Members } from '../../../src/manager/members/members.js';
 import type { TransportEvents } from '../../../src/manager/peers/transport.js';
 import { PeerBook } from '../../../storage/peer-book.js';
 import { directoryOf, founded } from '../../founded.js';
-import { ManualClock } from '../client/manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
 import { frame, memoryLogger, until } from './shell-kit.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
@@ -42,10 +42,10 @@ const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
 const BOOK = { index: 0, text: founded(3).bootstrap.book };
 const CARD = { clusterId: 'c', serverId: 2, name: 'm2', start: { number: 5, word: 'five' }, at: { peer: 'm2:7100', api: 'http://m2' }, book: BOOK };
 const HELLO = { ...CARD, purpose: 'messages', to: 1 };
-/** Only server 2 can be reached, on this port of loopback. */
+/** Only server 2 is reachable, on this loopback port. */
 const reaching = (port: number) => directoryOf(founded(3, { peer: (id) => (id === 2 ? `127.0.0.1:${port}` : 'nowhere') }));
 
-/** Server 1, and what it heard. */
+/** Starts server 1, and collects what it receives. */
 async function server(
   options: Partial<TcpTransportOptions> = {},
   events: Partial<TransportEvents> = {},
@@ -72,7 +72,7 @@ async function server(
   return { transport, logger, messages };
 }
 
-/** A raw socket: writes `bytes`, gives back the frames of the answer, and whether the other side ended. */
+/** Writes `bytes` to a raw socket. Returns the frames of the answer, and whether the peer closed the connection. */
 class Raw {
   readonly socket: Socket;
   readonly frames: { type: FrameType; payload: Uint8Array }[] = [];
@@ -98,7 +98,7 @@ class Raw {
   }
 }
 
-t.test('who may come in: each refusal has its code, says what to do, and is counted and logged once', async (t) => {
+t.test('each handshake refusal has a code, says what to do, is counted, and is logged once', async (t) => {
   const { transport, logger, messages } = await server();
   const cases: [string, Uint8Array][] = [
     ['badMagic', Buffer.from('GET /v1/tasks HTTP/1.1\r\nhost: x\r\n\r\n')],
@@ -135,7 +135,7 @@ t.test('who may come in: each refusal has its code, says what to do, and is coun
     expected.set(code, 1);
   }
   t.same(new Map(Object.entries(transport.stats.rejected)), expected, 'counted by reason');
-  for (const code of expected.keys()) t.equal(logger.lines.filter((line) => line.fields['code'] === code).length, 1, `${code}: one line, however often`);
+  for (const code of expected.keys()) t.equal(logger.lines.filter((line) => line.fields['code'] === code).length, 1, `${code}: logged only once`);
   t.equal(messages.length, 0);
 
   const good = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), frame('message', ...encodeMessage(beat(2, 1)))]));
@@ -145,7 +145,7 @@ t.test('who may come in: each refusal has its code, says what to do, and is coun
   await transport.close();
 });
 
-t.test('a peer that speaks for another, or sends what is no message, is cut off', async (t) => {
+t.test('a peer that impersonates another or sends a malformed message is disconnected', async (t) => {
   for (const [code, bytes] of [
     ['wrongSender', frame('message', ...encodeMessage(beat(3, 1)))],
     ['wrongSender', frame('message', ...encodeMessage(beat(2, 3)))],
@@ -158,12 +158,12 @@ t.test('a peer that speaks for another, or sends what is no message, is cut off'
     const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO)), bytes, frame('message', ...encodeMessage(beat(2, 1)))]));
     await until(() => raw.ended, `${code}: the connection ends`);
     t.same(transport.stats.rejected, { [code]: 1 });
-    t.equal(messages.length, 0, 'nothing behind it is read');
+    t.equal(messages.length, 0, 'nothing after it is read');
     await transport.close();
   }
 });
 
-t.test('garbage of any kind never harms', async (t) => {
+t.test('random bytes on the peer port do no harm', async (t) => {
   const { transport, messages } = await server({ limits: { handshakeMs: 300 } });
   const any = fc.uint8Array({ minLength: 1, maxLength: 400 });
   await fc.assert(
@@ -191,7 +191,7 @@ t.test('garbage of any kind never harms', async (t) => {
   await transport.close();
 });
 
-t.test('who says nothing is shown the door, and there is a bound on such callers', async (t) => {
+t.test('connections that send no handshake are closed, and their number is limited', async (t) => {
   const clock = new ManualClock();
   const { transport } = await server({ clock, limits: { handshakeMs: 200, handshakesMax: 5 } });
   const silent = [...Array(5)].map(() => new Raw(transport.address));
@@ -199,7 +199,7 @@ t.test('who says nothing is shown the door, and there is a bound on such callers
   slow.socket.write(PREAMBLE.subarray(0, 3));
   await until(() => silent.every((raw) => !raw.socket.connecting), 'five are connected');
   const sixth = new Raw(transport.address);
-  await until(() => sixth.ended, 'the sixth is turned away at once');
+  await until(() => sixth.ended, 'the sixth is refused at once');
   t.equal(transport.stats.rejected['tooManyStrangers'], 1);
   await clock.advance(199);
   t.equal(transport.stats.rejected['handshakeTimeout'], undefined);
@@ -210,7 +210,7 @@ t.test('who says nothing is shown the door, and there is a bound on such callers
   await transport.close();
 });
 
-t.test('a link on which nothing comes any more is ended, though TCP says nothing', async (t) => {
+t.test('a silent link is closed, even if TCP reports no error', async (t) => {
   const { transport } = await server({ limits: { keepaliveMs: 20 } });
   const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
   await until(() => raw.frames.filter((one) => one.type === 'keepalive').length > 1, 'we hear keepalives');
@@ -247,7 +247,7 @@ t.test('a link on which nothing comes any more is ended, though TCP says nothing
   });
 });
 
-/** What server 2 is answered when it comes at this start; asked again until the end of the start before has come through. */
+/** The answer that server 2 gets for this start. Retries until the connection of its previous start has closed. */
 async function answerTo(transport: TcpTransport, number: number, word: string): Promise<string> {
   let said = '';
   await until(async () => {
@@ -261,7 +261,7 @@ async function answerTo(transport: TcpTransport, number: number, word: string): 
   return said;
 }
 
-t.test('two processes of one server: the later is not let in while the earlier is connected (trap A7)', async (t) => {
+t.test('a second process of the same server is refused while the first is connected (trap A7)', async (t) => {
   const { transport } = await server();
   const first = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
   await until(() => first.frames.length === 1, 'the first is in');
@@ -270,11 +270,11 @@ t.test('two processes of one server: the later is not let in while the earlier i
   t.match(second.answer(), { type: 'refusal', code: 'stillConnected' });
   t.notOk(first.ended);
   first.socket.destroy();
-  t.equal(await answerTo(transport, 6, 'six'), 'welcome', 'and taken when that is gone');
+  t.equal(await answerTo(transport, 6, 'six'), 'welcome', 'it is accepted once the first is gone');
   await transport.close();
 });
 
-t.test('a disk that was copied or put back from a snapshot is refused, by a new process too', async (t) => {
+t.test('a disk that was copied or rolled back is refused, even after the refusing manager restarts', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const answers = async (...starts: [number, string][]): Promise<string[]> => {
@@ -297,11 +297,11 @@ t.test('a disk that was copied or put back from a snapshot is refused, by a new 
 
   await writeFile(join(directory, 'peers'), 'dust');
   t.match(new PeerBook(directory).damage, /peers cannot be read/);
-  t.same(await answers([2, 'b'], [3, 'd'], [2, 'b']), ['welcome', 'welcome', 'diskRolledBack'], 'it begins anew');
+  t.same(await answers([2, 'b'], [3, 'd'], [2, 'b']), ['welcome', 'welcome', 'diskRolledBack'], 'after the file was damaged, tracking starts over');
   t.equal(new PeerBook(directory).damage, null);
 });
 
-t.test('what one manager has met all of them know: an old copy of a disk is cut off by one that was away', async (t) => {
+t.test('managers share the starts that they have seen, so one that was down also disconnects an old copy of a disk', async (t) => {
   const { transport } = await server();
   const old = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
   await until(() => old.frames.length === 1, 'it is let in');
@@ -312,11 +312,11 @@ t.test('what one manager has met all of them know: an old copy of a disk is cut 
   t.equal(await answerTo(transport, 5, 'five'), 'diskRolledBack');
   t.equal(await answerTo(transport, 6, 'six'), 'welcome');
   other.socket.write(frame('starts', json({ 2: { number: 'six' } })));
-  await until(() => other.ended, 'what cannot be read ends the connection');
+  await until(() => other.ended, 'unreadable input closes the connection');
   await transport.close();
 });
 
-t.test('a server that has no place any more is told so, by name; one in a newer era tells an older one to stop', async (t) => {
+t.test('a removed server is told so, and a server of a newer era tells an older one to stop', async (t) => {
   const bookWith = (change: object): string => JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
   const over: string[] = [];
   const { transport } = await server({
@@ -340,7 +340,7 @@ t.test('a server that has no place any more is told so, by name; one in a newer 
   await transport.close();
 });
 
-t.test('a dialler that finds the wrong one says so, and goes on trying', async (t) => {
+t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', async (t) => {
   for (const [code, answer] of [
     ['wrongServer', frame('welcome', json({ ...CARD, serverId: 3 }))],
     ['wrongCluster', frame('welcome', json({ ...CARD, clusterId: 'd' }))],
@@ -365,7 +365,7 @@ t.test('a dialler that finds the wrong one says so, and goes on trying', async (
     });
     await until(() => dialled >= 3, `${code}: dialled again`);
     t.equal(transport.peersLinked, 0);
-    t.equal(logger.lines.filter((line) => line.fields['code'] === code).length, 1, `${code}: one line`);
+    t.equal(logger.lines.filter((line) => line.fields['code'] === code).length, 1, `${code}: logged once`);
     await transport.close();
     await new Promise<void>((resolve) => {
       other.close(() => resolve());
@@ -373,7 +373,7 @@ t.test('a dialler that finds the wrong one says so, and goes on trying', async (
   }
 });
 
-t.test('a queue that is full drops, says unreachable, and holds no more than its bound', async (t) => {
+t.test('a full send queue drops messages, reports the peer as unreachable, and stays within its limit', async (t) => {
   const sockets: Socket[] = [];
   const stuck = createServer((socket) => {
     sockets.push(socket.on('error', () => {}));

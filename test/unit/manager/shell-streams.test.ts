@@ -14,7 +14,7 @@ import { type Answer, ask, beat, isProblem, pushed, serve, TASK, taken } from '.
 
 t.setTimeout(300_000);
 
-t.test('tasks as lines: a result each, in order, however the bytes are cut; bad lines stop nothing', async (t) => {
+t.test('NDJSON submit: each line gets a result, in order, with any chunking and despite invalid lines', async (t) => {
   const sizes: number[] = [];
   let first: unknown = null;
   const { server, base } = await serve(
@@ -67,7 +67,7 @@ t.test('tasks as lines: a result each, in order, however the bytes are cut; bad 
       { id: 'c', error: null },
     ]);
   }
-  t.same(lines(await ask(base, 'POST', '/v1/tasks', '', ndjson)), [], 'nothing in, nothing out');
+  t.same(lines(await ask(base, 'POST', '/v1/tasks', '', ndjson)), [], 'an empty body gets an empty answer');
   t.match(lines(await ask(base, 'POST', '/v1/tasks', `\ufeff${line('a')}\n\ufeff${line('b')}`, ndjson)), [
     { id: 'a', error: null },
     { error: { code: 'invalidRequest', detail: /^line 2: not JSON/ } },
@@ -80,9 +80,9 @@ t.test('tasks as lines: a result each, in order, however the bytes are cut; bad 
     lines(answer).map((result) => result.id),
     Array.from({ length: 5000 }, (_, at) => `t${at}`),
   );
-  t.ok(sizes.every((size) => size <= 2000) && sizes.length >= 5, `portions of ${sizes.join(', ')}`);
+  t.ok(sizes.every((size) => size <= 2000) && sizes.length >= 5, `batches of ${sizes.join(', ')}`);
 
-  // One line at a time, waiting for each answer: nothing is held back for a fuller portion.
+  // Send one line at a time and wait for its answer: no line may be held back to fill a batch.
   const request = httpRequest(base, { method: 'POST', path: '/v1/tasks', headers: ndjson });
   request.write(`${line('one')}\n`);
   const [response] = (await once(request, 'response')) as [import('node:http').IncomingMessage];
@@ -103,7 +103,7 @@ t.test('tasks as lines: a result each, in order, however the bytes are cut; bad 
   await server.close();
 });
 
-t.test('tasks as lines: a body that breaks off in the middle ends the answer, and puts nothing into it', async (t) => {
+t.test('NDJSON submit: a body that breaks off ends the answer without adding to it', async (t) => {
   const { server, port } = await serve();
   const socket = connect(port, '127.0.0.1').setEncoding('utf8');
   let text = '';
@@ -122,7 +122,7 @@ t.test('tasks as lines: a body that breaks off in the middle ends the answer, an
   await server.close();
 });
 
-t.test('tasks as lines: a full queue is waited for; a leader lost in the middle is told line by line', async (t) => {
+t.test('NDJSON submit: waits for a full queue, and reports a lost leader on each line', async (t) => {
   let calls = 0;
   const { server, base } = await serve({
     submitTasks: async ({ body }) => {
@@ -149,7 +149,7 @@ t.test('tasks as lines: a full queue is waited for; a leader lost in the middle 
   await server.close();
 });
 
-t.test('assignments are streamed line by line, end with the caller or with the stream, and are bounded', async (t) => {
+t.test('assignment streams are sent line by line, can be ended by either side, and are limited', async (t) => {
   const streams: (ReturnType<typeof pushed> & { context: CallContext })[] = [];
   const { server, base } = await serve(
     {
@@ -174,7 +174,7 @@ t.test('assignments are streamed line by line, end with the caller or with the s
   };
   const a = await open();
   streams[0]?.push(beat(1));
-  t.same((await a.lines.next()).value, beat(1), 'a line arrives when it is given, not later');
+  t.same((await a.lines.next()).value, beat(1), 'a line is sent without delay');
   const b = await open();
   t.equal(server.stats.watchers, 2);
   isProblem(t, await ask(base, 'GET', '/v1/nodes/n/assignments?session=1'), 'overloaded', /2 workers are connected/);
@@ -191,7 +191,7 @@ t.test('assignments are streamed line by line, end with the caller or with the s
   await server.close();
 });
 
-t.test('a watcher that does not read is waited for, not buffered for', async (t) => {
+t.test('a stalled watcher causes back pressure instead of buffering', async (t) => {
   let produced = 0;
   const { server, port } = await serve({
     watchAssignments: async () =>
@@ -211,8 +211,8 @@ t.test('a watcher that does not read is waited for, not buffered for', async (t)
     await delay(50);
     seen = produced;
     return produced > 0 && produced === before;
-  }, 'the producer stands still');
-  t.ok(seen < 5000, `${seen} lines of 10 kB were made for a reader that reads nothing`);
+  }, 'the producer is blocked');
+  t.ok(seen < 5000, `${seen} lines of 10 kB were produced for a stalled reader`);
   socket.destroy();
   await until(() => server.stats.watchers === 0, 'and ends when it leaves');
   await server.close();

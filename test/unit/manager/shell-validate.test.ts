@@ -25,7 +25,7 @@ const ITEM = {
   },
 };
 
-t.test('what does not fit is named: the field, what was expected, what came', async (t) => {
+t.test('a validation error names the field, the expected value and the actual one', async (t) => {
   const submit = compileValidator(SubmitBodySchema, 'body');
   const exec = (run: object): unknown => ({ run: { type: 'exec', argv: ['a'], ...run } });
   for (const [value, text] of [
@@ -93,7 +93,7 @@ t.test('what does not fit is named: the field, what was expected, what came', as
     [[{ taskId: 'a', epoch: 1, state: 'succeeded' }], null],
     [[{ ...ITEM, result: { output: 'x' } }], null],
     [[{ ...ITEM, result: null }], 'body.items[0].result: expected an object, got null'],
-    // A newer worker may say more than this manager knows.
+    // A newer worker may send fields that this manager does not know.
     [[{ ...ITEM, result: { outputs: 'x' } }], null],
     [[{ ...ITEM, result: { ...ITEM.result, exitCode: 'no' } }], 'body.items[0].result.exitCode: expected an integer or null, got "no"'],
     [[{ ...ITEM, result: { ...ITEM.result, exitCode: 256 } }], 'body.items[0].result.exitCode: expected an integer from -1 to 255, got 256'],
@@ -107,7 +107,7 @@ t.test('what does not fit is named: the field, what was expected, what came', as
     if (text instanceof RegExp) t.match(got, text);
     else t.equal(got, text);
   }
-  // Whatever is refused is explained, and nothing that is valid is refused by the explanation.
+  // Every refusal has an explanation, and no valid input has one.
   fc.assert(
     fc.property(fc.object({ key: fc.constantFrom('run', 'type', 'argv', 'name', 'id', 'priority', 'x'), maxDepth: 3 }), (value) => {
       const wrong = submit(value);
@@ -136,7 +136,7 @@ t.test('what does not fit is named: the field, what was expected, what came', as
   }
 });
 
-t.test('text that nests too deep is found without parsing it', async (t) => {
+t.test('JSON that is nested too deeply is detected without parsing it', async (t) => {
   t.ok(shallowText('[[1]]', 2));
   t.notOk(shallowText('[[[1]]]', 2));
   t.ok(shallowText('{"a":"[[[[\\"[["}', 2), 'brackets in strings do not count');

@@ -5,7 +5,6 @@ import t, { type Test } from 'tap';
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, type Term, serverId, term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
-import type { Clock, Timer } from '../../../src/clock.js';
 import type { Logger } from '../../../src/logger.js';
 import { DEFAULT_PEER_LIMITS } from '../../../src/manager/peers/peer-context.js';
 import { createTcpTransport } from '../../../src/manager/peers/peers.js';
@@ -13,37 +12,15 @@ import { Snapshots } from '../../../src/manager/replica/snapshots.js';
 import type { IncomingChunks, Transport } from '../../../src/manager/peers/transport.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
+import { ManualClock } from '../../manual-clock.js';
 import { directoryOf, founded } from '../../founded.js';
 import { batch, hard, meta, OPTIONS, put, run, state } from '../storage/kit.js';
 
 t.setTimeout(120_000);
 
-/** Time that moves only when told to. */
-class Hands implements Clock {
-  now = 0;
-  readonly due: { at: number; call: () => void }[] = [];
-  nowMs = (): number => this.now;
-  wallMs = (): number => this.now;
-  after(ms: number, call: () => void): Timer {
-    const item = { at: this.now + ms, call };
-    this.due.push(item);
-    return { cancel: () => void (this.due.includes(item) && this.due.splice(this.due.indexOf(item), 1)) };
-  }
-  soon(call: () => void): void {
-    this.after(0, call);
-  }
-  forward(ms: number): void {
-    this.now += ms;
-    for (const item of this.due.filter(({ at }) => at <= this.now)) {
-      this.due.splice(this.due.indexOf(item), 1);
-      item.call();
-    }
-  }
-}
-
 /** One manager's snapshots on a real disk. */
 class Side {
-  readonly clock = new Hands();
+  readonly clock = new ManualClock();
   readonly sent: boolean[] = [];
   readonly installed: SnapshotMeta[] = [];
   readonly failed: StorageError[] = [];
@@ -77,12 +54,12 @@ class Side {
   }
 }
 
-/** A link from one side to the other, which breaks behind so many chunks, or hands over others than were sent. */
+/** A link between two managers that can break after `breakAfter` chunks, or alter chunks. */
 class Link implements Transport {
   to: Side | null = null;
   breakAfter = Number.POSITIVE_INFINITY;
   change: (chunk: Uint8Array, number: number) => Uint8Array = (chunk) => chunk;
-  /** By stream: the numbers of the chunks that went over it, as they say of themselves. */
+  /** For each stream, the sequence numbers of the chunks that it carried. */
   readonly streams: number[][] = [];
   reads: number[] = [];
   async start(): Promise<void> {}
@@ -148,15 +125,15 @@ async function ended(side: Side, count: number): Promise<void> {
   }
 }
 
-t.test('a stream that broke goes on at its chunk, from the same picture, and the state is whole', async (t) => {
+t.test('a broken stream resumes at the missing chunk of the same snapshot, and the state arrives complete', async (t) => {
   const { from, to, link, content } = await pair(t);
   let stream = 0;
   for (const breakAfter of [3, 2, 1, Number.POSITIVE_INFINITY]) {
     link.breakAfter = breakAfter;
     from.snapshots.send(serverId(2), from.term, false);
-    // The picture is the old one, whatever has been written since.
+    // Later writes do not change the snapshot.
     await from.storage.write(batch({ state: [put('t/0000', `later ${stream}`)], applied: meta(41 + stream, 4) }));
-    from.clock.forward(10_000);
+    from.clock.jump(10_000);
     stream += 1;
     await ended(from, stream);
   }
@@ -166,29 +143,29 @@ t.test('a stream that broke goes on at its chunk, from the same picture, and the
   t.same(
     link.streams,
     [[0, 1, 2], [0, 3], [0], [0, ...Array.from({ length: last - 3 }, (_, at) => at + 4)]],
-    'the first chunk of each, and then what was missing',
+    'each stream sends the first chunk, and then the missing ones',
   );
   t.match(to.snapshots.stats, { resumed: 3, received: 1, receiveFailures: 3 });
   t.same(to.installed, [meta(40, 4)]);
   await to.storage.write(batch({ hardState: hard(4, 0, 40), snapshot: meta(40, 4) }));
   t.same(await state(to.storage), content);
-  t.equal(from.snapshots.sending, false, 'nothing is kept any more');
+  t.equal(from.snapshots.sending, false, 'the snapshot is released');
 });
 
-t.test('a witness is sent the meta alone; neither it nor a full manager takes what was made for the other', async (t) => {
+t.test("a witness is sent only the metadata, and witnesses and full managers refuse each other's snapshots", async (t) => {
   const { from, to, link } = await pair(t);
   const { storage } = to;
   from.snapshots.send(serverId(2), from.term, true);
   await ended(from, 1);
-  t.same([from.sent, to.installed], [[false], []], 'a full manager with an empty state would be an empty cluster');
+  t.same([from.sent, to.installed], [[false], []], 'a full manager refuses an empty state');
   link.to = new Side(2, storage, new Link(), true);
   from.snapshots.send(serverId(2), from.term, false);
-  from.clock.forward(10_000);
+  from.clock.jump(10_000);
   await ended(from, 2);
-  t.same([from.sent, link.to.installed], [[false, false], []], 'nor does a witness keep the data');
+  t.same([from.sent, link.to.installed], [[false, false], []], 'a witness refuses the data');
   t.same(await state(storage), {});
   from.snapshots.send(serverId(2), from.term, true);
-  from.clock.forward(10_000);
+  from.clock.jump(10_000);
   await ended(from, 3);
   t.same([from.sent.at(-1), link.to.installed], [true, [meta(40, 4)]]);
   t.same(link.streams.at(-1), [0, 1], 'nothing between the first chunk and the last');
@@ -197,26 +174,26 @@ t.test('a witness is sent the meta alone; neither it nor a full manager takes wh
   await from.snapshots.close();
 });
 
-t.test('it begins anew with another picture: by time, by another leader, after a damaged chunk, on a receiver that has started again', async (t) => {
+t.test('a transfer starts over after a timeout, a new leader, a damaged chunk or a restart of the receiver', async (t) => {
   const { from, to, link } = await pair(t);
   const again = async (breakAfter: number): Promise<number[]> => {
     link.breakAfter = breakAfter;
-    from.clock.forward(10_000);
+    from.clock.jump(10_000);
     from.snapshots.send(serverId(2), from.term, false);
-    from.clock.forward(10_000);
+    from.clock.jump(10_000);
     await ended(from, link.streams.length === 0 ? 1 : from.sent.length + 1);
     return link.streams.at(-1) as number[];
   };
   t.same(await again(3), [0, 1, 2]);
-  t.ok(from.snapshots.sending, 'the log stays behind a picture that is kept');
-  from.clock.forward(31_000);
+  t.ok(from.snapshots.sending, 'the snapshot is kept for a retry');
+  from.clock.jump(31_000);
   t.notOk(from.snapshots.sending, 'but not for long');
   await from.storage.write(batch({ state: [put('t/0000', 'later')], applied: meta(41, 4) }));
-  t.same(await again(2), [0, 1], 'another picture, another stream');
+  t.same(await again(2), [0, 1], 'a new snapshot is sent from the start');
   t.equal(to.snapshots.stats.resumed, 0);
 
-  to.clock.forward(61_000);
-  t.same(await again(3), [0, 1, 2], 'the receiver let go of what it had staged');
+  to.clock.jump(61_000);
+  t.same(await again(3), [0, 1, 2], 'the receiver discarded its staged chunks');
   link.change = (chunk, number) => {
     if (number !== 1) return chunk;
     const copy = Uint8Array.from(chunk);
@@ -226,32 +203,32 @@ t.test('it begins anew with another picture: by time, by another leader, after a
   await again(Number.POSITIVE_INFINITY);
   link.change = (chunk) => chunk;
   t.equal(to.snapshots.stats.resumed, 1);
-  t.same(await again(3), [0, 1, 2], 'nothing goes on behind a damaged chunk');
+  t.same(await again(3), [0, 1, 2], 'a stream does not resume after a damaged chunk');
 
   from.term = term(5);
   to.term = term(5);
   await from.storage.write(batch({ hardState: hard(5, 1, 0), entries: run(51, 51, 5), state: [put('t/0001', 'later')], applied: meta(42, 4) }));
   const fresh = await again(2);
-  t.same(fresh, [0, 1], 'a new leadership takes a new picture');
+  t.same(fresh, [0, 1], 'a new leadership takes a new snapshot');
   to.term = term(6);
   await again(Number.POSITIVE_INFINITY);
-  t.notOk(to.installed.length, 'an old leader streams to nobody');
+  t.notOk(to.installed.length, 'a snapshot from an old leader is not installed');
 });
 
-t.test('a state that is not taken is offered again with growing pauses, up to five seconds', async (t) => {
+t.test('a refused snapshot is retried with a growing backoff, up to five seconds', async (t) => {
   const { from, link } = await pair(t);
   link.breakAfter = 0;
   const pauses: number[] = [];
   for (let count = 1; count <= 9; count += 1) {
-    const begunMs = from.clock.now;
+    const begunMs = from.clock.nowMs();
     from.snapshots.send(serverId(2), from.term, false);
     from.snapshots.send(serverId(2), from.term, false);
     while (from.sent.length < count) {
       await new Promise((done) => setTimeout(done, 1));
-      // The first picture takes a look at the disk, however long that is: only the pauses are the clock's.
-      if (link.streams.length > 0 && link.streams.length < count) from.clock.forward(10);
+      // Opening the first snapshot takes real disk time, so the clock advances only during backoffs.
+      if (link.streams.length > 0 && link.streams.length < count) from.clock.jump(10);
     }
-    pauses.push(from.clock.now - begunMs);
+    pauses.push(from.clock.nowMs() - begunMs);
   }
   t.same(pauses.slice(0, 1), [0]);
   for (const [at, ms] of [100, 200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
@@ -263,7 +240,7 @@ t.test('a state that is not taken is offered again with growing pauses, up to fi
   await from.snapshots.close();
 });
 
-t.test('a state that cannot be read ends the manager, which repairs itself at its next start', async (t) => {
+t.test('an unreadable state stops the manager, which repairs itself at its next start', async (t) => {
   const { from, link } = await pair(t);
   const { storage } = from;
   const broken = Object.assign(Object.create(storage) as Storage, {
@@ -283,7 +260,7 @@ t.test('a state that cannot be read ends the manager, which repairs itself at it
   t.match(side.failed, [{ code: 'storageDamaged' }]);
 });
 
-t.test('over TCP: no more than a window of chunks between the disk here and the disk there, and it goes on where the receiver asks', async (t) => {
+t.test('over TCP, at most one window of chunks is in flight, and the stream resumes where the receiver asks', async (t) => {
   const CHUNK = 100_000;
   const WINDOW = DEFAULT_PEER_LIMITS.snapshotWindow;
   const logger = { log: () => {}, child: () => logger } as unknown as Logger;
@@ -316,7 +293,7 @@ t.test('over TCP: no more than a window of chunks between the disk here and the 
         seen.push(chunk[0] as number);
         if (seen.length === 1 && resume > 0) chunks.resumeAt(resume);
         else if (seen.length % 10 === 2) {
-          // A slow disk: everything that may be on its way comes before it has written.
+          // A slow disk: the whole window arrives before a write completes.
           await new Promise<void>((done) => {
             release = done;
           });
@@ -355,7 +332,7 @@ t.test('over TCP: no more than a window of chunks between the disk here and the 
     seen,
     Array.from({ length: 60 }, (_, at) => at),
   );
-  t.ok(most > WINDOW / 2 && most <= WINDOW + 1, `at most ${most} chunks, ${most * CHUNK} bytes, were made and not taken; the window is ${WINDOW}`);
+  t.ok(most > WINDOW / 2 && most <= WINDOW + 1, `at most ${most} chunks, ${most * CHUNK} bytes, were in flight; the window is ${WINDOW}`);
 
   seen.length = 0;
   made = 0;
@@ -363,5 +340,5 @@ t.test('over TCP: no more than a window of chunks between the disk here and the 
   resume = 55;
   t.equal(await sender.sendSnapshot(serverId(2), term(4), reader), true);
   t.same(seen, [0, 55, 56, 57, 58, 59]);
-  t.equal(made, 6, 'nothing before it was read');
+  t.equal(made, 6, 'earlier chunks were not read');
 });

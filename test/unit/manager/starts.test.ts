@@ -1,4 +1,4 @@
-/** At which starts the managers' disks were met, and what one manager learns of that from another. */
+/** Managers track the latest start of each other's disks, and share what they have seen. */
 import t from 'tap';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { type SeenStarts, type Start, Starts } from '../../../src/manager/peers/starts.js';
@@ -20,24 +20,24 @@ function manager(): { starts: Starts; outdated: ServerId[][]; saved: () => numbe
   return { starts, outdated, saved: () => count };
 }
 
-t.test('an old copy of a disk is refused by a manager that missed its later start, once it was told', async (t) => {
+t.test('a manager that missed a later start refuses an old copy of the disk once a peer has told it', async (t) => {
   const { starts, outdated, saved } = manager();
   starts.record(C, start(3));
   const release = starts.trackConnection(C);
   starts.learn(told(start(2)));
   t.equal(saved(), 1, 'nothing new');
   starts.learn(told(start(5)));
-  t.same(outdated, [[], [C]], 'the connection of now has to end');
+  t.same(outdated, [[], [C]], 'the current connection must be closed');
   t.equal(starts.check(C, start(3)), 'older');
-  t.equal(starts.check(C, start(5)), 'fine', 'the newest start need not wait for the end of the one before');
+  t.equal(starts.check(C, start(5)), 'fine', 'the newest start need not wait for the previous connection to close');
   release();
-  t.equal(starts.check(C, start(4)), 'older', 'the start that an old copy makes next');
+  t.equal(starts.check(C, start(4)), 'older', 'the next start of the old copy is refused too');
   starts.learn(told(start(6)));
   t.same(outdated.at(-1), [], 'nobody is connected');
   t.equal(saved(), 3);
 });
 
-t.test('of two copies of one disk that were let in by different managers neither stays', async (t) => {
+t.test('two copies of one disk that different managers admitted are both disconnected', async (t) => {
   const [a, b] = [manager(), manager()];
   a.starts.record(C, start(5, 'one'));
   b.starts.record(C, start(5, 'two'));
@@ -49,8 +49,8 @@ t.test('of two copies of one disk that were let in by different managers neither
   for (const { starts, saved } of [a, b]) {
     t.equal(starts.check(C, start(5, 'one')), 'copied');
     t.equal(starts.check(C, start(5, 'two')), 'copied');
-    t.equal(saved(), 2, 'and that is the end of it');
+    t.equal(saved(), 2, 'nothing more is saved');
   }
   a.starts.learn(told(start(6)));
-  t.equal(a.starts.check(C, start(6)), 'fine', 'the one that people have started again');
+  t.equal(a.starts.check(C, start(6)), 'fine', 'the copy that an operator restarts is admitted');
 });

@@ -5,7 +5,7 @@ import { encodeBlock } from '../../../src/cluster/format/blocks.js';
 import { StateMachine } from '../../../src/manager/replica/state-machine.js';
 import type { Storage } from '../../../storage/storage.js';
 import { deferred } from '../../sim/deferred.js';
-import { ManualClock } from '../client/manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
 
 const FLUSH_MS = 1000;
 const meta = (index: number, term: number): SnapshotMeta => ({ index: index as LogIndex, term: term as Term, configuration: {} as Configuration });
@@ -16,14 +16,14 @@ const tick = (index: number): Entry => ({
   data: encodeBlock({ atMs: 1000 + index, commands: [{ type: 'tick' }] }),
 });
 
-t.test('nothing of the old state is written while a snapshot takes its place, nor after it', async (t) => {
+t.test('the old state is not written during or after the installation of a snapshot', async (t) => {
   const clock = new ManualClock();
   const gate = deferred<void>();
   const storage = {
     recovered: { applied: meta(0, 0) },
     getState: () => undefined,
     scanState: async function* () {
-      // The disk takes its time to read the new state back.
+      // Make loading the new state slow.
       await gate.promise;
       yield* [];
     },
@@ -31,9 +31,9 @@ t.test('nothing of the old state is written while a snapshot takes its place, no
   const machine = new StateMachine(storage, clock, { uint32: () => 0xffff_ffff }, FLUSH_MS, 1);
   for (let index = 1; index <= 3; index += 1) machine.apply(tick(index), null);
   await clock.advance(2 * FLUSH_MS);
-  // The flip is ordered, and the old state's changes are overdue: in the batch that flips, or in one after it, they would go into the new state.
+  // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in that batch or later would corrupt the new state.
   machine.replacing = meta(9, 2);
-  t.equal(machine.takeWrite(), null, 'while the flip is on its way');
+  t.equal(machine.takeWrite(), null, 'while the switch is being written');
   t.equal(machine.takeCompaction(false), null);
   machine.hold([tick(10)]);
   const replaced = machine.replace(meta(9, 2));
@@ -44,12 +44,12 @@ t.test('nothing of the old state is written while a snapshot takes its place, no
   t.same(
     (await replaced).map((entry) => entry.index),
     [10],
-    'what came meanwhile goes on behind it',
+    'entries that arrived meanwhile follow the snapshot',
   );
   await clock.advance(2 * FLUSH_MS);
-  t.equal(machine.takeWrite(), null, 'what belonged to the old state is forgotten');
+  t.equal(machine.takeWrite(), null, 'changes of the old state are discarded');
   t.equal(machine.index, 9);
   machine.apply(tick(10), null);
   await clock.advance(2 * FLUSH_MS);
-  t.match(machine.takeWrite(), { applied: { index: 10 } }, 'and the new one is written as ever');
+  t.match(machine.takeWrite(), { applied: { index: 10 } }, 'the new state is written as usual');
 });

@@ -1,4 +1,4 @@
-/** What a manager that asks for tokens takes of somebody whom it does not know yet. */
+/** Limits on unauthenticated clients, on a manager that requires tokens. */
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
@@ -9,7 +9,7 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 import { until } from './shell-kit.js';
 import { serve } from './shell-http-kit.js';
 
-/** A server that knows whoever shows a token, and the way to its port. */
+/** A server that accepts any token, and a function that connects to it. */
 async function closed(t: Test, connectionsMax: number) {
   const known = new WeakSet<Socket>();
   const gate: Pick<Gate, 'admit' | 'knows'> = {
@@ -33,7 +33,7 @@ async function closed(t: Test, connectionsMax: number) {
 const GET = 'GET /v1/tasks HTTP/1.1\r\nhost: localhost\r\n';
 const heard = async (socket: Socket): Promise<string> => String((await once(socket, 'data'))[0]);
 
-t.test('strangers may have a tenth of the connections: the oldest makes room, and whoever is known stays', async (t) => {
+t.test('unauthenticated clients get a tenth of the connections: the oldest is evicted, and authenticated ones stay', async (t) => {
   const { server, knock } = await closed(t, 30);
   const friend = await knock();
   friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
@@ -49,10 +49,10 @@ t.test('strangers may have a tenth of the connections: the oldest makes room, an
     [...Array(7).fill(true), false, false, false],
   );
   friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
-  t.match(await heard(friend), /^HTTP\/1\.1 200/, 'the first of all is still there');
+  t.match(await heard(friend), /^HTTP\/1\.1 200/, 'the oldest connection is authenticated, and stays open');
 });
 
-t.test('a body is not read from somebody who is not let in', async (t) => {
+t.test('the body of an unauthorized request is not read', async (t) => {
   const { knock } = await closed(t, 30);
   const POST = 'POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n';
   for (const framing of ['content-length: 30000000', 'transfer-encoding: chunked']) {
@@ -63,5 +63,5 @@ t.test('a body is not read from somebody who is not let in', async (t) => {
   }
   const socket = await knock();
   socket.write(`${POST}content-length: 2\r\n\r\n{}`);
-  t.notMatch(await heard(socket), /connection: close/i, 'after a small one it may try again');
+  t.notMatch(await heard(socket), /connection: close/i, 'after a small body the connection stays open');
 });

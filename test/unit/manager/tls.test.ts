@@ -1,4 +1,4 @@
-/** Who is let in over TLS: a real manager, and callers with every kind of wrong certificate. */
+/** Authentication over TLS: a real manager, and callers with every kind of invalid certificate. */
 import { generateKeyPairSync } from 'node:crypto';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
@@ -44,10 +44,10 @@ interface House {
   readonly manager: RunningManager;
   readonly authority: Authority;
   readonly clusterId: string;
-  /** `code: detail` of a refusal, or 'in'. */
+  /** Returns `code: detail` for a refusal, or 'in' if the caller is admitted. */
   ask<Name extends RouteName>(how: Calls, name: Name, input: CallInput<Name>): Promise<string>;
   withToken(token: string): Calls;
-  /** Shows a certificate, made by this cluster's authority unless another one is given. */
+  /** Presents a certificate from this cluster's certificate authority, unless another is given. */
   certified(holder: Partial<CertifiedAs>, more?: { readonly by?: Authority; readonly atMs?: number }): Calls;
   make(role: 'worker' | 'manager' | 'admin', name?: string): Promise<{ readonly id: string; readonly token: string }>;
 }
@@ -114,7 +114,7 @@ const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): CallInput
   body: { kind, name, publicKey: pair.publicKey },
 });
 
-t.test('a manager that has its certificate starts again without the token that it joined with', async (t) => {
+t.test('a manager that has its certificate restarts without its join token', async (t) => {
   const { manager } = await open(t);
   const { directory, name, listen } = manager.config;
   await manager.stop();
@@ -130,21 +130,21 @@ t.test('a manager that has its certificate starts again without the token that i
   t.equal(again?.config.serverId, manager.config.serverId);
 });
 
-t.test('a disk that `quorate init` prepared founds its cluster, although --expect names others that cannot answer yet', async (t) => {
+t.test('a disk prepared by `quorate init` founds its cluster, although --expect names managers that cannot answer yet', async (t) => {
   const { manager } = await open(t, { expect: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'] });
   t.equal(manager.replica.members.managers.length, 1);
 });
 
-t.test("a worker's certificate lets its node in, and no other", async (t) => {
+t.test("a worker's certificate is valid for its own node only", async (t) => {
   const { ask, certified } = await open(t);
   t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
   t.match(await ask(certified({}), 'registerNode', registration('n2')), /^certificateForeign: .*node n1.*node n2/);
-  t.match(await ask(certified({}), 'certify', forNode('n2')), /^certificateForeign/, 'nor does it get the certificate of another one');
-  t.match(await ask(certified({}), 'certify', forNode('1', 'manager')), /^roleMissing/, 'or of a manager');
+  t.match(await ask(certified({}), 'certify', forNode('n2')), /^certificateForeign/, 'it cannot get a certificate for another node');
+  t.match(await ask(certified({}), 'certify', forNode('1', 'manager')), /^roleMissing/, "it cannot get a manager's certificate");
   t.match(await ask(certified({}), 'listTasks', NO), /^roleMissing/);
 });
 
-t.test('certificates of another authority or another cluster', async (t) => {
+t.test('certificates of another certificate authority or cluster are refused', async (t) => {
   const { ask, certified, clusterId } = await open(t);
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
   t.match(await ask(certified({}, { by: stranger }), 'registerNode', registration('n1')), /^certificateForeign: .*authority/);
@@ -152,7 +152,7 @@ t.test('certificates of another authority or another cluster', async (t) => {
   t.match(await ask(certified({ kind: 'manager', name: '1' }, { by: stranger }), 'certify', forNode('1', 'manager')), /^certificateForeign/);
 });
 
-t.test('one that is over its time is good for its renewal, unless its token was revoked; the refusal tells both times', async (t) => {
+t.test('an expired certificate can be renewed unless its token was revoked, and the refusal gives both times', async (t) => {
   const { ask, certified, make, withToken, manager } = await open(t);
   const { id, token } = await make('worker');
   const old = () => certified({ token: id }, { atMs: Date.now() - 400 * DAY_MS });
@@ -160,7 +160,11 @@ t.test('one that is over its time is good for its renewal, unless its token was 
   t.match(await ask(old(), 'registerNode', registration('n1')), new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`));
   t.equal(await ask(old(), 'certify', forNode('n1')), 'in');
   t.match(await ask(old(), 'certify', forNode('n2')), /^certificateForeign/);
-  t.match(await ask(certified({}, { atMs: Date.now() + 10 * DAY_MS }), 'registerNode', registration('n1')), /^certificateTime/, 'one that does not begin yet');
+  t.match(
+    await ask(certified({}, { atMs: Date.now() + 10 * DAY_MS }), 'registerNode', registration('n1')),
+    /^certificateTime/,
+    'a certificate that is not valid yet',
+  );
   const boss = withToken((await make('admin')).token);
   t.equal(await ask(boss, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
   t.match(await ask(old(), 'certify', forNode('n1')), /^tokenUnknown: .*revoked/);
@@ -169,22 +173,26 @@ t.test('one that is over its time is good for its renewal, unless its token was 
   t.ok(manager.replica.isLeader);
 });
 
-t.test("a worker's token where a manager's is wanted; a token whose cluster is another one", async (t) => {
+t.test("a worker's token is refused where a manager's is required, and so is a token of another cluster", async (t) => {
   const { ask, make, withToken } = await open(t);
   const { token } = await make('worker');
   t.match(await ask(withToken(token), 'certify', forNode('2', 'manager')), /^roleMissing: .*worker.*manager/);
   const other = await open(t);
-  t.match(await ask(withToken((await other.make('worker')).token), 'certify', forNode('n1')), /certificateForeign/, 'nothing was sent to a stranger');
+  t.match(
+    await ask(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
+    /certificateForeign/,
+    'the token was not sent to the wrong cluster',
+  );
 });
 
-t.test('a program without a token is told how a program gives one', async (t) => {
+t.test('a program without a token is told how to pass one', async (t) => {
   const { manager } = await open(t);
   const client = new QuorateClient({ managers: [manager.apiAddress] });
   t.teardown(() => client.close());
   await t.rejects(client.listTasks(), { code: 'certificateForeign', message: /the option 'token' of QuorateClient/ });
 });
 
-t.test('what a manager says of a caller counts with its certificate only', async (t) => {
+t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
   const { ask, certified, make, withToken } = await open(t);
   const admin = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
   const asAdmin = (how: Calls): Calls => ({
@@ -197,14 +205,14 @@ t.test('what a manager says of a caller counts with its certificate only', async
   t.match(await ask(asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })), 'listTokens', NO), /^tokenUnknown/);
 });
 
-t.test('another authority signs while everything goes on; the first is dropped', async (t) => {
+t.test('the certificate authority is rotated without interruption, and the old one is dropped', async (t) => {
   const { ask, certified, make, withToken, manager, authority } = await open(t);
   const boss = withToken((await make('admin')).token);
   t.equal(await ask(boss, 'changeAuthority', NO), 'in');
   const { access } = manager.replica.state;
   t.equal(access.authorities.length, 2);
   const second = access.authorities.at(-1) as Authority;
-  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in', 'a certificate of the first, to a manager of the second');
+  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in', 'an old certificate is presented to a manager with a new one');
   t.equal(await ask(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')), 'in');
   const kept = certified({ name: 'n3' });
   t.equal(await ask(kept, 'registerNode', registration('n3')), 'in');
@@ -217,7 +225,7 @@ t.test('another authority signs while everything goes on; the first is dropped',
   t.not(second.certificate, authority.certificate);
 });
 
-t.test("a certificate of one's own for the API: browsers believe it, and those who know the cluster's authority notice nothing", async (t) => {
+t.test("browsers trust a custom API certificate, and clients that use the cluster's certificate authority are unaffected", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
@@ -234,7 +242,7 @@ t.test("a certificate of one's own for the API: browsers believe it, and those w
   t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
 });
 
-t.test('a manager that was off for a year has an old certificate, and gives itself a new one', async (t) => {
+t.test('a manager that was off for a year renews its own certificate', async (t) => {
   const { manager, authority, clusterId } = await open(t);
   const { directory, name, listen } = manager.config;
   await manager.stop();
@@ -249,7 +257,7 @@ t.test('a manager that was off for a year has an old certificate, and gives itse
   t.match(await client.call(again.apiAddress, 'getManager', NO, { timeoutMs: 20_000 }), { kind: 'ok', answer: { clusterId } });
 });
 
-t.test('a manager of a cluster that speaks TLS is not opened by a flag that is left out', async (t) => {
+t.test('omitting a flag does not turn off TLS in a cluster that uses it', async (t) => {
   const { manager } = await open(t);
   const { directory, listen } = manager.config;
   await manager.stop();
@@ -261,7 +269,7 @@ t.test('a manager of a cluster that speaks TLS is not opened by a flag that is l
   await opened.stop();
 });
 
-t.test('blank managers that have met on loopback found no cluster over TLS: the next start says what to do', async (t) => {
+t.test('empty managers that met on loopback do not found a cluster over TLS, and the next start says what to do', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   await prepare(directory, { ...intentToFound(systemRandom), founds: null });
@@ -270,7 +278,7 @@ t.test('blank managers that have met on loopback found no cluster over TLS: the 
   await t.rejects(openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) }), { name: 'ConfigError', message: /quorate init/ });
 });
 
-t.test("a certificate of one's own is read again when its files change; one that is of no use changes nothing", async (t) => {
+t.test('a custom certificate is reloaded when its files change, and an invalid one is ignored', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
@@ -282,7 +290,7 @@ t.test("a certificate of one's own is read again when its files change; one that
   writeFileSync(files.tlsCert, made('first'));
   writeFileSync(files.tlsKey, pair.privateKey);
   const logger = memoryLogger();
-  // Its minutes pass at once.
+  // Shorten the one-minute timer to 10 ms.
   const clock: Clock = { ...systemClock, after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call) };
   const { manager, ask, certified } = await open(t, files, { clock, logger: () => logger });
   const shown = async (servername?: string): Promise<string> => {
@@ -301,11 +309,11 @@ t.test("a certificate of one's own is read again when its files change; one that
   t.equal(await shown(), 'manager second');
   writeFileSync(files.tlsCert, made('third'));
   await until(async () => (await shown()) === 'manager third', 'the third is shown');
-  t.equal(await shown(CLUSTER_NAME), 'manager 1', 'machines of the cluster are shown its own');
+  t.equal(await shown(CLUSTER_NAME), 'manager 1', "members of the cluster get the cluster's certificate");
   t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
 });
 
-t.test('a browser: its cookie never leaves TLS, and quorate dashboard passes it on to a manager that only holders of a token believe', async (t) => {
+t.test("a browser's cookie is sent only over TLS, and quorate dashboard proxies to a manager that only token holders trust", async (t) => {
   const { manager, make } = await open(t);
   const { token } = await make('admin', 'ann');
   const entered = await new Promise<string[]>((resolve, reject) => {

@@ -1,4 +1,4 @@
-/** Who may do what: real managers that ask for tokens. The table below is written by hand, so that a route with a wrong role is seen. */
+/** Authorization, on real managers that require tokens. The table below is written by hand, to catch a route with the wrong role. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -27,7 +27,7 @@ t.setTimeout(300_000);
 const SEE = ['read', 'submit', 'execute', 'operate', 'admin'] as const;
 const SUBMIT = ['submit', 'execute', 'operate', 'admin'] as const;
 const OPERATE = ['operate', 'admin'] as const;
-/** Managers pass on what workers say. */
+/** Managers forward the calls of workers. */
 const WORK = ['worker', 'manager', 'admin'] as const;
 
 const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
@@ -87,7 +87,7 @@ const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
   revokeToken: ['admin'],
 };
 
-/** The code of the refusal that the gate gives, or 'in'. What else is wrong with the request does not matter here. */
+/** Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored. */
 async function knock(base: string, { method, path }: Pick<Route, 'method' | 'path'>, token: string | null): Promise<string> {
   const headers: Record<string, string> = token === null ? {} : { authorization: `Bearer ${token}` };
   const answer = await ask(base, method, `${path.replace(':id', 'nobody')}?nonsense=1`, method === 'POST' ? '{"nonsense":1}' : undefined, headers);
@@ -118,7 +118,7 @@ async function open(t: Test, count = 1): Promise<House> {
   return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
 }
 
-t.test('every route: without a token, with each role, and with a revoked token', async (t) => {
+t.test('every route admits only its roles, and checks for missing and revoked tokens', async (t) => {
   const { leader, admin, make } = await open(t);
   const tokens = new Map<Role, string>();
   for (const role of ROLES) tokens.set(role, (await make(role)).token);
@@ -138,14 +138,14 @@ t.test('every route: without a token, with each role, and with a revoked token',
     return (JSON.parse((await ask(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem).detail;
   };
   t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
-  t.match(await detail(revoked.token), /quorate tokens reset --data DIR/, 'for an admin that is shut out');
+  t.match(await detail(revoked.token), /quorate tokens reset --data DIR/, 'the error tells a locked-out admin what to do');
   const plain = { method: 'GET' } as const;
   for (const path of ['/healthz', '/readyz', '/v1/openapi.json']) t.equal(await knock(leader, { ...plain, path }, null), 'in', path);
   t.equal(await knock(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
   t.equal(await knock(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string), 'in');
 });
 
-t.test('the first token is asked to wait, and never refused, while its cluster is being founded', async (t) => {
+t.test('while the cluster is being founded, the holder of the first token is told to wait, not refused', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const intent = intentToFound(systemRandom);
@@ -168,7 +168,7 @@ t.test('the first token is asked to wait, and never refused, while its cluster i
   t.strictSame([...refusals], []);
 });
 
-t.test('a route that names no role is for admin alone', async (t) => {
+t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
   const needs: Need[] = [];
   const gate = { admit: (need: Need) => needs.push(need) && ANYBODY };
@@ -179,7 +179,7 @@ t.test('a route that names no role is for admin alone', async (t) => {
   t.same(needs, ['admin', 'anybody']);
 });
 
-t.test('a token that is not one, of another cluster, or over its time', async (t) => {
+t.test('malformed, foreign and expired tokens are refused', async (t) => {
   const { leader, admin } = await open(t);
   t.equal(await knock(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
@@ -188,11 +188,11 @@ t.test('a token that is not one, of another cluster, or over its time', async (t
   const made = await ask(leader, 'POST', '/v1/tokens', '{"name":"old","role":"read","endsAtMs":5}', { authorization: `Bearer ${admin}` });
   t.equal(await knock(leader, routes.listTasks, (JSON.parse(made.text) as { token: string }).token), 'tokenUnknown');
   const listed = await ask(leader, 'GET', '/v1/tokens', undefined, { authorization: `Bearer ${admin}` });
-  t.notMatch(listed.text, admin.slice(-40), 'no secret is told again');
+  t.notMatch(listed.text, admin.slice(-40), 'the list shows no secrets');
   t.notMatch(listed.text, /hash/);
 });
 
-t.test('submit takes handlers, execute takes programs too; others in the same request are not held up', async (t) => {
+t.test('the submit role allows handlers and the execute role also programs; a refused task does not affect the rest of its request', async (t) => {
   const { leader, make } = await open(t);
   const tasks = '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
   const errors = async (role: Role): Promise<unknown[]> => {
@@ -203,7 +203,7 @@ t.test('submit takes handlers, execute takes programs too; others in the same re
   t.same(await errors('execute'), [null, null]);
 });
 
-t.test('a follower takes a token that was made a moment ago, passes its holder on, and refuses it once it is revoked', async (t) => {
+t.test("a follower accepts a token at once, forwards its holder's identity, and refuses it once it is revoked", async (t) => {
   const { trio, leader, admin, make } = await open(t, 3);
   const follower = trio.at(trio.follower).apiAddress;
   const headers = { authorization: `Bearer ${(await make('submit')).token}` };
@@ -216,13 +216,17 @@ t.test('a follower takes a token that was made a moment ago, passes its holder o
   t.match(await trio.call.call(follower, 'listTasks', NO, { timeoutMs: 5000 }), { kind: 'refused', problem: { code: 'tokenMissing' } });
 });
 
-t.test('a task says who submitted it; values of env are shown to them and to admin', async (t) => {
+t.test('a task records its submitter, and env values are shown only to the submitter and to admins', async (t) => {
   const { leader, admin, make } = await open(t);
   const [mine, other] = [(await make('execute', 'ann')).token, (await make('execute', 'bob')).token];
   const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
   const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
   t.match(await ask(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
-  t.match(JSON.parse((await ask(leader, 'POST', '/v1/tasks', task, as(other))).text), { existing: true }, 'the same task, whoever sends it');
+  t.match(
+    JSON.parse((await ask(leader, 'POST', '/v1/tasks', task, as(other))).text),
+    { existing: true },
+    'a repeated submit from another caller is the same task',
+  );
   t.match(await ask(leader, 'POST', '/v1/tasks', '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}', as(other)), { status: 400 });
   for (const path of ['/v1/tasks/a', '/v1/tasks']) {
     for (const token of [mine, admin]) t.match((await ask(leader, 'GET', path, undefined, as(token))).text, /"PASSWORD":"hunter2".*"submittedBy":"ann"/);

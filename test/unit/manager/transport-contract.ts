@@ -8,11 +8,11 @@ import type { Briefing, MachineStatus, Transport, TransportEvents } from '../../
 
 /** One network of servers 1, 2, 3: real sockets, or simulated ones. */
 export interface TransportWorld {
-  /** A transport for a server: a new one each time, as after a restart of its process. The suite starts and closes it. */
+  /** Creates a new transport for a server, as after a restart. The suite starts and closes it. */
   open(server: ServerId): Transport;
-  /** Comes back when the condition holds, moving the time where that is virtual; throws with what was waited for after some seconds. */
+  /** Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after some seconds. */
   until(condition: () => boolean, what: string): Promise<void>;
-  /** Lets some time go by in which nothing is expected. */
+  /** Lets some time pass in which nothing should happen. */
   idle(): Promise<void>;
   close(): Promise<void>;
 }
@@ -26,17 +26,17 @@ const META: SnapshotMeta = {
   configuration: { voters: [A, B, C], outgoing: null, learners: [], witnesses: [], next: null, book: '' },
 };
 
-/** What one server heard. */
-class Ear implements TransportEvents {
+/** Records what one server receives. */
+class Inbox implements TransportEvents {
   readonly messages: Message[] = [];
   readonly unreached: ServerId[] = [];
   readonly briefings: Briefing[] = [];
   readonly conditions: [ServerId, MachineStatus][] = [];
   readonly snapshots: { from: ServerId; term: Term; meta: SnapshotMeta; chunks: Uint8Array[]; error: Error | null }[] = [];
   takeSnapshot = true;
-  /** Stop reading after so many chunks and refuse. */
+  /** Refuse a snapshot after this many chunks. */
   chunksMax = Infinity;
-  /** Set while `send` runs: events may not come out of it. */
+  /** True while `send` runs, which must not emit events. */
   sending = false;
   reentered = false;
 
@@ -74,8 +74,8 @@ class Ear implements TransportEvents {
   }
 }
 
-const beat = (from: ServerId, to: ServerId, round: number): Message => ({ type: 'heartbeat', from, to, term: term(1), commit: logIndex(0), round });
-const rounds = (ear: Ear): number[] => ear.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
+const heartbeat = (from: ServerId, to: ServerId, round: number): Message => ({ type: 'heartbeat', from, to, term: term(1), commit: logIndex(0), round });
+const rounds = (inbox: Inbox): number[] => inbox.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
 const increasing = (list: readonly number[]): boolean => list.every((value, at) => at === 0 || value > (list[at - 1] as number));
 
 function append(from: ServerId, to: ServerId, bytes: number): Message {
@@ -100,71 +100,71 @@ function reader(count: number, bytes: number, options: { failAfter?: number; hol
   };
 }
 
-/** Everything a Transport promises, on whatever carries it. */
+/** Tests the contract of Transport on any implementation. */
 export function transportContract(name: string, newWorld: () => Promise<TransportWorld>): void {
   t.test(`transport contract: ${name}`, async (suite) => {
-    /** Starts the first `count` servers; the transports and ears of the others are there too, closed and deaf. */
+    /** Starts the first `count` servers. The others are created but not started. */
     async function world(count = 2) {
       const net = await newWorld();
       const [a, b, c] = [net.open(A), net.open(B), net.open(C)];
-      const [earA, earB, earC] = [new Ear(), new Ear(), new Ear()];
+      const [inboxA, inboxB, inboxC] = [new Inbox(), new Inbox(), new Inbox()];
       const started = [
-        { transport: a, ear: earA },
-        { transport: b, ear: earB },
-        { transport: c, ear: earC },
+        { transport: a, inbox: inboxA },
+        { transport: b, inbox: inboxB },
+        { transport: c, inbox: inboxC },
       ].slice(0, count);
-      for (const { transport, ear } of started) await transport.start(ear);
+      for (const { transport, inbox } of started) await transport.start(inbox);
       const done = async (): Promise<void> => {
         for (const { transport } of started) await transport.close();
         await net.close();
       };
-      return { net, a, b, c, earA, earB, earC, done };
+      return { net, a, b, c, inboxA, inboxB, inboxC, done };
     }
 
-    /** Sends numbered beats until one arrives: the link stands. */
-    async function linked(net: TransportWorld, from: Transport, ear: Ear, message: (round: number) => Message): Promise<number> {
+    /** Sends numbered heartbeats until one arrives, which shows that the link is up. */
+    async function linked(net: TransportWorld, from: Transport, inbox: Inbox, message: (round: number) => Message): Promise<number> {
       let round = 0;
       let last = 0;
-      const before = ear.messages.length;
+      const before = inbox.messages.length;
       await net.until(() => {
         round += 1;
         const sent = message(round);
         last = sent.type === 'heartbeat' ? sent.round : -1;
         from.send(sent);
-        return ear.messages.length > before;
+        return inbox.messages.length > before;
       }, 'the first message arrives');
-      await net.until(() => rounds(ear).at(-1) === last, 'the last message sent arrives');
+      await net.until(() => rounds(inbox).at(-1) === last, 'the last message sent arrives');
       return last;
     }
 
     await suite.test('messages arrive whole and in the order they were sent', async (t) => {
-      const { net, a, b, earA, earB, done } = await world();
-      const first = await linked(net, a, earB, (round) => beat(A, B, round));
+      const { net, a, b, inboxA, inboxB, done } = await world();
+      const first = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       for (let at = 1; at <= 2000; at += 1) {
-        a.send(beat(A, B, first + at));
+        a.send(heartbeat(A, B, first + at));
         if (at % 7 === 0) a.flush();
       }
-      await net.until(() => rounds(earB).at(-1) === first + 2000, 'the last of 2000 messages');
-      t.ok(increasing(rounds(earB)), 'in order');
+      await net.until(() => rounds(inboxB).at(-1) === first + 2000, 'the last of 2000 messages');
+      t.ok(increasing(rounds(inboxB)), 'in order');
       t.same(
-        rounds(earB).slice(-2000),
+        rounds(inboxB).slice(-2000),
         Array.from({ length: 2000 }, (_, at) => first + 1 + at),
-        'none lost while the link stands',
+        'none is lost while the link is up',
       );
 
-      await linked(net, b, earA, (round) => beat(B, A, round));
-      t.ok(increasing(rounds(earA)), 'the other way too');
+      await linked(net, b, inboxA, (round) => heartbeat(B, A, round));
+      t.ok(increasing(rounds(inboxA)), 'in the other direction too');
       await done();
     });
 
-    await suite.test('entries arrive with their bytes, on memory of their own', async (t) => {
-      const { net, a, earB, done } = await world();
-      await linked(net, a, earB, (round) => beat(A, B, round));
+    await suite.test('entries arrive intact, in their own buffers', async (t) => {
+      const { net, a, inboxB, done } = await world();
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       for (const bytes of [0, 1, 300, 70_000, 3 << 20]) {
         const sent = append(A, B, bytes);
         a.send(sent);
-        await net.until(() => earB.messages.at(-1)?.type === 'appendRequest', `an append of ${bytes} bytes`);
-        const got = earB.messages.pop();
+        await net.until(() => inboxB.messages.at(-1)?.type === 'appendRequest', `an append of ${bytes} bytes`);
+        const got = inboxB.messages.pop();
         t.ok(
           got?.type === 'appendRequest' && got.entries.every((entry, at) => entry.data.length === bytes && entry.data.every((byte) => byte === at + 1)),
           `${bytes} bytes`,
@@ -173,83 +173,83 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       await done();
     });
 
-    await suite.test('a briefing arrives as it was sent; one to nobody harms nothing', async (t) => {
-      const { net, a, earB, done } = await world();
-      await linked(net, a, earB, (round) => beat(A, B, round));
+    await suite.test('a briefing arrives unchanged, and one to an unknown server is harmless', async (t) => {
+      const { net, a, inboxB, done } = await world();
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       const briefing: Briefing = { term: term(3), atMs: 1_700_000_000_123, silent: [session(7), session(2 ** 40)] };
       a.sendBriefing(serverId(99), briefing);
       a.sendBriefing(B, briefing);
-      await net.until(() => earB.briefings.length === 1, 'the briefing');
-      t.same(earB.briefings, [briefing]);
+      await net.until(() => inboxB.briefings.length === 1, 'the briefing');
+      t.same(inboxB.briefings, [briefing]);
       await done();
       a.sendBriefing(B, briefing);
     });
 
-    await suite.test('a message to nobody, or from a closed transport, harms nothing', async (t) => {
-      const { net, a, earA, done } = await world(1);
-      a.send(beat(A, NO_SERVER, 1));
-      a.send(beat(A, serverId(99), 1));
+    await suite.test('a message to an unknown server, or from a closed transport, is harmless', async (t) => {
+      const { net, a, inboxA, done } = await world(1);
+      a.send(heartbeat(A, NO_SERVER, 1));
+      a.send(heartbeat(A, serverId(99), 1));
       a.flush();
       await net.idle();
-      t.same(earA.messages, []);
+      t.same(inboxA.messages, []);
       await done();
-      a.send(beat(A, B, 1));
+      a.send(heartbeat(A, B, 1));
       a.flush();
-      t.equal(await a.sendSnapshot(B, term(1), reader(1, 1)), false, 'nor a snapshot');
+      t.equal(await a.sendSnapshot(B, term(1), reader(1, 1)), false, 'sending a snapshot fails too');
       await a.close();
     });
 
-    await suite.test('a peer that is not there, or dies, is unreachable; never out of send itself', async (t) => {
-      const { net, a, b, earA, earB, done } = await world();
-      await linked(net, a, earB, (round) => beat(A, B, round));
-      earA.unreached.length = 0;
+    await suite.test('a peer that is down or dies is reported as unreachable, but never from within send', async (t) => {
+      const { net, a, b, inboxA, inboxB, done } = await world();
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+      inboxA.unreached.length = 0;
       await b.close();
       await net.until(() => {
-        earA.sending = true;
-        a.send(beat(A, B, 1));
-        earA.sending = false;
-        return earA.unreached.includes(B);
+        inboxA.sending = true;
+        a.send(heartbeat(A, B, 1));
+        inboxA.sending = false;
+        return inboxA.unreached.includes(B);
       }, 'unreachable after the peer died');
-      earA.unreached.length = 0;
+      inboxA.unreached.length = 0;
       await net.until(() => {
-        earA.sending = true;
-        a.send(beat(A, B, 1));
-        a.send(beat(A, C, 1));
-        earA.sending = false;
-        return earA.unreached.includes(B) && earA.unreached.includes(C);
+        inboxA.sending = true;
+        a.send(heartbeat(A, B, 1));
+        a.send(heartbeat(A, C, 1));
+        inboxA.sending = false;
+        return inboxA.unreached.includes(B) && inboxA.unreached.includes(C);
       }, 'and again for what is sent later, and for one that never was');
-      t.notOk(earA.reentered, 'events never come out of send');
+      t.notOk(inboxA.reentered, 'send never emits events synchronously');
       await done();
     });
 
     await suite.test('a restarted peer is found again, in both directions, within a second or so', async (t) => {
-      const { net, a, b, earA, earB, done } = await world();
-      const last = await linked(net, a, earB, (round) => beat(A, B, round));
+      const { net, a, b, inboxA, inboxB, done } = await world();
+      const last = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       await b.close();
       await net.idle();
       const again = net.open(B);
-      const ear = new Ear();
-      await again.start(ear);
-      await linked(net, a, ear, (round) => beat(A, B, last + round));
-      await linked(net, again, earA, (round) => beat(B, A, round));
-      t.ok(increasing(rounds(ear)), 'in order');
+      const inbox = new Inbox();
+      await again.start(inbox);
+      await linked(net, a, inbox, (round) => heartbeat(A, B, last + round));
+      await linked(net, again, inboxA, (round) => heartbeat(B, A, round));
+      t.ok(increasing(rounds(inbox)), 'in order');
       await again.close();
       await done();
     });
 
     await suite.test('three servers do not mix their messages', async (t) => {
-      const { net, a, b, c, earA, done } = await world(3);
-      await linked(net, b, earA, (round) => beat(B, A, round));
-      earA.messages.length = 0;
-      await linked(net, c, earA, (round) => beat(C, A, round));
-      t.ok(earA.messages.every((message) => message.from === C));
+      const { net, a, b, c, inboxA, done } = await world(3);
+      await linked(net, b, inboxA, (round) => heartbeat(B, A, round));
+      inboxA.messages.length = 0;
+      await linked(net, c, inboxA, (round) => heartbeat(C, A, round));
+      t.ok(inboxA.messages.every((message) => message.from === C));
       t.ok(a);
       await done();
     });
 
-    await suite.test('a snapshot arrives whole and in order, beside the messages', async (t) => {
-      const { net, a, earB, done } = await world();
-      await linked(net, a, earB, (round) => beat(A, B, round));
+    await suite.test('a snapshot arrives whole and in order, alongside messages', async (t) => {
+      const { net, a, inboxB, done } = await world();
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       const source = reader(60, 100_000);
       let answer: boolean | null = null;
       const sending = a.sendSnapshot(B, term(3), source).then((ok) => {
@@ -258,39 +258,39 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       await net.until(() => answer !== null, 'the answer to the snapshot');
       await sending;
       t.equal(answer, true);
-      const [got] = earB.snapshots;
+      const [got] = inboxB.snapshots;
       t.match(got, { from: A, term: 3, meta: META, error: null });
       t.same(
         got?.chunks.map((chunk) => [chunk.length, chunk[0], chunk.at(-1)]),
         Array.from({ length: 60 }, (_, at) => [100_000, at, at]),
       );
-      t.equal(source.closed, false, "the reader stays the caller's to close");
+      t.equal(source.closed, false, 'the caller still owns the reader');
       await done();
     });
 
-    await suite.test('an empty snapshot is one too', async (t) => {
-      const { net, a, earB, done } = await world();
+    await suite.test('an empty snapshot can be sent', async (t) => {
+      const { net, a, inboxB, done } = await world();
       let answer: boolean | null = null;
       void a.sendSnapshot(B, term(3), reader(0, 0)).then((ok) => {
         answer = ok;
       });
       await net.until(() => answer !== null, 'the answer');
       t.equal(answer, true);
-      t.same(earB.snapshots[0]?.chunks, []);
+      t.same(inboxB.snapshots[0]?.chunks, []);
       await done();
     });
 
-    await suite.test('a snapshot that is refused gives false: at the end, and in the middle', async (t) => {
-      const { net, a, earB, done } = await world();
+    await suite.test('sendSnapshot returns false if the snapshot is refused, at its end or midway', async (t) => {
+      const { net, a, inboxB, done } = await world();
       for (const refuse of [
-        (ear: Ear) => {
-          ear.takeSnapshot = false;
+        (inbox: Inbox) => {
+          inbox.takeSnapshot = false;
         },
-        (ear: Ear) => {
-          ear.chunksMax = 3;
+        (inbox: Inbox) => {
+          inbox.chunksMax = 3;
         },
       ]) {
-        refuse(earB);
+        refuse(inboxB);
         let answer: boolean | null = null;
         void a.sendSnapshot(B, term(3), reader(200, 10_000)).then((ok) => {
           answer = ok;
@@ -298,29 +298,29 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
         await net.until(() => answer !== null, 'the answer');
         t.equal(answer, false);
       }
-      t.equal(earB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
-      const beats = rounds(earB).length;
-      await linked(net, a, earB, (round) => beat(A, B, round));
-      t.ok(rounds(earB).length > beats, 'messages go on');
+      t.equal(inboxB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
+      const heartbeats = rounds(inboxB).length;
+      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+      t.ok(rounds(inboxB).length > heartbeats, 'messages still arrive');
       await done();
     });
 
-    await suite.test('a snapshot whose source fails gives false here and an error there', async (t) => {
-      const { net, a, earB, done } = await world();
+    await suite.test('if the source of a snapshot fails, the sender gets false and the receiver an error', async (t) => {
+      const { net, a, inboxB, done } = await world();
       let answer: boolean | null = null;
       void a.sendSnapshot(B, term(3), reader(20, 1000, { failAfter: 5 })).then((ok) => {
         answer = ok;
       });
       await net.until(() => answer !== null, 'the answer');
       t.equal(answer, false);
-      await net.until(() => earB.snapshots[0]?.error !== null, 'the receiver sees the break, not an end');
-      t.ok((earB.snapshots[0]?.chunks.length ?? 0) <= 5);
+      await net.until(() => inboxB.snapshots[0]?.error !== null, 'the receiver sees the break, not an end');
+      t.ok((inboxB.snapshots[0]?.chunks.length ?? 0) <= 5);
       await done();
     });
 
     await suite.test('a snapshot whose receiver or sender dies in the middle ends on both sides', async (t) => {
       for (const dies of ['receiver', 'sender'] as const) {
-        const { net, a, b, earB, done } = await world();
+        const { net, a, b, inboxB, done } = await world();
         let release: () => void = () => {};
         const hold = new Promise<void>((resolve) => {
           release = resolve;
@@ -329,16 +329,16 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
         void a.sendSnapshot(B, term(3), reader(100, 10_000, { hold })).then((ok) => {
           answer = ok;
         });
-        await net.until(() => earB.snapshots[0]?.chunks.length === 1, 'the first chunk');
+        await net.until(() => inboxB.snapshots[0]?.chunks.length === 1, 'the first chunk');
         await ((dies === 'receiver' ? b : a) as Transport).close();
         release();
-        await net.until(() => answer !== null && earB.snapshots[0]?.error !== null, `both sides know that the ${dies} died`);
+        await net.until(() => answer !== null && inboxB.snapshots[0]?.error !== null, `both sides know that the ${dies} died`);
         t.equal(answer, false);
         await done();
       }
     });
 
-    await suite.test('a snapshot to a peer that is not there gives false', async (t) => {
+    await suite.test('sendSnapshot returns false if the peer is down', async (t) => {
       const { net, a, done } = await world(1);
       let answer: boolean | null = null;
       void a.sendSnapshot(C, term(3), reader(1, 1)).then((ok) => {

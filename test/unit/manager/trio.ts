@@ -1,4 +1,4 @@
-/** Whole managers on real sockets and real directories, in one process. */
+/** Complete managers on real sockets and directories, in one process. */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -15,9 +15,9 @@ import { freePort, until } from './shell-kit.js';
 
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>
   Array.from({ length: count }, (_, at) => ({ id: `${tag}-${at}`, run: { type: 'handler', name: 'noop', input } }));
-/** Of one call; no test is decided by it on a slow machine. */
+/** The timeout of one call. It is long enough for a slow machine. */
 export const CALL_MS = 90_000;
-/** What is said while the managers elect, which those of a slow machine may do at any time: whoever hears it asks again. Anything else fails the test. */
+/** Errors during an election, which can happen at any time on a slow machine. They are retried; any other error fails the test. */
 const UNSETTLED = ['noLeader', 'outcomeUnknown'];
 export const NO = { params: {}, query: {}, body: null } as const;
 
@@ -79,7 +79,7 @@ export class Trio {
     return null;
   }
 
-  /** Who leads; waits for it. */
+  /** Waits for a leader, and returns its id. */
   async leads(): Promise<number> {
     await until(() => this.leader !== null, 'a leader');
     return this.leader as number;
@@ -93,14 +93,14 @@ export class Trio {
     return this.running.get(id) as RunningManager;
   }
 
-  /** As a client does: who leads may change under it, on a slow machine too, and what was taken is not taken twice. */
+  /** Submits as a client does: retries across leader changes, without creating duplicates. */
   async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
     const resultsOf = (answer: AnswerOf<'submitTasks'>): readonly SubmitResult[] => (answer as { results: SubmitResult[] }).results;
     const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
     return resultsOf(await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (answer) => resultsOf(answer).every(settled)));
   }
 
-  /** The answer of this manager, when it is one that `counts`. */
+  /** Asks this manager until it gives an answer that `counts` accepts. */
   async ask<Name extends RouteName>(at: number, name: Name, input: CallInput<Name>, counts: (answer: AnswerOf<Name>) => boolean): Promise<AnswerOf<Name>> {
     let result: CallResult<Name> | null = null;
     const found = async (): Promise<boolean> => {

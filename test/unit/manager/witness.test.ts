@@ -1,40 +1,40 @@
-/** A manager that is a witness: on virtual time, with the real loop, core, handlers and storage engine. */
+/** A witness manager, on virtual time, with the real loop, Raft core, handlers and storage engine. */
 import t from 'tap';
 import type { ManagerConfig } from '../../../src/manager/shared/config.js';
-import { type Box, House, succeeded } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
 
 const WITNESS = { managers: 3, witnesses: [3] };
 
-const changed = (box: Box, change: Partial<ManagerConfig>): void => {
-  Object.assign(box, { config: { ...box.config, ...change } });
+const changed = (manager: VirtualManager, change: Partial<ManagerConfig>): void => {
+  Object.assign(manager, { config: { ...manager.config, ...change } });
 };
 
 /** Keys of the state on its disk. */
-async function stateOnDisk(box: Box): Promise<string[]> {
+async function stateOnDisk(manager: VirtualManager): Promise<string[]> {
   const keys: string[] = [];
-  for await (const [key] of box.replica.storagePort.scanState({ gte: '', lt: '~', limit: 1000, reverse: false })) keys.push(key);
+  for await (const [key] of manager.replica.storagePort.scanState({ gte: '', lt: '~', limit: 1000, reverse: false })) keys.push(key);
   return keys;
 }
 
-t.test('whatever a witness is asked, the leader answers; it never leads, and without a leader it says so', async (t) => {
-  const house = await House.open(WITNESS);
-  const witness = house.box(3);
-  const first = house.leader;
+t.test('a witness forwards every request to the leader, never leads, and reports when there is no leader', async (t) => {
+  const sim = await VirtualCluster.open(WITNESS);
+  const witness = sim.manager(3);
+  const first = sim.leader;
   t.not(first, witness);
-  const ask = (name: Parameters<House['call']>[1], input: Parameters<House['call']>[2]) => house.ask<unknown>(house.call(witness, name, input));
+  const ask = (name: Parameters<VirtualCluster['call']>[1], input: Parameters<VirtualCluster['call']>[2]) => sim.wait<unknown>(sim.call(witness, name, input));
 
-  t.match(await house.ask(house.submit(witness, { id: 'a' })), { id: 'a', state: 'pending' });
+  t.match(await sim.wait(sim.submit(witness, { id: 'a' })), { id: 'a', state: 'pending' });
   t.match(await ask('submitTasks', { body: [{ id: 'b', run: { type: 'handler', name: 'work' } }] }), { results: [{ id: 'b', state: 'pending' }] });
-  const { session } = await house.ask(house.register(witness, 'n1', { slots: 1 }));
+  const { session } = await sim.wait(sim.register(witness, 'n1', { slots: 1 }));
   for (const consistency of ['linearizable', 'stale']) {
     t.match(await ask('getTask', { params: { id: 'a' }, query: { consistency } }), { id: 'a' }, `${consistency}: a task`);
     t.match(await ask('listTasks', { query: { consistency } }), { tasks: [{ id: 'a' }, { id: 'b' }] }, `${consistency}: tasks`);
     t.match(await ask('getNode', { params: { id: 'n1' }, query: { consistency } }), { id: 'n1', state: 'ready' }, `${consistency}: a node`);
     t.match(await ask('listNodes', { query: { consistency } }), { nodes: [{ id: 'n1' }] }, `${consistency}: nodes`);
     t.equal(
-      await house.codeOf(house.call(witness, 'getTask', { params: { id: 'none' }, query: { consistency } })),
+      await sim.codeOf(sim.call(witness, 'getTask', { params: { id: 'none' }, query: { consistency } })),
       'taskNotFound',
-      "and that is the leader's word",
+      'the refusal comes from the leader',
     );
   }
   t.match(await ask('explainTask', { params: { id: 'b' } }), { id: 'b' });
@@ -45,69 +45,68 @@ t.test('whatever a witness is asked, the leader answers; it never leads, and wit
     { params: { id: 'n1' }, query: { session }, body: null },
     { forwarded: false, signal: new AbortController().signal },
   );
-  await t.rejects(house.ask(watch), { code: 'noLeader', message: new RegExp(`the leader is m${first.id}`) }, 'a watch is told where to go');
+  await t.rejects(sim.wait(watch), { code: 'noLeader', message: new RegExp(`the leader is m${first.id}`) }, 'a watch is redirected to the leader');
   t.match(await ask('getLeader', {}), { leader: { serverId: first.id } });
 
   const view = (await ask('getCluster', {})) as { serverId: number; role: string; managers: { role: string }[] };
   t.match(view, { serverId: 3, role: 'witness', leader: first.id, tasks: { pending: 0, assigned: 1, cancelled: 1 }, nodes: { ready: 1 } });
   t.equal((view as unknown as { revision: number }).revision, first.replica.state.revision);
-  for (const box of [first, house.box(3 - first.id)])
-    t.match(await house.ask(house.call(box, 'getCluster', {})), { managers: [{}, {}, { role: 'witness' }] }, 'the others know what it is');
+  for (const manager of [first, sim.manager(3 - first.id)])
+    t.match(await sim.wait(sim.call(manager, 'getCluster', {})), { managers: [{}, {}, { role: 'witness' }] }, 'the others list it as a witness');
 
-  // A long poll ends with the task, not with the time that a write may take.
-  await house.elapse(10);
+  // A long poll lasts until the task finishes, not just for the write timeout.
+  await sim.elapse(10);
   const { epoch } = (await ask('getTask', { params: { id: 'a' } })) as { epoch: number };
-  const poll = house.call(witness, 'getTask', { params: { id: 'a' }, query: { waitMs: 60_000 } });
-  await house.elapse(100);
-  t.match(house.called.at(-1), { address: first.config.at.api, route: 'getTask' });
-  t.ok((house.called.at(-1)?.timeoutMs ?? 0) > 60_000);
-  t.ok(house.called.at(-1)?.signal, 'and it ends there when the caller leaves');
-  t.match(await house.ask(house.report(witness, 'n1', session, [succeeded('a', epoch)])), { verdicts: ['accepted'] });
-  t.match(await house.ask(poll, 1000), { state: 'succeeded' });
+  const poll = sim.call(witness, 'getTask', { params: { id: 'a' }, query: { waitMs: 60_000 } });
+  await sim.elapse(100);
+  t.match(sim.called.at(-1), { address: first.config.at.api, route: 'getTask' });
+  t.ok((sim.called.at(-1)?.timeoutMs ?? 0) > 60_000);
+  t.ok(sim.called.at(-1)?.signal, 'it ends on the leader when the caller disconnects');
+  t.match(await sim.wait(sim.report(witness, 'n1', session, [succeeded('a', epoch)])), { verdicts: ['accepted'] });
+  t.match(await sim.wait(poll, 1000), { state: 'succeeded' });
 
   t.equal(witness.replica.state.revision, 0);
   t.equal(witness.replica.state.tasks.size, 0);
 
-  // With its vote the other one leads, and has everything.
-  house.crash(first);
-  await house.until(() => house.leading !== null, 'the other full manager leads');
-  const second = house.leader;
+  // With the witness's vote the other full manager leads, and has all the data.
+  sim.crash(first);
+  await sim.until(() => sim.leading !== null, 'the other full manager leads');
+  const second = sim.leader;
   t.same([first.id, second.id].sort(), [1, 2]);
   t.match(await ask('getTask', { params: { id: 'a' } }), { state: 'succeeded' });
-  t.match(await house.ask(house.submit(witness, { id: 'c' })), { state: 'pending' }, 'committed by one full manager and the witness');
+  t.match(await sim.wait(sim.submit(witness, { id: 'c' })), { state: 'pending' }, 'committed by one full manager and the witness');
 
-  house.crash(second);
-  await house.elapse(20_000);
-  t.notOk(witness.replica.isLeader, 'alone it campaigns as little as ever');
+  sim.crash(second);
+  await sim.elapse(20_000);
+  t.notOk(witness.replica.isLeader, 'it does not campaign even when alone');
   for (const consistency of ['linearizable', 'stale'])
-    t.equal(await house.codeOf(house.call(witness, 'getTask', { params: { id: 'a' }, query: { consistency } })), 'noLeader', `${consistency}, alone`);
-  for (const name of ['listTasks', 'listNodes', 'getCluster'] as const)
-    t.equal(await house.codeOf(house.call(witness, name, {})), 'noLeader', `${name}, alone`);
-  t.match(await house.ask(house.call(witness, 'getLeader', {})), { leader: null });
+    t.equal(await sim.codeOf(sim.call(witness, 'getTask', { params: { id: 'a' }, query: { consistency } })), 'noLeader', `${consistency}, alone`);
+  for (const name of ['listTasks', 'listNodes', 'getCluster'] as const) t.equal(await sim.codeOf(sim.call(witness, name, {})), 'noLeader', `${name}, alone`);
+  t.match(await sim.wait(sim.call(witness, 'getLeader', {})), { leader: null });
 
-  // The first comes back without what was committed in its absence: the witness knows, and lets it not lead.
-  await house.ask(house.boot(first));
-  await house.elapse(10_000);
-  t.equal(house.leading, null);
-  await house.ask(house.boot(second));
-  await house.until(() => house.leading !== null, 'somebody leads');
+  // The first manager returns without the entries committed meanwhile, so the witness does not vote for it.
+  await sim.wait(sim.boot(first));
+  await sim.elapse(10_000);
+  t.equal(sim.leading, null);
+  await sim.wait(sim.boot(second));
+  await sim.until(() => sim.leading !== null, 'there is a leader');
   t.match(await ask('getTask', { params: { id: 'c' } }), { id: 'c' });
-  house.checkAll();
+  sim.checkAll();
 
-  await house.ask(witness.replica.stop());
+  await sim.wait(witness.replica.stop());
   for (const name of ['listTasks', 'getCluster'] as const)
-    t.equal(await house.codeOf(house.call(witness, name, { query: { consistency: 'stale' } })), 'shuttingDown');
+    t.equal(await sim.codeOf(sim.call(witness, name, { query: { consistency: 'stale' } })), 'shuttingDown');
 });
 
-t.test('its log is compacted though nothing is applied; one that was away gets the meta alone; it restarts from what it has', async (t) => {
-  const house = await House.open({ ...WITNESS, limits: { logBytesKept: 4000 } });
-  const witness = house.box(3);
+t.test('a witness compacts its log without applying it, catches up from metadata alone, and restarts from its disk', async (t) => {
+  const sim = await VirtualCluster.open({ ...WITNESS, limits: { logBytesKept: 4000 } });
+  const witness = sim.manager(3);
   const load = async (name: string): Promise<void> => {
     for (let at = 0; at < 40; at += 1)
-      await house.ask(house.submit(house.leader, { id: `${name}-${at}`, run: { type: 'handler', name: 'work', input: 'x'.repeat(3000) } }));
-    await house.elapse(2500);
-    await house.ask(house.submit(house.leader, { id: `${name}-last` }));
-    await house.elapse(2500);
+      await sim.wait(sim.submit(sim.leader, { id: `${name}-${at}`, run: { type: 'handler', name: 'work', input: 'x'.repeat(3000) } }));
+    await sim.elapse(2500);
+    await sim.wait(sim.submit(sim.leader, { id: `${name}-last` }));
+    await sim.elapse(2500);
   };
   for (const name of ['one', 'two', 'three']) await load(name);
   const { firstIndex, applied, commit } = witness.replica.status();
@@ -115,40 +114,39 @@ t.test('its log is compacted though nothing is applied; one that was away gets t
   t.equal(applied, commit);
   t.same(await stateOnDisk(witness), []);
 
-  house.crash(witness);
+  sim.crash(witness);
   await load('four');
   await load('five');
-  await house.ask(house.boot(witness));
-  t.equal(witness.replica.status().applied, witness.replica.stats.durableAppliedIndex, 'it begins where it stood');
-  await house.until(() => witness.replica.stats.snapshots.installed === 1, 'a state without records');
-  await house.until(() => witness.replica.status().applied >= house.leader.replica.state.revision, 'the log behind it');
+  await sim.wait(sim.boot(witness));
+  t.equal(witness.replica.status().applied, witness.replica.stats.durableAppliedIndex, 'it restarts at its durable index');
+  await sim.until(() => witness.replica.stats.snapshots.installed === 1, 'a state without records');
+  await sim.until(() => witness.replica.status().applied >= sim.leader.replica.state.revision, 'the log after it');
   t.same(await stateOnDisk(witness), []);
-  const two = house.followers.find((box) => box !== witness) as Box;
-  house.crash(two);
-  t.match(await house.ask(house.submit(house.leader, { id: 'after' })), { state: 'pending' }, 'its acknowledgement counts');
+  const two = sim.followers.find((manager) => manager !== witness) as VirtualManager;
+  sim.crash(two);
+  t.match(await sim.wait(sim.submit(sim.leader, { id: 'after' })), { state: 'pending' }, 'its acknowledgement counts');
   t.equal(witness.fatal, null);
 });
 
-t.test('a full manager that the others take for a witness gets no entries and no empty state, and never leads with one', async (t) => {
-  const house = new House({ ...WITNESS, limits: { logBytesKept: 2000 } });
-  const wrong = house.box(3);
+t.test('a full manager that the others mistake for a witness accepts no empty entries or state, and never leads with them', async (t) => {
+  const sim = new VirtualCluster({ ...WITNESS, limits: { logBytesKept: 2000 } });
+  const wrong = sim.manager(3);
   changed(wrong, { witness: false });
-  for (const box of house.boxes.slice(0, 2)) await house.ask(house.boot(box));
-  await house.until(() => house.leading !== null, 'the two others lead');
-  for (let at = 0; at < 40; at += 1)
-    await house.ask(house.submit(house.leader, { id: `t-${at}`, run: { type: 'handler', name: 'work', input: 'x'.repeat(2000) } }));
-  await house.elapse(3000);
-  await house.ask(house.submit(house.leader, { id: 'last' }));
-  await house.elapse(3000);
-  t.ok(house.leader.replica.status().firstIndex > 10, 'the log is gone');
-  await house.ask(house.boot(wrong));
-  await house.elapse(20_000);
+  for (const manager of sim.managers.slice(0, 2)) await sim.wait(sim.boot(manager));
+  await sim.until(() => sim.leading !== null, 'the two others lead');
+  for (let at = 0; at < 40; at += 1) await sim.wait(sim.submit(sim.leader, { id: `t-${at}`, run: { type: 'handler', name: 'work', input: 'x'.repeat(2000) } }));
+  await sim.elapse(3000);
+  await sim.wait(sim.submit(sim.leader, { id: 'last' }));
+  await sim.elapse(3000);
+  t.ok(sim.leader.replica.status().firstIndex > 10, 'the log is compacted');
+  await sim.wait(sim.boot(wrong));
+  await sim.elapse(20_000);
   t.equal(wrong.replica.stats.snapshots.installed, 0);
   t.ok(
-    house.logged.some(({ id, fields }) => id === 3 && /takes this manager for a witness/.test(String(fields?.['error']))),
-    'its log says why',
+    sim.logged.some(({ id, fields }) => id === 3 && /takes this manager for a witness/.test(String(fields?.['error']))),
+    'it logs the reason',
   );
-  house.crash(house.leader);
-  await house.elapse(20_000);
+  sim.crash(sim.leader);
+  await sim.elapse(20_000);
   t.notOk(wrong.replica.isLeader);
 });

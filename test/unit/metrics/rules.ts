@@ -5,13 +5,13 @@ import type { Test } from 'tap';
 import { packageRoot } from '../../package-root.js';
 
 const SUFFIXES: { readonly [type: string]: RegExp } = { histogram: /_(bucket|sum|count)$/, summary: /_(sum|count)$/ };
-/** Labels that Prometheus keeps for one type of metric. */
+/** Labels that Prometheus reserves for one type of metric. */
 const RESERVED: readonly (readonly [string, string])[] = [
   ['le', 'histogram'],
   ['quantile', 'summary'],
 ];
 
-/** What is wrong with a text for Prometheus, by the rules of `promtool check metrics` and a few of our own. */
+/** Returns the faults in a metrics page, by the rules of `promtool check metrics` and a few of our own. */
 export function faultsOf(text: string): string[] {
   const faults: string[] = [];
   const types = new Map<string, string>();
@@ -47,7 +47,7 @@ export function faultsOf(text: string): string[] {
   return faults;
 }
 
-/** Says so if it is not installed. */
+/** Runs promtool, or notes that it is not installed. */
 export function promtool(t: Test, what: readonly [string, string, ...string[]], input = ''): void {
   const { error, status, stderr, stdout } = spawnSync('promtool', what, { input, encoding: 'utf8' });
   const name = `promtool ${what[0]} ${what[1]}`;
@@ -60,10 +60,10 @@ export const DEPLOY = join(packageRoot(), 'deploy');
 export const RULES = join(DEPLOY, 'prometheus/quorate.rules.yml');
 const DASHBOARD = join(DEPLOY, 'grafana/quorate.json');
 
-/** Metrics that the alerts, the dashboard and docs/metrics.md speak of and `text`, a page of /metrics, does not have. `ours`: which of them it must have. */
+/** Returns the metrics that the alerts, the dashboard or docs/metrics.md use but the /metrics page `text` lacks. `ours` selects those that it must have. */
 export function missingIn(text: string, ours: (name: string) => boolean): string[] {
   const spoken = [RULES, DASHBOARD, join(packageRoot(), 'docs/metrics.md'), join(packageRoot(), 'docs/runbook.md')].map((file) => readFileSync(file, 'utf8'));
-  // Recording rules have names of their own, with colons.
+  // Names with colons belong to recording rules.
   const names = spoken.join('\n').matchAll(/(?<![:\w])quorate_[a-z_]+(?![:\w])/g);
   const there = new Set([...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name));
   return [...new Set([...names].map(([name]) => name.replace(/_(bucket|sum|count)$/, '')))].filter((name) => ours(name) && !there.has(name));

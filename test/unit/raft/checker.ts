@@ -15,25 +15,25 @@ import {
 import type { Disk, Network, Server } from './network.js';
 
 const sign = (one: Entry): string => `${one.term}:${one.kind}:${Buffer.from(one.data).toString()}`;
-/** What a witness has of the state at an index that came with a snapshot. */
+/** A witness's placeholder for an entry that it received in a snapshot. */
 export const NOTHING = '';
-/** Do these agree, where one of the two may be a command as a witness holds it? */
+/** Whether two entries agree, given that either may be a witness's copy without data. */
 const agree = (a: string, b: string): boolean =>
   a === b || (a.includes(':omitted:') ? a === b.replace(/:command:.*$/s, ':omitted:') : b.includes(':omitted:') && agree(b, a));
 
-/** The properties of figure 3, and the promises this package adds, over the whole history of a network. */
+/** Checks the properties of figure 3, and this package's own guarantees, over the whole history of a network. */
 export class Checker {
   readonly #network: Network;
   readonly #on: boolean;
   readonly #leaders = new Map<number, ServerId>();
-  /** index/term: what it is and the term before it. */
+  /** For each "index/term": the term of the previous entry, and the content. */
   readonly #entries = new Map<string, readonly [number | undefined, string]>();
-  /** By index from 1 on: what is committed. */
+  /** The committed entries, starting at index 1. */
   readonly committed: string[] = [];
   readonly #led = new Map<ServerId, number>();
   readonly #readFloor = new Map<number, number>();
   readonly #voted = new Map<string, ServerId>();
-  /** What each server counted by before the step that is looked at. */
+  /** The configuration that each server used before the current step. */
   readonly #counted = new Map<ServerId, Configuration>();
   /** Committed configurations by index. */
   readonly configurations: ConfigurationAt[] = [];
@@ -49,10 +49,10 @@ export class Checker {
     );
   }
 
-  /** Every entry anybody ever held: same index and term, same command and same predecessor (log matching, by induction). */
+  /** Entries with the same index and term must have the same command and predecessor (log matching, by induction). */
   written(server: Server, order: WriteOrder): void {
     for (const one of order.entries) {
-      const before = one.index - 1 === server.belief.base.index ? server.belief.base.term : server.belief.at(one.index - 1)?.term;
+      const before = one.index - 1 === server.expectedDisk.base.index ? server.expectedDisk.base.term : server.expectedDisk.at(one.index - 1)?.term;
       const key = `${one.index}/${one.term}`;
       const known = this.#entries.get(key);
       const [after = before, what = sign(one)] = known === undefined ? [] : (known as [typeof before, string]);
@@ -63,7 +63,7 @@ export class Checker {
     }
   }
 
-  /** What leaves must be durable already. */
+  /** Whatever a message promises must already be durable. */
   sent(server: Server, message: Message): void {
     if (!this.#on) return;
     const { disk } = server;
@@ -86,11 +86,11 @@ export class Checker {
     if (message.type === 'appendRequest' && message.entries.some((one) => one.kind === 'command') && isWitness(server.raft.status().configuration, message.to))
       this.#fail(`server ${server.id} sends data to witness ${message.to}`);
     if (message.type === 'appendRequest' && this.#network.at(message.to).witness) this.#mayReachWitness(server, message.entries.at(-1)?.index ?? 0);
-    if (message.type === 'heartbeat' && lost.length === 0 && message.commit > this.#network.at(message.to).belief.last)
+    if (message.type === 'heartbeat' && lost.length === 0 && message.commit > this.#network.at(message.to).expectedDisk.last)
       this.#fail('a heartbeat names a commit index beyond what its receiver holds');
   }
 
-  /** What a witness is sent is committed, or durable on a full voter: else it could stand in everybody's way for good. */
+  /** An entry sent to a witness must be committed, or durable on a full voter. Otherwise the witness could block every election. */
   #mayReachWitness(server: Server, index: number): void {
     if (index <= server.raft.commit) return;
     const { voters, outgoing } = server.raft.status().configuration;
@@ -116,7 +116,7 @@ export class Checker {
     if (rejected === 'superseded') this.#fail(`a superseded proposal is applied: ${one.index}/${one.term}`);
   }
 
-  /** Voters change through joint configurations only: there are never two majorities of which neither knows the other. */
+  /** Voters change only through joint configurations, so there are never two disjoint majorities. */
   #configures(one: Entry): void {
     const newest = this.configurations[this.configurations.length - 1];
     if (newest !== undefined && newest.index >= one.index) return;
@@ -170,7 +170,8 @@ export class Checker {
     if (raft.isLeader && !isVoter(status.configuration, server.id))
       this.#fail(`server ${server.id} leads, and the newest configuration in its log leaves it out`);
     if (server.witness && status.role !== 'follower') this.#fail(`witness ${server.id} is ${status.role}`);
-    if (raft.isLeader && server.belief.configurations.filter((one) => one.index > raft.commit).length > 1) this.#fail('two configurations are not committed');
+    if (raft.isLeader && server.expectedDisk.configurations.filter((one) => one.index > raft.commit).length > 1)
+      this.#fail('two configurations are not committed');
     for (const peer of status.progress) {
       if (peer.match >= peer.next) this.#fail(`server ${server.id} has match ${peer.match} >= next ${peer.next} of ${peer.server}`);
       if (peer.inflightCount > this.#network.options.inflightCountMax) this.#fail('a window is over its bound');
@@ -190,17 +191,17 @@ export class Checker {
     if (this.#led.get(server.id) === term) return;
     this.#led.set(server.id, term);
     for (let index = 1; index <= this.committed.length; index += 1) {
-      if (index <= server.belief.base.index) continue;
-      const one = server.belief.at(index);
+      if (index <= server.expectedDisk.base.index) continue;
+      const one = server.expectedDisk.at(index);
       if (one === undefined || sign(one) !== this.committed[index - 1])
         this.#fail(`leader completeness: leader ${server.id} of term ${term} lacks committed ${index}`);
     }
   }
 
   #commits(server: Server, index: number): void {
-    const one = server.belief.at(index);
+    const one = server.expectedDisk.at(index);
     if (one === undefined) {
-      const below = server.belief.machine[index - 1];
+      const below = server.expectedDisk.machine[index - 1];
       if (below === undefined) this.#fail(`server ${server.id} commits ${index}, which it does not hold`);
       this.committed.push(below);
       return;

@@ -14,7 +14,7 @@ import {
 } from '../../../raft/index.js';
 import { entry } from './network.js';
 
-/** Bytes for disk and wire: what goes in comes out, and whatever comes in is either that or a DecodeError. */
+/** The codec for disk and network: values round-trip, and any other input gives a DecodeError. */
 
 const number = fc.oneof(fc.nat(300), fc.maxSafeNat(), fc.constantFrom(0, 1, 0xffffffff, 0x1_0000_0000, Number.MAX_SAFE_INTEGER));
 const server = fc.integer({ min: 1, max: 0x7fffffff });
@@ -61,7 +61,7 @@ const message = fc.oneof(
 const joined = (chunks: Uint8Array[]): Uint8Array => new Uint8Array(Buffer.concat(chunks));
 const RUNS = { numRuns: 1500, seed: 7 };
 
-t.test('a message comes back as it was', (t) => {
+t.test('messages round-trip', (t) => {
   fc.assert(
     fc.property(message, (one) => JSON.stringify(plain(decodeMessage(joined(encodeMessage(one))))) === JSON.stringify(plain(one))),
     RUNS,
@@ -70,7 +70,7 @@ t.test('a message comes back as it was', (t) => {
   t.end();
 });
 
-t.test('an entry and a configuration come back as they were', (t) => {
+t.test('entries and configurations round-trip', (t) => {
   fc.assert(
     fc.property(oneEntry, (one) => JSON.stringify(plain(decodeEntry(encodeEntry(one)))) === JSON.stringify(plain(one))),
     RUNS,
@@ -79,11 +79,11 @@ t.test('an entry and a configuration come back as they were', (t) => {
     fc.property(configuration, (one) => JSON.stringify(plain(decodeConfiguration(encodeConfiguration(one)))) === JSON.stringify(plain(one))),
     RUNS,
   );
-  t.pass('3000 of them');
+  t.pass('3000 values');
   t.end();
 });
 
-t.test('garbage, cut short, lengthened or with a flipped bit: a DecodeError with a code, or a message that encodes to the same bytes', (t) => {
+t.test('random, truncated, extended or bit-flipped input gives a DecodeError with a code, or a message that encodes to the same bytes', (t) => {
   const codes = new Set<string>();
   const check = (bytes: Uint8Array): boolean => {
     try {
@@ -127,7 +127,7 @@ t.test('garbage, cut short, lengthened or with a flipped bit: a DecodeError with
   t.end();
 });
 
-t.test('a count or a length that promises more than there is allocates nothing', (t) => {
+t.test('a count or length that exceeds the input allocates nothing', (t) => {
   const bytes = joined(
     encodeMessage({
       type: 'appendRequest',
@@ -148,7 +148,7 @@ t.test('a count or a length that promises more than there is allocates nothing',
   t.end();
 });
 
-t.test('large data leaves uncopied, small data is joined; decoded data is a view on the buffer that was given away', (t) => {
+t.test('large data is encoded without copying, small data is joined, and decoded data is a view of the input buffer', (t) => {
   const large = { ...entry(2, 1), data: new Uint8Array(5000) };
   const chunks = encodeMessage({
     type: 'appendRequest',

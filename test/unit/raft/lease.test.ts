@@ -3,14 +3,14 @@ import { Raft } from '../../../raft/index.js';
 import { Network, OPTIONS, sid } from './network.js';
 import { initOf, Solo, type SoloStart } from './solo.js';
 
-/** Lease reads (thesis 6.4.1): an option, and what makes it safe. */
+/** Optional lease reads (thesis 6.4.1), and the rules that make them safe. */
 
 const { electionTicks, heartbeatTicks } = OPTIONS;
 const LEASE = 7;
 const options = { leaseTicks: LEASE };
 let context = 0;
 
-/** Reads once. True: granted without a message to anybody. */
+/** Reads once. Returns true if the read was granted without sending a message. */
 function readsAlone(solo: Solo): boolean {
   solo.sent.length = 0;
   context += 1;
@@ -19,13 +19,13 @@ function readsAlone(solo: Solo): boolean {
   return granted && solo.sent.length === 0;
 }
 
-/** A leader of three that has its lease from a round sent in this very tick. */
+/** A leader of three servers, with a lease from a round sent in the current tick. */
 function leased(start: SoloStart = {}): Solo {
   const solo = new Solo({ ...start, options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   for (const peer of [2, 3]) solo.accept(peer, solo.raft.lastIndex);
   solo.tick(heartbeatTicks);
@@ -34,16 +34,16 @@ function leased(start: SoloStart = {}): Solo {
 }
 
 function answer(solo: Solo, peer: number): void {
-  const beat = solo.take('heartbeat', peer).pop();
-  if (beat === undefined) throw new Error(`no heartbeat has left for ${peer}`);
-  solo.hear(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: beat.round });
+  const heartbeat = solo.take('heartbeat', peer).pop();
+  if (heartbeat === undefined) throw new Error(`no heartbeat has left for ${peer}`);
+  solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: heartbeat.round });
 }
 
-t.test('off by default; bounds of the option', (t) => {
+t.test('leases are off by default, and the option is range-checked', (t) => {
   const solo = Solo.leading();
   solo.tick(heartbeatTicks);
   answer(solo, 2);
-  t.notOk(readsAlone(solo), 'a round of heartbeats is asked for');
+  t.notOk(readsAlone(solo), 'a read needs a round of heartbeats');
   for (const [value, fits] of [
     [0, true],
     [electionTicks - 2, true],
@@ -58,40 +58,40 @@ t.test('off by default; bounds of the option', (t) => {
   t.end();
 });
 
-t.test('a leader whose heartbeats a quorum has answered grants reads alone, for leaseTicks from when they were SENT', (t) => {
+t.test('once a quorum answers its heartbeats, a leader grants reads locally for leaseTicks from when they were sent', (t) => {
   const solo = leased();
   t.ok(readsAlone(solo));
   t.equal(solo.reads.at(-1)?.index, solo.raft.commit);
   solo.tick(LEASE - 1);
-  t.ok(readsAlone(solo), 'to the last tick of it');
+  t.ok(readsAlone(solo), 'up to the last tick of the lease');
   solo.tick();
-  t.notOk(readsAlone(solo), 'then it asks');
+  t.notOk(readsAlone(solo), 'then it needs a round');
   t.end();
 });
 
-t.test('a late answer proves no more than that it was heard when it was sent', (t) => {
+t.test('a late answer extends the lease only from when its heartbeat was sent', (t) => {
   const solo = leased();
   const [early] = solo.take('heartbeat', 3);
   solo.tick(heartbeatTicks);
-  const [beat] = solo.take('heartbeat', 3);
-  t.ok(beat !== undefined || early !== undefined);
+  const [heartbeat] = solo.take('heartbeat', 3);
+  t.ok(heartbeat !== undefined || early !== undefined);
   solo.tick(LEASE - 1);
   solo.sent.length = 0;
-  t.notOk(readsAlone(solo), 'the lease of the first answer is over');
+  t.notOk(readsAlone(solo), 'the lease from the first answer has expired');
   // A round from LEASE - 1 ticks ago.
-  solo.hear(3, { type: 'heartbeatResponse', term: solo.raft.term, round: beat?.round ?? 0 });
+  solo.receive(3, { type: 'heartbeatResponse', term: solo.raft.term, round: heartbeat?.round ?? 0 });
   t.ok(readsAlone(solo));
   solo.tick();
-  t.notOk(readsAlone(solo), 'counted from the answer it would last on');
+  t.notOk(readsAlone(solo), 'the lease does not count from the arrival of the answer');
   t.end();
 });
 
-t.test('no lease before the first commit of the term (trap A44)', (t) => {
+t.test('there is no lease before the first commit of the term (trap A44)', (t) => {
   const solo = new Solo({ options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   solo.tick(heartbeatTicks);
   answer(solo, 2);
@@ -100,52 +100,52 @@ t.test('no lease before the first commit of the term (trap A44)', (t) => {
   t.equal(solo.reads.length, 0, 'it waits');
   solo.accept(2, solo.raft.lastIndex);
   solo.drain();
-  t.ok(solo.reads.at(-1)?.granted, 'and is served by the lease then');
+  t.ok(solo.reads.at(-1)?.granted, 'and is then served by the lease');
   t.end();
 });
 
-t.test('one answer of five is no quorum, two are', (t) => {
+t.test('a lease among five servers needs two answers, not one', (t) => {
   const solo = new Solo({ count: 5, options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.hear(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   for (const peer of [2, 3]) solo.accept(peer, solo.raft.lastIndex);
   solo.tick(heartbeatTicks);
-  const beats = solo.take('heartbeat');
+  const heartbeats = solo.take('heartbeat');
   for (const [peer, holds] of [
     [2, false],
     [3, true],
   ] as const) {
-    const round = beats.filter((beat) => beat.to === peer).pop()?.round ?? 0;
-    solo.hear(peer, { type: 'heartbeatResponse', term: solo.raft.term, round });
+    const round = heartbeats.filter((heartbeat) => heartbeat.to === peer).pop()?.round ?? 0;
+    solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round });
     t.equal(readsAlone(solo), holds);
   }
   t.end();
 });
 
-t.test('void after a stall: how long it was, ticks do not tell (trap A46)', (t) => {
+t.test('a stall voids the lease, because ticks do not measure its length (trap A46)', (t) => {
   const solo = leased();
   t.ok(readsAlone(solo));
   solo.step({ type: 'tick', stalled: true });
   t.notOk(readsAlone(solo));
   solo.tick(heartbeatTicks);
   answer(solo, 2);
-  t.ok(readsAlone(solo), 'until a quorum has answered what was sent since');
+  t.ok(readsAlone(solo), 'until a quorum answers a later round');
   const other = leased();
-  const [beat] = other.take('heartbeat', 3);
+  const [heartbeat] = other.take('heartbeat', 3);
   other.step({ type: 'tick', stalled: true });
-  other.hear(3, { type: 'heartbeatResponse', term: other.raft.term, round: beat?.round ?? 0 });
+  other.receive(3, { type: 'heartbeatResponse', term: other.raft.term, round: heartbeat?.round ?? 0 });
   t.notOk(readsAlone(other), 'an answer to a round from before the stall does not count');
   t.end();
 });
 
-t.test('void while leadership is handed over, and for the rest of the term once TimeoutNow has left (trap A47)', (t) => {
+t.test('a transfer voids the lease, for the rest of the term once TimeoutNow is sent (trap A47)', (t) => {
   const waiting = leased();
   waiting.step({ type: 'propose', commands: [new Uint8Array(1)] });
   waiting.step({ type: 'transferLeadership', to: sid(2) });
-  t.equal(waiting.take('timeoutNow').length, 0, 'it is not up to date yet');
+  t.equal(waiting.take('timeoutNow').length, 0, 'the successor is not up to date yet');
   t.notOk(readsAlone(waiting));
 
   const told = leased();
@@ -154,30 +154,30 @@ t.test('void while leadership is handed over, and for the rest of the term once 
   t.notOk(readsAlone(told));
   for (let at = 0; at < electionTicks; at += 1) {
     told.tick();
-    const beat = told.take('heartbeat', 3).pop();
-    if (beat !== undefined) told.hear(3, { type: 'heartbeatResponse', term: told.raft.term, round: beat.round });
+    const heartbeat = told.take('heartbeat', 3).pop();
+    if (heartbeat !== undefined) told.receive(3, { type: 'heartbeatResponse', term: told.raft.term, round: heartbeat.round });
   }
   t.equal(told.raft.transferringTo, 0, 'the transfer has ended');
   t.ok(told.raft.isLeader);
-  t.notOk(readsAlone(told), 'but the word may still arrive, and pass the promise of every follower');
+  t.notOk(readsAlone(told), "but TimeoutNow may still arrive, and override the followers' promises");
   t.end();
 });
 
-t.test('the promise of a follower: no vote and no pre-vote within an election timeout of having heard a leader', (t) => {
+t.test('a follower grants no vote or pre-vote within an election timeout of hearing from a leader', (t) => {
   const solo = new Solo({ id: 3, log: [1], eager: true, options });
   solo.tick(electionTicks);
-  solo.beat(1, 1);
+  solo.heartbeat(1, 1);
   solo.sent.length = 0;
-  // A stray answer from a later term: it forgets its leader, but not what it has promised.
-  solo.hear(2, { type: 'preVoteResponse', term: 5, granted: false });
+  // A stray answer from a later term makes it forget its leader, but not its promise.
+  solo.receive(2, { type: 'preVoteResponse', term: 5, granted: false });
   t.equal(solo.raft.term, 5);
   t.equal(solo.raft.leader, 0);
   solo.askPreVote(2, 6, 1, 1);
   t.notOk(solo.take('preVoteResponse')[0]?.granted);
   solo.askVote(2, 5, 1, 1);
-  t.notOk(solo.take('voteResponse')[0]?.granted, 'in this term');
+  t.notOk(solo.take('voteResponse')[0]?.granted, 'no vote in this term');
   solo.askVote(2, 6, 1, 1);
-  t.equal(solo.raft.term, 5, 'a later one is not even taken');
+  t.equal(solo.raft.term, 5, 'it does not adopt a later term');
   t.equal(solo.step({ type: 'campaign' }).code, 'ignored', 'nor does it campaign itself');
   solo.tick(electionTicks - 1);
   solo.sent.length = 0;
@@ -185,11 +185,11 @@ t.test('the promise of a follower: no vote and no pre-vote within an election ti
   t.equal(solo.take('voteResponse').length, 0);
   solo.tick();
   solo.askVote(2, 6, 1, 1);
-  t.ok(solo.take('voteResponse')[0]?.granted, 'then it is free');
+  t.ok(solo.take('voteResponse')[0]?.granted, 'after the timeout it votes');
   t.end();
 });
 
-t.test('a restart forgets whom it has heard, so it counts as having heard a leader; a transfer passes all promises', (t) => {
+t.test('a restarted server acts as if it had just heard from a leader, and a transfer overrides that', (t) => {
   const solo = new Solo({ id: 3, log: [1], eager: true, options });
   solo.askVote(2, 2, 1, 1);
   t.equal(solo.take('voteResponse').length, 0);
@@ -204,10 +204,10 @@ t.test('a restart forgets whom it has heard, so it counts as having heard a lead
 });
 
 /**
- * Everybody's ticks come together, or not at all for one that stands still; messages, writes, crashes and transfers at random. A read that is granted
- * names at least what was committed anywhere when it began (the checker of the network looks).
+ * All servers tick together, except those that are stalled. Messages, writes, crashes and transfers are random. The network's checker verifies that a granted
+ * read covers everything committed before it began.
  */
-t.test('no read by lease is older than what was committed before it, whatever happens but clocks', (t) => {
+t.test('lease reads are never stale, under any fault except clock drift', (t) => {
   let alone = 0;
   let asked = 0;
   let moved = 0;
@@ -222,7 +222,7 @@ t.test('no read by lease is older than what was committed before it, whatever ha
       const server = net.at(id);
       const at = random.chance(70) ? 0 : random.below(Math.max(1, net.wire.length));
       if (dice < 60) {
-        // One that stands still does nothing at all: what came meanwhile is looked at when its time has been told.
+        // A stalled server does nothing. It handles queued messages only after it has been told of the stall.
         if (net.wire[at] !== undefined && !still.has(net.wire[at].to)) net.deliver(at, random.chance(3));
       } else if (dice < 68) {
         for (const one of net.servers) {
@@ -256,7 +256,7 @@ t.test('no read by lease is older than what was committed before it, whatever ha
       leader = now;
     }
   }
-  t.ok(alone > 200, `${alone} of ${asked} reads were granted without asking`);
+  t.ok(alone > 200, `${alone} of ${asked} reads were granted locally`);
   t.ok(moved > 50, `leadership moved ${moved} times`);
   t.end();
 });

@@ -6,9 +6,9 @@ import { change, ids, of, target } from './membership-kit.js';
 import { entry, OPTIONS, text } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Whatever arrives as a message is answered by a code. What is malformed changes nothing. */
+/** Every incoming message gets an outcome code, and a malformed one changes nothing. */
 
-/** One of each type, as another member could send it to server 1. */
+/** A valid message of each type, from another member to server 1. */
 const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } = {
   preVoteRequest: { lastIndex: 1, lastTerm: 1 },
   preVoteResponse: { granted: true },
@@ -44,13 +44,13 @@ const picture = ({ raft }: Solo): string => numbersOf(raft).join();
 /** No field of a message may hold any of these. */
 const JUNK = [undefined, null, Number.NaN, Number.POSITIVE_INFINITY, -1, 1.5, 2 ** 53, '1', 1n, {}, [undefined], new Array(1e9), Symbol('one')];
 
-/** Every way to spoil one place within a value: each field, each field of its fields, each element of its lists. */
+/** Every way to corrupt one part of a value: each field, nested field and list element. */
 function* spoilt(value: unknown, junk: unknown): Generator<unknown> {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return;
   for (const key of Object.keys(value)) {
     const copy = (): Record<string, unknown> => (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
     const inner = (value as Record<string, unknown>)[key];
-    // Some places may hold it.
+    // This value is valid in some fields.
     const fits = (junk === null && (key === 'outgoing' || key === 'next')) || (junk === '1' && key === 'book');
     if (!fits) yield Object.assign(copy(), { [key]: junk });
     if (junk === undefined && !Array.isArray(value)) {
@@ -80,14 +80,14 @@ for (const type of MESSAGE_TYPES) {
             throw new Error(`taken: ${String(junk)} in ${Object.entries(message as object).map(([name, value]) => `${name} ${typeof value}`)}`);
         }
       }
-      t.not(solo.step({ type: 'message', message: sample(type) as unknown as Message }).code, 'halted', 'and the core goes on');
+      t.not(solo.step({ type: 'message', message: sample(type) as unknown as Message }).code, 'halted', 'the core keeps running');
     }
     t.ok(count > 150, `${count} messages`);
     t.end();
   });
 }
 
-t.test('any value at all in place of a message, or of one of its fields, gives a code', (t) => {
+t.test('any value in place of a message or one of its fields gives an outcome code', (t) => {
   const anything = fc.anything({ withBigInt: true, withNullPrototype: true, withSparseArray: true, withTypedArray: true });
   const solos = ROLES.map((make) => make());
   fc.assert(
@@ -108,7 +108,7 @@ t.test('any value at all in place of a message, or of one of its fields, gives a
   t.end();
 });
 
-t.test('well-formed messages that contradict each other give codes too, and the core goes on', (t) => {
+t.test('well-formed but contradictory messages give outcome codes, and the core keeps running', (t) => {
   const small = fc.integer({ min: 0, max: 4 });
   const configuration = fc.constantFrom(of(1, 2, 3), of(2, 3), { ...of(1, 2), learners: ids(3) }, of());
   const entries = fc
@@ -161,7 +161,7 @@ t.test('well-formed messages that contradict each other give codes too, and the 
   t.end();
 });
 
-t.test('a core does not start without all of its options, or with nonsense in them', (t) => {
+t.test('the core refuses missing or invalid options', (t) => {
   const start = (options: unknown) => () => new Raft(initOf({}), options as RaftOptions);
   t.throws(start(undefined), { name: 'RangeError', message: /option electionTicks is missing/ });
   t.throws(start({ electionTicks: 10 }), { name: 'RangeError', message: /option heartbeatTicks is missing/ });
@@ -175,7 +175,7 @@ t.test('a core does not start without all of its options, or with nonsense in th
   t.end();
 });
 
-t.test('a core does not start from a state that is incomplete, and says which part', (t) => {
+t.test('the core refuses an incomplete initial state, and names the missing part', (t) => {
   const start = (init: unknown) => () => new Raft(init as RaftInit, OPTIONS);
   for (const init of [undefined, null, 7, 'one', []]) t.throws(start(init), { name: 'RangeError' });
   const whole = initOf({ log: [1, 1] });
@@ -192,7 +192,7 @@ t.test('a core does not start from a state that is incomplete, and says which pa
   t.end();
 });
 
-t.test('a membership change that is malformed is refused', (t) => {
+t.test('a malformed membership change is refused', (t) => {
   const solo = Solo.leading({ eager: true });
   t.match(solo.step({ type: 'changeMembership', target: undefined as never }), { code: 'refused', reason: 'badTarget' });
   for (const junk of JUNK) {

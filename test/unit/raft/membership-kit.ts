@@ -19,11 +19,11 @@ export const configurationEntry = (index: number, term: number, configuration: C
 });
 export const target = (...servers: number[]) => ({ voters: ids(...servers), learners: [], witnesses: [] });
 export const appendEntries = (solo: Solo, from: number, term: number, prevIndex: number, prevTerm: number, entries: Entry[], commit = 0) =>
-  solo.hear(from, { type: 'appendRequest', term, prevIndex, prevTerm, commit, entries });
+  solo.receive(from, { type: 'appendRequest', term, prevIndex, prevTerm, commit, entries });
 export const change = (solo: Solo, ...servers: number[]) => solo.step({ type: 'changeMembership', target: target(...servers) });
 export const voteOf = (server: number): SoloStart => ({ id: server, eager: true });
 
-/** 1 leads 1, 2, 3 in term 1 with its noop committed; 4 is a learner that holds everything. */
+/** Server 1 leads 1, 2, 3 in term 1, with its noop committed. Server 4 is a learner that has caught up. */
 export function withLearner(t: Test): Solo {
   const solo = Solo.leading({ eager: true });
   t.match(solo.step({ type: 'changeMembership', target: { voters: ids(1, 2, 3), learners: ids(4), witnesses: [] } }), { code: 'proposed', first: 2 });

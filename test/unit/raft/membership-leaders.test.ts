@@ -4,9 +4,9 @@ import { appendEntries, change, configurationEntry, ids, joint, of, T, withLearn
 import { ix, Network, sid, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Changes of the membership while leaders come and go: paper section 6, thesis chapter 4, and the traps A21, A34 to A43, A49 (docs/raft-traps.md). */
+/** Membership changes across changes of leader: paper section 6, thesis chapter 4, and traps A21, A34 to A43 and A49 (docs/raft-traps.md). */
 
-t.test('A34 two leaders with competing changes: at most one of them is ever committed', (t) => {
+t.test("A34 at most one of two leaders' competing changes is committed", (t) => {
   // Leader 1 has appended its change and is cut off; leader 2 knows nothing of it, and makes another one.
   const net = new Network({ count: 5, configuration: { ...voters(4), voters: ids(1, 2, 3, 4) }, lazyDisk: false });
   const first = net.elect();
@@ -24,12 +24,12 @@ t.test('A34 two leaders with competing changes: at most one of them is ever comm
   t.match(net.checker.configurations.at(-1)?.configuration, of(...others));
   t.notOk(
     net.checker.configurations.some((one) => one.configuration.learners.includes(sid(5))),
-    'the cut off change was never committed',
+    "the isolated leader's change was never committed",
   );
   t.end();
 });
 
-t.test('A36 after a partition in the middle of a change, whichever side it was on, the healed cluster leads and ends it', (t) => {
+t.test('A36 after any partition during a change, the healed cluster elects a leader and settles the change', (t) => {
   for (const cutOff of [1, 2, 3, 4]) {
     const net = new Network({ count: 4, configuration: { ...voters(3), learners: ids(4) }, seed: cutOff });
     const leader = net.elect();
@@ -40,7 +40,7 @@ t.test('A36 after a partition in the middle of a change, whichever side it was o
     net.heal();
     net.tick(2 * T);
     const now = net.changed();
-    // Cut off with its leader, the change is lost: nobody else has heard of it.
+    // If the leader is cut off, the change is lost, because no other server has it.
     const { voters: left, learners } = now.raft.status().configuration;
     t.same([...left, ...learners], cutOff === leader.id ? [1, 2, 3, 4] : [1, 2, 4], `cut off: ${cutOff}`);
     t.equal(net.propose(now.id, 'alive').code, 'proposed');
@@ -50,13 +50,13 @@ t.test('A36 after a partition in the middle of a change, whichever side it was o
   t.end();
 });
 
-t.test('A37 a new leader leaves the joint state that the old one left behind', (t) => {
+t.test('A37 a new leader completes the joint change that the old leader began', (t) => {
   for (const committed of [false, true]) {
     const solo = new Solo({ id: 2, eager: true, log: [1] });
     appendEntries(solo, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [2, 3, 4]))], committed ? 2 : 0);
     solo.tick(3 * T);
-    for (const peer of [3, 4]) solo.hear(peer, { type: 'preVoteResponse', term: 1, granted: true });
-    for (const peer of [3, 4]) solo.hear(peer, { type: 'voteResponse', term: 2, granted: true });
+    for (const peer of [3, 4]) solo.receive(peer, { type: 'preVoteResponse', term: 1, granted: true });
+    for (const peer of [3, 4]) solo.receive(peer, { type: 'voteResponse', term: 2, granted: true });
     t.match(solo.raft.status(), { role: 'leader', lastIndex: 3, configuration: { outgoing: [1, 2, 3] } });
     solo.accept(3, 3);
     t.match(solo.raft.status(), { commit: 3, lastIndex: 4, configuration: of(2, 3, 4), configurationIndex: 4 });
@@ -64,7 +64,7 @@ t.test('A37 a new leader leaves the joint state that the old one left behind', (
   t.end();
 });
 
-t.test('A37 what waits for its new voters goes on under the next leader, and can be taken back', (t) => {
+t.test('A37 a change that waits for new voters continues under the next leader, and can be withdrawn', (t) => {
   const net = new Network({ count: 5, configuration: voters(3) });
   const first = net.elect();
   net.crash(4);
@@ -83,25 +83,25 @@ t.test('A37 what waits for its new voters goes on under the next leader, and can
   const third = net.elect();
   t.equal(net.change(third.id, [1, 2, 3, 4, 5]).code, 'proposed');
   net.tick(T);
-  t.equal(net.change(third.id, [1, 2, 3, 4]).code, 'proposed', 'another change takes the waiting one back');
+  t.equal(net.change(third.id, [1, 2, 3, 4]).code, 'proposed', 'another change replaces the waiting one');
   net.restart(5);
   net.tick(4 * T);
   t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
   t.end();
 });
 
-t.test('6 a new leader sends to those whom the uncommitted configuration leaves out, until they know that they are out', (t) => {
+t.test('6 a new leader replicates to servers that the uncommitted configuration removes, until they know of their removal', (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1] });
   appendEntries(solo, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [2, 4])), configurationEntry(3, 1, of(2, 4))], 2);
   solo.tick(3 * T);
-  solo.hear(4, { type: 'preVoteResponse', term: 1, granted: true });
-  solo.hear(4, { type: 'voteResponse', term: 2, granted: true });
+  solo.receive(4, { type: 'preVoteResponse', term: 1, granted: true });
+  solo.receive(4, { type: 'voteResponse', term: 2, granted: true });
   const peers = () => solo.raft.status().progress.map((peer) => peer.server);
   t.same(peers(), [1, 3, 4]);
   solo.accept(4, 4);
   solo.accept(3, 3);
   solo.tick();
-  t.same(peers(), [1, 4], 'server 3 knows that it is out');
+  t.same(peers(), [1, 4], 'server 3 knows that it was removed');
   for (let left = T; left > 0; left -= 1) {
     solo.tick();
     solo.accept(4, 4);
@@ -110,22 +110,22 @@ t.test('6 a new leader sends to those whom the uncommitted configuration leaves 
   t.end();
 });
 
-t.test('A38 the joint state is not left before its entry is committed by both, by a recovered leader neither', (t) => {
+t.test('A38 no leader, even a restarted one, leaves the joint state before both majorities have committed its entry', (t) => {
   const init = initOf({ id: 2, log: [1] });
   const entries = [...init.tail, configurationEntry(2, 1, joint([1, 2, 3], [2, 4, 5]))];
   const solo = Solo.from({ ...init, lastIndex: ix(2), tail: entries }, true);
   t.match(solo.raft.status(), { configurationIndex: 2, configuration: { outgoing: [1, 2, 3] } }, 'a restart finds it in the log');
   solo.tick(3 * T);
-  for (const peer of [1, 3, 4]) solo.hear(peer, { type: 'preVoteResponse', term: 1, granted: true });
-  for (const peer of [1, 3]) solo.hear(peer, { type: 'voteResponse', term: 2, granted: true });
+  for (const peer of [1, 3, 4]) solo.receive(peer, { type: 'preVoteResponse', term: 1, granted: true });
+  for (const peer of [1, 3]) solo.receive(peer, { type: 'voteResponse', term: 2, granted: true });
   t.equal(solo.role, 'candidate', 'no majority of 2, 4, 5 yet');
-  solo.hear(4, { type: 'voteResponse', term: 2, granted: true });
+  solo.receive(4, { type: 'voteResponse', term: 2, granted: true });
   solo.accept(1, 3);
   solo.accept(3, 3);
   t.match(solo.raft.status(), { role: 'leader', commit: 0, lastIndex: 3, configuration: { outgoing: [1, 2, 3] } });
   solo.accept(5, 3);
   t.match(solo.raft.status(), { commit: 3, lastIndex: 4, configuration: of(2, 4, 5) });
-  // Nor by time alone, on the leader that has just appended it.
+  // Nor does the leader that appended it leave the joint state just because time passes.
   const leader = withLearner(t);
   change(leader, 1, 2, 4);
   leader.tick();
@@ -133,10 +133,10 @@ t.test('A38 the joint state is not left before its entry is committed by both, b
   t.end();
 });
 
-t.test('A40 who asks for a vote gets an answer, whatever the configuration here says: it may be behind', (t) => {
+t.test('A40 a vote request is answered whatever the local configuration says, because that may be stale', (t) => {
   const learner = new Solo({ id: 4, eager: true, configuration: { ...of(1, 2, 3), learners: ids(4) } });
   learner.askVote(2, 5, 0, 0);
-  t.match(learner.take('voteResponse'), [{ granted: true, term: 5 }], 'a learner here, a voter where the candidate is');
+  t.match(learner.take('voteResponse'), [{ granted: true, term: 5 }], "a learner in its own configuration, but a voter in the candidate's");
   const empty = new Solo({ id: 5, eager: true, configuration: UNKNOWN_CLUSTER });
   empty.askPreVote(2, 5, 0, 0);
   t.match(empty.take('preVoteResponse'), [{ granted: true }]);
@@ -144,8 +144,8 @@ t.test('A40 who asks for a vote gets an answer, whatever the configuration here 
   t.match(empty.take('voteResponse'), [{ granted: true, term: 5 }]);
   const voter = new Solo({ id: 1, eager: true });
   voter.askVote(9, 5, 0, 0);
-  t.match(voter.take('voteResponse'), [{ granted: true, term: 5 }], 'a candidate nobody here has heard of');
-  // The whole story: 4 is a voter by an entry it does not have; 1 is gone; 2 needs it.
+  t.match(voter.take('voteResponse'), [{ granted: true, term: 5 }], 'an unknown candidate');
+  // End to end: an entry that 4 lacks makes it a voter, 1 is down, and 2 needs the vote of 4.
   const net = new Network({ count: 4, configuration: { ...voters(3), learners: ids(4) } });
   const leader = net.elect();
   net.tick(T);
@@ -162,7 +162,7 @@ t.test('A40 who asks for a vote gets an answer, whatever the configuration here 
   t.end();
 });
 
-t.test('A21 a removed server disturbs nobody: it wins nothing, and its term moves no leader', (t) => {
+t.test('A21 a removed server wins no election, and its term deposes no leader', (t) => {
   const net = new Network({ count: 4 });
   const first = net.elect();
   const removed = first.id === 4 ? 3 : 4;
@@ -192,7 +192,7 @@ t.test('A21 a removed server disturbs nobody: it wins nothing, and its term move
   const solo = withLearner(t);
   for (const type of ['appendResponse', 'heartbeatResponse', 'voteResponse', 'preVoteResponse', 'readIndexResponse'] as const) {
     t.equal(
-      solo.hear(9, { type, term: 50, granted: false, accepted: false, matchIndex: 0, refusedIndex: 0, hintIndex: 0, hintTerm: 0, round: 0 }).code,
+      solo.receive(9, { type, term: 50, granted: false, accepted: false, matchIndex: 0, refusedIndex: 0, hintIndex: 0, hintTerm: 0, round: 0 }).code,
       'ignored',
     );
   }
@@ -200,12 +200,12 @@ t.test('A21 a removed server disturbs nobody: it wins nothing, and its term move
   solo.askPreVote(9, 60, 99, 59);
   t.match(solo.raft.status(), { role: 'leader', term: 1 });
   t.match(solo.take('preVoteResponse'), [{ granted: false }]);
-  solo.beat(9, 60);
-  t.equal(solo.role, 'follower', 'but who leads a newer term is believed: it may come from a configuration that is not here yet');
+  solo.heartbeat(9, 60);
+  t.equal(solo.role, 'follower', 'but a leader of a newer term is accepted, because it may belong to a newer configuration');
   t.end();
 });
 
-t.test('A21 a removed server with the old configuration finds no majority there either, though nobody leads', (t) => {
+t.test('A21 a removed server with the old configuration gets no majority, even when there is no leader', (t) => {
   const net = new Network({ count: 5 });
   const leader = net.elect();
   const [removed, ...rest] = [1, 2, 3, 4, 5].filter((server) => server !== leader.id) as [number, ...number[]];
@@ -220,7 +220,7 @@ t.test('A21 a removed server with the old configuration finds no majority there 
   t.end();
 });
 
-t.test('A43 from two servers to one: whichever goes, and wherever it stops, what is left works as soon as the step under way is done', (t) => {
+t.test('A43 shrinking from two servers to one works once the current step completes, whichever server leaves and wherever it stops', (t) => {
   for (const stays of [1, 2]) {
     const net = new Network({ count: 2, seed: 5 });
     const leader = net.elect();
@@ -232,7 +232,7 @@ t.test('A43 from two servers to one: whichever goes, and wherever it stops, what
     net.settle();
     t.equal(now.raft.commit, now.raft.lastIndex);
   }
-  // The leader removes itself, and dies before the other one has taken over: both count until then, so the other one waits...
+  // The leader removes itself, and dies before the other server takes over. Both still count, so the other waits.
   const net = new Network({ count: 2, seed: 5 });
   const leader = net.elect();
   const other = 3 - leader.id;
@@ -242,13 +242,13 @@ t.test('A43 from two servers to one: whichever goes, and wherever it stops, what
   net.crash(leader.id);
   net.tick(10 * T);
   t.equal(net.leader(), null);
-  // ... and goes on as soon as it is back.
+  // The change continues as soon as the old leader returns.
   net.restart(leader.id);
   t.equal(net.changed().id, other);
   t.end();
 });
 
-t.test('thesis 4.2.2: a server whose log ends with a configuration that leaves it out is never needed as a leader, and does not campaign', (t) => {
+t.test('thesis 4.2.2: a server that its latest configuration excludes is never needed as a leader, and does not campaign', (t) => {
   const entries = [configurationEntry(1, 1, joint([1], [2])), configurationEntry(2, 1, of(2))];
   for (const commit of [1, 2]) {
     const init = { ...initOf({ id: 1, term: 1, configuration: of(1) }), lastIndex: ix(2), lastTerm: tm(1), tail: entries };
@@ -261,7 +261,7 @@ t.test('thesis 4.2.2: a server whose log ends with a configuration that leaves i
   t.end();
 });
 
-t.test('A49 a transfer to one that leaves ends; a transfer holds back the next step of a change, and the next leader makes it', (t) => {
+t.test('A49 a transfer to a leaving server is refused; a transfer delays the next step of a change, and the next leader takes it', (t) => {
   const solo = withLearner(t);
   change(solo, 1, 2, 4);
   t.equal(solo.step({ type: 'transferLeadership', to: sid(3) }).code, 'refused', 'it is about to leave');
@@ -275,6 +275,6 @@ t.test('A49 a transfer to one that leaves ends; a transfer holds back the next s
     solo.accept(2, 3);
     solo.accept(4, 3);
   }
-  t.match(solo.raft.status(), { lastIndex: 4, configuration: of(1, 2, 4) }, 'nobody took over: it goes on itself');
+  t.match(solo.raft.status(), { lastIndex: 4, configuration: of(1, 2, 4) }, 'no server took over, so the leader continues the change');
   t.end();
 });

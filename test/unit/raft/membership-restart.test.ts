@@ -13,9 +13,9 @@ import { appendEntries, change, configurationEntry, ids, joint, of, T, withLearn
 import { entry, ix, Network, OPTIONS, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Configurations out of a log that was cut, after a restart, in a snapshot, and as bytes: paper sections 6 and 7, trap A42. */
+/** Configurations after truncation, after a restart, in snapshots, and encoded: paper sections 6 and 7, trap A42. */
 
-t.test('6 a log that is cut brings the configuration before back, on a leader that was one and on a follower (R6)', (t) => {
+t.test('6 truncating the log restores the previous configuration, on a former leader and on a follower (R6)', (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1] });
   appendEntries(solo, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4])), configurationEntry(3, 1, of(1, 2, 4)), entry(4, 1)]);
   t.same(solo.raft.status().configuration, of(1, 2, 4));
@@ -32,7 +32,7 @@ t.test('6 a log that is cut brings the configuration before back, on a leader th
   t.end();
 });
 
-t.test('6 a restart finds the configuration in its log, also before the tail that it is given; without it, it refuses', (t) => {
+t.test('6 a restart recovers the configuration from the log, even from before the loaded tail, and is refused without it', (t) => {
   const configurations = [
     { index: ix(2), configuration: joint([1, 2, 3], [1, 2, 4]) },
     { index: ix(3), configuration: of(1, 2, 4) },
@@ -52,7 +52,7 @@ t.test('6 a restart finds the configuration in its log, also before the tail tha
     );
     if (count < 5) t.throws(() => new Raft({ ...bare, tail: tail.slice(-count) }, OPTIONS), { name: 'RangeError', message: /configurations are needed/ });
   }
-  t.match(new Raft({ ...bare, tail }, OPTIONS).status(), { configurationIndex: 3 }, 'a whole tail says it itself');
+  t.match(new Raft({ ...bare, tail }, OPTIONS).status(), { configurationIndex: 3 }, 'a complete tail is enough');
   const fault = (broken: Partial<typeof whole>) => () => new Raft({ ...whole, tail, ...broken }, OPTIONS);
   t.throws(fault({ configurations: [{ index: ix(9), configuration: of(1) }] }), { name: 'RangeError', message: /out of place/ });
   t.throws(fault({ configurations: [{ index: ix(2), configuration: of() }] }), { name: 'RangeError', message: /at least one voter/ });
@@ -60,7 +60,7 @@ t.test('6 a restart finds the configuration in its log, also before the tail tha
   t.end();
 });
 
-t.test('A42 a snapshot carries the configuration at its index, and no other one', (t) => {
+t.test('A42 a snapshot carries exactly the configuration at its index', (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1] });
   appendEntries(solo, 1, 1, 1, 1, [entry(2, 1), configurationEntry(3, 1, joint([1, 2, 3], [1, 2, 4])), entry(4, 1)], 4);
   t.equal(solo.raft.status().applied, 4);
@@ -74,18 +74,18 @@ t.test('A42 a snapshot carries the configuration at its index, and no other one'
   t.equal(solo.raft.configurationAt(ix(2)), null);
 
   const behind = new Solo({ id: 2, eager: true, log: [1] });
-  t.equal(behind.hear(1, { type: 'installSnapshot', term: 1, snapshot: meta(5, of(1, 2, 4)) }).code, 'ok');
+  t.equal(behind.receive(1, { type: 'installSnapshot', term: 1, snapshot: meta(5, of(1, 2, 4)) }).code, 'ok');
   t.match(behind.raft.status(), { configuration: of(1, 2, 4), configurationIndex: 5 });
-  // A log that agrees with the snapshot keeps what follows, its configurations too; a snapshot that says otherwise is not taken.
+  // A log that matches the snapshot keeps its later entries and configurations. A snapshot that contradicts it is refused.
   const kept = new Solo({ id: 2, eager: true, log: [1] });
   appendEntries(kept, 1, 1, 1, 1, [entry(2, 1), configurationEntry(3, 1, joint([1, 2, 3], [1, 2, 4]))]);
-  t.equal(kept.hear(1, { type: 'installSnapshot', term: 1, snapshot: meta(2, of(7)) }).code, 'ignored');
-  t.equal(kept.hear(1, { type: 'installSnapshot', term: 1, snapshot: meta(2, of(1, 2, 3)) }).code, 'ok');
+  t.equal(kept.receive(1, { type: 'installSnapshot', term: 1, snapshot: meta(2, of(7)) }).code, 'ignored');
+  t.equal(kept.receive(1, { type: 'installSnapshot', term: 1, snapshot: meta(2, of(1, 2, 3)) }).code, 'ok');
   t.match(kept.raft.status(), { lastIndex: 3, configurationIndex: 3 });
   t.end();
 });
 
-t.test('A42 a server that comes in by a snapshot and one that reads the log agree on who belongs to the cluster', (t) => {
+t.test('A42 servers that catch up by snapshot and by log agree on the membership', (t) => {
   const net = new Network({ count: 5, configuration: voters(3) });
   const leader = net.elect();
   net.propose(leader.id, 'a', 'b', 'c');
@@ -99,7 +99,7 @@ t.test('A42 a server that comes in by a snapshot and one that reads the log agre
   t.equal(net.change(leader.id, [1, 2, 3, 4, 5]).code, 'proposed');
   t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4, 5));
   net.tick(T);
-  t.ok(net.at(5).disk.base.index > 0, 'the fifth came by a snapshot');
+  t.ok(net.at(5).disk.base.index > 0, 'server 5 caught up by snapshot');
   t.same(net.at(5).machine, leader.machine);
   for (const server of net.servers) t.same(server.raft.status().configuration, of(1, 2, 3, 4, 5));
   net.crash(5);
@@ -108,7 +108,7 @@ t.test('A42 a server that comes in by a snapshot and one that reads the log agre
   t.end();
 });
 
-t.test('a server on an empty disk that is to be added waits, and campaigns never', (t) => {
+t.test('an empty server that waits to be added never campaigns', (t) => {
   const solo = new Solo({ id: 4, eager: true, configuration: UNKNOWN_CLUSTER });
   solo.tick(20 * T);
   t.match(solo.raft.status(), { role: 'follower', term: 0, configuration: UNKNOWN_CLUSTER });
@@ -117,7 +117,7 @@ t.test('a server on an empty disk that is to be added waits, and campaigns never
   t.end();
 });
 
-t.test('a configuration that makes no sense, or no bytes of one, brings nobody down', (t) => {
+t.test('an invalid or undecodable configuration crashes no server', (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1] });
   const bad: Entry[] = [
     configurationEntry(2, 1, of()),
@@ -130,17 +130,21 @@ t.test('a configuration that makes no sense, or no bytes of one, brings nobody d
   t.end();
 });
 
-t.test('what an older version wrote is read as it was meant', (t) => {
+t.test('configurations written by an older version are read correctly', (t) => {
   const old = Uint8Array.from([1, 0, 2, 0, 0, 0, 1, 0, 0, 0, 2, 0, 1, 0, 0, 0, 3, 0, 1, 0, 0, 0, 9]);
   t.same(decodeConfiguration(old), joint([3], [1, 2], [9]));
-  t.same(encodeConfiguration(joint([3], [1, 2], [9])), old, 'and what it could write is written as it would have');
+  t.same(encodeConfiguration(joint([3], [1, 2], [9])), old, 'configurations that the older version supports keep its encoding');
   t.same(encodeConfiguration(of(7)), Uint8Array.from([0, 0, 1, 0, 0, 0, 7, 0, 0]));
   const full: Configuration = { ...of(1, 2, 5), learners: ids(4), witnesses: ids(5), next: { voters: ids(1, 4, 5), learners: ids(2) } };
   t.same(decodeConfiguration(encodeConfiguration(full)), full);
   // Snapshots and the head of a directory carry it as JSON.
   t.same(completeConfiguration(JSON.parse('{"voters":[1,2],"outgoing":null,"learners":[9]}')), { ...of(1, 2), learners: [9] });
   t.same(completeConfiguration(JSON.parse(JSON.stringify(full))), full);
-  t.equal(JSON.stringify(completeConfiguration({ learners: ids(4), voters: ids(1) })), JSON.stringify({ ...of(1), learners: [4] }), 'its keys in one order');
+  t.equal(
+    JSON.stringify(completeConfiguration({ learners: ids(4), voters: ids(1) })),
+    JSON.stringify({ ...of(1), learners: [4] }),
+    'its keys have a fixed order',
+  );
   t.throws(() => decodeConfiguration(Uint8Array.from([16, 0, 0, 0, 0])), { code: 'range' });
   t.throws(() => decodeConfiguration(Uint8Array.from([2, 0, 0, 0, 0, 0, 0])), { code: 'range' });
   t.end();

@@ -16,42 +16,46 @@ t.test('6 a configuration is in effect as soon as it is appended, on the leader 
   appendEntries(follower, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4]))]);
   t.match(follower.raft.status(), { commit: 0, configurationIndex: 2, configuration: { voters: [1, 2, 4], outgoing: [1, 2, 3] } });
   follower.tick(2 * T);
-  t.same([...new Set(follower.take('preVoteRequest').map((message) => message.to))], [1, 3, 4], 'it campaigns under what it has, committed or not');
-  follower.hear(1, { type: 'preVoteResponse', term: 1, granted: true });
-  t.equal(follower.role, 'candidate', 'of both: 1 and 2 are two of 1, 2, 4 and two of 1, 2, 3');
+  t.same(
+    [...new Set(follower.take('preVoteRequest').map((message) => message.to))],
+    [1, 3, 4],
+    'it campaigns under its latest configuration, committed or not',
+  );
+  follower.receive(1, { type: 'preVoteResponse', term: 1, granted: true });
+  t.equal(follower.role, 'candidate', '1 and 2 are a majority of both 1, 2, 4 and 1, 2, 3');
   t.end();
 });
 
-t.test('6 in the joint state what needs a quorum needs both majorities; then the new configuration follows by itself', (t) => {
+t.test('6 in the joint state a quorum needs both majorities, and the new configuration then follows automatically', (t) => {
   const solo = withLearner(t);
   change(solo, 1, 4);
   solo.accept(4, 3);
-  t.equal(solo.raft.commit, 2, 'a majority of the new one alone commits nothing');
+  t.equal(solo.raft.commit, 2, 'the new majority alone commits nothing');
   solo.accept(2, 3);
   t.equal(solo.raft.commit, 3);
   t.match(solo.raft.status(), { lastIndex: 4, configurationIndex: 4, configuration: of(1, 4) });
   const entriesTo = (server: number) => solo.take('appendRequest', server).flatMap(({ entries }) => entries.map(({ index }) => index));
   t.same(entriesTo(4), [3, 4]);
-  t.same([...entriesTo(2), ...entriesTo(3)], [3, 3], 'a server that it leaves out does not get it yet');
+  t.same([...entriesTo(2), ...entriesTo(3)], [3, 3], 'a removed server does not get the new configuration yet');
   solo.accept(2, 3);
   solo.accept(3, 3);
   t.equal(solo.raft.commit, 3, 'the old majority does not count any more');
   solo.accept(4, 4);
   t.equal(solo.raft.commit, 4);
   for (const server of [2, 3]) {
-    t.match(solo.take('appendRequest', server), [{ commit: 4, entries: [{ index: 4 }] }], 'it gets it when it is committed, and learns both at once');
+    t.match(solo.take('appendRequest', server), [{ commit: 4, entries: [{ index: 4 }] }], 'the removed server gets the entry together with its commit');
     solo.accept(server, 4);
   }
   solo.tick();
   t.same(
     solo.raft.status().progress.map((peer) => peer.server),
     [4],
-    'then it is left',
+    'then the leader stops replicating to it',
   );
   t.end();
 });
 
-t.test('6 joint: votes of both majorities make a leader, and of neither alone', (t) => {
+t.test('6 joint: an election needs both majorities', (t) => {
   for (const [alone, needed] of [
     [[2, 3], 4],
     [[4, 5], 2],
@@ -60,16 +64,16 @@ t.test('6 joint: votes of both majorities make a leader, and of neither alone', 
     solo.step({ type: 'campaign' });
     for (const type of ['preVoteResponse', 'voteResponse'] as const) {
       const term = solo.raft.term;
-      for (const peer of alone) solo.hear(peer, { type, term, granted: true });
+      for (const peer of alone) solo.receive(peer, { type, term, granted: true });
       t.equal(solo.role, type === 'voteResponse' ? 'candidate' : 'preCandidate');
-      solo.hear(needed, { type, term, granted: true });
+      solo.receive(needed, { type, term, granted: true });
       t.equal(solo.role, type === 'voteResponse' ? 'leader' : 'candidate');
     }
   }
   t.end();
 });
 
-t.test('6 joint: an old majority alone commits nothing either', (t) => {
+t.test('6 joint: the old majority alone commits nothing', (t) => {
   const solo = Solo.leading({ count: 3, eager: true, configuration: { ...of(1, 2, 3), learners: ids(4, 5) } });
   solo.accept(4, 1);
   solo.accept(5, 1);
@@ -82,20 +86,20 @@ t.test('6 joint: an old majority alone commits nothing either', (t) => {
   t.end();
 });
 
-t.test('6 whoever belongs to either configuration may lead in the joint state', (t) => {
+t.test('6 a server of either configuration may lead in the joint state', (t) => {
   for (const id of [2, 3]) {
     const net = new Network({ count: 4 });
     const solo = new Solo({ id, configuration: joint([1, 3], [1, 2]), eager: true });
     solo.step({ type: 'campaign' });
-    for (const peer of [1, 2, 3]) if (peer !== id) solo.hear(peer, { type: 'preVoteResponse', term: 0, granted: true });
-    for (const peer of [1, 2, 3]) if (peer !== id) solo.hear(peer, { type: 'voteResponse', term: 1, granted: true });
+    for (const peer of [1, 2, 3]) if (peer !== id) solo.receive(peer, { type: 'preVoteResponse', term: 0, granted: true });
+    for (const peer of [1, 2, 3]) if (peer !== id) solo.receive(peer, { type: 'voteResponse', term: 1, granted: true });
     t.equal(solo.role, 'leader');
     t.equal(net.servers.length, 4);
   }
   t.end();
 });
 
-t.test('6, thesis 4.2.1: a new voter is a learner until it has caught up, and then a voter without being asked again', (t) => {
+t.test('6, thesis 4.2.1: a new voter is a learner until it has caught up, and is then promoted automatically', (t) => {
   const net = new Network({ count: 4, configuration: voters(3) });
   const leader = net.elect();
   for (let at = 0; at < 30; at += 1) net.propose(leader.id, `command ${at}`);
@@ -106,7 +110,7 @@ t.test('6, thesis 4.2.1: a new voter is a learner until it has caught up, and th
   t.match(leader.raft.status().configuration, { voters: [1, 2, 3], outgoing: null, learners: [4], next: { voters: [1, 2, 3, 4], learners: [] } });
   t.equal(net.propose(leader.id, 'meanwhile').code, 'proposed');
   net.settle();
-  t.equal(leader.raft.commit, leader.raft.lastIndex, 'who has not caught up is not counted');
+  t.equal(leader.raft.commit, leader.raft.lastIndex, 'a server that has not caught up is not counted');
   net.restart(4);
   t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
   net.tick(3 * OPTIONS.heartbeatTicks);
@@ -115,17 +119,17 @@ t.test('6, thesis 4.2.1: a new voter is a learner until it has caught up, and th
   t.end();
 });
 
-t.test('thesis 4.2.1: caught up is who needs less than an election timeout for what came during the round before', (t) => {
+t.test('thesis 4.2.1: a server has caught up when a round of replication takes less than an election timeout', (t) => {
   const solo = Solo.leading({ eager: true });
   change(solo, 1, 2, 3, 4);
   solo.accept(2, 2);
-  // It gets what the log held at the start of the round, while more comes in.
+  // It receives the entries that existed at the start of the round, while more are appended.
   const round = (ticks: number): void => {
     const { lastIndex } = solo.raft;
     for (let left = ticks; left > 0; left -= 1) {
       solo.tick();
-      solo.hear(2, { type: 'heartbeatResponse', term: 1, round: 0 });
-      solo.hear(4, { type: 'heartbeatResponse', term: 1, round: 0 });
+      solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
+      solo.receive(4, { type: 'heartbeatResponse', term: 1, round: 0 });
     }
     solo.step({ type: 'propose', commands: [text('more')] });
     solo.accept(2, solo.raft.lastIndex);
@@ -141,18 +145,18 @@ t.test('thesis 4.2.1: caught up is who needs less than an election timeout for w
   t.end();
 });
 
-t.test('thesis 4.2.1: one that fell silent after it had caught up is waited for', (t) => {
+t.test('thesis 4.2.1: a change waits for a server that fell silent after catching up', (t) => {
   const solo = Solo.leading({ eager: true });
   change(solo, 1, 2, 3, 4, 5);
   solo.accept(2, 2);
   solo.accept(4, 2);
   for (let left = T + 2; left > 0; left -= 1) {
     solo.tick();
-    solo.hear(2, { type: 'heartbeatResponse', term: 1, round: 0 });
+    solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
   }
   solo.accept(5, 2);
   solo.tick(2);
-  t.equal(solo.raft.status().configuration.outgoing, null, '5 is there now, and 4 is not any more');
+  t.equal(solo.raft.status().configuration.outgoing, null, '5 has caught up, but 4 is silent');
   solo.accept(4, 2);
   solo.accept(5, 2);
   solo.tick(1);
@@ -160,13 +164,13 @@ t.test('thesis 4.2.1: one that fell silent after it had caught up is waited for'
   t.end();
 });
 
-t.test('who is level already is a voter at once; learners come and go without a joint state', (t) => {
+t.test('an up-to-date server becomes a voter at once, and learners are added and removed without a joint state', (t) => {
   const solo = withLearner(t);
   change(solo, 1, 2, 3, 4);
   t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
   for (const index of [3, 4]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
   t.match(solo.raft.status(), { commit: 4, configuration: of(1, 2, 3, 4) });
-  // A voter that becomes a learner goes through a joint state as well, in which it still is a voter.
+  // Demoting a voter also needs a joint state, in which it is still a voter.
   t.equal(solo.step({ type: 'changeMembership', target: { voters: ids(1, 2, 3), learners: ids(4, 5), witnesses: [] } }).code, 'proposed');
   t.same(solo.raft.status().configuration, joint([1, 2, 3, 4], [1, 2, 3], [4, 5]));
   t.ok(isVoter(solo.raft.status().configuration, sid(4)));
@@ -177,14 +181,14 @@ t.test('who is level already is a voter at once; learners come and go without a 
   t.end();
 });
 
-t.test('the address book goes with every configuration, and may change alone', (t) => {
+t.test('the address book is part of every configuration, and can change on its own', (t) => {
   const solo = withLearner(t);
   const note = (book: string, ...voters: number[]) =>
     solo.step({ type: 'changeMembership', target: { voters: ids(...voters), learners: voters.includes(4) ? [] : ids(4), witnesses: [], book } });
   const book = (): string => solo.raft.status().configuration.book;
   t.equal(note('m1 at a', 1, 2, 3).code, 'proposed');
   t.equal(book(), 'm1 at a', 'in effect when appended');
-  t.match(note('m1 at a', 1, 2, 3), { code: 'refused' }, 'nothing else is taken before it is committed');
+  t.match(note('m1 at a', 1, 2, 3), { code: 'refused' }, 'no other change is accepted until it is committed');
   for (const peer of [2, 3, 4]) solo.accept(peer, 3);
   t.match(note('m1 at a', 1, 2, 3), { code: 'refused', reason: 'nothingChanges' });
   t.equal(note('m1 at b', 1, 2, 3, 4).code, 'proposed');
@@ -196,7 +200,7 @@ t.test('the address book goes with every configuration, and may change alone', (
   t.end();
 });
 
-t.test('a new address book does not end a change that waits for its new voters', (t) => {
+t.test('a new address book does not cancel a change that waits for its new voters', (t) => {
   const solo = Solo.leading({ eager: true });
   change(solo, 1, 2, 3, 4);
   const waiting = solo.raft.status().configuration;
@@ -207,7 +211,7 @@ t.test('a new address book does not end a change that waits for its new voters',
   t.end();
 });
 
-t.test('6 a change that cannot be made is refused with a reason; one that is made ends (A39)', (t) => {
+t.test('6 an impossible change is refused with a reason, and an accepted one completes (A39)', (t) => {
   const solo = new Solo({ eager: true });
   const ask = (where: Solo, ...servers: number[]) => change(where, ...servers) as { code: string; reason?: string };
   t.same(ask(solo, 1, 2), { code: 'notLeader', leader: 0 });
@@ -238,7 +242,7 @@ t.test('6 a change that cannot be made is refused with a reason; one that is mad
   t.match(leader.raft.status().configuration, { outgoing: null });
   t.match(ask(leader, 1, 3), { code: 'refused', reason: 'changeUnderWay' }, 'the new one is not committed either');
   leader.accept(2, lastIndex + 2);
-  t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is handed out like every entry');
+  t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is applied like any entry');
   t.match(ask(leader, 1, 2), { code: 'refused', reason: 'nothingChanges' });
   const crowded = Solo.leading({ eager: true, options: { uncommittedCountMax: 1 } });
   crowded.step({ type: 'propose', commands: [text('a')] });
@@ -247,7 +251,7 @@ t.test('6 a change that cannot be made is refused with a reason; one that is mad
   t.end();
 });
 
-t.test('A39 a change that was proposed ends: applied, or told as lost with the leadership; what the leader appends by itself is told to nobody', (t) => {
+t.test('A39 a proposed change is applied or reported as lost, and entries that the leader adds itself are not reported', (t) => {
   const solo = withLearner(t);
   solo.step({ type: 'propose', commands: [text('a')] });
   change(solo, 1, 2, 4);
@@ -256,7 +260,7 @@ t.test('A39 a change that was proposed ends: applied, or told as lost with the l
   solo.accept(4, 4);
   t.match(solo.raft.status(), { commit: 4, lastIndex: 7, configuration: of(1, 2, 4) });
   solo.step({ type: 'propose', commands: [text('d')] });
-  solo.beat(2, 9);
+  solo.heartbeat(2, 9);
   t.same(
     solo.rejected.map(({ index, term, reason }) => [index, term, reason]),
     [
@@ -264,40 +268,40 @@ t.test('A39 a change that was proposed ends: applied, or told as lost with the l
       [6, 1, 'leadershipLost'],
       [8, 1, 'leadershipLost'],
     ],
-    'not entry 7, which nobody asked for',
+    'not entry 7, which no caller proposed',
   );
   t.end();
 });
 
-t.test('A41 a leader that is not in the new configuration hands over while the joint one is in effect', (t) => {
+t.test('A41 a leader that is not in the new configuration transfers leadership during the joint state', (t) => {
   const solo = Solo.leading({ eager: true });
   t.equal(change(solo, 2, 3).code, 'proposed');
   solo.accept(2, 2);
-  t.match(solo.raft.status(), { commit: 1, role: 'leader' }, '2 is no majority of 2, 3');
+  t.match(solo.raft.status(), { commit: 1, role: 'leader' }, '2 alone is not a majority of 2, 3');
   t.equal(solo.step({ type: 'propose', commands: [text('still')] }).code, 'proposed');
   solo.accept(3, 3);
   t.match(
     solo.raft.status(),
     { commit: 2, lastIndex: 3, role: 'leader', configuration: joint([1, 2, 3], [2, 3]) },
-    'the new one is for its successor to append',
+    'its successor appends the new configuration',
   );
   t.equal(solo.raft.transferringTo, 3);
   t.equal(solo.step({ type: 'propose', commands: [text('later')] }).code, 'transferring');
   solo.accept(2, 3);
   t.match(solo.take('timeoutNow'), [{ to: 3, term: 1 }]);
-  solo.hear(3, { type: 'voteRequest', term: 2, lastIndex: 3, lastTerm: 1, transfer: true });
+  solo.receive(3, { type: 'voteRequest', term: 2, lastIndex: 3, lastTerm: 1, transfer: true });
   t.match(solo.take('voteResponse'), [{ granted: true, term: 2 }], 'its vote may be needed: it still counts');
   appendEntries(solo, 3, 2, 3, 1, [configurationEntry(4, 2, of(2, 3))], 4);
   t.match(solo.raft.status(), { removedAt: 4, role: 'follower' });
   solo.sent.length = 0;
   solo.tick(10 * T);
   t.equal(solo.role, 'follower');
-  t.same(solo.sent, [], 'it has nothing to ask any more');
+  t.same(solo.sent, [], 'it sends no more requests');
   t.same(solo.rejected, []);
   t.end();
 });
 
-t.test('A41 a leader that leaves tries the next one if its successor does not take over', (t) => {
+t.test('A41 a leaving leader tries another successor if the first does not take over', (t) => {
   const net = new Network({ count: 4 });
   const leader = net.elect();
   t.equal(
@@ -316,7 +320,7 @@ t.test('A41 a leader that leaves tries the next one if its successor does not ta
   t.end();
 });
 
-t.test('6 a leader that makes itself a learner steps down too, and goes on as a learner', (t) => {
+t.test('6 a leader that demotes itself steps down, and continues as a learner', (t) => {
   const net = new Network({ count: 3 });
   const { id } = net.elect();
   const rest = [1, 2, 3].filter((server) => server !== id);

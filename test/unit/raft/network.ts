@@ -25,13 +25,13 @@ import {
 import { Checker, NOTHING } from './checker.js';
 
 /**
- * Cores on a small network in memory: every message, write, tick and crash is the test's to order; under one seed the same run comes out.
- * After every call the checkers look at all servers (see Checker).
+ * Raft cores on an in-memory network. The test controls every message, write, tick and crash, and a seed determines the run. After every call the Checker
+ * inspects all servers.
  */
 
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 10, heartbeatTicks: 2 };
 export const text = (value: string): Uint8Array => new Uint8Array(Buffer.from(value));
-export const untext = (data: Uint8Array): string => Buffer.from(data).toString();
+export const textOf = (data: Uint8Array): string => Buffer.from(data).toString();
 export const sid = (value: number): ServerId => value as ServerId;
 export const ix = (value: number): LogIndex => value as LogIndex;
 export const tm = (value: number): Term => value as Term;
@@ -50,7 +50,7 @@ export const entry = (index: number, term: number, data = `${term}.${index}`): E
   data: text(data),
 });
 
-/** xorshift32: the tests' own chance. */
+/** A seeded xorshift32 generator. */
 export class Prng {
   #word: number;
   constructor(seed: number) {
@@ -70,7 +70,7 @@ export class Prng {
   }
 }
 
-/** What a state machine holds: what it applied, by index from 1 on. */
+/** The entries that a state machine has applied, starting at index 1. */
 type Machine = string[];
 
 export class Disk {
@@ -90,7 +90,7 @@ export class Disk {
   get last(): LogIndex {
     return ix(this.base.index + this.entries.length);
   }
-  /** Those of the entries. */
+  /** The configurations in the log entries. */
   get configurations(): ConfigurationAt[] {
     return this.entries.filter((one) => one.kind === 'configuration').map((one) => ({ index: one.index, configuration: decodeConfiguration(one.data) }));
   }
@@ -111,7 +111,7 @@ export class Disk {
     }
     if (order.truncateFrom !== null) this.entries.length = Math.max(0, Math.min(this.entries.length, order.truncateFrom - this.base.index - 1));
     for (const one of order.entries) {
-      if (one.index !== this.last + 1) throw new Error(`disk: entry ${one.index} written behind ${this.last}`);
+      if (one.index !== this.last + 1) throw new Error(`disk: entry ${one.index} written after ${this.last}`);
       this.entries.push(one);
     }
   }
@@ -120,9 +120,9 @@ export class Disk {
 export class Server {
   readonly id: ServerId;
   disk: Disk;
-  /** The disk as it will be when every order issued is done: what the core believes its log to be. */
-  belief: Disk;
-  /** What its disk held, each time before it was damaged: its word stands while it gives no vote. */
+  /** The disk as it will be when all issued writes complete. This is the core's view of its log. */
+  expectedDisk: Disk;
+  /** Copies of the disk from before each damage. Its earlier acknowledgements still count while it does not vote. */
   lost: Disk[] = [];
   raft: Raft;
   up = true;
@@ -133,7 +133,7 @@ export class Server {
   constructor(id: ServerId, disk: Disk, raft: Raft, witness: boolean) {
     this.id = id;
     this.disk = disk;
-    this.belief = new Disk(disk.base.configuration);
+    this.expectedDisk = new Disk(disk.base.configuration);
     this.raft = raft;
     this.witness = witness;
   }
@@ -156,7 +156,7 @@ export interface NetworkSettings {
   count: number;
   seed?: number;
   options?: Partial<RaftOptions>;
-  /** Of the servers that are there from the beginning; those it does not name start on an empty disk and wait to be added. */
+  /** The initial configuration. Servers that it omits start with an empty disk and wait to be added. */
   configuration?: Configuration;
   /** Servers that are witnesses, or will be when they are added. */
   witnesses?: readonly number[];
@@ -168,12 +168,12 @@ export class Network {
   readonly servers: Server[] = [];
   readonly options: RaftOptions;
   readonly checker: Checker;
-  /** The one of the beginning. */
+  /** The initial configuration. */
   readonly configuration: Configuration;
   readonly random: Prng;
   /** Sent, not yet delivered. */
   wire: (Message | Transfer)[] = [];
-  /** Links that lose everything: "from>to". */
+  /** Links that drop every message, as "from>to". */
   readonly cut = new Set<string>();
   readonly reads = new Map<number, ReadResult>();
   readonly ended = new Map<string, string>();
@@ -229,14 +229,14 @@ export class Network {
     return outcome;
   }
 
-  /** Carries out what the core asks. */
+  /** Carries out the core's effects. */
   turn(server: Server): void {
     const { raft, effects } = server;
     while (raft.drain(effects)) {
       for (const order of effects.writes) {
         server.orders.push(order);
-        for (const [index, machine] of server.disk.staged) server.belief.staged.set(index, machine);
-        server.belief.write(order);
+        for (const [index, machine] of server.disk.staged) server.expectedDisk.staged.set(index, machine);
+        server.expectedDisk.write(order);
         this.checker.written(server, order);
       }
       for (const message of effects.send) {
@@ -257,7 +257,7 @@ export class Network {
       }
       for (const peer of effects.snapshots) {
         const { base, machine } = server.disk;
-        // A witness gets the meta and no state.
+        // A witness gets only the metadata.
         const sent = peer.witness ? machine.map(() => NOTHING) : machine;
         this.wire.push({ type: 'state', from: server.id, to: peer.to, term: peer.term, meta: base, machine: sent });
       }
@@ -282,7 +282,7 @@ export class Network {
     return found;
   }
 
-  /** The first `count` orders reach the disk, and the core is told. */
+  /** Completes the first `count` writes, and reports them to the core. */
   persist(id: number, count = Number.MAX_SAFE_INTEGER): void {
     const server = this.at(id);
     const done = server.orders.splice(0, count);
@@ -296,7 +296,7 @@ export class Network {
     this.step(id, { type: 'persisted', seq: newest.seq });
   }
 
-  /** The process dies. Of the orders under way the first `survive` are on the disk all the same, and nobody was told. */
+  /** Kills the server. The first `survive` writes in flight still reach the disk, unacknowledged. */
   crash(id: number, survive = 0): void {
     const server = this.at(id);
     for (const order of server.orders.splice(0, survive)) server.disk.write(order);
@@ -308,11 +308,11 @@ export class Network {
     const server = this.at(id);
     const { disk } = server;
     disk.staged.clear();
-    server.belief = new Disk(disk.base.configuration);
-    server.belief.hardState = disk.hardState;
-    server.belief.base = disk.base;
-    server.belief.machine = disk.machine;
-    server.belief.entries = [...disk.entries];
+    server.expectedDisk = new Disk(disk.base.configuration);
+    server.expectedDisk.hardState = disk.hardState;
+    server.expectedDisk.base = disk.base;
+    server.expectedDisk.machine = disk.machine;
+    server.expectedDisk.entries = [...disk.entries];
     server.machine = [...disk.machine];
     server.raft = this.#boot(server.id, disk, server.witness, tailCount);
     server.up = true;
@@ -321,8 +321,8 @@ export class Network {
   }
 
   /**
-   * The disk of a server that is down loses its log from `from` on, or everything (`from` 0), but for the newest term, vote and end of the log: as
-   * storage gives it to a core at a restart.
+   * Damages the disk of a stopped server: it loses its log from index `from`, or everything if `from` is 0. As with real storage, the latest term, vote and
+   * log end are still known at the restart.
    */
   damage(id: number, from: number): void {
     const server = this.at(id);
@@ -348,7 +348,7 @@ export class Network {
     if (term === undefined || server.machine.length < index) throw new Error(`server ${id} cannot compact to ${index}`);
     const meta: SnapshotMeta = { index: ix(index), term, configuration: server.raft.configurationAt(ix(index)) as Configuration };
     this.checker.stands(meta);
-    for (const disk of [server.disk, server.belief]) {
+    for (const disk of [server.disk, server.expectedDisk]) {
       disk.entries = disk.entries.filter((one) => one.index > index);
       disk.base = meta;
       disk.machine = server.machine.slice(0, index);
@@ -356,7 +356,7 @@ export class Network {
     this.step(id, { type: 'compacted', meta });
   }
 
-  /** Delivers one thing that is on the wire (by position). */
+  /** Delivers the message at position `at` on the wire. */
   deliver(at = 0, keep = false): void {
     const message = this.wire[at];
     if (message === undefined) return;
@@ -390,7 +390,7 @@ export class Network {
     throw new Error('the network does not come to rest');
   }
 
-  /** One tick for everybody who is up, then rest. */
+  /** Ticks every running server `count` times, and settles after each tick. */
   tick(count = 1): void {
     for (let at = 0; at < count; at += 1) {
       for (const server of this.servers) if (server.up) this.step(server.id, { type: 'tick' });
@@ -398,7 +398,7 @@ export class Network {
     }
   }
 
-  /** Ticks until somebody leads, a quorum knows it, and its first entry is committed. */
+  /** Ticks until there is a leader whose first entry is committed. */
   elect(deadlineTicks = 200): Server {
     for (let at = 0; at <= deadlineTicks; at += 1) {
       const leader = this.leader();
@@ -437,7 +437,7 @@ export class Network {
     return this.step(id, { type: 'changeMembership', target: { voters: voters.map(sid), learners: learners.map(sid), witnesses: witnesses.map(sid) } });
   }
 
-  /** Ticks until no change is under way any more, and gives who leads then. */
+  /** Ticks until no membership change is in progress, and returns the leader. */
   changed(deadlineTicks = 100): Server {
     for (let at = 0; at <= deadlineTicks; at += 1) {
       const leader = this.leader();

@@ -3,11 +3,11 @@ import { DEFAULT_OPTIONS, InvariantError, newEffects, Raft } from '../../../raft
 import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** One test for each sentence of the paper (extended version) from section 6 on, and of the thesis, that states a rule. Membership: membership.test.ts. */
+/** One test for each rule in the paper (extended version) from section 6 on, and in the thesis. For membership see membership.test.ts. */
 
-t.test('6 (end) a vote request within the shortest election timeout of hearing a leader moves nothing', (t) => {
+t.test('6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader', (t) => {
   const solo = new Solo({ eager: true });
-  solo.beat(2, 1);
+  solo.heartbeat(2, 1);
   solo.tick(OPTIONS.electionTicks - 1);
   t.equal(solo.askVote(3, 7, 9, 6).code, 'ignored');
   t.equal(solo.raft.term, 1);
@@ -15,7 +15,7 @@ t.test('6 (end) a vote request within the shortest election timeout of hearing a
   t.match(solo.take('preVoteResponse'), [{ granted: false }]);
   t.same(solo.take('voteResponse'), []);
   solo.askVote(3, 7, 9, 6, true);
-  t.match(solo.take('voteResponse'), [{ granted: true, term: 7 }], 'unless the leader itself has asked for it');
+  t.match(solo.take('voteResponse'), [{ granted: true, term: 7 }], 'unless it comes from a leadership transfer');
   t.end();
 });
 
@@ -28,14 +28,14 @@ t.test('6 joint configurations: a quorum needs both majorities, for votes and fo
     [2, 3, 4, 5],
     'learners have no vote',
   );
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(3, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(3, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'preCandidate');
-  solo.hear(4, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.hear(6, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(4, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(6, { type: 'voteResponse', term: 1, granted: true });
   t.equal(solo.role, 'candidate');
-  solo.hear(5, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(5, { type: 'voteResponse', term: 1, granted: true });
   t.equal(solo.role, 'leader');
   t.same(
     solo.take('appendRequest').map((message) => message.to),
@@ -54,7 +54,7 @@ t.test('6 joint configurations: a quorum needs both majorities, for votes and fo
   t.end();
 });
 
-t.test('7 a leader sends its state to a follower whose next entry it has discarded', (t) => {
+t.test('7 a leader sends a snapshot to a follower whose next entry it has discarded', (t) => {
   const net = new Network({ count: 3 });
   const leader = net.elect();
   const slow = net.servers.find((server) => server !== leader) as NonNullable<ReturnType<Network['leader']>>;
@@ -76,13 +76,13 @@ t.test('7 a leader sends its state to a follower whose next entry it has discard
   t.end();
 });
 
-t.test('7 (figure 13, 6) a snapshot of what the log holds keeps the entries behind it', (t) => {
+t.test('7 (figure 13, 6) a snapshot of a prefix of the log keeps the entries after it', (t) => {
   const solo = new Solo({ log: [1, 1, 1, 1], eager: false });
   const snapshot = { index: ix(2), term: tm(1), configuration: voters(3) };
-  t.equal(solo.hear(2, { type: 'installSnapshot', term: 2, snapshot }).code, 'ok');
+  t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot }).code, 'ok');
   t.match(solo.orders, [{ hardState: { term: 2, commit: 2 }, snapshot: { index: 2 }, truncateFrom: null, entries: [] }]);
   t.same(solo.take('appendResponse'), [], 'no answer before it is durable');
-  solo.beat(2, 2, 4);
+  solo.heartbeat(2, 2, 4);
   t.same(solo.applied, [], 'nothing is applied before it is durable');
   t.same(solo.fetches, [], 'and nothing is fetched to be applied');
   solo.persist();
@@ -95,10 +95,10 @@ t.test('7 (figure 13, 6) a snapshot of what the log holds keeps the entries behi
   t.end();
 });
 
-t.test('7 (figure 13, 7) a snapshot that the log does not agree with replaces all of it', (t) => {
+t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of it', (t) => {
   for (const log of [[1, 1, 1, 1], [1]]) {
     const solo = new Solo({ log });
-    solo.hear(2, { type: 'installSnapshot', term: 3, snapshot: { index: ix(3), term: tm(2), configuration: voters(5) } });
+    solo.receive(2, { type: 'installSnapshot', term: 3, snapshot: { index: ix(3), term: tm(2), configuration: voters(5) } });
     t.match(solo.orders, [{ snapshot: { index: 3 }, truncateFrom: 4, entries: [] }]);
     solo.persist();
     t.match(solo.raft.status(), { firstIndex: 4, lastIndex: 3, commit: 3, applied: 3, durableIndex: 3, configuration: { voters: [1, 2, 3, 4, 5] } });
@@ -112,9 +112,9 @@ t.test('7 (figure 13, 7) a snapshot that the log does not agree with replaces al
   t.end();
 });
 
-t.test('7 a snapshot that says nothing new is refused', (t) => {
+t.test('7 a snapshot that contains nothing new is refused', (t) => {
   const solo = new Solo({ log: [1, 1, 1], commit: 3, eager: true });
-  t.equal(solo.hear(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(3), term: tm(1), configuration: voters(3) } }).code, 'ignored');
+  t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(3), term: tm(1), configuration: voters(3) } }).code, 'ignored');
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 3 }]);
   t.same(
     solo.orders.filter((order) => order.snapshot !== null),
@@ -126,11 +126,11 @@ t.test('7 a snapshot that says nothing new is refused', (t) => {
 t.test('7 one snapshot at a time: a second is refused until the first is durable', (t) => {
   const solo = new Solo();
   const snapshot = (index: number): unknown => ({ index: ix(index), term: tm(1), configuration: voters(3) });
-  t.equal(solo.hear(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(5) }).code, 'ok');
-  t.match(solo.hear(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }), { code: 'ignored', reason: /another snapshot/ });
+  t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(5) }).code, 'ok');
+  t.match(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }), { code: 'ignored', reason: /another snapshot/ });
   t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
   solo.persist();
-  t.equal(solo.hear(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }).code, 'ok');
+  t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }).code, 'ok');
   solo.persist();
   t.same(
     solo.take('appendResponse').map((message) => message.matchIndex),
@@ -142,8 +142,8 @@ t.test('7 one snapshot at a time: a second is refused until the first is durable
 t.test('8 a new leader commits a noop of its term', (t) => {
   const solo = new Solo({ eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
   t.match(solo.take('appendRequest', 2), [{ prevIndex: 0, prevTerm: 0, entries: [{ index: 1, term: 1, kind: 'noop' }] }]);
   t.equal(solo.raft.hasCommitInTerm, false);
   solo.accept(2, 1);
@@ -159,14 +159,14 @@ t.test('8 a read waits for a round of heartbeats that began after it', (t) => {
   solo.step({ type: 'read', context: 77 });
   const round = solo.take('heartbeat')[0]?.round ?? 0;
   t.ok(round > early);
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round: early });
-  t.same(solo.reads, [], 'an answer to an older round says nothing');
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round });
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: early });
+  t.same(solo.reads, [], 'an answer to an older round does not count');
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round });
   t.same(solo.reads, [{ context: 77, granted: true, index: 1 }]);
   t.end();
 });
 
-t.test('thesis 6.4 followers forward reads; with no leader, or a new one, they end', (t) => {
+t.test('thesis 6.4 followers forward reads, which fail if there is no leader or the leader changes', (t) => {
   const net = new Network({ count: 3 });
   const leader = net.elect();
   const follower = net.servers.find((server) => server !== leader) as NonNullable<ReturnType<Network['leader']>>;
@@ -179,7 +179,7 @@ t.test('thesis 6.4 followers forward reads; with no leader, or a new one, they e
   net.isolate(follower.id);
   net.step(follower.id, { type: 'read', context: 2 });
   for (let at = 0; at < OPTIONS.electionTicks; at += 1) net.step(follower.id, { type: 'tick' });
-  t.match(net.reads.get(2), { granted: false }, 'it ends after an election timeout');
+  t.match(net.reads.get(2), { granted: false }, 'it fails after an election timeout');
   net.step(follower.id, { type: 'read', context: 3 });
   net.tick(3 * OPTIONS.electionTicks);
   net.step(follower.id, { type: 'read', context: 4 });
@@ -187,13 +187,13 @@ t.test('thesis 6.4 followers forward reads; with no leader, or a new one, they e
   t.end();
 });
 
-t.test('thesis 6.2 a leader that has not heard a quorum for an election timeout steps down, and says so to whoever waits', (t) => {
+t.test('thesis 6.2 a leader that has not heard from a quorum for an election timeout steps down, and fails pending requests', (t) => {
   const solo = Solo.leading({ count: 5, eager: true });
   solo.step({ type: 'propose', commands: [text('a'), text('b')] });
   solo.step({ type: 'read', context: 5 });
   for (let at = 0; at < OPTIONS.electionTicks - 1; at += 1) {
     solo.tick();
-    solo.hear(2, { type: 'heartbeatResponse', term: 1, round: 1 });
+    solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 1 });
   }
   t.equal(solo.role, 'leader');
   solo.tick();
@@ -217,7 +217,7 @@ t.test('thesis 9.6 a pre-vote raises no term and uses up no vote', (t) => {
   t.end();
 });
 
-t.test('a single server leads itself, but commits only what its own disk holds', (t) => {
+t.test('a single server elects itself, but commits only durable entries', (t) => {
   const solo = new Solo({ count: 1 });
   solo.tick(2 * OPTIONS.electionTicks);
   t.equal(solo.role, 'candidate');
@@ -241,7 +241,7 @@ t.test('a single server leads itself, but commits only what its own disk holds',
   t.end();
 });
 
-t.test('options and recovered states that make no sense are refused by name', (t) => {
+t.test('invalid options and recovered states are refused with a specific error', (t) => {
   const bad = (start: Parameters<typeof initOf>[0], change: Record<string, unknown> = {}): void =>
     void new Raft({ ...initOf(start), ...change } as ReturnType<typeof initOf>, DEFAULT_OPTIONS);
   t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, electionTicks: 0 }), { name: 'RangeError', message: /electionTicks/ });
@@ -260,7 +260,7 @@ t.test('options and recovered states that make no sense are refused by name', (t
   t.end();
 });
 
-t.test('a shell that breaks its promises is stopped by name', (t) => {
+t.test('a shell that breaks its contract gets a specific error', (t) => {
   t.throws(() => new Solo().step({ type: 'persisted', seq: 5 as never }), { code: 'invariant', message: /persisted/ });
   t.throws(() => new Solo({ log: [1] }).step({ type: 'applied', index: ix(1) }), InvariantError);
   t.throws(() => new Solo({ log: [1], commit: 1 }).step({ type: 'compacted', meta: { index: ix(2), term: tm(1), configuration: voters(3) } }), InvariantError);

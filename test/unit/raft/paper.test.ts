@@ -1,34 +1,34 @@
 import t from 'tap';
 import { numbersOf } from '../../model/core.js';
-import { Network, OPTIONS, sid, text, untext } from './network.js';
+import { Network, OPTIONS, sid, text, textOf } from './network.js';
 import { Solo } from './solo.js';
 
-/** One test for each sentence of the paper (extended version), section 5 and figure 2, that states a rule, named by its section. From section 6 on: paper-later.test.ts. */
+/** One test for each rule in section 5 and figure 2 of the paper (extended version), named by its section. Later sections are in paper-later.test.ts. */
 
-t.test('5.1 servers start as followers, and follow as long as they hear a leader', (t) => {
+t.test('5.1 servers start as followers, and stay followers while they hear from a leader', (t) => {
   const solo = new Solo();
   t.equal(solo.role, 'follower');
   t.equal(solo.raft.leader, 0);
   for (let at = 0; at < 100; at += 1) {
     solo.tick();
-    solo.beat(2, 1, 0, at + 1);
+    solo.heartbeat(2, 1, 0, at + 1);
   }
   t.equal(solo.role, 'follower');
   t.equal(solo.raft.leader, 2);
   t.end();
 });
 
-t.test('5.1 a server that sees a larger term takes it, and a leader or candidate becomes a follower', (t) => {
+t.test('5.1 a server that sees a larger term adopts it, and a leader or candidate becomes a follower', (t) => {
   const leader = Solo.leading();
   const { term } = leader.raft;
-  leader.hear(2, { type: 'heartbeatResponse', term: term + 1, round: 1 });
+  leader.receive(2, { type: 'heartbeatResponse', term: term + 1, round: 1 });
   t.equal(leader.role, 'follower');
   t.equal(leader.raft.term, term + 1);
   const candidate = new Solo({ eager: true });
   candidate.step({ type: 'campaign' });
-  candidate.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
+  candidate.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(candidate.role, 'candidate');
-  candidate.hear(2, { type: 'voteResponse', term: 9, granted: false });
+  candidate.receive(2, { type: 'voteResponse', term: 9, granted: false });
   t.equal(candidate.role, 'follower');
   t.equal(candidate.raft.term, 9);
   t.end();
@@ -38,7 +38,7 @@ t.test('5.1 a request with an old term is refused, and the answer carries the te
   const solo = new Solo({ term: 5, log: [1, 5] });
   t.equal(solo.append(2, 4, 2, 5, [4]).code, 'ignored');
   t.match(solo.take('appendResponse'), [{ to: 2, term: 5, accepted: false }]);
-  solo.beat(2, 4);
+  solo.heartbeat(2, 4);
   t.match(solo.take('heartbeatResponse'), [{ to: 2, term: 5 }]);
   solo.askVote(2, 4, 9, 9);
   t.match(solo.take('voteResponse'), [{ to: 2, term: 5, granted: false }]);
@@ -72,13 +72,13 @@ t.test('5.2 a candidate increments its term, votes for itself and asks the other
       { to: 2, term: 5, lastIndex: 2, lastTerm: 4 },
       { to: 3, term: 5 },
     ],
-    'it asks first whether it could win',
+    'it starts with a pre-vote',
   );
   t.equal(solo.raft.term, 4);
-  solo.hear(3, { type: 'preVoteResponse', term: 4, granted: true });
+  solo.receive(3, { type: 'preVoteResponse', term: 4, granted: true });
   t.equal(solo.role, 'candidate');
   t.match(solo.raft.status(), { term: 5, vote: 1 });
-  t.same(solo.take('voteRequest'), [], 'nothing leaves before its own vote is durable');
+  t.same(solo.take('voteRequest'), [], 'no request is sent before its own vote is durable');
   t.match(solo.orders, [{ seq: 1, hardState: { term: 5, vote: 1 } }]);
   solo.persist();
   t.match(solo.take('voteRequest'), [
@@ -91,17 +91,17 @@ t.test('5.2 a candidate increments its term, votes for itself and asks the other
 t.test('5.2 a candidate wins with the votes of a majority of the full cluster for the same term', (t) => {
   const solo = new Solo({ count: 5, eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'preCandidate', 'one server counts once');
-  solo.hear(3, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(3, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'candidate');
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.hear(9, { type: 'voteResponse', term: 1, granted: true });
-  solo.hear(3, { type: 'voteResponse', term: 0, granted: true });
-  t.equal(solo.role, 'candidate', "neither a vote twice, nor a stranger's, nor one of an old term");
-  solo.hear(5, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(9, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(3, { type: 'voteResponse', term: 0, granted: true });
+  t.equal(solo.role, 'candidate', 'duplicate votes, votes of non-members and votes of old terms do not count');
+  solo.receive(5, { type: 'voteResponse', term: 1, granted: true });
   t.equal(solo.role, 'leader');
   t.end();
 });
@@ -119,7 +119,7 @@ t.test('5.2 each server votes for at most one candidate in a term, first come fi
   t.end();
 });
 
-t.test('5.2 granting a vote sets the election timer back', (t) => {
+t.test('5.2 granting a vote resets the election timer', (t) => {
   const solo = new Solo({ eager: true });
   for (let at = 1; at < 30; at += 1) {
     solo.tick(OPTIONS.electionTicks - 1);
@@ -139,12 +139,12 @@ t.test('5.2 a leader announces itself to prevent new elections', (t) => {
   t.end();
 });
 
-t.test('5.2 a candidate that hears of a leader of at least its term follows it; of an older one, it goes on', (t) => {
+t.test('5.2 a candidate follows a leader of its own or a later term, and rejects an older one', (t) => {
   const solo = new Solo({ eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'candidate');
-  solo.beat(3, 0);
+  solo.heartbeat(3, 0);
   t.equal(solo.role, 'candidate');
   solo.append(3, 1, 0, 0, [1]);
   t.equal(solo.role, 'follower');
@@ -156,7 +156,7 @@ t.test('5.2 a candidate that hears of a leader of at least its term follows it; 
 t.test('5.2 split votes time out and are resolved by another election', (t) => {
   const solo = new Solo({ eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   solo.tick(2 * OPTIONS.electionTicks);
   t.ok(
     solo.take('preVoteRequest').some((message) => message.term === 2),
@@ -197,13 +197,13 @@ t.test('5.3 a command is appended, sent in parallel, committed when a majority h
   solo.accept(3, 3);
   t.equal(solo.raft.commit, 3);
   t.same(
-    solo.applied.map((one) => untext(one.data)),
+    solo.applied.map((one) => textOf(one.data)),
     ['a', 'b'],
   );
   t.end();
 });
 
-t.test('5.3 committing an entry commits all before it, those of earlier leaders too', (t) => {
+t.test('5.3 committing an entry commits all earlier entries, including those of earlier leaders', (t) => {
   const solo = Solo.leading({ log: [1, 1, 2], eager: true }, true);
   t.equal(solo.raft.commit, 0);
   solo.accept(2, 4);
@@ -215,14 +215,14 @@ t.test('5.3 committing an entry commits all before it, those of earlier leaders 
   t.end();
 });
 
-t.test('5.3 a follower learns of the commit index and applies', (t) => {
+t.test('5.3 a follower learns the commit index and applies up to it', (t) => {
   const solo = new Solo({ eager: true });
   solo.append(2, 1, 0, 0, [1, 1, 1], 2);
   t.same(
     solo.applied.map((one) => one.index),
     [1, 2],
   );
-  solo.beat(2, 1, 3);
+  solo.heartbeat(2, 1, 3);
   t.same(
     solo.applied.map((one) => one.index),
     [1, 2, 3],
@@ -244,7 +244,7 @@ t.test('5.3 a leader retries for ever: lost appends are sent again', (t) => {
   t.end();
 });
 
-t.test('5.3 the append carries index and term of the entry before, and a follower that does not hold it refuses', (t) => {
+t.test('5.3 an append carries the index and term of the preceding entry, and a follower without that entry refuses it', (t) => {
   const solo = new Solo({ log: [1, 1, 2], eager: true });
   solo.append(2, 3, 4, 3, [3]);
   t.match(solo.take('appendResponse'), [{ accepted: false, refusedIndex: 4, hintIndex: 3, hintTerm: 2 }], 'no such index');
@@ -266,7 +266,7 @@ t.test("5.3 conflicting entries are overwritten by the leader's", (t) => {
   t.end();
 });
 
-t.test('5.3 figure 7: a leader brings every kind of follower in line', (t) => {
+t.test('5.3 figure 7: a leader makes every kind of follower log match its own', (t) => {
   const leaderLog = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
   const followers: number[][] = [
     [1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -282,7 +282,7 @@ t.test('5.3 figure 7: a leader brings every kind of follower in line', (t) => {
     leader.tick(OPTIONS.heartbeatTicks);
     leader.step({ type: 'unreachable', server: sid(2) });
     let rounds = 0;
-    leader.hear(2, { type: 'heartbeatResponse', term: leader.raft.term, round: 1 });
+    leader.receive(2, { type: 'heartbeatResponse', term: leader.raft.term, round: 1 });
     while (leader.sent.length > 0 && rounds < 40) {
       rounds += 1;
       for (const message of leader.sent.splice(0)) follower.step({ type: 'message', message });
@@ -325,7 +325,7 @@ t.test('5.4.1 the voter denies its vote if its own log is more up to date (A15: 
   t.end();
 });
 
-t.test('5.4.2 only entries of the own term are committed by counting (A24)', (t) => {
+t.test('5.4.2 only entries of the current term are committed by counting replicas (A24)', (t) => {
   const solo = Solo.leading({ log: [1, 2], term: 3, eager: true }, true);
   t.equal(solo.raft.lastIndex, 3);
   solo.accept(2, 2);
@@ -350,6 +350,6 @@ t.test('5.5 a repeated append has no effect', (t) => {
 t.test("figure 2, AppendEntries 5: commit is the smaller of the leader's and the last new entry", (t) => {
   const solo = new Solo({ log: [1, 1, 1, 1], eager: true });
   solo.append(2, 2, 1, 1, [1], 4);
-  t.equal(solo.raft.commit, 2, 'what follows it may still be wrong');
+  t.equal(solo.raft.commit, 2, 'later entries may still conflict');
   t.end();
 });

@@ -2,7 +2,7 @@ import t from 'tap';
 import type { Configuration, RaftOptions } from '../../../raft/index.js';
 import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 
-/** Chance against the checkers: loss, doubling, reordering, slow disks, crashes at any write, partitions, compaction, membership. Same seed, same run. */
+/** Seeded random runs against the checkers: loss, duplication, reordering, slow disks, crashes at any write, partitions, compaction and membership changes. */
 
 const SMALL: Partial<RaftOptions> = {
   electionTicks: 6,
@@ -30,7 +30,7 @@ interface Story {
 }
 const NOTHING: Story = { proposals: 0, committed: 0, leaders: 0, crashes: 0, snapshots: 0, reads: 0, changes: 0, joint: 0, waited: 0, transfers: 0 };
 
-/** Four full servers and two witnesses, of which three begin. Whoever is removed stays, with its disk, and may come back. */
+/** Four full servers and two witnesses, of which three are initial members. A removed server keeps running, and may be added again. */
 const MOVING = { count: 6, witnesses: [5, 6], configurations: [voters(3), { ...voters(2), voters: [1, 2, 5].map(sid), witnesses: [sid(5)] }] };
 
 function run(seed: number, settings: NetworkSettings, steps: number): Story {
@@ -41,7 +41,7 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
   const story: Story = { ...NOTHING };
   const terms = new Set<number>();
   let context = 0;
-  // Some runs are rough, some are calm: only calm ones get far.
+  // The fault rate varies by run, because only calm runs make much progress.
   const roughness = random.below(4);
   for (let at = 0; at < steps; at += 1) {
     const id = 1 + random.below(count);
@@ -109,12 +109,12 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
     }
     for (const one of net.servers) if (one.up && one.raft.isLeader) terms.add(one.raft.term);
   }
-  // Peace: everybody comes back, and the cluster must find itself (liveness).
+  // End all faults. The cluster must now converge (liveness).
   net.heal();
   for (const server of net.servers) if (!server.up) net.restart(server.id, random.below(6));
   net.settle();
   net.tick((SMALL.electionTicks as number) * 5);
-  // What waits or is joint goes on by itself; whoever led then may have removed itself.
+  // Waiting and joint changes complete by themselves, and may remove the leader.
   net.changed((SMALL.electionTicks as number) * 20);
   net.tick((SMALL.electionTicks as number) * 3);
   const leader = net.elect((SMALL.electionTicks as number) * 10);
@@ -126,7 +126,7 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
     if (server.machine.join('|') !== leader.machine.join('|'))
       throw new Error(`seed ${seed}: server ${server.id} did not come to agree: ${server.machine.length} of ${leader.machine.length}`);
   }
-  if (!leader.machine[leader.machine.length - 1]?.includes('the end')) throw new Error(`seed ${seed}: what was proposed in peace did not commit`);
+  if (!leader.machine[leader.machine.length - 1]?.includes('the end')) throw new Error(`seed ${seed}: a proposal made after the faults ended did not commit`);
   for (const result of net.reads.values()) story.reads += result.granted ? 1 : 0;
   story.committed = net.checker.committed.length;
   story.leaders = terms.size;
@@ -137,7 +137,7 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
   return story;
 }
 
-/** Anything: also what will be refused. */
+/** Requests a random membership change, which may be invalid. */
 function change(net: Network, leader: number, random: Prng): boolean {
   const pick = (from: readonly number[], percent: number): number[] => from.filter(() => random.chance(percent));
   const full = [1, 2, 3, 4];
@@ -150,7 +150,7 @@ function change(net: Network, leader: number, random: Prng): boolean {
   return net.change(leader, [...chosen, ...witnesses], learners, witnesses).code === 'proposed';
 }
 
-t.test('figure 3 holds after every step of a random run, and a healed cluster comes to agree', (t) => {
+t.test('figure 3 holds after every step of a random run, and a healed cluster converges', (t) => {
   const total: Story = { ...NOTHING };
   const runs = Number(process.env['RAFT_RANDOM_RUNS'] ?? 120);
   const first = Number(process.env['RAFT_RANDOM_SEED'] ?? 1);

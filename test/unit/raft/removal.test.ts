@@ -4,14 +4,14 @@ import { appendEntries, configurationEntry, ids, joint, of, T } from './membersh
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';
 
-/** A removed server learns that it is out, and never leads again (trap A58). */
+/** A removed server learns of its removal, and never leads again (trap A58). */
 
 interface Way {
   readonly name: string;
-  /** The members at first: voters, then learners. */
+  /** The initial members: voters, then learners. */
   readonly before: readonly [readonly number[], readonly number[]];
   readonly witnesses?: readonly number[];
-  /** What the membership is changed to. `leader` leads, `other` is another voter. */
+  /** The target membership, given the leader and another voter. */
   readonly to: (leader: number, other: number) => readonly [readonly number[], readonly number[]];
 }
 const without = (list: readonly number[], ...gone: number[]): number[] => list.filter((one) => !gone.includes(one));
@@ -36,7 +36,7 @@ const WAYS: readonly Way[] = [
 
 const RUNS = 20;
 
-/** Time passes while messages arrive in any order, are lost or come twice. */
+/** Lets time pass while messages are reordered, lost and duplicated. */
 function shake(net: Network, random: Prng, ticks: number, done: () => boolean = () => false): void {
   for (let tick = 0; tick < ticks && !done(); tick += 1) {
     for (const server of net.servers) if (server.up) net.step(server.id, { type: 'tick' });
@@ -49,7 +49,7 @@ function shake(net: Network, random: Prng, ticks: number, done: () => boolean = 
 }
 
 for (const way of WAYS) {
-  t.test(`A58 ${way.name}: it learns so, whatever is lost, doubled or late, and whoever leads; it never leads again`, (t) => {
+  t.test(`A58 ${way.name}: it learns of it under any leader, despite lost, duplicated or late messages, and never leads again`, (t) => {
     const [first, learners] = way.before;
     for (let seed = 1; seed <= RUNS; seed += 1) {
       const random = new Prng(seed);
@@ -66,7 +66,7 @@ for (const way of WAYS) {
         const newest = net.checker.configurations.at(-1)?.configuration;
         return newest?.outgoing === null && newest.next === null && newest.voters.join() === [...wanted].sort().join();
       };
-      // A server whose vote the joint step needs cannot be away.
+      // A server whose vote the joint step needs must stay up.
       const away = way.name !== 'one of two is removed' && leaving.length === 1 && leaving[0] !== leader.id ? (leaving[0] as number) : 0;
       if (away !== 0 && meanwhile === 'it is cut off') net.isolate(away);
       if (away !== 0 && meanwhile === 'it is down') net.crash(away);
@@ -83,7 +83,7 @@ for (const way of WAYS) {
           const { removedAt, configuration } = net.at(one).raft.status();
           return listeners.includes(one) ? removedAt === 0 && configuration.learners.includes(sid(one)) && !isVoter(configuration, sid(one)) : removedAt > 0;
         });
-      // It may lead on in its old term until it hears of the next one.
+      // It may keep leading in its old term until it learns of the next one.
       const terms = net.servers.map((server) => server.raft.term);
       shake(net, random, 12 * T, () => {
         if (leaving.some((one) => net.at(one).raft.isLeader && net.at(one).raft.term > (terms[one - 1] as number)))
@@ -111,7 +111,7 @@ for (const way of WAYS) {
   });
 }
 
-t.test('A58 a server that was down while it was removed asks when it is back, though others were added, removed and compacted since', (t) => {
+t.test('A58 a server removed while it was down finds out when it returns, even after further changes and compaction', (t) => {
   for (const [role, configuration] of [
     ['voter', voters(4)],
     ['learner', { ...voters(3), learners: ids(4) }],
@@ -142,7 +142,7 @@ t.test('A58 a server that was down while it was removed asks when it is back, th
   t.end();
 });
 
-t.test('A58 a server judges by its own log: an older word, from a member that has not heard of it yet, does not count', (t) => {
+t.test('A58 a server ignores a removal notice that is older than the entry that added it', (t) => {
   // Added by entry 3 of term 2, which is committed; a later entry of its own may still be replaced.
   const added = [
     configurationEntry(1, 1, of(1, 2)),
@@ -158,10 +158,10 @@ t.test('A58 a server judges by its own log: an older word, from a member that ha
   ] as const) {
     const solo = new Solo({ id: 3, eager: true, configuration: UNKNOWN_CLUSTER });
     appendEntries(solo, 1, 3, 0, 0, added, 2);
-    t.equal(solo.hear(2, { type: 'removed', term: 1, index, indexTerm }).code, code, `committed up to ${index} of term ${indexTerm}`);
+    t.equal(solo.receive(2, { type: 'removed', term: 1, index, indexTerm }).code, code, `committed up to ${index} of term ${indexTerm}`);
     t.equal(solo.raft.removedAt, code === 'ok' ? index : 0);
     t.equal(solo.raft.term, 3);
-    // Whoever is added again is a member again.
+    // A server that is added again is a member again.
     appendEntries(solo, 1, 3, 3, 2, [configurationEntry(4, 3, of(1, 2, 3))], 4);
     t.equal(solo.raft.removedAt, 0);
   }
@@ -170,13 +170,13 @@ t.test('A58 a server judges by its own log: an older word, from a member that ha
 
 t.test('A58 a server that waits to be added, or is being added, is not removed', (t) => {
   const solo = new Solo({ id: 3, eager: true, configuration: UNKNOWN_CLUSTER });
-  t.equal(solo.hear(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
+  t.equal(solo.receive(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
   appendEntries(solo, 1, 1, 0, 0, [configurationEntry(1, 1, of(1, 2)), configurationEntry(2, 1, of(1))], 2);
-  t.equal(solo.raft.removedAt, 0, 'these configurations are from before its time');
-  t.equal(solo.hear(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
-  solo.hear(1, { type: 'membershipRequest', term: 1 });
+  t.equal(solo.raft.removedAt, 0, 'these configurations precede its addition');
+  t.equal(solo.receive(2, { type: 'removed', term: 1, index: 7, indexTerm: 1 }).code, 'ignored');
+  solo.receive(1, { type: 'membershipRequest', term: 1 });
   const empty = new Solo({ id: 4, eager: true, configuration: UNKNOWN_CLUSTER });
-  empty.hear(1, { type: 'membershipRequest', term: 1 });
-  t.same(empty.take('removed'), [], 'a server that knows no cluster tells nobody that it is out');
+  empty.receive(1, { type: 'membershipRequest', term: 1 });
+  t.same(empty.take('removed'), [], 'a server without a cluster sends no removal notices');
   t.end();
 });

@@ -3,7 +3,7 @@ import { Raft, type RaftOptions } from '../../../raft/index.js';
 import { ix, Network, OPTIONS, Prng, tm } from './network.js';
 import { initOf, Solo, type SoloStart } from './solo.js';
 
-/** A server whose disk has lost what it may have acknowledged (raft/repair.ts). */
+/** A server whose disk has lost entries that it may have acknowledged (raft/repair.ts). */
 
 function damagedSolo(start: SoloStart, index: number, term: number): Solo {
   const init = initOf(start);
@@ -13,28 +13,28 @@ function damagedSolo(start: SoloStart, index: number, term: number): Solo {
   return solo;
 }
 
-t.test('it neither campaigns nor votes, and raises its term all the same', (t) => {
+t.test('a server under repair neither campaigns nor votes, but still adopts newer terms', (t) => {
   const solo = damagedSolo({ log: [1, 1], term: 3 }, 9, 2);
   solo.tick(100);
   t.equal(solo.role, 'follower');
   t.match(solo.step({ type: 'campaign' }), { code: 'ignored', reason: /under repair/ });
-  t.ok(solo.sent.length > 0 && solo.sent.every((message) => message.type === 'membershipRequest'), 'it asks for nothing but whether it still belongs');
+  t.ok(solo.sent.length > 0 && solo.sent.every((message) => message.type === 'membershipRequest'), 'it only asks whether it is still a member');
   solo.askPreVote(2, 4, 50, 3);
   t.match(solo.take('preVoteResponse'), [{ granted: false }]);
   solo.askVote(2, 4, 50, 3);
   t.match(solo.take('voteResponse'), [{ granted: false, term: 4 }]);
   t.match(solo.raft.status(), { term: 4, vote: 0, repairUntil: 9 });
-  solo.hear(2, { type: 'timeoutNow', term: 4 });
+  solo.receive(2, { type: 'timeoutNow', term: 4 });
   t.not(solo.role, 'candidate');
   t.not(solo.role, 'preCandidate');
   t.end();
 });
 
-t.test('it takes appends, acknowledges what is durable, and is whole when its commit index has passed what it may have acknowledged', (t) => {
+t.test('a server under repair accepts and acknowledges appends, and is repaired once its commit index passes all that it may have acknowledged', (t) => {
   const solo = damagedSolo({ log: [1, 1], term: 3 }, 5, 3);
   solo.append(2, 3, 2, 1, [2, 3], 4);
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 4 }]);
-  t.equal(solo.raft.status().repairUntil, 5, 'commit 4 is not enough while the leader may be the one it had acknowledged to');
+  t.equal(solo.raft.status().repairUntil, 5, 'commit 4 is not enough while the leader may be the one that it acknowledged to');
   solo.append(2, 3, 4, 3, [3], 4);
   t.equal(solo.raft.status().repairUntil, 5, 'nor is an entry that is not committed');
   solo.append(2, 3, 5, 3, [], 5);
@@ -46,7 +46,7 @@ t.test('it takes appends, acknowledges what is durable, and is whole when its co
   t.end();
 });
 
-t.test('an entry of a later term ends it too: its leader was elected without this server', (t) => {
+t.test('an entry of a later term ends a repair, because its leader was elected without this server', (t) => {
   const solo = damagedSolo({ log: [1], term: 2 }, 50, 2);
   solo.append(2, 3, 1, 1, [2], 2);
   t.equal(solo.raft.status().repairUntil, 50, 'an entry of the term that it may have acknowledged is not enough');
@@ -55,39 +55,39 @@ t.test('an entry of a later term ends it too: its leader was elected without thi
   t.end();
 });
 
-t.test('a snapshot ends it, and the end is in the order that flips to it', (t) => {
+t.test('a snapshot ends a repair, in the same write that installs it', (t) => {
   const init = initOf({ term: 3 });
   const solo = new Solo({});
   Object.assign(solo, { raft: new Raft({ ...init, hardState: { ...init.hardState, repair: { index: ix(7), term: tm(3) } } }, OPTIONS) });
   const snapshot = { index: ix(8), term: tm(3), configuration: init.snapshot.configuration };
-  solo.hear(2, { type: 'installSnapshot', term: 3, snapshot });
+  solo.receive(2, { type: 'installSnapshot', term: 3, snapshot });
   t.match(solo.orders, [{ snapshot: { index: 8 }, hardState: { commit: 8 } }]);
   t.notOk(solo.orders[0]?.hardState?.repair);
   t.end();
 });
 
-t.test('a leader that is told of a lost tail takes the word back and probes; what it names then is what the peer holds', (t) => {
+t.test("a leader that learns of a lost tail discards the peer's match index and probes, and then names only entries that the peer has", (t) => {
   const leader = Solo.leading({ log: [1, 1, 1], eager: true });
   const { term, lastIndex, commit } = leader.raft;
   t.equal(commit, lastIndex);
-  leader.hear(2, { type: 'tailLost', term, lastIndex: 1 });
+  leader.receive(2, { type: 'tailLost', term, lastIndex: 1 });
   const peer = (): { match: number; next: number; state: string } | undefined => leader.raft.status().progress.find((one) => one.server === 2);
   t.match(peer(), { match: 0, next: 2, state: 'probe' });
   t.match(leader.take('appendRequest', 2), [{ prevIndex: 1 }]);
-  t.equal(leader.raft.commit, commit, 'what was committed on its word stays committed');
+  t.equal(leader.raft.commit, commit, 'entries committed with its acknowledgement stay committed');
   leader.take('heartbeat');
   leader.tick(OPTIONS.heartbeatTicks);
   t.match(leader.take('heartbeat', 2), [{ commit: 0 }]);
   leader.accept(2, lastIndex);
   t.match(peer(), { match: lastIndex, state: 'replicate' });
-  t.match(leader.hear(2, { type: 'tailLost', term, lastIndex: lastIndex + 5 }), { code: 'ignored' });
+  t.match(leader.receive(2, { type: 'tailLost', term, lastIndex: lastIndex + 5 }), { code: 'ignored' });
   t.equal(peer()?.match, lastIndex);
   t.end();
 });
 
-t.test('A6 a heartbeat that names more than the log holds begins a repair, and says so only when the mark is on disk', (t) => {
+t.test('A6 a heartbeat with a commit index beyond the log starts a repair, which is reported only once the mark is durable', (t) => {
   const solo = new Solo({ log: [1, 1] });
-  t.match(solo.beat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
+  t.match(solo.heartbeat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
   t.same(solo.sent, []);
   t.match(solo.orders, [{ hardState: { term: 1, repair: { term: 1 } } }]);
   solo.persist();
@@ -96,7 +96,7 @@ t.test('A6 a heartbeat that names more than the log holds begins a repair, and s
   solo.tick(50);
   t.equal(solo.role, 'follower');
   solo.append(2, 1, 2, 1, [1, 1], 4);
-  t.ok(solo.raft.status().repairUntil > 0, 'how much it had acknowledged in this term it cannot know');
+  t.ok(solo.raft.status().repairUntil > 0, 'it cannot know how much it acknowledged in this term');
   solo.append(3, 2, 4, 1, [2], 5);
   t.equal(solo.raft.status().repairUntil, 0);
   t.end();
@@ -104,7 +104,7 @@ t.test('A6 a heartbeat that names more than the log holds begins a repair, and s
 
 const SMALL: Partial<RaftOptions> = { electionTicks: 6, heartbeatTicks: 2, inflightCountMax: 3, appendBytesMax: 200, tailBytesMax: 400, applyBytesMax: 200 };
 
-/** At any time at most one disk is not whole, as the argument demands. */
+/** At most one disk is damaged at a time, as the safety argument requires. */
 function run(seed: number): { damages: number; repaired: number; committed: number } {
   const random = new Prng(seed);
   const count = seed % 3 === 0 ? 5 : 3;
@@ -168,7 +168,7 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
   return { damages, repaired, committed: net.checker.committed.length };
 }
 
-t.test('chance: disks lose their logs or all they hold, one at a time; figure 3 holds after every step, and all become whole', (t) => {
+t.test('when random disks lose their log or all data, one at a time, figure 3 holds after every step and all are repaired', (t) => {
   const runs = Number(process.env['RAFT_RANDOM_RUNS'] ?? 150);
   const first = Number(process.env['RAFT_RANDOM_SEED'] ?? 1);
   const total = { damages: 0, repaired: 0, committed: 0 };

@@ -20,7 +20,7 @@ import {
 } from '../../../raft/index.js';
 import { entry, ix, OPTIONS, sid, tm, voters } from './network.js';
 
-/** One core, and a test that plays everybody else: peers, disk and machine. */
+/** A single Raft core. The test plays its peers, its disk and its state machine. */
 
 type Plain<M extends Message> = Omit<M, 'from' | 'to' | 'type'>;
 
@@ -31,7 +31,7 @@ export interface SoloStart {
   term?: number;
   vote?: number;
   commit?: number;
-  /** The terms of the entries behind the base. */
+  /** The terms of the entries after the base. */
   log?: number[];
   base?: { index: number; term: number };
   applied?: number;
@@ -40,7 +40,7 @@ export interface SoloStart {
   options?: Partial<RaftOptions>;
   seed?: number;
   witness?: boolean;
-  /** Writes are done at once. */
+  /** Writes complete immediately. */
   eager?: boolean;
 }
 
@@ -88,17 +88,17 @@ export class Solo {
     return new Solo({ eager }, init);
   }
 
-  /** A leader of its term, whose noop is committed unless `open`. Everything on its disk is done. */
+  /** Creates a leader with no writes in flight. Its noop is committed, unless `open` is set. */
   static leading(start: SoloStart = {}, open = false): Solo {
     const solo = new Solo(start);
     solo.step({ type: 'campaign' });
     const count = start.count ?? 3;
     for (let peer = 1; peer <= count; peer += 1) {
       if (peer === solo.id) continue;
-      solo.hear(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+      solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
     }
     solo.persist();
-    for (let peer = 1; peer <= count; peer += 1) if (peer !== solo.id) solo.hear(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+    for (let peer = 1; peer <= count; peer += 1) if (peer !== solo.id) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
     if (!solo.raft.isLeader) throw new Error('it does not lead');
     solo.persist();
     if (!open) for (let peer = 1; peer <= count; peer += 1) if (peer !== solo.id) solo.accept(peer, solo.raft.lastIndex);
@@ -129,7 +129,7 @@ export class Solo {
     if (this.eager && this.orders.length > 0) this.persist();
   }
 
-  /** The first `count` orders are durable. */
+  /** Completes the first `count` writes. */
   persist(count = Number.MAX_SAFE_INTEGER): void {
     const newest = this.orders.splice(0, count).pop();
     if (newest !== undefined) this.step({ type: 'persisted', seq: newest.seq });
@@ -139,25 +139,25 @@ export class Solo {
     for (let at = 0; at < count; at += 1) this.step({ type: 'tick' });
   }
 
-  hear(from: number, message: { type: Message['type']; term: number } & Record<string, unknown>): Outcome {
+  receive(from: number, message: { type: Message['type']; term: number } & Record<string, unknown>): Outcome {
     return this.step({ type: 'message', message: { from: sid(from), to: sid(this.id), ...message } as unknown as Message });
   }
 
-  /** An append from `from`: entries behind (prevIndex, prevTerm), one for each term given. */
+  /** Receives an append from `from`, with one entry for each of `terms` after (prevIndex, prevTerm). */
   append(from: number, term: number, prevIndex: number, prevTerm: number, terms: number[], commit = 0): Outcome {
     const entries = terms.map((one, at) => entry(prevIndex + 1 + at, one));
-    return this.hear(from, { type: 'appendRequest', term, prevIndex, prevTerm, commit, entries } satisfies Record<keyof Plain<AppendRequest>, unknown> & {
+    return this.receive(from, { type: 'appendRequest', term, prevIndex, prevTerm, commit, entries } satisfies Record<keyof Plain<AppendRequest>, unknown> & {
       type: 'appendRequest';
       term: number;
     });
   }
 
-  beat(from: number, term: number, commit = 0, round = 1): Outcome {
-    return this.hear(from, { type: 'heartbeat', term, commit, round });
+  heartbeat(from: number, term: number, commit = 0, round = 1): Outcome {
+    return this.receive(from, { type: 'heartbeat', term, commit, round });
   }
 
   accept(from: number, matchIndex: number): Outcome {
-    return this.hear(from, {
+    return this.receive(from, {
       type: 'appendResponse',
       term: this.raft.term,
       accepted: true,
@@ -169,21 +169,21 @@ export class Solo {
   }
 
   refuse(from: number, refusedIndex: number, hintIndex: number, hintTerm: number): Outcome {
-    return this.hear(from, { type: 'appendResponse', term: this.raft.term, accepted: false, matchIndex: 0, refusedIndex, hintIndex, hintTerm });
+    return this.receive(from, { type: 'appendResponse', term: this.raft.term, accepted: false, matchIndex: 0, refusedIndex, hintIndex, hintTerm });
   }
 
   askVote(from: number, term: number, lastIndex: number, lastTerm: number, transfer = false): Outcome {
-    return this.hear(from, { type: 'voteRequest', term, lastIndex, lastTerm, transfer } satisfies Record<keyof Plain<VoteRequest>, unknown> & {
+    return this.receive(from, { type: 'voteRequest', term, lastIndex, lastTerm, transfer } satisfies Record<keyof Plain<VoteRequest>, unknown> & {
       type: 'voteRequest';
       term: number;
     });
   }
 
   askPreVote(from: number, term: number, lastIndex: number, lastTerm: number): Outcome {
-    return this.hear(from, { type: 'preVoteRequest', term, lastIndex, lastTerm });
+    return this.receive(from, { type: 'preVoteRequest', term, lastIndex, lastTerm });
   }
 
-  /** Takes what was sent of one type (to one server), and forgets all of it. */
+  /** Removes and returns the sent messages of one type, optionally only those to one server. */
   take<T extends Message['type']>(type: T, to?: number): Extract<Message, { type: T }>[] {
     const found = this.sent.filter((message): message is Extract<Message, { type: T }> => message.type === type && (to === undefined || message.to === to));
     for (const message of found) this.sent.splice(this.sent.indexOf(message), 1);
@@ -194,7 +194,7 @@ export class Solo {
     return this.raft.status().role;
   }
 
-  /** The terms of the log behind the base, as the core answers for them. */
+  /** The terms of the entries after the base, as the core reports them. */
   get terms(): (number | null)[] {
     const { firstIndex, lastIndex } = this.raft.status();
     return Array.from({ length: lastIndex - firstIndex + 1 }, (_, at) => this.raft.termAt(ix(firstIndex + at)));

@@ -3,7 +3,7 @@ import { DEFAULT_OPTIONS, NO_SERVER, type Outcome } from '../../../raft/index.js
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 
-/** Leadership transfer (thesis 3.10). Each test is one sentence of it, or one of the traps. */
+/** Leadership transfer (thesis 3.10). Each test covers one rule or one trap. */
 
 const { electionTicks } = OPTIONS;
 const transfer = (solo: Solo, to = 0): Outcome => solo.step({ type: 'transferLeadership', to: sid(to) });
@@ -13,8 +13,8 @@ const codeOf = (outcome: Outcome): string => (outcome.code === 'refused' ? outco
 /** Peers 2 and 3 answer the newest heartbeats of a leader. */
 function answerBeats(solo: Solo, ...peers: number[]): void {
   for (const peer of peers) {
-    const beat = solo.take('heartbeat', peer).pop();
-    if (beat !== undefined) solo.hear(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: beat.round });
+    const heartbeat = solo.take('heartbeat', peer).pop();
+    if (heartbeat !== undefined) solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: heartbeat.round });
   }
 }
 
@@ -26,18 +26,18 @@ t.test('a leader brings its successor up to date, and only then tells it to camp
   t.equal(transfer(solo, 2).code, 'ok');
   t.equal(solo.raft.transferringTo, 2);
   solo.accept(3, lastIndex);
-  t.equal(solo.take('timeoutNow').length, 0, 'another one holds the log, the successor does not');
+  t.equal(solo.take('timeoutNow').length, 0, 'another server has the whole log, but the successor does not');
   solo.accept(2, lastIndex - 1);
   t.equal(solo.take('timeoutNow').length, 0);
   solo.accept(2, lastIndex);
   t.same(solo.take('timeoutNow'), [{ type: 'timeoutNow', from: 1, to: 2, term: solo.raft.term }]);
   solo.accept(2, lastIndex);
   solo.tick();
-  t.equal(solo.take('timeoutNow').length, 0, 'told once');
+  t.equal(solo.take('timeoutNow').length, 0, 'TimeoutNow is sent once');
   t.end();
 });
 
-t.test('a leader hands over when everything in its log is committed: no proposal ends as unknown because of it', (t) => {
+t.test('a transfer waits until the whole log is committed, so that no proposal has an unknown outcome', (t) => {
   const solo = Solo.leading({ count: 5 });
   propose(solo);
   const { lastIndex } = solo.raft;
@@ -53,7 +53,7 @@ t.test('a leader hands over when everything in its log is committed: no proposal
   t.end();
 });
 
-t.test('a leader that hands over takes no proposals, and says to whom to go; it goes on with its heartbeats', (t) => {
+t.test('during a transfer the leader refuses proposals, names its successor, and keeps sending heartbeats', (t) => {
   const solo = Solo.leading();
   const { lastIndex } = solo.raft;
   transfer(solo, 2);
@@ -67,7 +67,7 @@ t.test('a leader that hands over takes no proposals, and says to whom to go; it 
   t.end();
 });
 
-t.test('a transfer ends by an election timeout, whatever is asked meanwhile (trap A48)', (t) => {
+t.test('a transfer ends after an election timeout, whatever is requested meanwhile (trap A48)', (t) => {
   const solo = Solo.leading();
   propose(solo);
   solo.persist();
@@ -78,20 +78,20 @@ t.test('a transfer ends by an election timeout, whatever is asked meanwhile (tra
     answerBeats(solo, 2, 3);
     solo.step({ type: 'read', context: at });
     answerBeats(solo, 2, 3);
-    t.equal(transfer(solo, 2).code, 'ok', 'asked again, it runs on');
+    t.equal(transfer(solo, 2).code, 'ok', 'a repeated request is accepted');
     t.equal(codeOf(transfer(solo, 3)), 'transferUnderWay');
     t.equal(solo.raft.transferringTo, 2);
   }
-  t.ok(solo.reads.length > 0 && solo.reads.every(({ granted }) => granted), 'reads by a round of heartbeats go on');
+  t.ok(solo.reads.length > 0 && solo.reads.every(({ granted }) => granted), 'reads by a round of heartbeats still work');
   solo.tick();
   t.equal(solo.raft.transferringTo, NO_SERVER);
-  t.equal(propose(solo).code, 'proposed', 'and it leads on');
+  t.equal(propose(solo).code, 'proposed', 'it is still the leader');
   t.ok(solo.raft.isLeader);
-  t.equal(transfer(solo, 3).code, 'ok', 'and may hand over to another one');
+  t.equal(transfer(solo, 3).code, 'ok', 'it can transfer to another server');
   t.end();
 });
 
-t.test('a lost word to the successor is said again: it has answered a later heartbeat in the old term', (t) => {
+t.test('TimeoutNow is resent when the successor answers a later heartbeat in the old term', (t) => {
   const solo = Solo.leading();
   transfer(solo, 2);
   t.equal(solo.take('timeoutNow', 2).length, 1);
@@ -101,35 +101,35 @@ t.test('a lost word to the successor is said again: it has answered a later hear
   answerBeats(solo, 2);
   t.equal(solo.take('heartbeat').length, 0);
   solo.tick(OPTIONS.heartbeatTicks);
-  t.equal(solo.take('timeoutNow').length, 1, 'one heartbeat answered, one word more');
+  t.equal(solo.take('timeoutNow').length, 1, 'one TimeoutNow for each answered heartbeat');
   answerBeats(solo, 2);
   t.equal(solo.take('timeoutNow', 2).length, 1);
   t.end();
 });
 
-t.test('who may take over: a voter that stays, and that was heard within an election timeout', (t) => {
+t.test('a successor must be a voter that stays in the cluster and has answered within an election timeout', (t) => {
   const configuration = { ...Solo.leading().raft.status().configuration, voters: [1, 2, 3].map(sid), outgoing: [1, 2, 4].map(sid), learners: [sid(5)] };
   const solo = new Solo({ configuration });
   solo.step({ type: 'campaign' });
   t.equal(codeOf(transfer(solo, 2)), 'notLeader');
-  for (const peer of [2, 3, 4]) solo.hear(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3, 4]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3, 4]) solo.hear(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3, 4]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   t.ok(solo.raft.isLeader);
   t.equal(codeOf(transfer(solo, 1)), 'cannotLead', 'itself');
   t.equal(codeOf(transfer(solo, 4)), 'cannotLead', 'a voter that is about to leave');
   t.equal(codeOf(transfer(solo, 5)), 'cannotLead', 'a learner');
-  t.equal(codeOf(transfer(solo, 9)), 'cannotLead', 'a stranger');
+  t.equal(codeOf(transfer(solo, 9)), 'cannotLead', 'a non-member');
   solo.tick(electionTicks - 1);
-  for (const peer of [2, 4]) solo.hear(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
+  for (const peer of [2, 4]) solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
   solo.tick();
-  t.equal(codeOf(transfer(solo, 3)), 'cannotLead', 'one that is silent');
+  t.equal(codeOf(transfer(solo, 3)), 'cannotLead', 'a silent server');
   t.equal(transfer(solo, 2).code, 'ok');
   t.end();
 });
 
-t.test('to nobody in particular: the one with the most of the log, then the one heard last; silent ones never', (t) => {
+t.test('a transfer without a target picks the longest log, then the latest answer, and never a silent server', (t) => {
   for (const [what, expected, prepare] of [
     ['most of the log', 3, (solo: Solo) => solo.accept(3, solo.raft.lastIndex)],
     [
@@ -148,7 +148,7 @@ t.test('to nobody in particular: the one with the most of the log, then the one 
         solo.accept(3, solo.raft.lastIndex);
         solo.tick(electionTicks - 1);
         solo.take('heartbeat');
-        solo.hear(2, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
+        solo.receive(2, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
         solo.tick(1);
       },
     ],
@@ -172,10 +172,10 @@ t.test('to nobody in particular: the one with the most of the log, then the one 
   t.end();
 });
 
-t.test('the successor campaigns at once: no pre-vote, and its request says why', (t) => {
+t.test('the successor campaigns at once, without a pre-vote, and marks its request as a transfer', (t) => {
   const solo = new Solo({ log: [1, 1], term: 1 });
-  solo.beat(2, 1);
-  t.equal(solo.hear(2, { type: 'timeoutNow', term: 1 }).code, 'ok');
+  solo.heartbeat(2, 1);
+  t.equal(solo.receive(2, { type: 'timeoutNow', term: 1 }).code, 'ok');
   t.equal(solo.role, 'candidate');
   t.equal(solo.raft.term, 2);
   t.equal(solo.take('preVoteRequest').length, 0);
@@ -185,19 +185,19 @@ t.test('the successor campaigns at once: no pre-vote, and its request says why',
     solo.take('voteRequest').map(({ to, term, transfer, lastIndex, lastTerm }) => ({ to, term, transfer, lastIndex, lastTerm })),
     [2, 3].map((to) => ({ to, term: 2, transfer: true, lastIndex: 2, lastTerm: 1 })),
   );
-  t.equal(solo.hear(2, { type: 'timeoutNow', term: 1 }).code, 'ignored', 'a second one is of an old term');
+  t.equal(solo.receive(2, { type: 'timeoutNow', term: 1 }).code, 'ignored', 'a second TimeoutNow has an old term');
   t.equal(solo.raft.term, 2);
   t.end();
 });
 
-t.test('a word to take over is heard from the leader of the own term alone, and only by one that could lead', (t) => {
+t.test('TimeoutNow is accepted only from the leader of the current term, and only by a server that can lead', (t) => {
   const cases: [string, () => Solo, number, number][] = [
     ['no leader is known', () => new Solo({ term: 1 }), 2, 1],
     [
       'another leads',
       () => {
         const solo = new Solo({ term: 1 });
-        solo.beat(3, 1);
+        solo.heartbeat(3, 1);
         return solo;
       },
       2,
@@ -207,7 +207,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
       'an old term',
       () => {
         const solo = new Solo({ term: 2 });
-        solo.beat(2, 2);
+        solo.heartbeat(2, 2);
         return solo;
       },
       2,
@@ -217,7 +217,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
       'a newer term, whose leader was never heard',
       () => {
         const solo = new Solo({ term: 1 });
-        solo.beat(2, 1);
+        solo.heartbeat(2, 1);
         return solo;
       },
       2,
@@ -229,7 +229,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
       () => {
         const configuration = { ...new Solo().raft.status().configuration, voters: [sid(2), sid(3)], learners: [sid(1)] };
         const solo = new Solo({ term: 1, configuration });
-        solo.beat(2, 1);
+        solo.heartbeat(2, 1);
         return solo;
       },
       2,
@@ -242,7 +242,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
         solo.append(2, 1, 0, 0, [1]);
         for (let at = 0; at < electionTicks; at += 1) {
           solo.tick();
-          solo.beat(2, 1);
+          solo.heartbeat(2, 1);
         }
         return solo;
       },
@@ -253,7 +253,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
       'its log is being read from storage',
       () => {
         const solo = new Solo({ log: [1, 1, 1, 1], tail: 1, commit: 1 });
-        solo.beat(2, 1);
+        solo.heartbeat(2, 1);
         return solo;
       },
       2,
@@ -263,7 +263,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
       'a snapshot is being installed',
       () => {
         const solo = new Solo({ term: 1 });
-        solo.hear(2, { type: 'installSnapshot', term: 1, snapshot: { index: 5, term: 1, configuration: solo.raft.status().configuration } });
+        solo.receive(2, { type: 'installSnapshot', term: 1, snapshot: { index: 5, term: 1, configuration: solo.raft.status().configuration } });
         return solo;
       },
       2,
@@ -273,7 +273,7 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
   for (const [what, make, from, term] of cases) {
     const solo = make();
     const { role } = solo;
-    t.equal(solo.hear(from, { type: 'timeoutNow', term }).code, 'ignored', what);
+    t.equal(solo.receive(from, { type: 'timeoutNow', term }).code, 'ignored', what);
     t.not(solo.role, 'candidate', what);
     t.equal(solo.role, role, what);
     t.equal(solo.take('voteRequest').length, 0, what);
@@ -281,27 +281,27 @@ t.test('a word to take over is heard from the leader of the own term alone, and 
   t.end();
 });
 
-t.test('a transfer vote passes the lease of those who hear their leader well, and no other request does (thesis 4.2.3)', (t) => {
+t.test('only the vote request of a transfer is considered by servers that still hear from their leader (thesis 4.2.3)', (t) => {
   for (const [passes, granted] of [
     [true, 1],
     [false, 0],
   ] as const) {
     const solo = new Solo({ id: 3, log: [1], eager: true });
-    solo.beat(1, 1);
+    solo.heartbeat(1, 1);
     solo.sent.length = 0;
     solo.askVote(2, 2, 1, 1, passes);
     t.equal(solo.take('voteResponse', 2).filter((answer) => answer.granted).length, granted);
     t.equal(solo.raft.term, passes ? 2 : 1);
   }
   const short = new Solo({ id: 3, log: [1, 1], eager: true });
-  short.beat(1, 1);
+  short.heartbeat(1, 1);
   short.sent.length = 0;
   short.askVote(2, 2, 1, 1, true);
-  t.notOk(short.take('voteResponse', 2)[0]?.granted, 'a log that is older wins no vote this way either');
+  t.notOk(short.take('voteResponse', 2)[0]?.granted, 'an older log still gets no vote');
   t.end();
 });
 
-t.test('a whole transfer: no election timeout passes, nothing committed is lost, and no proposal is left open', (t) => {
+t.test('a complete transfer needs no election timeout, loses no committed entry, and leaves no proposal pending', (t) => {
   for (const count of [2, 3, 5]) {
     const net = new Network({ count });
     const leader = net.elect();
@@ -323,7 +323,7 @@ t.test('a whole transfer: no election timeout passes, nothing committed is lost,
   t.end();
 });
 
-t.test('a successor far behind is brought up to date first; a leader that dies meanwhile costs an election, no more', (t) => {
+t.test('a lagging successor is brought up to date first, and a leader that dies meanwhile costs only an election', (t) => {
   const net = new Network({ count: 3, options: { ...DEFAULT_OPTIONS, electionTicks: 10, appendBytesMax: 1 } });
   const leader = net.elect();
   const other = leader.id === 2 ? 3 : 2;
@@ -331,7 +331,7 @@ t.test('a successor far behind is brought up to date first; a leader that dies m
   for (let at = 0; at < 20; at += 1) net.propose(leader.id, `${at}`);
   net.settle();
   net.heal();
-  // It has to be heard again before it can be named.
+  // It must answer again before it can be the successor.
   net.tick(OPTIONS.heartbeatTicks);
   net.step(leader.id, { type: 'transferLeadership', to: sid(other) });
   net.tick();
@@ -345,7 +345,7 @@ t.test('a successor far behind is brought up to date first; a leader that dies m
   t.end();
 });
 
-t.test('transfers at any moment, with loss, doubling, crashes and full queues: the properties of figure 3 hold, and somebody leads in the end', (t) => {
+t.test('with random transfers, loss, duplication, crashes and full queues, figure 3 holds and a leader emerges', (t) => {
   let done = 0;
   for (let seed = 1; seed <= 60; seed += 1) {
     const net = new Network({ count: 3 + (seed % 2) * 2, seed, lazyDisk: true });
@@ -371,11 +371,11 @@ t.test('transfers at any moment, with loss, doubling, crashes and full queues: t
     net.settle();
     net.tick(electionTicks);
     const leader = net.elect();
-    t.equal(net.propose(leader.id, 'end').code, 'proposed', `seed ${seed}: transfers have ended, proposals are taken`);
+    t.equal(net.propose(leader.id, 'end').code, 'proposed', `seed ${seed}: transfers have ended, and proposals are accepted`);
     net.settle();
     t.ok(net.servers.every((one) => one.machine.at(-1)?.endsWith(':end')));
     done += asked;
   }
-  t.ok(done > 40, `${done} transfers were begun`);
+  t.ok(done > 40, `${done} transfers were started`);
   t.end();
 });

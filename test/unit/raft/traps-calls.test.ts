@@ -2,77 +2,77 @@ import t from 'tap';
 import { type Configuration, encodeConfiguration, type Entry, MESSAGE_TYPES, newEffects, Raft } from '../../../raft/index.js';
 import { cloneRaft } from '../../model/clone.js';
 import { numbersOf } from '../../model/core.js';
-import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, untext } from './network.js';
+import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, textOf } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Faults that real systems had (docs/raft-traps.md), by number: reads, and what a caller of the core may do to it. */
+/** Faults that real systems had (docs/raft-traps.md), by number: reads, and misuse of the core by its caller. */
 
 t.test('A44 no read is granted before the first commit of the term', (t) => {
   const solo = Solo.leading({ eager: true }, true);
   solo.step({ type: 'read', context: 1 });
   t.same(solo.take('heartbeat'), []);
   solo.tick(OPTIONS.heartbeatTicks);
-  for (const beat of solo.take('heartbeat')) solo.hear(beat.to, { type: 'heartbeatResponse', term: 1, round: beat.round });
+  for (const heartbeat of solo.take('heartbeat')) solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
   t.same(solo.reads, []);
   solo.accept(2, 1);
-  const [beat] = solo.take('heartbeat', 2);
-  t.ok(beat, 'now a round begins for it');
-  const last = solo.take('heartbeat', 3)[0]?.round ?? beat?.round ?? 0;
-  solo.hear(3, { type: 'heartbeatResponse', term: 1, round: Math.max(last, beat?.round ?? 0) });
+  const [heartbeat] = solo.take('heartbeat', 2);
+  t.ok(heartbeat, 'now a round begins for it');
+  const last = solo.take('heartbeat', 3)[0]?.round ?? heartbeat?.round ?? 0;
+  solo.receive(3, { type: 'heartbeatResponse', term: 1, round: Math.max(last, heartbeat?.round ?? 0) });
   t.same(solo.reads, [{ context: 1, granted: true, index: 1 }]);
   t.end();
 });
 
-t.test('A45 the same context asked again is another read: an old round does not grant it', (t) => {
+t.test('A45 a read that reuses a context is a new read, and an old round does not grant it', (t) => {
   const solo = Solo.leading({ eager: true });
   solo.step({ type: 'read', context: 7 });
   const first = solo.take('heartbeat', 2)[0]?.round ?? 0;
   solo.tick(OPTIONS.electionTicks - 1);
   solo.accept(2, 1);
   solo.tick(1);
-  t.match(solo.reads, [{ context: 7, granted: false }], 'the first try ran out');
+  t.match(solo.reads, [{ context: 7, granted: false }], 'the first try timed out');
   solo.step({ type: 'propose', commands: [text('newer')] });
   solo.accept(3, 2);
   solo.step({ type: 'read', context: 7 });
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round: first });
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: first });
   t.equal(solo.reads.length, 1, 'the late answer is for the first try');
   const second = solo.take('heartbeat', 2).pop()?.round ?? 0;
   t.ok(second > first);
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round: second });
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second });
   t.match(solo.reads[1], { context: 7, granted: true, index: 2 });
-  t.match(solo.hear(2, { type: 'heartbeatResponse', term: 1, round: second + 1 }), { code: 'ignored' }, 'a round that was never begun');
+  t.match(solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second + 1 }), { code: 'ignored' }, 'a round that was never started');
   t.end();
 });
 
-t.test('A45 an answer meant for the run before a crash fits no forwarded read', (t) => {
+t.test('A45 an answer to a read from before a crash matches no forwarded read', (t) => {
   const ask = (seed: number): { solo: Solo; context: number } => {
     const solo = new Solo({ seed, eager: true, term: 1, log: [1] });
-    solo.beat(2, 1, 1);
+    solo.heartbeat(2, 1, 1);
     solo.step({ type: 'read', context: 1 });
     return { solo, context: solo.take('readIndexRequest')[0]?.context ?? 0 };
   };
   const before = ask(1);
   const after = ask(2);
   t.not(before.context, after.context);
-  t.match(after.solo.hear(2, { type: 'readIndexResponse', term: 1, context: before.context, granted: true, index: 1 }), { code: 'ignored' });
+  t.match(after.solo.receive(2, { type: 'readIndexResponse', term: 1, context: before.context, granted: true, index: 1 }), { code: 'ignored' });
   t.same(after.solo.reads, []);
-  after.solo.hear(2, { type: 'readIndexResponse', term: 1, context: after.context, granted: true, index: 1 });
+  after.solo.receive(2, { type: 'readIndexResponse', term: 1, context: after.context, granted: true, index: 1 });
   t.match(after.solo.reads, [{ granted: true }]);
   t.end();
 });
 
-t.test('reads that come together share a round, and one request to the leader', (t) => {
+t.test('concurrent reads share one round, and one request to the leader', (t) => {
   const solo = Solo.leading({ eager: false });
   for (let at = 0; at < 9; at += 1) solo.raft.step({ type: 'read', context: at });
   solo.drain();
   t.equal(solo.take('heartbeat').length, 2);
   const follower = new Solo({ eager: true });
-  follower.beat(2, 1);
+  follower.heartbeat(2, 1);
   follower.sent.length = 0;
   for (let at = 0; at < 9; at += 1) follower.raft.step({ type: 'read', context: at });
   follower.drain();
   const [request] = follower.take('readIndexRequest');
-  follower.hear(2, { type: 'readIndexResponse', term: 1, context: request?.context, granted: true, index: 0 });
+  follower.receive(2, { type: 'readIndexResponse', term: 1, context: request?.context, granted: true, index: 0 });
   t.same(
     follower.reads.map((read) => read.context),
     [0, 1, 2, 3, 4, 5, 6, 7, 8],
@@ -80,17 +80,17 @@ t.test('reads that come together share a round, and one request to the leader', 
   t.end();
 });
 
-t.test('A50 many ticks at once are no more than many ticks: nothing depends on real time', (t) => {
+t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real time', (t) => {
   const solo = Solo.leading({ eager: true });
   for (let at = 0; at < 200; at += 1) {
     solo.tick();
-    for (const beat of solo.take('heartbeat')) solo.hear(beat.to, { type: 'heartbeatResponse', term: 1, round: beat.round });
+    for (const heartbeat of solo.take('heartbeat')) solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
   }
   t.equal(solo.role, 'leader');
   t.end();
 });
 
-t.test('A51 the core never writes into what it was given, nor into what it gave', (t) => {
+t.test('A51 the core never mutates its inputs, or values that it has returned', (t) => {
   const net = new Network({ count: 3, options: { tailBytesMax: 200 } });
   const leader = net.elect();
   const freeze = (value: unknown): void => {
@@ -108,21 +108,21 @@ t.test('A51 the core never writes into what it was given, nor into what it gave'
   const one = text('owned');
   net.step(leader.id, { type: 'propose', commands: [one] });
   net.settle();
-  t.equal(untext(one), 'owned');
+  t.equal(textOf(one), 'owned');
   t.ok(leader.machine[leader.machine.length - 1]?.endsWith('owned'));
   t.end();
 });
 
-t.test('A52 a call from within a call is refused by name', (t) => {
+t.test('A52 a re-entrant call is refused with a specific error', (t) => {
   const solo = new Solo();
   const send = Object.assign([], { push: () => solo.raft.step({ type: 'tick' }) });
   solo.raft.step({ type: 'campaign' });
   t.throws(() => solo.raft.drain({ ...newEffects(), send }), { message: /from within its own call/ });
-  t.throws(() => solo.raft.step({ type: 'tick' }), { message: /after a call has thrown/ }, 'and such a core is not used any more');
+  t.throws(() => solo.raft.step({ type: 'tick' }), { message: /after a call has thrown/ }, 'the core is unusable afterwards');
   t.end();
 });
 
-t.test('A53 the same events give the same effects, byte for byte; a clone goes the same way and on its own', (t) => {
+t.test('A53 the same events give the same effects, byte for byte, and a clone behaves identically and independently', (t) => {
   const trace = (clones: boolean): number[] => {
     const numbers: number[] = [];
     const net = new Network({ count: 3, seed: 53, lazyDisk: true, options: { tailBytesMax: 300 } });
@@ -138,7 +138,7 @@ t.test('A53 the same events give the same effects, byte for byte; a clone goes t
         const server = net.at(id);
         const copy = cloneRaft(server.raft);
         if (numbersOf(copy).join() !== numbersOf(server.raft).join()) t.fail('a clone differs');
-        // From here on the copy lives in the original's place; what happens to the original must not matter to it.
+        // The clone now replaces the original. Changes to the original must not affect it.
         const old = server.raft;
         server.raft = copy;
         for (let ticks = 0; ticks < 15; ticks += 1) old.step({ type: 'tick' });
@@ -156,7 +156,7 @@ t.test('A53 the same events give the same effects, byte for byte; a clone goes t
   t.end();
 });
 
-t.test('step is total: whatever peers send, there is a code and no throw', (t) => {
+t.test('step is total: it returns a code for any message, and never throws', (t) => {
   const big = [0, 1, 2, 3, 4, 5, 2 ** 31, 2 ** 52, 2 ** 52 + 1, Number.MAX_SAFE_INTEGER];
   for (let seed = 1; seed <= 100; seed += 1) {
     const random = new Prng(seed);
@@ -179,7 +179,7 @@ t.test('step is total: whatever peers send, there is a code and no throw', (t) =
         return { ...one, kind: 'omitted' };
       };
       const entries = Array.from({ length: random.below(3) }, (_, place) => kinds(entry(random.chance(90) ? prevIndex + 1 + place : pick(), pick())));
-      const outcome = solo.hear(random.below(5), {
+      const outcome = solo.receive(random.below(5), {
         type: MESSAGE_TYPES[random.below(MESSAGE_TYPES.length)] as (typeof MESSAGE_TYPES)[number],
         term: pick(),
         lastIndex: pick(),
@@ -214,12 +214,12 @@ t.test('step is total: whatever peers send, there is a code and no throw', (t) =
   t.end();
 });
 
-t.test('messages for others, from nobody, from itself: ignored; so is a word to take over from whom it does not follow', (t) => {
+t.test('messages for another server, without a sender or from itself are ignored, as is TimeoutNow from a server that is not its leader', (t) => {
   const solo = new Solo();
-  t.equal(solo.hear(0, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.hear(1, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.hear(2, { type: 'heartbeat', term: 9, commit: 0, round: 1, to: 3 }).code, 'ignored');
-  t.equal(solo.hear(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
+  t.equal(solo.receive(0, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
+  t.equal(solo.receive(1, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
+  t.equal(solo.receive(2, { type: 'heartbeat', term: 9, commit: 0, round: 1, to: 3 }).code, 'ignored');
+  t.equal(solo.receive(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
   t.equal(solo.raft.term, 0);
   t.throws(() => new Raft(initOf({}), { ...OPTIONS, applyBytesMax: 0 }), RangeError);
   t.end();

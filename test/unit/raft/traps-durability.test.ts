@@ -1,17 +1,17 @@
 import t from 'tap';
 import { Raft } from '../../../raft/index.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, untext, voters } from './network.js';
+import { entry, ix, Network, OPTIONS, sid, text, tm, textOf, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 /** Faults that real systems had (docs/raft-traps.md), by number: what must be durable, and who may lead. */
 
-t.test("A0 others' votes count only when the own term and vote are durable", (t) => {
+t.test('A0 a candidate counts votes only once its own term and vote are durable', (t) => {
   const solo = new Solo();
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.hear(3, { type: 'voteResponse', term: 1, granted: true });
-  t.equal(solo.role, 'candidate', 'every vote is there, but its own');
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+  solo.receive(3, { type: 'voteResponse', term: 1, granted: true });
+  t.equal(solo.role, 'candidate', 'it has every vote except its own');
   t.same(solo.take('appendRequest'), []);
   solo.persist();
   t.equal(solo.role, 'leader');
@@ -20,7 +20,7 @@ t.test("A0 others' votes count only when the own term and vote are durable", (t)
 
 t.test('A0 a candidate that crashes before its vote is durable and asks again in the same term finds no old votes', (t) => {
   const net = new Network({ count: 3, lazyDisk: true });
-  // Server 1 has an entry more than the disk knows, campaigns, and dies before any of it is durable.
+  // Server 1 campaigns with an entry that is not on disk yet, and dies before anything is durable.
   net.step(1, {
     type: 'message',
     message: { type: 'appendRequest', from: sid(3), to: sid(1), term: tm(1), prevIndex: ix(0), prevTerm: tm(0), commit: ix(0), entries: [entry(1, 1)] },
@@ -31,7 +31,7 @@ t.test('A0 a candidate that crashes before its vote is durable and asks again in
   t.same(
     net.wire.filter((message) => message.type === 'voteRequest'),
     [],
-    'so nobody has been asked for a vote that could come back later',
+    'no vote was requested, so none can arrive later',
   );
   net.crash(1);
   net.restart(1);
@@ -39,13 +39,13 @@ t.test('A0 a candidate that crashes before its vote is durable and asks again in
   t.end();
 });
 
-t.test('A1 a vote is answered when it is durable, not before, and not at all if the term has moved on', (t) => {
+t.test('A1 a vote is sent only once it is durable, and not at all if the term has changed', (t) => {
   const solo = new Solo();
   solo.askVote(2, 3, 0, 0);
   t.same(solo.take('voteResponse'), []);
   solo.askVote(3, 4, 0, 0);
   solo.persist(1);
-  t.same(solo.take('voteResponse'), [], 'the first order holds a vote of a term that is over');
+  t.same(solo.take('voteResponse'), [], 'the first write contains a vote for an old term');
   solo.persist();
   t.match(solo.take('voteResponse'), [{ to: 3, term: 4, granted: true }]);
   t.end();
@@ -69,7 +69,7 @@ t.test('A1 a crash at each write of an election leaves at most one vote in a ter
   t.end();
 });
 
-t.test('A2 the term is in the same order as the first entries of it, or in an earlier one', (t) => {
+t.test('A2 a term is written with its first entries, or earlier', (t) => {
   const solo = new Solo({ term: 1, log: [1] });
   solo.append(2, 5, 1, 1, [5, 5]);
   t.match(solo.orders, [{ hardState: { term: 5 }, entries: [{ term: 5 }, { term: 5 }] }]);
@@ -77,7 +77,7 @@ t.test('A2 the term is in the same order as the first entries of it, or in an ea
   t.throws(
     () => new Raft(initOf({ term: 1, log: [1, 5] }), OPTIONS),
     { name: 'RangeError', message: /hard state/ },
-    'a log newer than the term is refused at the start',
+    'a log newer than the term is refused at startup',
   );
   t.end();
 });
@@ -100,7 +100,7 @@ t.test('A4 the leader counts itself when its own disk has the entry', (t) => {
   t.equal(one.raft.commit, 2);
   const three = Solo.leading();
   three.step({ type: 'propose', commands: [text('a')] });
-  t.equal(three.take('appendRequest').length, 2, 'the appends leave beside the own write');
+  t.equal(three.take('appendRequest').length, 2, "appends are sent in parallel with the leader's write");
   three.accept(2, 2);
   t.equal(three.raft.commit, 1);
   three.accept(3, 2);
@@ -118,7 +118,7 @@ t.test('A4 the leader counts itself when its own disk has the entry', (t) => {
   t.end();
 });
 
-t.test('A5 a write is known by its number: the same (term, index) written twice is acknowledged for the second', (t) => {
+t.test('A5 writes are identified by number: if the same (term, index) is written twice, only the second write is acknowledged', (t) => {
   const solo = new Solo({ term: 2 });
   solo.append(2, 2, 0, 0, [2]);
   solo.append(3, 3, 0, 0, [3]);
@@ -130,7 +130,7 @@ t.test('A5 a write is known by its number: the same (term, index) written twice 
     [null, 1, 1],
   );
   solo.persist(1);
-  t.same(solo.take('appendResponse'), [], 'the first write holds 1/2, but the second will take it away');
+  t.same(solo.take('appendResponse'), [], 'the first write contains 1/2, but the second will remove it');
   t.equal(solo.raft.status().durableIndex, 0);
   solo.persist(1);
   t.same(solo.take('appendResponse'), []);
@@ -140,7 +140,7 @@ t.test('A5 a write is known by its number: the same (term, index) written twice 
   t.end();
 });
 
-t.test('A5 what is cut again before the write leaves nothing behind, in one order', (t) => {
+t.test('A5 entries truncated before their write starts are left out of that write', (t) => {
   const solo = new Solo({ log: [1, 1], commit: 1 });
   const step = (event: Parameters<Raft['step']>[0]): unknown => solo.raft.step(event);
   const append = (from: number, term: number, prevIndex: number, prevTerm: number, terms: number[]): unknown =>
@@ -175,19 +175,19 @@ t.test('A5 what is cut again before the write leaves nothing behind, in one orde
   ]);
   t.equal(solo.orders[0]?.entries.length, 2);
   solo.persist();
-  t.match(solo.take('appendResponse'), [{ term: 4, matchIndex: 3 }], 'one answer for all that the order holds');
+  t.match(solo.take('appendResponse'), [{ term: 4, matchIndex: 3 }], 'one response covers the whole write');
   t.end();
 });
 
-t.test('A6 a log that is shorter than its commit index is refused by name, at the start and in a heartbeat', (t) => {
+t.test('A6 a log shorter than its commit index is detected, at startup and in a heartbeat', (t) => {
   t.throws(() => new Raft(initOf({ log: [1, 1], commit: 3 }), OPTIONS), { name: 'RangeError', message: /tail is lost/ });
   const solo = new Solo({ log: [1, 1], eager: true });
-  t.match(solo.beat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
-  t.same(solo.take('heartbeatResponse'), [], 'it does not look well to the leader');
+  t.match(solo.heartbeat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
+  t.same(solo.take('heartbeatResponse'), [], 'it does not appear healthy to the leader');
   t.end();
 });
 
-t.test('A8 a failed write is final: nothing leaves any more', (t) => {
+t.test('A8 a failed write is final: nothing is sent afterwards', (t) => {
   const solo = Solo.leading();
   solo.raft.step({ type: 'propose', commands: [text('a')] });
   solo.raft.step({ type: 'read', context: 1 });
@@ -202,7 +202,7 @@ t.test('A8 a failed write is final: nothing leaves any more', (t) => {
   t.end();
 });
 
-t.test('A11 snapshot, cut and hard state are one order; a crash on either side of it restarts', (t) => {
+t.test('A11 snapshot, truncation and hard state are one write, and a server restarts after a crash before or after it', (t) => {
   for (const survive of [0, 1]) {
     const net = new Network({ count: 3, seed: 5 });
     const leader = net.elect();
@@ -223,7 +223,7 @@ t.test('A11 snapshot, cut and hard state are one order; a crash on either side o
         }
     }
     const order = slow.orders.find((one) => one.snapshot !== null);
-    t.ok(order, 'the order is under way');
+    t.ok(order, 'the write is in flight');
     t.match(order, { snapshot: { index: 10 }, hardState: { commit: 10 } });
     net.crash(slow.id, survive);
     net.restart(slow.id);
@@ -238,7 +238,7 @@ t.test('A11 snapshot, cut and hard state are one order; a crash on either side o
   t.end();
 });
 
-t.test('A13 nothing is applied before it is durable here, however committed it is', (t) => {
+t.test('A13 a committed entry is not applied until it is durable locally', (t) => {
   const solo = new Solo();
   solo.append(2, 1, 0, 0, [1, 1], 2);
   t.equal(solo.raft.commit, 2);
@@ -251,16 +251,16 @@ t.test('A13 nothing is applied before it is durable here, however committed it i
   t.end();
 });
 
-t.test('A14 the same vote is given again only if the log is still good enough', (t) => {
+t.test("A14 a vote is repeated only if the candidate's log is still up to date", (t) => {
   const solo = new Solo({ log: [1, 1], eager: true });
   solo.askVote(2, 2, 2, 1);
   t.match(solo.take('voteResponse'), [{ granted: true }]);
   solo.askVote(2, 2, 1, 1);
-  t.match(solo.take('voteResponse'), [{ granted: false }], 'it came back with less');
+  t.match(solo.take('voteResponse'), [{ granted: false }], 'the candidate returned with a shorter log');
   t.end();
 });
 
-t.test('A16 a server with a higher term comes back: the cluster finds a leader in bounded ticks', (t) => {
+t.test('A16 when a server with a higher term returns, a leader is elected in bounded time', (t) => {
   for (const count of [3, 5]) {
     for (let bump = 1; bump < 4; bump += 1) {
       const net = new Network({ count, seed: bump });
@@ -281,15 +281,15 @@ t.test('A16 a server with a higher term comes back: the cluster finds a leader i
   }
   const solo = new Solo({ term: 3, log: [1], eager: true });
   solo.askPreVote(2, 2, 9, 1);
-  t.match(solo.take('preVoteResponse'), [{ term: 3, granted: false }], 'a pre-candidate from the past is told the term');
+  t.match(solo.take('preVoteResponse'), [{ term: 3, granted: false }], 'a pre-candidate with an old term is told the current one');
   const past = new Solo({ eager: true });
   past.step({ type: 'campaign' });
-  past.hear(2, { type: 'preVoteResponse', term: 3, granted: false });
+  past.receive(2, { type: 'preVoteResponse', term: 3, granted: false });
   t.match(past.raft.status(), { term: 3, role: 'follower' });
   t.end();
 });
 
-t.test('A18 a remembered leader does not block elections: any majority that can talk elects in bounded ticks', (t) => {
+t.test('A18 a remembered leader does not block elections: any connected majority elects one in bounded time', (t) => {
   for (const count of [2, 3, 5]) {
     for (let down = 0; down < (count - 1) / 2; down += 1) {
       const net = new Network({ count, seed: count * 10 + down });
@@ -301,7 +301,7 @@ t.test('A18 a remembered leader does not block elections: any majority that can 
           t.equal(
             net.servers.some((server) => server.raft.isLeader),
             false,
-            'half is no majority',
+            'half is not a majority',
           );
           net.heal();
         } else {
@@ -317,11 +317,11 @@ t.test('A18 a remembered leader does not block elections: any majority that can 
   t.end();
 });
 
-t.test('A18 the lease ends with the shortest election timeout, though the leader is remembered', (t) => {
+t.test('A18 the lease ends after the minimum election timeout, even if the leader is remembered', (t) => {
   let seed = 1;
   const start = (): Solo => {
     const solo = new Solo({ eager: true, seed });
-    solo.beat(2, 1);
+    solo.heartbeat(2, 1);
     solo.tick(OPTIONS.electionTicks);
     return solo;
   };
@@ -335,7 +335,7 @@ t.test('A18 the lease ends with the shortest election timeout, though the leader
   t.end();
 });
 
-t.test('A18 a partitioned server does not disturb when it comes back: same leader, same term', (t) => {
+t.test('A18 the return of a partitioned server changes neither leader nor term', (t) => {
   const net = new Network({ count: 3 });
   const leader = net.elect();
   const { term } = leader.raft;
@@ -350,17 +350,17 @@ t.test('A18 a partitioned server does not disturb when it comes back: same leade
   t.end();
 });
 
-t.test('A19 an answer to a pre-vote is no vote, and a vote stays through a pre-vote', (t) => {
+t.test('A19 a pre-vote response is not a vote, and a pre-vote does not clear a vote', (t) => {
   const solo = new Solo({ eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'voteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 0, granted: true });
   t.equal(solo.role, 'preCandidate');
-  solo.hear(3, { type: 'preVoteResponse', term: 0, granted: false });
-  t.equal(solo.role, 'preCandidate', 'nor is a vote an answer to a pre-vote');
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(3, { type: 'preVoteResponse', term: 0, granted: false });
+  t.equal(solo.role, 'preCandidate', 'a vote is not a pre-vote response');
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   t.equal(solo.role, 'candidate');
-  solo.hear(2, { type: 'preVoteResponse', term: 1, granted: true });
-  solo.hear(3, { type: 'preVoteResponse', term: 1, granted: true });
+  solo.receive(2, { type: 'preVoteResponse', term: 1, granted: true });
+  solo.receive(3, { type: 'preVoteResponse', term: 1, granted: true });
   t.equal(solo.role, 'candidate');
   const voter = new Solo({ eager: true });
   voter.askVote(2, 1, 0, 0);
@@ -375,21 +375,21 @@ t.test('A19 an answer to a pre-vote is no vote, and a vote stays through a pre-v
 t.test('A20 a candidate that steps down in its term keeps the vote it gave itself', (t) => {
   const solo = new Solo({ eager: true });
   solo.step({ type: 'campaign' });
-  solo.hear(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.hear(2, { type: 'voteResponse', term: 1, granted: false });
-  solo.hear(3, { type: 'voteResponse', term: 1, granted: false });
+  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+  solo.receive(2, { type: 'voteResponse', term: 1, granted: false });
+  solo.receive(3, { type: 'voteResponse', term: 1, granted: false });
   t.match(solo.raft.status(), { role: 'follower', term: 1, vote: 1 });
   solo.askVote(2, 1, 9, 1);
   t.match(solo.take('voteResponse'), [{ granted: false }]);
   t.end();
 });
 
-t.test('A22 a leader whose disk stands still stops its heartbeats and steps down; and it does not campaign', (t) => {
+t.test('A22 a leader with a stalled disk stops its heartbeats, steps down and does not campaign', (t) => {
   const solo = Solo.leading();
   solo.step({ type: 'propose', commands: [text('a')] });
   for (let at = 0; at < OPTIONS.electionTicks; at += 1) {
     solo.tick();
-    for (const peer of [2, 3]) solo.hear(peer, { type: 'heartbeatResponse', term: 1, round: 1 });
+    for (const peer of [2, 3]) solo.receive(peer, { type: 'heartbeatResponse', term: 1, round: 1 });
   }
   t.equal(solo.role, 'follower');
   solo.sent.length = 0;
@@ -397,11 +397,11 @@ t.test('A22 a leader whose disk stands still stops its heartbeats and steps down
   t.same(solo.sent, []);
   solo.persist();
   solo.tick();
-  t.equal(solo.take('preVoteRequest').length, 2, 'with the disk back, it may');
+  t.equal(solo.take('preVoteRequest').length, 2, 'it campaigns once the disk recovers');
   t.end();
 });
 
-t.test('A23 a heartbeat names no commit index beyond what its receiver is known to hold', (t) => {
+t.test("A23 the commit index in a heartbeat never exceeds the receiver's match index", (t) => {
   const solo = Solo.leading({ eager: true });
   solo.step({ type: 'propose', commands: [text('a'), text('b')] });
   solo.accept(2, 3);
@@ -415,65 +415,62 @@ t.test('A23 a heartbeat names no commit index beyond what its receiver is known 
   t.end();
 });
 
-t.test(
-  'the commit index rides on the next append; with commitWithTick who has heard nothing newer is told with the tick, once, and a read tells it before',
-  (t) => {
-    const solo = Solo.leading({ eager: true, options: { ...OPTIONS, commitWithTick: true } });
-    solo.tick(OPTIONS.heartbeatTicks);
-    solo.sent.length = 0;
-    solo.step({ type: 'propose', commands: [text('a')] });
-    solo.sent.length = 0;
-    solo.accept(2, 2);
-    t.equal(solo.raft.commit, 2);
-    t.same(solo.sent, [], 'no message for the commit alone');
-    solo.step({ type: 'propose', commands: [text('b')] });
-    t.match(solo.take('appendRequest'), [{ to: 2, commit: 2 }, { to: 3 }]);
-    solo.accept(2, 3);
-    solo.tick();
-    t.match(solo.take('heartbeat'), [{ to: 2, commit: 3 }], 'the third has appends under way that tell it');
-    solo.accept(3, 3);
-    solo.step({ type: 'read', context: 1 });
-    const both = (commit: number) => [
-      { to: 2, commit },
-      { to: 3, commit },
-    ];
-    t.match(solo.take('heartbeat'), both(3), 'the round of a read tells it at once');
-    solo.tick(OPTIONS.heartbeatTicks - 1);
-    solo.take('heartbeat');
-    solo.step({ type: 'propose', commands: [text('c')] });
-    solo.accept(2, 4);
-    solo.accept(3, 4);
-    solo.sent.length = 0;
-    solo.tick();
-    t.match(solo.take('heartbeat'), both(4));
-    solo.tick(OPTIONS.heartbeatTicks);
-    t.equal(solo.take('heartbeat').length, 2, 'and not again: one round to two peers');
+t.test('the commit index is sent with the next append; with commitWithTick, other peers get it once, with the next tick or read', (t) => {
+  const solo = Solo.leading({ eager: true, options: { ...OPTIONS, commitWithTick: true } });
+  solo.tick(OPTIONS.heartbeatTicks);
+  solo.sent.length = 0;
+  solo.step({ type: 'propose', commands: [text('a')] });
+  solo.sent.length = 0;
+  solo.accept(2, 2);
+  t.equal(solo.raft.commit, 2);
+  t.same(solo.sent, [], 'no message for the commit alone');
+  solo.step({ type: 'propose', commands: [text('b')] });
+  t.match(solo.take('appendRequest'), [{ to: 2, commit: 2 }, { to: 3 }]);
+  solo.accept(2, 3);
+  solo.tick();
+  t.match(solo.take('heartbeat'), [{ to: 2, commit: 3 }], 'server 3 gets it from appends in flight');
+  solo.accept(3, 3);
+  solo.step({ type: 'read', context: 1 });
+  const both = (commit: number) => [
+    { to: 2, commit },
+    { to: 3, commit },
+  ];
+  t.match(solo.take('heartbeat'), both(3), 'the round of a read sends it at once');
+  solo.tick(OPTIONS.heartbeatTicks - 1);
+  solo.take('heartbeat');
+  solo.step({ type: 'propose', commands: [text('c')] });
+  solo.accept(2, 4);
+  solo.accept(3, 4);
+  solo.sent.length = 0;
+  solo.tick();
+  t.match(solo.take('heartbeat'), both(4));
+  solo.tick(OPTIONS.heartbeatTicks);
+  t.equal(solo.take('heartbeat').length, 2, 'and not again: one round to two peers');
 
-    const atOnce = Solo.leading({ eager: true });
-    atOnce.step({ type: 'propose', commands: [text('a')] });
-    atOnce.accept(2, 2);
-    t.match(atOnce.take('heartbeat'), [{ to: 2, commit: 2 }], 'without it at once');
-    t.throws(() => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }), /commitWithTick must be true or false/);
-    t.end();
-  },
-);
+  const atOnce = Solo.leading({ eager: true });
+  atOnce.step({ type: 'propose', commands: [text('a')] });
+  atOnce.accept(2, 2);
+  t.match(atOnce.take('heartbeat'), [{ to: 2, commit: 2 }], 'without the option it is sent at once');
+  t.throws(() => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }), /commitWithTick must be true or false/);
+  t.end();
+});
 
-t.test('every proposal ends: applied, or told as lost; a snapshot that swallows it counts as lost', (t) => {
+t.test('every proposal is applied or reported as lost, and one covered by a snapshot counts as lost', (t) => {
   const solo = Solo.leading();
   solo.step({ type: 'propose', commands: [text('a'), text('b'), text('c')] });
   solo.accept(2, 3);
   solo.accept(3, 3);
   t.equal(solo.raft.commit, 3, 'a and b are committed, but its own disk is behind');
-  solo.beat(2, 2);
+  solo.heartbeat(2, 2);
   t.same(solo.rejected, [{ index: 4, term: 1, reason: 'leadershipLost' }]);
-  solo.hear(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(9), term: tm(2), configuration: voters(3) } });
+  solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(9), term: tm(2), configuration: voters(3) } });
   t.same(solo.rejected.slice(1), [
     { index: 2, term: 1, reason: 'leadershipLost' },
     { index: 3, term: 1, reason: 'leadershipLost' },
   ]);
   solo.persist();
   t.same(
-    solo.applied.map((one) => untext(one.data)),
+    solo.applied.map((one) => textOf(one.data)),
     [''],
   );
   t.end();

@@ -6,14 +6,14 @@ import { Solo } from './solo.js';
 /** Traps that other systems reported in 2025 and 2026: A54 to A57. A58 is in removal.test.ts. */
 
 const install = (solo: Solo, term: number, index: number, snapshotTerm: number, configuration = of(1, 2, 3)) =>
-  solo.hear(1, { type: 'installSnapshot', term, snapshot: { index: ix(index), term: tm(snapshotTerm), configuration } });
+  solo.receive(1, { type: 'installSnapshot', term, snapshot: { index: ix(index), term: tm(snapshotTerm), configuration } });
 
-t.test('A54 a snapshot takes the place of an own, different entry at its index, and replication goes on behind it', (t) => {
-  // The log ends at, behind and before the snapshot, and its entry there is of another term.
+t.test('A54 a snapshot replaces a conflicting entry at its index, and replication continues after it', (t) => {
+  // The log ends at, after or before the snapshot's index, with an entry of another term.
   for (const log of [[1, 1], [1, 1, 1, 1], [1]]) {
     const solo = new Solo({ id: 2, log });
     t.equal(install(solo, 2, 2, 2).code, 'ok');
-    t.match(solo.orders, [{ snapshot: { index: 2, term: 2 }, truncateFrom: 3, entries: [] }], 'what follows it on the disk goes too');
+    t.match(solo.orders, [{ snapshot: { index: 2, term: 2 }, truncateFrom: 3, entries: [] }], 'later entries are truncated too');
     solo.persist();
     t.match(solo.raft.status(), { lastIndex: 2, durableIndex: 2, commit: 2, applied: 2 });
     t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 2 }]);
@@ -25,11 +25,11 @@ t.test('A54 a snapshot takes the place of an own, different entry at its index, 
   t.end();
 });
 
-t.test('A55 a deposed leader commits nothing of its own on the word of the new one: only what matches the new log', (t) => {
+t.test("A55 a deposed leader applies the new leader's commit index only to entries that match the new log", (t) => {
   const solo = new Solo({ id: 2, eager: true, log: [1, 1, 1] });
   appendEntries(solo, 1, 2, 1, 1, [], 3);
   t.equal(solo.raft.commit, 1, 'the logs are known to agree up to 1');
-  // The whole story: the old leader has two entries of its own. It hears every heartbeat of the next leader, and no append.
+  // End to end: the old leader has two entries of its own. It receives every heartbeat of the next leader, but no append.
   const net = new Network({ count: 3 });
   const old = net.elect();
   net.isolate(old.id);
@@ -54,26 +54,26 @@ t.test('A55 a deposed leader commits nothing of its own on the word of the new o
   t.end();
 });
 
-t.test('A56 a snapshot that takes the place of a membership entry brings its own configuration, whether that entry stood before or behind it', (t) => {
+t.test('A56 a snapshot that replaces a membership entry brings its own configuration, whether that entry was before or after its index', (t) => {
   for (const at of [2, 3, 4]) {
     const solo = new Solo({ id: 2, eager: true });
     const entries = [1, 2, 3, 4].map((index) => (index === at ? configurationEntry(index, 1, of(2, 4, 5)) : entry(index, 1)));
     appendEntries(solo, 1, 1, 0, 0, entries);
     t.same(solo.raft.status().configuration, of(2, 4, 5));
     t.equal(install(solo, 2, 3, 2).code, 'ok');
-    t.match(solo.raft.status(), { configuration: of(1, 2, 3), configurationIndex: 3 }, `the entry stood at ${at}`);
+    t.match(solo.raft.status(), { configuration: of(1, 2, 3), configurationIndex: 3 }, `the entry was at ${at}`);
     solo.sent.length = 0;
     solo.tick(2 * T);
     t.same(
       solo.take('preVoteRequest').map((message) => message.to),
       [1, 3],
-      'it asks those who count, and nobody else',
+      'it asks only the current voters',
     );
   }
   t.end();
 });
 
-t.test('A57 an old leader that reaches only one server of the majority does not keep it from electing', (t) => {
+t.test('A57 an old leader that reaches only one server of the majority does not prevent an election', (t) => {
   for (let seed = 1; seed <= 20; seed += 1) {
     const net = new Network({ count: 5, seed });
     const old = net.elect();

@@ -16,7 +16,7 @@ t.test('A24 figure 8: an entry of an older term on a majority is not committed, 
   s1.accept(2, 2);
   s1.accept(3, 2);
   t.equal(s1.raft.commit, 1, '(c) entry 2 is on S1, S2, S3, and not committed');
-  // (d) S5, with entry 2 of term 3, can still win: S2 holds less up-to-date a log.
+  // (d) S5, with entry 2 of term 3, can still win, because the log of S2 is less up to date.
   const s2 = new Solo({ id: 2, count: 5, log: [1, 2], term: 4, eager: true });
   s2.askVote(5, 5, 2, 3);
   t.match(s2.take('voteResponse'), [{ granted: true }]);
@@ -32,7 +32,7 @@ t.test('A24 figure 8: an entry of an older term on a majority is not committed, 
   t.end();
 });
 
-t.test('A25 an old or shorter append cuts nothing', (t) => {
+t.test('A25 an old or shorter append truncates nothing', (t) => {
   const solo = new Solo({ log: [1, 1, 1, 1], eager: true });
   solo.append(2, 1, 0, 0, [1]);
   solo.append(2, 1, 1, 1, []);
@@ -45,7 +45,7 @@ t.test('A25 an old or shorter append cuts nothing', (t) => {
   t.end();
 });
 
-t.test("A25 whatever order a leader's appends arrive in, doubled too, the log is a prefix of the leader's", (t) => {
+t.test("A25 with reordered and duplicated appends, the log stays a prefix of the leader's", (t) => {
   for (let seed = 1; seed <= 60; seed += 1) {
     const random = new Prng(seed);
     const log = [1, 1, 1, 1, 3, 3, 3, 3, 4, 4, 4, 4];
@@ -64,7 +64,7 @@ t.test("A25 whatever order a leader's appends arrive in, doubled too, the log is
   t.end();
 });
 
-t.test('A26 the quorum scan agrees with sort and pick', (t) => {
+t.test('A26 the quorum scan gives the same result as sorting', (t) => {
   const random = new Prng(26);
   for (let at = 0; at < 3000; at += 1) {
     const values = Array.from({ length: 1 + random.below(9) }, () => random.below(6));
@@ -77,7 +77,7 @@ t.test('A26 the quorum scan agrees with sort and pick', (t) => {
   t.end();
 });
 
-t.test('A27 match stays below next, whatever stale answers come', (t) => {
+t.test('A27 match stays below next despite stale responses', (t) => {
   const solo = Solo.leading({ eager: true });
   for (let at = 0; at < 20; at += 1) solo.step({ type: 'propose', commands: [text('x')] });
   const random = new Prng(27);
@@ -99,7 +99,7 @@ t.test('A27 match stays below next, whatever stale answers come', (t) => {
   t.end();
 });
 
-t.test('A28 the bytes of a window are the sum over it', (t) => {
+t.test('A28 the byte count of a window is the sum of its appends', (t) => {
   const random = new Prng(28);
   const peer = newProgress(sid(2), ix(1), 0);
   becomeReplicate(peer);
@@ -126,17 +126,17 @@ t.test('A28 the bytes of a window are the sum over it', (t) => {
   t.end();
 });
 
-t.test('A29 a full window whose messages are all lost is found by a heartbeat', (t) => {
+t.test('A29 a heartbeat recovers a full window whose messages were all lost', (t) => {
   const solo = Solo.leading({ eager: true, options: { inflightCountMax: 2 } });
   for (let at = 0; at < 5; at += 1) solo.step({ type: 'propose', commands: [text('x')] });
   t.equal(solo.take('appendRequest', 2).length, 2, 'the window is full');
   t.match(solo.raft.status().progress[0], { inflightCount: 2, next: 4 });
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round: 0 });
-  solo.hear(2, { type: 'heartbeatResponse', term: 1, round: 0 });
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
+  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
   const probe = solo.take('appendRequest', 2);
   t.ok(
     probe.some((message) => message.prevIndex === 3 && message.entries.length === 0),
-    'an empty append behind what is out',
+    'an empty append follows those in flight',
   );
   solo.refuse(2, 3, 1, 1);
   t.match(solo.take('appendRequest', 2), [{ prevIndex: 1, entries: { length: 5 } }]);
@@ -145,7 +145,7 @@ t.test('A29 a full window whose messages are all lost is found by a heartbeat', 
   t.end();
 });
 
-t.test('flow control: no more than so many appends and bytes are out, no append is larger than its bound but by one entry', (t) => {
+t.test('flow control: appends and bytes in flight are limited, and an append exceeds its size limit by at most one entry', (t) => {
   const size = entryCost(entry(1, 1, 'x'.repeat(100)));
   const solo = Solo.leading({ eager: true, options: { inflightCountMax: 4, appendBytesMax: 3 * size, inflightBytesMax: 5 * size } });
   solo.step({ type: 'propose', commands: Array.from({ length: 20 }, () => text('x'.repeat(100))) });
@@ -176,7 +176,7 @@ t.test('flow control: no more than so many appends and bytes are out, no append 
   t.end();
 });
 
-t.test('appends coalesce: what was proposed between two drains leaves in one append and one order', (t) => {
+t.test('appends coalesce: proposals between two drains share one append and one write', (t) => {
   const solo = Solo.leading({ eager: false });
   for (let at = 0; at < 5; at += 1) solo.raft.step({ type: 'propose', commands: [text('x')] });
   solo.drain();
@@ -188,7 +188,7 @@ t.test('appends coalesce: what was proposed between two drains leaves in one app
   t.end();
 });
 
-t.test('A30 the snapshot state ends: by an answer that fits, by snapshotSent, or by time', (t) => {
+t.test('A30 the snapshot state ends with a matching response, with snapshotSent, or with a timeout', (t) => {
   const start = (): Solo => {
     const solo = Solo.leading({ base: { index: 50, term: 1 }, log: [1, 1], term: 1, eager: true }, true);
     solo.accept(3, 53);
@@ -200,33 +200,33 @@ t.test('A30 the snapshot state ends: by an answer that fits, by snapshotSent, or
   };
   const answered = start();
   answered.accept(2, 30);
-  t.match(answered.raft.status().progress[0], { state: 'snapshot' }, 'it does not fit yet');
+  t.match(answered.raft.status().progress[0], { state: 'snapshot' }, 'the response does not match yet');
   answered.accept(2, 51);
   t.match(answered.raft.status().progress[0], { state: 'replicate', match: 51, next: 54 });
   const sent = start();
   sent.step({ type: 'snapshotSent', to: sid(2), ok: true });
   t.match(sent.raft.status().progress[0], { state: 'probe', next: 51 });
   sent.sent.length = 0;
-  sent.hear(2, { type: 'heartbeatResponse', term: 2, round: 0 });
+  sent.receive(2, { type: 'heartbeatResponse', term: 2, round: 0 });
   t.match(sent.take('appendRequest', 2), [{ prevIndex: 50, prevTerm: 1 }]);
   const failed = start();
   failed.step({ type: 'snapshotSent', to: sid(2), ok: false });
-  t.equal(failed.snapshots.length, 1, 'not again at once');
-  failed.hear(2, { type: 'heartbeatResponse', term: 2, round: 0 });
-  t.equal(failed.snapshots.length, 2, 'but with its next sign of life');
+  t.equal(failed.snapshots.length, 1, 'no immediate retry');
+  failed.receive(2, { type: 'heartbeatResponse', term: 2, round: 0 });
+  t.equal(failed.snapshots.length, 2, 'it is retried when the peer next responds');
   const silent = start();
   for (let at = 0; at < 21 * OPTIONS.electionTicks; at += 1) {
     silent.tick();
-    silent.hear(3, { type: 'heartbeatResponse', term: 2, round: 1 });
+    silent.receive(3, { type: 'heartbeatResponse', term: 2, round: 1 });
   }
   t.match(silent.raft.status().progress[0], { state: 'probe' });
-  t.equal(silent.snapshots.length, 1, 'nothing is streamed to a peer that is not there');
-  silent.hear(2, { type: 'heartbeatResponse', term: 2, round: 1 });
+  t.equal(silent.snapshots.length, 1, 'nothing is streamed to an unreachable peer');
+  silent.receive(2, { type: 'heartbeatResponse', term: 2, round: 1 });
   t.equal(silent.snapshots.length, 2);
   t.end();
 });
 
-t.test('A31 a compacted index is no conflict', (t) => {
+t.test('A31 a compacted index is not a conflict', (t) => {
   const solo = new Solo({ base: { index: 10, term: 3 }, log: [3, 3], term: 3, commit: 12, applied: 12, eager: true });
   solo.append(2, 3, 8, 2, [3, 3, 3, 3, 3], 13);
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 13 }]);
@@ -240,7 +240,7 @@ t.test('A31 a compacted index is no conflict', (t) => {
   t.end();
 });
 
-t.test('A32 what is applied is exactly 1 .. commit, with any size of page, memory or restart', (t) => {
+t.test('A32 exactly the entries 1 .. commit are applied, with any page size, memory limit or restart', (t) => {
   for (const applyBytesMax of [1, 150, 1 << 20]) {
     for (const tailBytesMax of [1, 300, 1 << 20]) {
       const net = new Network({ count: 3, options: { applyBytesMax, tailBytesMax, appendBytesMax: 300 } });
@@ -257,7 +257,7 @@ t.test('A32 what is applied is exactly 1 .. commit, with any size of page, memor
   t.end();
 });
 
-t.test('A32 one drain hands out one portion, the next drain the next, without an event between', (t) => {
+t.test('A32 each drain returns the next batch, without an event in between', (t) => {
   const cost = entryCost(entry(1, 1, 'x'));
   const solo = new Solo({ log: [1, 1, 1, 1, 1], options: { applyBytesMax: 2 * cost + 8 } });
   solo.raft.step({ type: 'message', message: { type: 'heartbeat', from: sid(2), to: sid(1), term: tm(1), commit: ix(5), round: 1 } });
@@ -267,7 +267,7 @@ t.test('A32 one drain hands out one portion, the next drain the next, without an
   t.end();
 });
 
-t.test('old entries come by fetch: to apply, for a peer, and above commit after a start', (t) => {
+t.test('old entries are fetched: to apply them, for a peer, and above the commit index after a start', (t) => {
   const log = [1, 1, 1, 1, 1, 1];
   const solo = new Solo({ log, commit: 6, tail: 2, eager: true });
   t.match(solo.fetches, [{ from: 1, to: 5 }]);
@@ -288,12 +288,12 @@ t.test('old entries come by fetch: to apply, for a peer, and above commit after 
   const leader = Solo.leading({ log, commit: 6, applied: 6, tail: 2, eager: true }, true);
   leader.accept(3, 7);
   leader.refuse(2, 6, 1, 1);
-  t.match(leader.fetches, [{ from: 1, to: 5 }], 'from the entry before, whose term is needed');
+  t.match(leader.fetches, [{ from: 1, to: 5 }], 'starting at the preceding entry, whose term is needed');
   leader.sent.length = 0;
   leader.step({ type: 'fetched', id: leader.fetches[0]?.id ?? 0, entries: give(1, 4) });
   t.match(leader.take('appendRequest', 2), [{ prevIndex: 1, prevTerm: 1, entries: [{ index: 2 }, { index: 3 }] }]);
   leader.accept(2, 3);
-  t.match(leader.fetches[1], { from: 4, to: 5 }, 'the term before is known by now');
+  t.match(leader.fetches[1], { from: 4, to: 5 }, 'the preceding term is now known');
   leader.step({ type: 'fetched', id: leader.fetches[1]?.id ?? 0, entries: give(4, 5) });
   t.match(leader.take('appendRequest', 2), [
     { prevIndex: 3, entries: [{ index: 4 }] },
@@ -303,7 +303,7 @@ t.test('old entries come by fetch: to apply, for a peer, and above commit after 
   leader.refuse(2, 3, 0, 0);
 
   const gap = new Solo({ log: [1, 2, 2, 2], commit: 1, applied: 1, tail: 1, eager: true });
-  t.match(gap.fetches, [{ from: 1, to: 4 }], 'what may be in conflict, and the term before it');
+  t.match(gap.fetches, [{ from: 1, to: 4 }], 'the entries that may conflict, and the preceding term');
   t.match(gap.append(2, 3, 2, 1, [3]), { code: 'ignored', reason: /read from storage/ });
   t.equal(gap.step({ type: 'campaign' }).code, 'ignored');
   gap.step({ type: 'fetched', id: gap.fetches[0]?.id ?? 0, entries: [entry(1, 1), entry(2, 2), entry(3, 2)] });
@@ -314,7 +314,7 @@ t.test('old entries come by fetch: to apply, for a peer, and above commit after 
   t.end();
 });
 
-t.test('A33 the bound on what is uncommitted counts what is uncommitted', (t) => {
+t.test('A33 the limit on uncommitted entries counts exactly those entries', (t) => {
   const cost = entryCost(entry(1, 1, 'x'.repeat(36)));
   const solo = Solo.leading({ eager: true, options: { uncommittedBytesMax: 4 * cost, uncommittedCountMax: 100 } });
   const propose = (): string => solo.step({ type: 'propose', commands: [text('x'.repeat(36))] }).code;
@@ -337,13 +337,13 @@ t.test('A33 the bound on what is uncommitted counts what is uncommitted', (t) =>
   );
   t.equal(count.step({ type: 'propose', commands: [] }).code, 'ignored');
   const newLeader = Solo.leading({ log: [1, 1, 1], eager: true, options: { uncommittedBytesMax: 200 } }, true);
-  t.equal(newLeader.step({ type: 'propose', commands: [text('')] }).code, 'busy', 'what it took over counts too');
+  t.equal(newLeader.step({ type: 'propose', commands: [text('')] }).code, 'busy', 'entries inherited from earlier leaders count too');
   newLeader.accept(2, 4);
   t.equal(newLeader.step({ type: 'propose', commands: [text('')] }).code, 'proposed');
   t.end();
 });
 
-t.test('compaction: the log lets go, and goes on', (t) => {
+t.test('compaction frees entries, and the log keeps working', (t) => {
   const solo = new Solo({ log: [1, 1, 1, 1], commit: 4, eager: true });
   t.equal(solo.applied.length, 4);
   t.equal(solo.step({ type: 'compacted', meta: { index: ix(3), term: tm(1), configuration: voters(3) } }).code, 'ok');
@@ -356,7 +356,7 @@ t.test('compaction: the log lets go, and goes on', (t) => {
   t.end();
 });
 
-t.test('the log: terms, cuts, trims and what comes back agree with a plain array', (t) => {
+t.test('the log agrees with a plain array under appends, truncation, trimming and fetches', (t) => {
   for (let seed = 1; seed <= 40; seed += 1) {
     const random = new Prng(seed);
     const model: number[] = [];
@@ -394,7 +394,7 @@ t.test('the log: terms, cuts, trims and what comes back agree with a plain array
   t.end();
 });
 
-t.test('what a log says is part of the state as numbers: each bit, length, kind and term of its entries', (t) => {
+t.test("the numeric encoding of the state reflects every bit, length, kind and term of the log's entries", (t) => {
   const says = (...entries: Entry[]): string => {
     const tail = entries.map((held, at) => ({ ...held, index: ix(at + 1) }));
     const { a, b } = identityOf(new Log(ix(0), tm(0), ix(entries.length), tm(1), tail));
@@ -409,12 +409,12 @@ t.test('what a log says is part of the state as numbers: each bit, length, kind 
       data[bit >> 3] = 1 << (bit & 7);
       many.push(says(one(data)));
     }
-    // The same bytes, cut elsewhere.
+    // The same bytes, split differently.
     if (size > 0) many.push(says(one(new Uint8Array(size - 1)), one(new Uint8Array(0))), says(one(new Uint8Array(0)), one(new Uint8Array(size - 1))));
   }
   for (const kind of ['noop', 'configuration', 'omitted'] as const) many.push(says(one(new Uint8Array(0), kind)));
   for (const term of [2, 2 ** 32, 2 ** 32 + 1, 2 ** 33, 2 ** 51]) many.push(says(one(new Uint8Array(0), 'command', term)));
-  // [size 0, size 0] is made twice.
+  // [size 0, size 0] occurs twice.
   t.equal(new Set(many).size, many.length - 1);
   t.end();
 });

@@ -4,11 +4,11 @@ import { appendEntries, ids, of, T } from './membership-kit.js';
 import { entry, ix, Network, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
 
-/** Members that count and hold no data (raft/README.md, witnesses). */
+/** Members that vote but store no data (raft/README.md, witnesses). */
 
 const WITH_WITNESS: Configuration = { ...of(1, 2, 3), witnesses: ids(3) };
 
-t.test('a witness makes a quorum with one of two machines, and holds no data', (t) => {
+t.test('a witness forms a quorum with one of two full servers, and stores no data', (t) => {
   const net = new Network({ count: 3, configuration: WITH_WITNESS, witnesses: [3] });
   const leader = net.elect();
   t.not(leader.id, 3);
@@ -28,8 +28,8 @@ t.test('a witness makes a quorum with one of two machines, and holds no data', (
       ['omitted', 0],
     ],
   );
-  t.equal(net.at(3).raft.status().applied, leader.raft.status().applied, 'its applied index moves all the same');
-  // With the other machine behind, the witness does not let it lead: what it lacks would be lost.
+  t.equal(net.at(3).raft.status().applied, leader.raft.status().applied, 'its applied index still advances');
+  // The witness does not vote for the lagging full server, because its missing entries would be lost.
   net.crash(leader.id);
   net.restart(other);
   net.tick(6 * T);
@@ -44,33 +44,33 @@ t.test('a witness makes a quorum with one of two machines, and holds no data', (
   t.end();
 });
 
-t.test('a witness never campaigns and never leads, whatever happens; nobody hands leadership to it; it serves no reads', (t) => {
+t.test('a witness never campaigns, leads, receives a transfer or serves reads', (t) => {
   const solo = new Solo({ id: 3, eager: true, witness: true, configuration: WITH_WITNESS });
   solo.tick(10 * T);
   t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
-  solo.beat(1, 1);
-  t.equal(solo.hear(1, { type: 'timeoutNow', term: 1 }).code, 'ignored');
+  solo.heartbeat(1, 1);
+  t.equal(solo.receive(1, { type: 'timeoutNow', term: 1 }).code, 'ignored');
   t.match(solo.raft.status(), { role: 'follower', term: 1 });
   solo.take('heartbeatResponse');
   solo.step({ type: 'read', context: 7 });
   t.match(solo.reads, [{ context: 7, granted: false }]);
   t.ok(
     solo.sent.every((message) => message.type === 'membershipRequest'),
-    'it asks for nothing but whether it still belongs',
+    'it only asks whether it is still a member',
   );
   const leader = Solo.leading({ eager: true, configuration: WITH_WITNESS });
   t.match(leader.step({ type: 'transferLeadership', to: sid(3) }), { code: 'refused', reason: 'cannotLead' });
   leader.accept(3, 1);
   leader.step({ type: 'transferLeadership', to: sid(0) });
   t.equal(leader.raft.transferringTo, 2);
-  // By its own word too, where the configuration does not say it.
+  // The same holds if only the server itself, and not the configuration, says that it is a witness.
   const told = new Solo({ id: 3, eager: true, witness: true });
   told.tick(10 * T);
   t.equal(told.role, 'follower');
   t.end();
 });
 
-t.test('data does not reach a witness: not in an append, not in what was fetched, not in a snapshot; full members share their entries', (t) => {
+t.test('a witness gets no data in appends, fetched entries or snapshots, and appends to full members share their entries', (t) => {
   const solo = Solo.leading({ count: 4, eager: true, configuration: { ...of(1, 2, 3, 4), witnesses: ids(3) } });
   solo.step({ type: 'propose', commands: [text('a'), text('b')] });
   const appends = solo.take('appendRequest');
@@ -95,7 +95,7 @@ t.test('data does not reach a witness: not in an append, not in what was fetched
   }
   net.restart(3);
   net.tick(3 * T);
-  t.equal(net.at(3).raft.lastIndex, leader.raft.lastIndex, 'what memory does not hold any more comes by fetch');
+  t.equal(net.at(3).raft.lastIndex, leader.raft.lastIndex, 'entries that are no longer in memory are fetched');
   net.crash(3);
   net.propose(leader.id, 'x', 'y', 'z');
   net.settle();
@@ -109,7 +109,7 @@ t.test('data does not reach a witness: not in an append, not in what was fetched
   t.end();
 });
 
-t.test('a full server takes no entry without data, and a witness keeps none with it', (t) => {
+t.test('a full server refuses entries without data, and a witness never stores data', (t) => {
   const omitted = { ...entry(2, 1, ''), kind: 'omitted' as const };
   const full = new Solo({ id: 2, eager: true, log: [1] });
   t.equal(appendEntries(full, 1, 1, 1, 1, [omitted]).code, 'ignored');
@@ -132,28 +132,28 @@ t.test('a full server takes no entry without data, and a witness keeps none with
   t.end();
 });
 
-t.test('a witness gets an entry when a full voter holds it durably, not before', (t) => {
+t.test('a witness gets an entry only once it is durable on a full voter', (t) => {
   const entriesTo = (solo: Solo, server: number) => solo.take('appendRequest', server).flatMap((message) => message.entries.map((one) => one.index));
   const propose = (solo: Solo) => solo.step({ type: 'propose', commands: [text('a')] });
   const own = Solo.leading({ configuration: WITH_WITNESS });
   propose(own);
   t.same([entriesTo(own, 2), entriesTo(own, 3)], [[2], []]);
   own.persist();
-  t.same(entriesTo(own, 3), [2], 'the leader itself');
+  t.same(entriesTo(own, 3), [2], 'durable on the leader');
   const other = Solo.leading({ configuration: WITH_WITNESS });
   propose(other);
   other.accept(2, 2);
-  t.same(entriesTo(other, 3), [2], 'or another one');
+  t.same(entriesTo(other, 3), [2], 'durable on another full voter');
 
   const leaving = Solo.leading({ configuration: WITH_WITNESS, eager: true });
   leaving.step({ type: 'changeMembership', target: { voters: ids(2, 3), learners: [], witnesses: ids(3) } });
-  t.same(entriesTo(leaving, 3), [], 'of the voters to come, in a joint configuration too');
+  t.same(entriesTo(leaving, 3), [], 'in a joint configuration, this applies to the incoming voters too');
   leaving.accept(2, 2);
   t.same(entriesTo(leaving, 3), [2]);
   t.end();
 });
 
-t.test('a witness never stands in the way of the only ones who can lead: a crash before the sync, a leader that is gone', (t) => {
+t.test('a witness never blocks the only possible leaders, after a crash before a sync or the loss of the leader', (t) => {
   const net = new Network({ count: 2, configuration: { ...of(1, 2), witnesses: ids(2) }, witnesses: [2], lazyDisk: true });
   net.tick(2 * T);
   const leader = net.elect();
@@ -172,7 +172,7 @@ t.test('a witness never stands in the way of the only ones who can lead: a crash
   t.end();
 });
 
-t.test('who is a witness is one for as long as it has its id; every majority has a member with the data', (t) => {
+t.test('a witness stays one for as long as it has its id, and every majority includes a full member', (t) => {
   const solo = Solo.leading({ eager: true, configuration: WITH_WITNESS });
   const ask = (voters: number[], witnesses: number[], learners: number[] = []) =>
     solo.step({ type: 'changeMembership', target: { voters: ids(...voters), learners: ids(...learners), witnesses: ids(...witnesses) } });
@@ -188,7 +188,7 @@ t.test('who is a witness is one for as long as it has its id; every majority has
   t.end();
 });
 
-t.test('a witness is added to two machines while they work: it catches up by the log, and a removed one goes', (t) => {
+t.test('a witness can be added to two running servers, catches up from the log, and can be removed', (t) => {
   const net = new Network({ count: 4, configuration: voters(2), witnesses: [3, 4] });
   const leader = net.elect();
   for (let at = 0; at < 10; at += 1) net.propose(leader.id, `command ${at}`);
@@ -202,7 +202,7 @@ t.test('a witness is added to two machines while they work: it catches up by the
   t.equal(leader.raft.commit, leader.raft.lastIndex);
   net.restart(3 - leader.id);
   net.tick(T);
-  t.equal(net.change(leader.id, [1, 2, 4], [], [4]).code, 'proposed', 'another one takes its place');
+  t.equal(net.change(leader.id, [1, 2, 4], [], [4]).code, 'proposed', 'another witness replaces it');
   t.same(net.changed().raft.status().configuration, { ...of(1, 2, 4), witnesses: ids(4) });
   t.end();
 });

@@ -1,4 +1,4 @@
-/** The estimate of a start, over a simulated day: the real scheduler and state machine, under virtual time. */
+/** Start time estimates over a simulated day, with the real scheduler and state machine on virtual time. */
 import t from 'tap';
 import { queuePlaceOf } from '../../../src/cluster/state/alive.js';
 import { waitsSinceMs } from '../../../src/cluster/state/queue.js';
@@ -18,7 +18,7 @@ interface KindOfTask {
   readonly name: string;
   readonly resources: Partial<Resources>;
   readonly meanMs: number;
-  /** On an ordinary day, a minute. */
+  /** Tasks per minute on an ordinary day. */
   readonly rate: number;
   readonly priority: number;
 }
@@ -28,7 +28,7 @@ const KINDS: readonly KindOfTask[] = [
   { name: 'video', resources: { cpuMillis: 2000, memoryMiB: 1000 }, meanMs: 9 * MINUTE, rate: 0.45, priority: 0 },
 ];
 
-/** More in the day than at night, and much at once at nine. */
+/** The load is higher by day than at night, with a burst at nine. */
 function rateAt(ms: number): number {
   const hour = (ms % DAY) / HOUR;
   if (hour >= 9 && hour < 9.4) return 5;
@@ -53,7 +53,7 @@ interface Said extends Estimate {
   readonly atMs: number;
 }
 
-/** A cluster under virtual time that notes what was said of tasks that waited, and when each then started. */
+/** A cluster on virtual time that records the estimates for waiting tasks, and their actual starts. */
 class Cluster {
   readonly random: () => number;
   readonly judged: (Said & { readonly startedMs: number })[] = [];
@@ -99,7 +99,7 @@ class Cluster {
     this.place();
   }
 
-  /** Somebody looks at the task with this number. */
+  /** Records the estimate for the task with this number. */
   ask(number: number): void {
     const { state } = this.bare;
     const id = taskId(`t${number}`);
@@ -169,7 +169,7 @@ function simulateDay(seed: number): Cluster {
   return cluster;
 }
 
-t.test('over a day with a rhythm, three kinds of tasks, a backlog at nine and a lost node, four of five starts lie in the range', async (t) => {
+t.test('four of five starts fall in the estimated range, on a day with varying load, three kinds of task, a backlog and a lost node', async (t) => {
   for (const seed of [1, 2, 3]) {
     const { judged: said } = simulateDay(seed);
     t.ok(said.length > 300, `${said.length} estimates`);
@@ -182,7 +182,7 @@ t.test('over a day with a rhythm, three kinds of tasks, a backlog at nine and a 
   }
 });
 
-t.test('a quiet time before a burst does not count: the queue moves as fast as it did while there was work', async (t) => {
+t.test('idle time before a burst does not lower the estimated speed of the queue', async (t) => {
   for (const meanMs of [5000, 20_000, 60_000]) {
     const cluster = new Cluster(7, 2, { cpuMillis: 4000, memoryMiB: 8000, slots: 4 });
     const kind = { name: 'nap', resources: { cpuMillis: 100, memoryMiB: 10 }, meanMs, rate: 0, priority: 0 };
@@ -202,7 +202,7 @@ t.test('a quiet time before a burst does not count: the queue moves as fast as i
   }
 });
 
-t.test('below 20 starts of its like nothing is said; the range is told in words', async (t) => {
+t.test('there is no estimate with fewer than 20 similar starts, and the range is given in words', async (t) => {
   const { state, apply } = bareAt();
   apply(1, register('n', { capacity: { slots: 0 } }));
   for (const id of ['a', 'b', 'c']) apply(40_000, submit(id));
@@ -215,7 +215,7 @@ t.test('below 20 starts of its like nothing is said; the range is told in words'
       ],
     ]);
   t.equal(estimateStart(state, task, task.requirement, runs(STARTS_MIN - 1), 40_000), null);
-  // 20 in 20 s, and two before it.
+  // 20 starts in 20 s, and two tasks ahead of this one.
   t.same(estimateStart(state, task, task.requirement, runs(STARTS_MIN), 40_000), { fromMs: 1500, toMs: 6000 });
   const words = (from: number, to: number): string => startText({ fromMs: from * 1000, toMs: to * 1000 });
   t.same(

@@ -1,4 +1,4 @@
-/** Placement that knows what is on its way through the log. */
+/** Placement that accounts for blocks in flight. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
@@ -15,14 +15,14 @@ import { item, register, submit } from '../cluster/kit.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
 
-/** A leader's state, and the blocks it has put into the log that are not applied. */
+/** A leader's state, and the blocks that it has proposed but not yet applied. */
 class Leader {
   readonly state: ClusterState = newState();
   readonly ahead = new InFlight();
   readonly flight: Command[][] = [];
   index = 0;
 
-  /** Without a log. */
+  /** Applies commands directly, bypassing the log. */
   apply(...commands: Command[]): Outcome[] {
     this.index++;
     const { outcomes } = applyBlock(this.state, { atMs: this.index, commands }, revision(this.index), () => undefined);
@@ -30,7 +30,7 @@ class Leader {
     return outcomes;
   }
 
-  /** Into the log, with which of its tasks can start, and what the reports make room for. The pairs. */
+  /** Proposes a block, adding assignments for its new tasks and for the slots that its reports free. Returns the assigned pairs. */
   propose(...commands: Command[]): string[] {
     const room = this.ahead.add(this.state, commands);
     const coming = newTasksOf(commands, this.state.nowMs);
@@ -43,7 +43,7 @@ class Leader {
     return pairs.map(({ taskId, nodeId: on }) => `${taskId}:${on}`);
   }
 
-  /** The oldest block in flight. */
+  /** Commits the oldest block in flight. */
   commit(): Outcome[] {
     const commands = this.flight.shift() ?? [];
     const outcomes = this.apply(...commands);
@@ -57,7 +57,7 @@ class Leader {
     return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
   }
 
-  /** Nothing is on its way: what is kept for it must be nothing too. */
+  /** With no block in flight, the bookkeeping must be empty. */
   empty(): boolean {
     for (const task of everyTask(this.state)) if (this.ahead.assigns(task.queuedSeq)) return false;
     for (const node of this.state.nodes.values()) if (this.ahead.usedBy(node) !== null) return false;
@@ -68,16 +68,16 @@ class Leader {
 const refused = (outcomes: readonly Outcome[]): number =>
   outcomes.reduce((sum, outcome) => sum + (outcome.code === 'assigned' ? outcome.epochs.filter((given) => given === 0).length : 0), 0);
 
-t.test('a slot that a report frees is given away in the same block, and the next one in the next, before the first is applied', async (t) => {
+t.test('a slot freed by a report is reassigned in the same block, even while earlier blocks are in flight', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 2 } }), ...['a', 'b', 'c', 'd', 'e'].map((id) => submit(id)));
   t.same(leader.propose(), [], 'a block without reports is left as it is');
   leader.commit();
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
   t.same(plan(leader.state, 100), [], 'full');
-  t.same(leader.propose(leader.report('n', [['a', 'running']])), [], 'who runs frees nothing');
+  t.same(leader.propose(leader.report('n', [['a', 'running']])), [], 'a running report frees no slot');
   t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['c:n']);
-  t.same(plan(leader.state, 100, leader.ahead), [], 'what is on its way is neither free nor waiting');
+  t.same(plan(leader.state, 100, leader.ahead), [], 'slots and tasks in flight are not assigned again');
   t.same(leader.propose(leader.report('n', [['b', 'failed']])), ['d:n']);
   t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
   leader.commit();
@@ -92,12 +92,12 @@ t.test('a slot that a report frees is given away in the same block, and the next
   t.ok(leader.empty());
 });
 
-t.test('a task is given away in the block that brings it, behind those that wait already', async (t) => {
+t.test('a task is assigned in the block that submits it, after the tasks already waiting', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 3 } }), register('m', { capacity: { slots: 1 }, labels: { gpu: 'a' } }), submit('waits'));
   const gpu = { constraints: [{ label: 'gpu', operator: 'exists' }] } as const;
   t.same(leader.propose(submit('a'), submit('b', gpu), submit('c', { priority: 1 })), ['c:n', 'waits:m', 'a:n'], 'b finds no room left');
-  t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'what is on its way is taken');
+  t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
   t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
   t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
   t.same([...everyTask(leader.state)].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
@@ -111,26 +111,26 @@ t.test('a task is given away in the block that brings it, behind those that wait
   t.ok(leader.empty());
 });
 
-t.test('what may not start yet is not given away with its block', async (t) => {
+t.test('a task that may not start yet is not assigned in its block', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 9 } }), { type: 'pause', handler: 'paused' }, submit('known'));
   const later = leader.state.nowMs + 1000;
   t.same(leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { notBefore: later })), []);
   t.same(leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })), ['known:n'], 'its handler is paused');
-  t.same(leader.propose(submit('known')), [], 'submitted again: it was given away before');
+  t.same(leader.propose(submit('known')), [], 'a repeated submit is not assigned again');
   t.same(leader.propose(submit('twice'), submit('twice')), ['twice:n', 'twice:n']);
   const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit(), ...leader.commit()];
   t.equal(refused(outcomes), 1, 'and starts once');
   t.ok(leader.empty());
 });
 
-t.test('a wrong guess costs a pair and nothing else', async (t) => {
+t.test('a wrong prediction costs only one refused pair', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 1 } }), ...['a', 'b', 'c'].map((id) => submit(id)));
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
   const said = leader.report('n', [['a', 'succeeded']]);
   t.same(leader.propose(said), ['b:n']);
-  t.same(leader.propose(said), ['c:n'], 'said twice, because the first answer was lost: it cannot know');
+  t.same(leader.propose(said), ['c:n'], 'the planner cannot tell that a report is a duplicate');
   t.equal(refused(leader.commit()), 0);
   t.equal(refused(leader.commit()), 1);
   t.same([...everyTask(leader.state)].map(({ spec, state }) => `${spec.id} ${state}`).sort(), ['b assigned', 'c pending']);
@@ -139,16 +139,16 @@ t.test('a wrong guess costs a pair and nothing else', async (t) => {
   const old = leader.report('n', [['b', 'succeeded']]);
   const { epoch } = taskForUpdate(leader.state, 'b' as never) as TaskEntry;
   leader.apply(register('n', { capacity: { slots: 1 }, held: [['b', epoch]] }));
-  t.same(leader.propose(old), [], 'under a session that is over');
-  t.same(leader.propose(leader.report('nobody', [['b', 'succeeded']])), [], 'of a node that there is not');
+  t.same(leader.propose(old), [], 'a report from an old session');
+  t.same(leader.propose(leader.report('nobody', [['b', 'succeeded']])), [], 'a report from an unknown node');
   const { session: of } = leader.state.nodes.get(nodeId('n')) as NodeEntry;
-  t.same(leader.propose({ type: 'report', nodeId: nodeId('n'), session: of, items: [item('b', epoch - 1, 'succeeded')] }), [], 'of an attempt that is over');
+  t.same(leader.propose({ type: 'report', nodeId: nodeId('n'), session: of, items: [item('b', epoch - 1, 'succeeded')] }), [], 'a report for an old attempt');
   while (leader.flight.length > 0) leader.commit();
   t.equal(taskForUpdate(leader.state, 'b' as never)?.state, 'assigned');
   t.ok(leader.empty());
 });
 
-t.test('a block that never reached the log takes its guess with it, in whatever order', async (t) => {
+t.test('the prediction for a block that never reached the log is undone, in any order', async (t) => {
   const leader = new Leader();
   leader.apply(register('n', { capacity: { slots: 2 } }), ...['a', 'b', 'c', 'd'].map((id) => submit(id)));
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
@@ -157,12 +157,12 @@ t.test('a block that never reached the log takes its guess with it, in whatever 
   const last = leader.flight.pop() as Command[];
   leader.ahead.remove(last);
   leader.ahead.remove(last);
-  t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['d:n'], 'and may be made again');
+  t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['d:n'], 'the task can be assigned again');
   t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
   t.ok(leader.empty());
 });
 
-t.test('random pipelines: right guesses are all kept, and fill what a plan after each commit would; wrong ones leave the state whole', async (t) => {
+t.test('random pipelines: right predictions are all accepted and fill as much as planning after each commit; wrong ones leave the state valid', async (t) => {
   let pairs = 0;
   let wrong = 0;
   const move = fc.record({ node: fc.nat(2), ends: fc.array(fc.nat(9), { maxLength: 3 }), depth: fc.nat(3), noise: fc.nat(19), more: fc.nat(3) });
@@ -207,5 +207,5 @@ t.test('random pipelines: right guesses are all kept, and fill what a plan after
   fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
   t.ok(pairs > 1000, `${pairs} pairs`);
   fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 300 });
-  t.ok(wrong > 100, `${wrong} wrong guesses`);
+  t.ok(wrong > 100, `${wrong} wrong predictions`);
 });

@@ -1,4 +1,4 @@
-/** Who is placed where, and why somebody is not. */
+/** Where tasks are placed, and why some are not. */
 import assert from 'node:assert/strict';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
@@ -22,7 +22,7 @@ import { Cluster, register, submit } from '../cluster/kit.js';
 
 const into = (c: Cluster, pairsMax = 1000) => plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);
 
-t.test('highest priority first, then oldest first, whatever the requirements', async (t) => {
+t.test('tasks are placed by priority and then by age, whatever their requirements', async (t) => {
   const c = new Cluster();
   t.equal(hasPlaceable(c.state), false);
   c.submit('low', { priority: -5 });
@@ -46,15 +46,15 @@ t.test('load spreads: each task goes to the node with the largest share left', a
   c.register('small', { capacity: { slots: 2, cpuMillis: 0, memoryMiB: 0 } });
   c.register('large', { capacity: { slots: 4, cpuMillis: 0, memoryMiB: 0 } });
   for (let i = 0; i < 8; i++) c.submit(`t${i}`);
-  t.same(into(c), ['t0:small', 't1:large', 't2:large', 't3:small', 't4:large', 't5:large'], 'equal shares: who registered first');
+  t.same(into(c), ['t0:small', 't1:large', 't2:large', 't3:small', 't4:large', 't5:large'], 'on a tie, the node that registered first wins');
   const tight = new Cluster();
   tight.register('cpu', { capacity: { slots: 10, cpuMillis: 1000, memoryMiB: 1000 } });
   tight.register('memory', { capacity: { slots: 10, cpuMillis: 2000, memoryMiB: 500 } });
   for (let i = 0; i < 5; i++) tight.submit(`t${i}`, { resources: { cpuMillis: 500, memoryMiB: 100 } });
-  t.same(into(tight), ['t0:cpu', 't1:memory', 't2:memory', 't3:cpu', 't4:memory'], 'the scarcest thing of a node decides');
+  t.same(into(tight), ['t0:cpu', 't1:memory', 't2:memory', 't3:cpu', 't4:memory'], "a node's scarcest resource decides");
 });
 
-t.test('what a plan hands out is counted within it, also between requirements', async (t) => {
+t.test('a plan accounts for its own assignments, across different requirements', async (t) => {
   const c = new Cluster();
   c.register('n', { capacity: { cpuMillis: 1000, memoryMiB: 100, slots: 10 } });
   c.submit('a', { resources: { cpuMillis: 600 } });
@@ -65,7 +65,7 @@ t.test('what a plan hands out is counted within it, also between requirements', 
   t.same(into(c), ['a:n', 'c:n', 'e:n']);
 });
 
-t.test('a task that fits nowhere holds up nobody', async (t) => {
+t.test('a task that fits nowhere does not block others', async (t) => {
   const c = new Cluster();
   for (let i = 0; i < 20; i++) c.submit(`huge${i}`, { priority: 9, resources: { memoryMiB: 9_000_000 } });
   for (let i = 0; i < 20; i++) c.submit(`nowhere${i}`, { priority: 9, constraints: [{ label: 'moon', operator: 'exists' }] });
@@ -76,7 +76,7 @@ t.test('a task that fits nowhere holds up nobody', async (t) => {
   t.same(into(c), ['large:n', 'plain:n']);
 });
 
-t.test('hundreds come back at once, from many nodes, some leave meanwhile: still oldest first', async (t) => {
+t.test('the oldest task still goes first after hundreds are requeued from many nodes and some are removed', async (t) => {
   const state = newState();
   let index = 0;
   const apply = (...commands: Command[]) => {
@@ -102,7 +102,7 @@ t.test('hundreds come back at once, from many nodes, some leave meanwhile: still
   t.same(planned, left);
 });
 
-t.test('only ready nodes, and only tasks whose time has come', async (t) => {
+t.test('a plan uses only ready nodes, and only tasks that are due', async (t) => {
   const c = new Cluster();
   for (const id of ['drained', 'lost', 'ready']) c.register(id, { capacity: { slots: 1 } });
   c.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
@@ -114,7 +114,7 @@ t.test('only ready nodes, and only tasks whose time has come', async (t) => {
   c.report('a', 'failed');
   c.place();
   c.report('b', 'failed');
-  t.equal(nextDueMs(c.state), c.atMs + 50, 'the earliest of two');
+  t.equal(nextDueMs(c.state), c.atMs + 50, 'the earlier of two');
   t.equal(hasPlaceable(c.state), false);
   t.same(into(c), []);
   c.wait(50).one({ type: 'tick' }, 'ok');
@@ -124,7 +124,7 @@ t.test('only ready nodes, and only tasks whose time has come', async (t) => {
   t.same(into(c), ['a:ready'], 'the older one goes first again');
 });
 
-t.test('constraints on labels', async (t) => {
+t.test('label constraints match according to their operators', async (t) => {
   const labels = { zone: 'a', empty: '', constructor: 'x' };
   const table: [string, Constraint['operator'], string[], boolean][] = [
     ['zone', 'in', ['a', 'b'], true],
@@ -155,7 +155,7 @@ t.test('constraints on labels', async (t) => {
       { label: 'gpu', operator: 'exists', values: [] },
     ]),
     false,
-    'all of them',
+    'all constraints must hold',
   );
 });
 
@@ -176,12 +176,12 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
   ]);
   t.same(into(c), ['a:n7', 'b:n7', 'e:n11']);
   c.register('n7', { labels: { host: 'moved' }, capacity: { slots: 2 } });
-  t.same(into(c), ['e:n11'], 'labels of now, not of before');
+  t.same(into(c), ['e:n11'], 'the index follows label changes');
   c.one({ type: 'removeNode', nodeId: nodeId('n11') }, 'ok');
   t.same(into(c), []);
 });
 
-/** The same decisions without any structure: every task against every node. */
+/** A naive reference scheduler that tries every task on every node. */
 function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
   const left = new Map([...state.nodes.values()].map((node) => [node, { ...node, used: { ...node.used }, usedDevices: new Map(node.usedDevices) }]));
   const pending = [...everyTask(state)].filter((task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs);
@@ -218,7 +218,7 @@ const anyNode = fc.record({
   draining: fc.nat(5),
 });
 
-t.test('the plan is that of the plain rule, and every pair of it is accepted', async (t) => {
+t.test('the plan equals that of a naive scheduler, and all its pairs are accepted', async (t) => {
   let placed = 0;
   fc.assert(
     fc.property(
@@ -248,7 +248,7 @@ t.test('the plan is that of the plain rule, and every pair of it is accepted', a
           const [outcome] = apply({ type: 'assign', pairs: planned }).outcomes;
           assert.ok(outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0), 'each pair fits');
           placed += planned.length;
-          // Some come back, older than what waits; some go.
+          // Requeue some tasks, which are older than the waiting ones, and remove some.
           for (const task of [...everyTask(state)].filter(({ nodeId: on }) => on !== null)) {
             if (chance.next().value !== 0) continue;
             // Its node may have been lost with another task already.
@@ -265,7 +265,7 @@ t.test('the plan is that of the plain rule, and every pair of it is accepted', a
   t.ok(placed > 2000, `${placed} pairs`);
 });
 
-t.test('explain and plan ask the same question (P5)', async (t) => {
+t.test('explain and plan use the same rules (P5)', async (t) => {
   const codes = new Set<string>();
   const nothing = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
   fc.assert(
@@ -313,7 +313,7 @@ t.test('explain and plan ask the same question (P5)', async (t) => {
   ]);
 });
 
-t.test('explain: what is said, and what would help', async (t) => {
+t.test('explain says why a task waits, and what would help', async (t) => {
   const c = new Cluster();
   const why = (id: string) => explain(c.state, c.task(id));
   c.submit('a', { constraints: [{ label: 'zone', operator: 'in', values: ['x', 'y'] }], backoffMs: 40 });
@@ -377,7 +377,7 @@ t.test('explain: what is said, and what would help', async (t) => {
   t.match(why('b'), { state: 'cancelled', summary: 'Cancelled before it ran (typo).', nodes: [], unblock: [] });
 });
 
-t.test('devices and secrets: counted by the cluster, and explained', async (t) => {
+t.test('devices and secrets are considered in placement and in explain', async (t) => {
   const c = new Cluster();
   const why = (id: string) => explain(c.state, c.task(id));
   c.submit('a', { devices: { gpu: 2 } });
@@ -399,7 +399,7 @@ t.test('devices and secrets: counted by the cluster, and explained', async (t) =
     unblock: [/^Wait until tasks on node n/],
   });
   t.match(why('b').nodes.find(({ nodeId: id }) => id === 'n')?.reasons, [{ code: 'devicesBusy', detail: 'needs 2 gpu, 0 free of 3: busy with other tasks' }]);
-  // A plan that is older than the state, and one that was made while others were on their way.
+  // A stale plan, and a plan made while others were in flight.
   t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
   c.report('a', 'failed');
   t.same(nodeView(c.node('n')).usedDevices, { gpu: 1 });
@@ -416,7 +416,7 @@ t.test('devices and secrets: counted by the cluster, and explained', async (t) =
   t.same(c.place(), { s: 'm' });
 });
 
-t.test('each node lacks something else: all that one node must have is told', async (t) => {
+t.test('when each node lacks something different, explain lists all that one node would need', async (t) => {
   const c = new Cluster();
   c.register('programs', { runs: { programs: true, handlers: [] }, secrets: ['S'] });
   c.register('gpus', { devices: { gpu: ['0', '1'] }, runs: { programs: false, handlers: ['x'] } });
@@ -429,7 +429,7 @@ t.test('each node lacks something else: all that one node must have is told', as
   t.same(explain(c.state, c.task('a')).unblock, ['Add a node with at least 2 gpu and 1 slot, leave to run programs (--allow exec) and the secret S.']);
 });
 
-t.test('explain lists a hundred nodes, nearest to fitting first, and says how many there are', async (t) => {
+t.test('explain lists at most 100 nodes, closest fit first, and gives the total', async (t) => {
   const state = newState();
   const nodes = Array.from({ length: 150 }, (_, i) => register(`n${i}`, { labels: i === 149 ? { zone: 'a' } : {}, capacity: { slots: i === 149 ? 1 : 0 } }));
   applyBlock(state, { atMs: 1, commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })] }, revision(1), () => undefined);
@@ -439,7 +439,7 @@ t.test('explain lists a hundred nodes, nearest to fitting first, and says how ma
   t.match(said.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
 });
 
-t.test('200,000 waiting tasks: under 150 bytes of heap each, and a plan looks at their heads only', async (t) => {
+t.test('200,000 waiting tasks take under 150 bytes of heap each, and a plan reads only the heads of the queues', async (t) => {
   setFlagsFromString('--expose-gc');
   const gc = runInNewContext('gc') as () => void;
   gc();
@@ -458,7 +458,7 @@ t.test('200,000 waiting tasks: under 150 bytes of heap each, and a plan looks at
   }
   gc();
   const each = (process.memoryUsage().heapUsed - before) / 200_000;
-  t.ok(each < 150, `${Math.round(each)} bytes of heap a task`);
+  t.ok(each < 150, `${Math.round(each)} bytes of heap per task`);
   t.equal(state.queues.requirements.size, 1);
   apply(...Array.from({ length: 200 }, (_, i) => register(`n${i}`, { capacity: { slots: 10 } })));
   // A plan that walked the backlog would unfold it.

@@ -1,7 +1,7 @@
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 
-/** What the real timers were asked for; calls come when the test says so. */
+/** Replaces the real timers and records their delays. The test fires them. */
 function timers(t: { teardown(undo: () => void): void }) {
   const real = { set: globalThis.setTimeout, clear: globalThis.clearTimeout };
   const asked: { readonly ms: number; readonly call: () => void; cancelled: boolean }[] = [];
@@ -16,7 +16,7 @@ function timers(t: { teardown(undo: () => void): void }) {
   return asked;
 }
 
-t.test('a time that has passed is asked for as 0, one beyond the longest timer in pieces', async (t) => {
+t.test('a negative delay becomes 0, and one longer than the maximum timer is split', async (t) => {
   const asked = timers(t);
   let calls = 0;
   const call = (): void => {
@@ -42,7 +42,7 @@ t.test('a time that has passed is asked for as 0, one beyond the longest timer i
   t.same(
     asked.map(({ cancelled }) => cancelled),
     [false, false, false, false, true],
-    'what runs now is cancelled',
+    'the current timer is cancelled',
   );
   asked[0]?.call();
   t.equal(calls, 1);

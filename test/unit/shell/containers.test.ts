@@ -1,9 +1,8 @@
-/** The parts of containers that need no engine. test/e2e/containers.test.ts has the others. */
+/** Container code that needs no engine. test/e2e/containers.test.ts covers the rest. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import { type Clock, systemClock } from '../../../src/clock.js';
 import type { ContainerRun } from '../../../src/cluster/words/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { imageNameFlaw } from '../../../src/protocol/image-name.js';
@@ -12,8 +11,10 @@ import { ContainerExecutor } from '../../../src/worker/containers/executor.js';
 import { LogFrames } from '../../../src/worker/containers/log-frames.js';
 import { credentialsFor } from '../../../src/worker/containers/registry-login.js';
 import { ANYTHING, type ContainerRules, permitted } from '../../../src/worker/containers/rules.js';
+import { ManualClock } from '../../manual-clock.js';
+import { until } from '../manager/shell-kit.js';
 
-t.test('names of images, as registries take them', async (t) => {
+t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;
   for (const name of [
     'alpine',
@@ -53,13 +54,13 @@ function frame(kind: number, stamp: string, text: string): Buffer {
 }
 const at = (nanos: number): string => `2026-12-24T18:00:00.${String(nanos).padStart(9, '0')}Z`;
 
-t.test('a log, wherever it is cut, without what an engine repeats', async (t) => {
+t.test('a container log is decoded with any chunking, and repeated frames are dropped', async (t) => {
   const log = Buffer.concat([
     frame(1, at(1), 'one\n'),
     frame(2, at(1), 'bad\n'),
     frame(1, at(5), 'a long line '),
     frame(1, at(5), 'of two pieces\n'),
-    // A new file began: the engine sends again what was in the old one.
+    // After a log rotation, the engine resends the contents of the old file.
     frame(1, at(1), 'one\n'),
     frame(1, at(5), 'a long line '),
     frame(1, at(5), 'of two pieces\n'),
@@ -76,7 +77,7 @@ t.test('a log, wherever it is cut, without what an engine repeats', async (t) =>
   t.throws(() => new LogFrames(() => {}).read(Buffer.from('this is no log at all')), /unknown format/);
 });
 
-t.test('what a container may have of the machine', async (t) => {
+t.test("a container's access to the host is checked against the worker's rules", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-rules-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const data = join(folder, 'data');
@@ -97,9 +98,9 @@ t.test('what a container may have of the machine', async (t) => {
       return (error as { readonly code: string }).code;
     }
   };
-  t.equal(permitted(run({}), strict).user, '1000:1000', 'who names no user gets the first');
+  t.equal(permitted(run({}), strict).user, '1000:1000', 'a task without a user gets the first allowed one');
   t.equal(permitted(run({}), nothing).user, null);
-  t.equal(permitted(mount(join(data, 'way-in')), strict).mounts?.[0]?.source, join(data, 'in'), 'the engine is given the place itself');
+  t.equal(permitted(mount(join(data, 'way-in')), strict).mounts?.[0]?.source, join(data, 'in'), 'the engine gets the resolved path');
   for (const [what, rules, expected] of [
     [run({ user: '1001' }), strict, 'allowed'],
     [run({ user: '1001:0' }), strict, 'userNotAllowed'],
@@ -122,11 +123,11 @@ t.test('what a container may have of the machine', async (t) => {
     t.equal(code(what, rules), expected, JSON.stringify([what, rules]));
 });
 
-t.test('the login for a registry, and the socket of the engine', async (t) => {
+t.test("registry credentials and the engine's socket are found", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-login-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
   const environment = { DOCKER_CONFIG: folder };
-  t.equal(credentialsFor('alpine', environment), null, 'nobody has logged in');
+  t.equal(credentialsFor('alpine', environment), null, 'no credentials are stored');
   const auth = (text: string) => ({ auth: Buffer.from(text).toString('base64') });
   writeFileSync(join(folder, 'config.json'), JSON.stringify({ auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') } }));
   const told = (image: string) => JSON.parse(Buffer.from(credentialsFor(image, environment) ?? 'bnVsbA', 'base64url').toString()) as unknown;
@@ -141,21 +142,11 @@ t.test('the login for a registry, and the socket of the engine', async (t) => {
   t.ok([join(folder, 'podman', 'podman.sock'), '/var/run/docker.sock'].includes(engineSocket({ XDG_RUNTIME_DIR: folder }) as string));
 });
 
-t.test('a worker says so when no engine answers, and does not repeat it', async (t) => {
+t.test('a worker logs once that the container engine does not answer', async (t) => {
   const lines: string[] = [];
   const logger: Logger = { log: (level, message) => void lines.push(`${level} ${message}`), child: () => logger };
-  let planned: (call: () => void) => void = () => {};
-  const nextSweep = (): Promise<() => void> =>
-    new Promise((resolve) => {
-      planned = resolve;
-    });
-  const clock: Clock = {
-    ...systemClock,
-    after: (_, call) => {
-      planned(call);
-      return { cancel() {} };
-    },
-  };
+  const clock = new ManualClock();
+  const sweepScheduled = (): Promise<void> => until(() => clock.pending > 0, 'the next sweep is scheduled');
   const socket = join(t.testdir(), 'none.sock');
   const executor = new ContainerExecutor({
     socket,
@@ -163,17 +154,15 @@ t.test('a worker says so when no engine answers, and does not repeat it', async 
     hasGpus: () => false,
     worker: { key: 'k', start: '1', nodeId: 'n', cluster: null },
     wanted: () => false,
-    onChange: () => t.fail('it never answered'),
+    onChange: () => t.fail('the engine never answered, so nothing may change'),
     clock,
     logger,
   });
-  const second = nextSweep();
   t.same(await executor.open(), []);
   t.equal(executor.available, false);
   t.same(lines, [`info the container engine at ${socket} does not answer: no containers are started here until it does`]);
-  const sweepAgain = await second;
-  const third = nextSweep();
-  sweepAgain();
-  await third;
+  await sweepScheduled();
+  await clock.step();
+  await sweepScheduled();
   t.equal(lines.length, 1);
 });

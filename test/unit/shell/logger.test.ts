@@ -2,7 +2,7 @@ import { Writable } from 'node:stream';
 import t from 'tap';
 import { lineWriter, stderrLogger } from '../../../src/logger.js';
 
-/** A disk that is full for as long as one says so. */
+/** A stream that fails while `state.full` is set. */
 function disk() {
   const lines: string[] = [];
   const state = { full: false };
@@ -19,9 +19,9 @@ function disk() {
 
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-t.test('a log line that cannot be written is counted, ends nothing, and is told of when writing works again', async (t) => {
+t.test('a failed log write is counted, is not fatal, and is reported when writing works again', async (t) => {
   const { lines, state, stream } = disk();
-  // As the streams of the process are: an error of one write is not the end of the stream.
+  // As with stdout and stderr, a failed write does not end the stream.
   stream.on('error', () => {
     (stream as unknown as { _undestroy(): void })._undestroy();
   });
@@ -40,5 +40,5 @@ t.test('a log line that cannot be written is counted, ends nothing, and is told 
   t.equal(said.length, 3);
   logger.log('info', 'six');
   await settled();
-  t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'and told once');
+  t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'it is reported only once');
 });

@@ -2,13 +2,13 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import type { Clock } from '../../../src/clock.js';
+import { systemClock } from '../../../src/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { SimDisk } from '../../sim/disk.js';
 import { type Home, storageContract } from './contract.js';
 import { OPTIONS, seeded } from './kit.js';
 
-// tap gives a whole file 30 s, which a busy machine may need.
+// tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);
 
 storageContract(t, 'LevelDB', (inner: Test): Home => {
@@ -23,22 +23,9 @@ storageContract(t, 'LevelDB', (inner: Test): Home => {
   return home();
 });
 
-/** No time of its own: what is due later is done soon, in order. */
-const soonClock: Clock = {
-  nowMs: () => 0,
-  wallMs: () => 0,
-  after: (_ms, call) => {
-    setImmediate(call);
-    return { cancel() {} };
-  },
-  soon: (call) => {
-    setImmediate(call);
-  },
-};
-
 storageContract(t, 'simulated disk', (): Home => {
   const home = (): Home => {
-    const disk = new SimDisk({ clock: soonClock, random: seeded(1) });
+    const disk = new SimDisk({ clock: systemClock, random: seeded(1), writeMs: () => 0 });
     return { open: (options) => disk.open({ ...OPTIONS, ...options }), another: home };
   };
   return home();

@@ -8,11 +8,11 @@ import { batch, chunksOf, CONFIGURATION, entry, hard, meta, order, put, readAll,
 /** One data directory: opened, closed and opened again within a test. */
 export interface Home {
   open(options?: Partial<EngineOptions>): Promise<Storage>;
-  /** Another empty one. */
+  /** Creates another empty data directory. */
   another(): Home;
 }
 
-/** Every promise of storage/storage.ts, on any storage. `home` makes an empty data directory. */
+/** Tests the contract of storage/storage.ts on any implementation. `home` creates an empty data directory. */
 export function storageContract(t: Test, name: string, home: (t: Test) => Home): void {
   const check = (what: string, body: (t: Test, home: Home) => Promise<void>): void => {
     void t.test(`${name}: ${what}`, (inner) => body(inner, home(inner)));
@@ -26,7 +26,7 @@ export function storageContract(t: Test, name: string, home: (t: Test) => Home):
 type Check = (what: string, body: (t: Test, home: Home) => Promise<void>) => void;
 
 function firstBootAndIdentity(check: Check): void {
-  check('first boot starts before the log, under the bootstrap configuration', async (t, home) => {
+  check('first boot starts with an empty log and the bootstrap configuration', async (t, home) => {
     let draws = 0;
     const randomIncarnation = () => `drawn ${++draws}`;
     const first = await home.open({ randomIncarnation });
@@ -48,12 +48,12 @@ function firstBootAndIdentity(check: Check): void {
     const other = { voters: [serverId(7)], outgoing: null, learners: [], witnesses: [], next: null, book: '' };
     const second = await home.open({ randomIncarnation, bootstrap: other });
     t.equal(second.recovered.firstBoot, false);
-    t.equal(second.recovered.identity.incarnation, 'drawn 1', 'the incarnation is drawn once');
+    t.equal(second.recovered.identity.incarnation, 'drawn 1', 'the incarnation is generated once');
     t.same(second.recovered.base.configuration, CONFIGURATION, 'the bootstrap counts at first boot only');
     await second.close();
   });
 
-  check('another cluster or another server is refused, and the owner still gets in', async (t, home) => {
+  check('another cluster or another server is refused, and the owner can still open the storage', async (t, home) => {
     const owner = await home.open();
     await owner.write(batch({ hardState: hard(3, 1, 0), entries: run(1, 2, 3) }));
     await owner.close();
@@ -105,7 +105,7 @@ function writing(check: Check): void {
     await again.close();
   });
 
-  check('a batch without anything to do resolves and changes nothing', async (t, home) => {
+  check('an empty batch resolves and changes nothing', async (t, home) => {
     const first = await home.open();
     await first.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
     await first.write(batch({}));
@@ -116,7 +116,7 @@ function writing(check: Check): void {
     await again.close();
   });
 
-  check('truncation, then append: the cut entries never come back', async (t, home) => {
+  check('truncated entries do not reappear after an append', async (t, home) => {
     let storage = await home.open();
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 20, 1) }));
     await storage.write(batch({ hardState: hard(2, 0, 0), truncateFrom: 6, entries: run(6, 8, 2) }));
@@ -134,7 +134,7 @@ function writing(check: Check): void {
     await storage.close();
   });
 
-  check('orders of one batch count in their order: what a later one cuts is never written', async (t, home) => {
+  check('the write orders of a batch apply in sequence, and entries that a later one truncates are never written', async (t, home) => {
     let storage = await home.open();
     await storage.write(
       batch({
@@ -158,14 +158,14 @@ function writing(check: Check): void {
     let storage = await home.open();
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 2000, 1) }));
     await storage.write(batch({ entries: run(2001, 2002, 1), state: [put('k', 'v')], applied: meta(1500, 1), compact: meta(1500, 1) }));
-    t.same(await storage.readEntries(logIndex(1500), logIndex(1600), 1 << 20), [], 'what is compacted is gone');
+    t.same(await storage.readEntries(logIndex(1500), logIndex(1600), 1 << 20), [], 'compacted entries are gone');
     t.equal((await readAll(storage, 1501)).length, 502);
     await storage.write(batch({ compact: meta(1000, 1) }));
     await storage.close();
     storage = await home.open();
     t.same(storage.recovered.base, meta(1500, 1));
     t.same([storage.recovered.tail[0]?.index, storage.recovered.lastIndex], [1501, 2002]);
-    // Everything at once, entries that are compacted by the batch they come with included.
+    // Everything in one batch, including entries that the same batch compacts.
     await storage.write(batch({ entries: run(2003, 2010, 1), state: [put('k', 'w')], applied: meta(2005, 1), compact: meta(2005, 1) }));
     await storage.close();
     storage = await home.open();
@@ -180,7 +180,7 @@ function writing(check: Check): void {
     await storage.close();
   });
 
-  check("the port's rules are asserted before anything is written, and break nothing", async (t, home) => {
+  check("the port's rules are asserted before anything is written, and the storage stays usable", async (t, home) => {
     let storage = await home.open();
     await storage.write(batch({ hardState: hard(2, 1, 0), entries: run(1, 5, 2), state: [put('a', '1')], applied: meta(3, 2) }));
     await t.rejects(storage.write(batch({ entries: [entry(7, 2)] })), /without a gap/);
@@ -204,7 +204,7 @@ function writing(check: Check): void {
     await storage.close();
   });
 
-  check('buffers of the caller may be reused after the write, and what is read belongs to the reader', async (t, home) => {
+  check('a caller may reuse its buffers after a write, and owns the buffers that it reads', async (t, home) => {
     const storage = await home.open();
     const pooled = Buffer.from('pooled bytes');
     await storage.write(
@@ -221,13 +221,13 @@ function writing(check: Check): void {
     await storage.close();
   });
 
-  check('closed means closed', async (t, home) => {
+  check('close completes the write in flight, and later calls are refused', async (t, home) => {
     const storage = await home.open();
     const under = storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) }));
     const closing = storage.close();
     await under;
     await closing;
-    t.equal(storage.close(), closing, 'closing twice is closing once');
+    t.equal(storage.close(), closing, 'close is idempotent');
     await t.rejects(storage.write(batch({ entries: run(4, 4, 1) })), { code: 'storageClosed' });
     await t.rejects(readAll(storage), { code: 'storageClosed' });
     t.throws(() => storage.getState('a'), { code: 'storageClosed' });
@@ -235,13 +235,13 @@ function writing(check: Check): void {
     await t.rejects(storage.openSnapshot(), { code: 'storageClosed' });
     await t.rejects(storage.stageSnapshot(meta(9, 9)), { code: 'storageClosed' });
     const again = await home.open();
-    t.equal(again.recovered.lastIndex, 3, 'the write under way was finished');
+    t.equal(again.recovered.lastIndex, 3, 'the write in flight was completed');
     await again.close();
   });
 }
 
 function reading(check: Check): void {
-  check('the recovered tail is bounded by bytes, but holds one entry at least', async (t, home) => {
+  check('the recovered tail is bounded by bytes, but holds at least one entry', async (t, home) => {
     let storage = await home.open();
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: Array.from({ length: 50 }, (_, at) => entry(at + 1, 1, new Uint8Array(100).fill(at))) }));
     await storage.close();
@@ -260,7 +260,7 @@ function reading(check: Check): void {
     }
   });
 
-  check('readEntries: half open, cut at bytes, at least one, nothing beyond the end', async (t, home) => {
+  check('readEntries reads a half-open range up to a byte limit: at least one entry, and none beyond the end', async (t, home) => {
     const storage = await home.open();
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: Array.from({ length: 30 }, (_, at) => entry(at + 1, 1, new Uint8Array(10))) }));
     const indexes = async (from: number, to: number, bytesMax: number) =>
@@ -276,7 +276,7 @@ function reading(check: Check): void {
     await storage.close();
   });
 
-  check('scanState: order of UTF-8 bytes, bounds, limit, reverse', async (t, home) => {
+  check('scanState sorts by UTF-8 bytes, and supports bounds, a limit and reverse order', async (t, home) => {
     const storage = await home.open();
     const keys = ['a', 'b', 'b/1', 'b/2', 'c', 'é', '中', '\u{1f600}'];
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 1, 1), state: keys.map((key) => put(key, key)), applied: meta(1, 1) }));
@@ -297,7 +297,7 @@ function reading(check: Check): void {
     await storage.close();
   });
 
-  check('scanState shows the moment of the call, whatever is written while it is read', async (t, home) => {
+  check('scanState sees the state at the time of the call, despite later writes', async (t, home) => {
     const storage = await home.open();
     const many = Array.from({ length: 3000 }, (_, at) => put(`k/${String(at).padStart(5, '0')}`, 'old '.repeat(60)));
     await storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 2, 1), state: many, applied: meta(1, 1) }));
@@ -321,7 +321,7 @@ function snapshots(check: Check): void {
     );
   };
 
-  check('a snapshot is a consistent picture, and its copy on another server is the same state', async (t, home) => {
+  check('a snapshot is consistent, and its copy on another server is the same state', async (t, home) => {
     const from = await home.open();
     await fill(from);
     const before = await state(from);
@@ -334,14 +334,14 @@ function snapshots(check: Check): void {
     t.ok(chunks.length > 3 && chunks.every((chunk) => chunk.byteLength < 512 * 1024), `${chunks.length} chunks`);
     await from.close();
 
-    // The receiver's own log does not hold entry 40: all of it goes.
+    // The receiver's log does not contain entry 40, so the whole log is discarded.
     const other = home.another();
     let to = await other.open({ serverId: serverId(2) });
     await to.write(batch({ hardState: hard(2, 0, 0), entries: run(1, 10, 2), state: [put('old', 'old'), put('t/0003', 'old')], applied: meta(7, 2) }));
     const stage = await to.stageSnapshot(reader.meta);
     for (const chunk of chunks) await stage.add(chunk);
     await stage.finish();
-    t.same(await state(to), { old: 'old', 't/0003': 'old' }, 'not live before the flip');
+    t.same(await state(to), { old: 'old', 't/0003': 'old' }, 'the staged state is not visible before the switch');
     await to.write(batch({ orders: [order({ hardState: hard(4, 0, 40), snapshot: reader.meta }), order({ entries: run(41, 42, 4) })] }));
     t.same(await state(to), before);
     t.same(await readAll(to, 1), []);
@@ -355,7 +355,7 @@ function snapshots(check: Check): void {
     await to.close();
   });
 
-  check('the chunks of a snapshot are the same from any number on, and a stage takes them from another reader of the same picture', async (t, home) => {
+  check('the chunks of a snapshot are the same from any starting chunk, and a stage accepts them from another reader of that snapshot', async (t, home) => {
     const from = await home.open();
     await fill(from);
     const reader = await from.openSnapshot();
@@ -410,7 +410,7 @@ function snapshots(check: Check): void {
     }
   });
 
-  check('a snapshot over entries of its own batch, and one over a conflicting log', async (t, home) => {
+  check('a snapshot can replace entries of its own batch, or a conflicting log', async (t, home) => {
     const { chunks } = await source(home);
     let to = await home.another().open();
     const staged = async (storage: Storage): Promise<void> => {
@@ -440,7 +440,7 @@ function snapshots(check: Check): void {
     await to.close();
   });
 
-  check('aborted, unfinished and forgotten stages leave nothing', async (t, home) => {
+  check('aborted, unfinished and abandoned stages leave nothing', async (t, home) => {
     const { chunks } = await source(home);
     const other = home.another();
     let to = await other.open();
@@ -463,7 +463,7 @@ function snapshots(check: Check): void {
     for (const chunk of chunks) await good.add(chunk);
     await good.finish();
     await to.write(batch({ snapshot: meta(40, 4) }));
-    t.same(Object.keys(await state(to)).length, 902, 'nothing of the forgotten stage, nothing of the old state');
+    t.same(Object.keys(await state(to)).length, 902, 'nothing remains of the abandoned stage or the old state');
     await to.close();
   });
 
@@ -522,7 +522,7 @@ function snapshots(check: Check): void {
     await to.close();
   });
 
-  check('the empty state is a snapshot too', async (t, home) => {
+  check('an empty state can be transferred as a snapshot', async (t, home) => {
     const from = await home.open();
     await from.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 1, 1), applied: meta(1, 1) }));
     const reader = await from.openSnapshot();

@@ -1,60 +1,15 @@
 import { deepStrictEqual } from 'node:assert';
 import { isDeepStrictEqual } from 'node:util';
 import t, { type Test } from 'tap';
-import type { Clock } from '../../../src/clock.js';
 import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
 import { decodePosition } from '../../../storage/position.js';
+import { ManualClock } from '../../manual-clock.js';
 import { SimDisk } from '../../sim/disk.js';
 import { batch, chunksOf, hard, meta, OPTIONS, put, readAll, run, seeded, show, state } from './kit.js';
 import { draw, Model, picture } from './model.js';
 
-// tap gives a whole file 30 s, which a busy machine may need.
+// tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);
-
-/** Time that moves only when told to. */
-class ManualClock implements Clock {
-  #now = 0;
-  #count = 0;
-  readonly #due: { readonly at: number; readonly order: number; readonly call: () => void }[] = [];
-  nowMs(): number {
-    return this.#now;
-  }
-  wallMs(): number {
-    return this.#now;
-  }
-  after(ms: number, call: () => void) {
-    const item = { at: this.#now + ms, order: this.#count++, call };
-    this.#due.push(item);
-    this.#due.sort((a, b) => a.at - b.at || a.order - b.order);
-    return {
-      cancel: () => {
-        this.#due.splice(this.#due.indexOf(item), 1);
-      },
-    };
-  }
-  soon(call: () => void): void {
-    this.after(0, call);
-  }
-  /** False: nothing is due any more. */
-  async step(): Promise<boolean> {
-    await settled();
-    const next = this.#due.shift();
-    if (next === undefined) return false;
-    this.#now = next.at;
-    next.call();
-    await settled();
-    return true;
-  }
-  /** Everything due at the next moment, in one go: no promise gets its turn in between. */
-  stepTogether(): void {
-    const [first] = this.#due;
-    while (this.#due.length > 0 && this.#due[0]?.at === first?.at) {
-      const next = this.#due.shift();
-      this.#now = next?.at ?? this.#now;
-      next?.call();
-    }
-  }
-}
 
 const settled = (): Promise<void> =>
   new Promise((done) => {
@@ -75,7 +30,7 @@ async function through<T>(clock: ManualClock, work: Promise<T>): Promise<T> {
   }
 }
 
-t.test('a crash at any point leaves what was acknowledged, or that and the whole batch under way (traps A11, A12)', async (t) => {
+t.test('a crash at any point keeps all acknowledged writes, and all or none of the batch in flight (traps A11, A12)', async (t) => {
   let survived = 0;
   let lost = 0;
   for (let seed = 1; seed <= 40; seed += 1) {
@@ -108,7 +63,7 @@ t.test('a crash at any point leaves what was acknowledged, or that and the whole
       const found = await picture(await through(clock, disk.open(OPTIONS)));
       const without = isDeepStrictEqual(found, model.picture());
       if (acknowledged || !without) {
-        deepStrictEqual(found, next.after.picture(), `seed ${seed}, life ${life}: the batch under way is there, but not as a whole`);
+        deepStrictEqual(found, next.after.picture(), `seed ${seed}, life ${life}: only part of the batch in flight survived`);
         model = next.after;
         survived += acknowledged ? 0 : 1;
       } else {
@@ -118,7 +73,7 @@ t.test('a crash at any point leaves what was acknowledged, or that and the whole
       if (random.uint32() % 2 === 0) disk.restore(copy);
     }
   }
-  t.ok(survived > 10 && lost > 10, `both outcomes came: the batch under way was there ${survived} times, and gone ${lost} times`);
+  t.ok(survived > 10 && lost > 10, `both outcomes occurred: the batch in flight survived ${survived} times, and was lost ${lost} times`);
 });
 
 t.test('the first failed write is final', async (t) => {
@@ -137,12 +92,12 @@ t.test('the first failed write is final', async (t) => {
     t.throws(() => storage.getState('a'), { code: 'storageWriteFailed' });
     await through(clock, storage.close());
     const again = await through(clock, disk.open(OPTIONS));
-    t.ok(again.recovered.lastIndex >= 3, 'what was acknowledged is there');
+    t.ok(again.recovered.lastIndex >= 3, 'acknowledged writes survive');
     disk.crash();
   }
 });
 
-t.test('a snapshot flip is whole or absent, at every step of a crash', async (t) => {
+t.test('installing a snapshot is atomic, at whichever step a crash occurs', async (t) => {
   const outcomes = new Map<string, number>();
   for (let seed = 1; seed <= 60; seed += 1) {
     const clock = new ManualClock();
@@ -175,7 +130,7 @@ t.test('a snapshot flip is whole or absent, at every step of a crash', async (t)
   t.ok((outcomes.get('new') ?? 0) > 5 && (outcomes.get('old') ?? 0) > 5, JSON.stringify([...outcomes]));
 });
 
-t.test('a snapshot opened when a batch is on disk, but not yet acknowledged, says where its state really stands', async (t) => {
+t.test('a snapshot opened while a batch is durable but unacknowledged reports the true index of its state', async (t) => {
   const clock = new ManualClock();
   const disk = new SimDisk({ clock, random: seeded(2) });
   const storage = await through(clock, disk.open(OPTIONS));
@@ -185,7 +140,7 @@ t.test('a snapshot opened when a batch is on disk, but not yet acknowledged, say
     clock.after(1, () => done(storage.openSnapshot()));
   });
   await settled();
-  clock.stepTogether();
+  clock.jump(clock.nextDueMs - clock.nowMs());
   const reader = await opened;
   const to = await through(clock, new SimDisk({ clock, random: seeded(2) }).open(OPTIONS));
   const stage = await to.stageSnapshot(reader.meta);
@@ -196,7 +151,7 @@ t.test('a snapshot opened when a batch is on disk, but not yet acknowledged, say
   await write;
 });
 
-/** What a damaged directory may say for itself: only what it surely knows, and up to where more may have been acknowledged. */
+/** A damaged directory may report only what it knows for certain, and the index up to which it may have acknowledged more. */
 async function repaired(
   t: Test,
   clock: ManualClock,
@@ -211,7 +166,7 @@ async function repaired(
   return storage;
 }
 
-t.test('a flipped bit on the simulated disk is found; what it hits is dropped, and the mark says what the others have to give back', async (t) => {
+t.test('a flipped bit on the simulated disk is detected, the damaged data is dropped, and the repair mark covers it', async (t) => {
   const seen = new Set<string>();
   for (let seed = 1; seed <= 120; seed += 1) {
     const clock = new ManualClock();
@@ -231,7 +186,7 @@ t.test('a flipped bit on the simulated disk is found; what it hits is dropped, a
       t.same(await state(again), written, what);
       if (lastIndex === 30) {
         seen.add('below applied');
-        t.notOk(hardState.repair, `${what}: the state stands for what is gone`);
+        t.notOk(hardState.repair, `${what}: the state covers the lost entries`);
         t.equal(base.index, 20);
       } else {
         seen.add('above applied');
@@ -241,10 +196,10 @@ t.test('a flipped bit on the simulated disk is found; what it hits is dropped, a
     } else {
       seen.add(place);
       t.match(hardState.repair, { index: 30, term: 1 }, what);
-      t.same([lastIndex, base.index, await state(again)], [0, 0, {}], 'nothing of a state that cannot be trusted is kept');
+      t.same([lastIndex, base.index, await state(again)], [0, 0, {}], 'an untrusted state is dropped completely');
     }
     if (hardState.repair != null) {
-      // The mark is on disk: a crash does not take it away, and what comes is written behind it.
+      // The repair mark is durable: it survives a crash and later writes.
       disk.crash();
       const third = await repaired(t, clock, disk, `${what}, and a crash`, { term: 3, vote: 2, until: [30, 1] });
       const next = third.recovered.lastIndex + 1;
@@ -254,13 +209,13 @@ t.test('a flipped bit on the simulated disk is found; what it hits is dropped, a
       t.match([fourth.recovered.lastIndex, fourth.recovered.hardState], [next + 1, { term: 4, repair: { index: 30 } }]);
       await through(clock, fourth.write(batch({ hardState: hard(5, 0, 0) })));
       await through(clock, fourth.close());
-      t.match((await through(clock, disk.open(OPTIONS))).recovered, { damage: null, hardState: { term: 5 } }, 'the core has ended it');
+      t.match((await through(clock, disk.open(OPTIONS))).recovered, { damage: null, hardState: { term: 5 } }, 'the core has ended the repair');
     }
   }
   t.same([...seen].sort(), ['above applied', 'below applied', 'h', 'i', 's'], 'each kind of record was hit');
 });
 
-t.test('a log record that is gone, or an old one in its place, breaks the chain: the log is cut there (trap A10)', async (t) => {
+t.test('a missing or stale log record breaks the chain, and the log is truncated there (trap A10)', async (t) => {
   for (let seed = 1; seed <= 30; seed += 1) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(seed) });
@@ -279,13 +234,13 @@ t.test('a log record that is gone, or an old one in its place, breaks the chain:
       const cut = await repaired(t, clock, disk, what, { term: 2, vote: 0, until: [20, 2] });
       const left = show(await readAll(cut));
       t.ok(left.length < 20, what);
-      // An old record may stand at the very end: this log did end so once.
+      // A stale record at the very end is valid, because the log once ended that way.
       t.same(left.slice(0, -1), entries.slice(0, Math.max(0, left.length - 1)), what);
       disk.crash();
       disk.restore(whole);
       storage = await through(clock, disk.open(OPTIONS));
       const rotten = disk.loseUnderWay('l', from);
-      if (rotten !== null) await t.rejects(through(clock, readAll(storage)), { code: 'storageDamaged' }, `under a running process: ${rotten}`);
+      if (rotten !== null) await t.rejects(through(clock, readAll(storage)), { code: 'storageDamaged' }, `while the storage is open: ${rotten}`);
       disk.crash();
     }
     for (const key of ['h', 'i']) {
@@ -298,7 +253,7 @@ t.test('a log record that is gone, or an old one in its place, breaks the chain:
   }
 });
 
-t.test('alone in its cluster a manager with a lost record is refused, and the record is named; what the state stands for is not missed', async (t) => {
+t.test('a sole manager with a lost record refuses to open and names the record, unless the state covers it', async (t) => {
   const alone = { ...OPTIONS, bootstrap: { ...OPTIONS.bootstrap, voters: OPTIONS.bootstrap.voters.slice(0, 1) } };
   const refused: string[] = [];
   let opened = 0;
@@ -330,7 +285,7 @@ t.test('alone in its cluster a manager with a lost record is refused, and the re
 });
 
 t.test(
-  'a rolled-back database goes on as it is, marked up to what the slots remember; a rolled-back position file is refused; the pair cannot be told',
+  'a rolled-back database opens with a repair mark from the slots, a rolled-back position file is refused, and a rollback of both is undetectable',
   async (t) => {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(5) });
@@ -347,7 +302,7 @@ t.test(
     const back = await repaired(t, clock, disk, 'an old database', { term: 7, vote: 3, until: [5, 2] });
     t.match(back.recovered, { lastIndex: 3, damage: /older than what the position file remembers/ });
     disk.crash('process');
-    // Twice damaged: the mark is in the slots too.
+    // The mark survives a second damage, because it is in the slots too.
     disk.lose('h');
     t.equal((await repaired(t, clock, disk, 'and its head', { term: 7, vote: 3, until: [5, 2] })).recovered.lastIndex, 0);
     disk.crash();
@@ -375,11 +330,11 @@ t.test(
       code: 'storageDamaged',
       message: /^Neither slot of the position file can be read\. It cannot be repaired: no slot .* not known\. Once the other managers have .* no quorum\.$/,
     });
-    t.notMatch((lost as StorageError).message, /Start the manager again/, 'one thing to do, and it is the one that helps');
+    t.notMatch((lost as StorageError).message, /Start the manager again/, 'the error gives only the remedy that works');
   },
 );
 
-/** Boots, writes `count` batches of one entry in the same term, and dies. What is acknowledged lies behind one slot, mostly in notes. */
+/** Opens the storage, writes `count` one-entry batches in the same term, and crashes. Most acknowledged batches are recorded only in notes, not in a slot. */
 async function diesAfter(clock: ManualClock, disk: SimDisk, count: number, of: 'process' | 'machine'): Promise<unknown[]> {
   const storage = await through(clock, disk.open(OPTIONS));
   await through(clock, storage.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 1, 3) })));
@@ -392,7 +347,7 @@ async function diesAfter(clock: ManualClock, disk: SimDisk, count: number, of: '
   return copies;
 }
 
-t.test('a machine that dies may give back an older note, or a torn one: what the database holds is whole all the same, and is taken as it is', async (t) => {
+t.test('after a machine crash leaves an old or torn note, the database is still complete and is accepted', async (t) => {
   let older = 0;
   for (let seed = 1; seed <= 80; seed += 1) {
     const clock = new ManualClock();
@@ -410,13 +365,13 @@ t.test('a machine that dies may give back an older note, or a torn one: what the
   t.ok(older > 30, `${older} notes were older, or torn`);
 });
 
-t.test('while the machine lives, a note is as good as a slot: a database older than it, or newer, is noticed to the batch', async (t) => {
+t.test('without a machine crash a note is as reliable as a slot: a database that is older or newer by a batch is detected', async (t) => {
   for (const count of [3, 40, 64, 65, 66, 70, 140]) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(count) });
     const copies = await diesAfter(clock, disk, count, 'process');
     const now = disk.copy();
-    // The newest batch may have been under way, for all the file knows; the one before it was acknowledged.
+    // The position file allows that the newest batch was still in flight. The one before it was acknowledged.
     disk.restore(copies.at(-3), 'database');
     t.equal((await repaired(t, clock, disk, `${count} batches, two lost`, { term: 3, vote: 2, until: [count, 3] })).recovered.lastIndex, count - 2);
     disk.crash('process');
@@ -426,7 +381,7 @@ t.test('while the machine lives, a note is as good as a slot: a database older t
   }
 });
 
-t.test('a database that is lost together with the note: term and vote are known, and the mark covers whatever may have been acknowledged', async (t) => {
+t.test('if the database and the note are both lost, term and vote survive, and the mark covers all that may have been acknowledged', async (t) => {
   let covered = 0;
   for (let seed = 1; seed <= 60; seed += 1) {
     for (const of of ['process', 'machine'] as const) {
@@ -449,14 +404,14 @@ t.test('a database that is lost together with the note: term and vote are known,
   t.ok(covered > 20, `${covered} marks reach further than the log did`);
 });
 
-t.test('a machine that dies in the first write to the position file after a restart leaves the newest slot, whichever that is, and opens again', async (t) => {
+t.test('a machine crash in the first position write after a restart keeps the newest slot, whichever it is, and the storage reopens', async (t) => {
   const seen = new Set<string>();
   for (let seed = 1; seed <= 24; seed += 1) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(seed) });
     const first = await through(clock, disk.open(OPTIONS));
     await through(clock, first.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 5, 3) })));
-    // One slot more: then the other one is the newest.
+    // Write one more slot, so that the other slot is the newest.
     if (seed % 2 === 0) await through(clock, first.write(batch({ hardState: hard(4, 2, 0) })));
     await through(clock, first.close());
     const word = { term: seed % 2 === 0 ? 4 : 3, vote: 2 };
@@ -484,10 +439,10 @@ t.test('a machine that dies in the first write to the position file after a rest
     seen.add(`${newest} ${damaged}`);
     disk.crash();
   }
-  t.equal(seen.size, 4, 'each slot was the newest, with a whole database and with a damaged one');
+  t.equal(seen.size, 4, 'each slot was the newest, with an intact database and with a damaged one');
 });
 
-t.test('a note that cannot be read counts as lost; after a clean close nothing hangs on it', async (t) => {
+t.test('an unreadable note counts as lost, and is not needed after a clean close', async (t) => {
   const clock = new ManualClock();
   const disk = new SimDisk({ clock, random: seeded(1) });
   await diesAfter(clock, disk, 20, 'process');
@@ -512,32 +467,29 @@ t.test('a note that cannot be read counts as lost; after a clean close nothing h
   await repaired(t, clock, disk, 'closed, then damaged', { term: 3, vote: 2, until: [21, 3] });
 });
 
-t.test(
-  'a word that must outlive the database is in a slot before it is given: a term, a vote, the first entry of a term; others come with every 64th batch',
-  async (t) => {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(1) });
-    const storage = await through(clock, disk.open(OPTIONS));
-    const slots = (): unknown => (disk.copy() as { readonly slots: unknown }).slots;
-    const writesSlot = async (what: Parameters<typeof batch>[0]): Promise<boolean> => {
-      const before = slots();
-      await through(clock, storage.write(batch(what)));
-      return !isDeepStrictEqual(before, slots());
-    };
-    t.equal(await writesSlot({ hardState: hard(1, 0, 0) }), true, 'a term');
-    t.equal(await writesSlot({ hardState: hard(1, 3, 0) }), true, 'a vote');
-    t.equal(await writesSlot({ entries: run(1, 1, 1) }), true, 'the first entry of a term');
-    t.equal(await writesSlot({ entries: run(2, 2, 1) }), false);
-    t.equal(await writesSlot({ hardState: hard(1, 3, 2) }), false, 'a commit index is no word');
-    let written = 0;
-    for (let index = 3; index < 3 + 640; index += 1) if (await writesSlot({ entries: run(index, index, 1) })) written += 1;
-    t.ok(written >= 9 && written <= 11, `${written} slots in 640 batches`);
-    t.equal(await writesSlot({ entries: run(643, 900, 1) }), true, 'more entries than a slot reaches');
-    await through(clock, storage.close());
-  },
-);
+t.test('a term, a vote and the first entry of a term are written to a slot before they are acknowledged; otherwise every 64th batch is', async (t) => {
+  const clock = new ManualClock();
+  const disk = new SimDisk({ clock, random: seeded(1) });
+  const storage = await through(clock, disk.open(OPTIONS));
+  const slots = (): unknown => (disk.copy() as { readonly slots: unknown }).slots;
+  const writesSlot = async (what: Parameters<typeof batch>[0]): Promise<boolean> => {
+    const before = slots();
+    await through(clock, storage.write(batch(what)));
+    return !isDeepStrictEqual(before, slots());
+  };
+  t.equal(await writesSlot({ hardState: hard(1, 0, 0) }), true, 'a term');
+  t.equal(await writesSlot({ hardState: hard(1, 3, 0) }), true, 'a vote');
+  t.equal(await writesSlot({ entries: run(1, 1, 1) }), true, 'the first entry of a term');
+  t.equal(await writesSlot({ entries: run(2, 2, 1) }), false);
+  t.equal(await writesSlot({ hardState: hard(1, 3, 2) }), false, 'a commit index needs no slot');
+  let written = 0;
+  for (let index = 3; index < 3 + 640; index += 1) if (await writesSlot({ entries: run(index, index, 1) })) written += 1;
+  t.ok(written >= 9 && written <= 11, `${written} slots in 640 batches`);
+  t.equal(await writesSlot({ entries: run(643, 900, 1) }), true, 'more entries than a slot covers');
+  await through(clock, storage.close());
+});
 
-t.test('a crash while a damaged directory is made fit leaves the old evidence, or the mark', async (t) => {
+t.test('a crash during the repair of a directory leaves either the evidence of the damage or the mark', async (t) => {
   const outcomes = new Set<number>();
   for (let seed = 1; seed <= 60; seed += 1) {
     const clock = new ManualClock();
@@ -567,7 +519,7 @@ t.test('a crash while a damaged directory is made fit leaves the old evidence, o
   t.ok(outcomes.size > 3);
 });
 
-t.test('a stage is finished when all its records are on the disk, not before; and not at all where one of them could not be written', async (t) => {
+t.test('a stage finishes only when all its records are on disk, and fails if any write fails', async (t) => {
   for (const fails of [false, true]) {
     const clock = new ManualClock();
     const disk = new SimDisk({ clock, random: seeded(4) });
@@ -577,7 +529,7 @@ t.test('a stage is finished when all its records are on the disk, not before; an
     const storage = await through(clock, disk.open(OPTIONS));
     const stage = await storage.stageSnapshot(meta(30, 1));
     if (fails) disk.failNextWrite();
-    // Nobody waits for a chunk before the next one is handed over.
+    // Chunks are added without waiting for the previous one.
     const written = Promise.allSettled(chunks.map((chunk) => stage.add(chunk)));
     let finished = false;
     const finish = stage.finish().then(() => {
@@ -585,7 +537,7 @@ t.test('a stage is finished when all its records are on the disk, not before; an
     });
     finish.catch(() => undefined);
     await settled();
-    t.equal(finished, false, 'a chunk is still on its way to the disk');
+    t.equal(finished, false, 'a chunk is still being written');
     await t.rejects(storage.write(batch({ snapshot: meta(30, 1) })), /no finished snapshot is staged/);
     if (fails) {
       await t.rejects(through(clock, finish), { code: 'storageWriteFailed' });
@@ -598,7 +550,7 @@ t.test('a stage is finished when all its records are on the disk, not before; an
   }
 });
 
-t.test('a stage that a crash left is swept, and its generation is not used again while it is there', async (t) => {
+t.test('a stage left by a crash is deleted, and its generation is not reused until then', async (t) => {
   const clock = new ManualClock();
   const disk = new SimDisk({ clock, random: seeded(9) });
   const from = await through(clock, new SimDisk({ clock, random: seeded(9) }).open(OPTIONS));
@@ -624,6 +576,6 @@ t.test('a stage that a crash left is swept, and its generation is not used again
   disk.crash();
   storage = await through(clock, disk.open(OPTIONS));
   while (await clock.step());
-  t.equal(disk.bytes, empty, 'swept after the open');
+  t.equal(disk.bytes, empty, 'deleted after opening');
   t.same(await state(storage), { mine: 'mine' });
 });

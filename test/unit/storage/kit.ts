@@ -5,7 +5,7 @@ import type { Random } from '../../../src/random.js';
 import type { EngineOptions } from '../../../storage/recover.js';
 import type { Batch, SnapshotReader, StateChange, Storage } from '../../../storage/storage.js';
 
-/** Short ways to say what storage tests say all the time. */
+/** Shared builders and helpers for storage tests. */
 export const CONFIGURATION: Configuration = {
   voters: [serverId(1), serverId(2), serverId(3)],
   outgoing: null,
@@ -33,7 +33,7 @@ export const entry = (index: number, inTerm: number, data: Uint8Array | string =
   data: typeof data === 'string' ? bytes(data) : data,
 });
 
-/** Entries from .. to, both in. */
+/** The entries from `from` to `to`, inclusive. */
 export const run = (from: number, to: number, inTerm: number): Entry[] => Array.from({ length: to - from + 1 }, (_, at) => entry(from + at, inTerm));
 
 export const meta = (index: number, inTerm: number): SnapshotMeta => ({ index: logIndex(index), term: term(inTerm), configuration: CONFIGURATION });

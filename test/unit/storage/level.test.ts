@@ -13,10 +13,10 @@ import { flip, flipOnce, footerMeaning, makeSpecimen, readEverything } from './r
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const flips = Number(process.env['FLIPS'] ?? 60);
-// tap gives a whole file 30 s, which a busy machine may need.
+// tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000 + flips * 300);
 
-/** What only LevelDB and the file system can get wrong. */
+/** Failures that are specific to LevelDB and the file system. */
 function folder(t: Test): string {
   const path = mkdtempSync(join(tmpdir(), 'quorate-level-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
@@ -43,7 +43,7 @@ t.test('a directory in use is refused, and its owner is not disturbed', async (t
   await next.close();
 });
 
-t.test('directories that are not ours are refused and left as they are', async (t) => {
+t.test('foreign directories are refused and left untouched', async (t) => {
   const path = folder(t);
   const foreign = join(path, 'foreign');
   mkdirSync(foreign);
@@ -111,12 +111,12 @@ t.test('an unknown format version is refused before LevelDB is opened', async (t
   writeFileSync(join(directory, 'position'), file);
   rmSync(join(directory, 'db', 'CURRENT'));
   await t.rejects(open(directory), { code: 'formatVersion', message: /format version 9; this version of Quorate reads 2/ });
-  // The position file had no note then.
+  // In that format the position file had no note.
   writeFileSync(join(directory, 'position'), file.subarray(0, 3 * 4096));
   await t.rejects(open(directory), { code: 'formatVersion' });
 });
 
-t.test('a first boot that was cut short is done again', async (t) => {
+t.test('an interrupted first boot is repeated', async (t) => {
   const path = folder(t);
   const whole = join(path, 'whole');
   await (await open(whole)).close();
@@ -143,19 +143,19 @@ t.test('a first boot that was cut short is done again', async (t) => {
     await storage.close();
     storage = await open(directory);
     t.same([storage.recovered.firstBoot, storage.recovered.lastIndex], [false, 2]);
-    t.same(show(await readAll(storage)).length, 2, 'nothing of the unfinished one');
+    t.same(show(await readAll(storage)).length, 2, 'nothing remains of the interrupted boot');
     await storage.close();
   }
 
   const full = join(path, 'full');
   await filled(full);
   writeFileSync(join(full, 'creating'), '');
-  await t.rejects(open(full), { code: 'storageDamaged', message: /holds later writes/ }, 'a marker never costs data');
+  await t.rejects(open(full), { code: 'storageDamaged', message: /holds later writes/ }, 'a marker never causes data loss');
   rmSync(join(full, 'creating'));
   await (await open(full)).close();
 });
 
-t.test('every write is one synced batch, and a write without anything to do is none (trap A9)', async (t) => {
+t.test('every write is one synced batch, and an empty write does no I/O (trap A9)', async (t) => {
   let synced = 0;
   const directory = join(folder(t), 'd');
   const storage = await open(directory, {
@@ -190,12 +190,12 @@ t.test('every write is one synced batch, and a write without anything to do is n
   });
   const chunks = await chunksOf(await storage.openSnapshot());
   const stage = await storage.stageSnapshot(meta(4, 1)).catch(() => null);
-  t.equal(stage, null, 'a snapshot of where the state stands already is no way forward');
+  t.equal(stage, null, 'a snapshot at the current index is refused');
   t.equal(chunks.length, 3);
   await counted('closing', 0, () => storage.close());
 });
 
-t.test('a database put back from an old copy is refused; a copy of the whole directory cannot be told from inside', async (t) => {
+t.test('a database restored from an old copy is refused, but a copy of the whole directory cannot be detected locally', async (t) => {
   const path = folder(t);
   const directory = join(path, 'd');
   await filled(directory);
@@ -215,7 +215,7 @@ t.test('a database put back from an old copy is refused; a copy of the whole dir
   await back.close();
 });
 
-t.test("a write-ahead file that lost its end is refused after a clean stop, and so is what LevelDB's info file says was dropped", async (t) => {
+t.test('a write-ahead file truncated after a clean stop is refused, as is a database whose LevelDB info file reports dropped data', async (t) => {
   const path = folder(t);
   const directory = join(path, 'd');
   const specimen = await makeSpecimen(directory);
@@ -242,12 +242,12 @@ t.test("a write-ahead file that lost its end is refused after a clean stop, and 
   const alone = { bootstrap: { ...OPTIONS.bootstrap, voters: [serverId(1)] } };
   await t.rejects(open(dropped, alone), { code: 'storageDamaged', message: /LevelDB .* reports lost or damaged records.*alone in its cluster/ });
   t.notOk(existsSync(join(dropped, 'db.damaged')));
-  await t.rejects(open(dropped, alone), { code: 'storageDamaged', message: /LevelDB/ }, 'at the second try too');
+  await t.rejects(open(dropped, alone), { code: 'storageDamaged', message: /LevelDB/ }, 'on the second try too');
   const before = readdirSync(join(dropped, 'db'));
   let rebuilt = await open(dropped);
   const last = specimen.entries.length + 40;
   t.match(rebuilt.recovered, { damage: /LevelDB .* reports lost or damaged records/, lastIndex: 0, hardState: { term: 6, repair: { index: last, term: 5 } } });
-  t.same(readdirSync(join(dropped, 'db.damaged')).filter((name) => before.includes(name)).length > 3, true, 'what was found damaged is kept');
+  t.same(readdirSync(join(dropped, 'db.damaged')).filter((name) => before.includes(name)).length > 3, true, 'the damaged database is kept');
   t.notOk(existsSync(join(dropped, 'damaged')) || existsSync(join(dropped, 'db.lock')));
   await rebuilt.close();
   rebuilt = await open(dropped);
@@ -255,9 +255,9 @@ t.test("a write-ahead file that lost its end is refused after a clean stop, and 
   await rebuilt.write(batch({ hardState: hard(7, 0, 0) }));
   await rebuilt.close();
   await (await open(dropped)).close();
-  t.same(readdirSync(dropped).sort(), ['db', 'position'], 'whole again: what was put away goes');
+  t.same(readdirSync(dropped).sort(), ['db', 'position'], 'the damaged database is deleted after the repair');
 
-  // A crash between the steps: the marker, the put-away, the new database.
+  // Crash between the steps: writing the marker, moving the database aside, and creating the new one.
   const steps: Record<string, (copy: string) => void> = {
     'marked only': () => undefined,
     'put away': (copy) => renameSync(join(copy, 'db'), join(copy, 'db.damaged')),
@@ -278,10 +278,10 @@ t.test("a write-ahead file that lost its end is refused after a clean stop, and 
     t.same(readdirSync(copy).sort(), ['db', 'db.damaged', 'position'], what);
   }
 
-  t.equal(await readEverything(specimen, directory), 'exact', 'the original is whole');
+  t.equal(await readEverything(specimen, directory), 'exact', 'the original is intact');
 });
 
-t.test('a database that another process has open is not put away, whatever is found in it', async (t) => {
+t.test('a database that another process has open is never moved aside', async (t) => {
   const directory = join(folder(t), 'd');
   await filled(directory);
   const owner = spawn(process.execPath, [
@@ -304,7 +304,7 @@ t.test('a database that another process has open is not put away, whatever is fo
   await storage.close();
 });
 
-t.test('a disk that is really full: the first failed write is final, and everything acknowledged is there after a start with space again', async (t) => {
+t.test('on a really full disk the first failed write is final, and all acknowledged writes are there after a restart with free space', async (t) => {
   const path = folder(t);
   const script = `
     import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
@@ -359,14 +359,14 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
     if (verdict.outcome === 'repaired') repaired += 1;
     else if (verdict.outcome === 'refused') {
       refused += 1;
-      t.equal(verdict.file, 'position', `only what tells this server and its newest word cannot be made good: ${verdict.what}`);
-    } else t.match(verdict.file, /^(position|padding)$/, `only a bit of the position file, or one that nobody reads, may do no harm: ${verdict.what}`);
+      t.equal(verdict.file, 'position', `only the server's identity and its latest term and vote cannot be repaired: ${verdict.what}`);
+    } else t.match(verdict.file, /^(position|padding)$/, `only a bit in the position file, or one that is never read, may be harmless: ${verdict.what}`);
   }
   t.ok(repaired > flips / 2, `of ${flips}: ${repaired} to be repaired by the others, ${refused} refused`);
   t.comment(`of ${flips}: ${repaired} to be repaired by the others, ${refused} refused, the rest harmless`);
 });
 
-t.test("of a table's footer, a flipped bit in the padding does no harm, and every other one is found", async (t) => {
+t.test("every flipped bit in a table's footer is detected, except in the padding, where it is harmless", async (t) => {
   const path = folder(t);
   const specimen = await makeSpecimen(join(path, 'specimen'));
   const name = readdirSync(join(specimen.directory, 'db')).find((one) => one.endsWith('.ldb')) as string;
@@ -387,7 +387,7 @@ t.test("of a table's footer, a flipped bit in the padding does no harm, and ever
   t.ok(seen.exact >= 20 && seen.repaired >= 12, JSON.stringify(seen));
 });
 
-t.test('large entries and many of them: the tail, a walk of 64 MB and a read in pieces', async (t) => {
+t.test('many large entries can be recovered as a tail, scanned (64 MB) and read in pieces', async (t) => {
   const directory = join(folder(t), 'd');
   let storage = await open(directory);
   const data = new Uint8Array(64 << 10).fill(7);

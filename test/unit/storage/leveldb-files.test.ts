@@ -8,11 +8,11 @@ import { flip, footerMeaning, makeSpecimen } from './rot.js';
 
 t.setTimeout(120_000);
 
-/** A database of tables alone, each of two hundred blocks: enough for an index that Snappy makes smaller. */
+/** A database with only tables, of 200 blocks each. That is enough for Snappy to compress the index. */
 async function tablesWith(t: Test, compression: boolean): Promise<string> {
   const path = mkdtempSync(join(tmpdir(), 'quorate-tables-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
-  // Each open turns the write-ahead file of the one before into a table.
+  // Each open turns the previous write-ahead file into a table.
   for (let round = 0; round < 3; round += 1) {
     const database = new Level(path, { compression });
     await database.open();
@@ -31,24 +31,24 @@ const tablesIn = (path: string): string[] =>
     .filter((name) => name.endsWith('.ldb'))
     .map((name) => join(path, name));
 
-/** Where the index lies: the second handle of the footer. */
+/** The position of the index, from the second handle in the footer. */
 function indexOf(table: string): { offset: number; size: number } {
   const [, , offset, size] = footerMeaning(table).split(' ').map(Number);
   return { offset: offset as number, size: size as number };
 }
 
-t.test('what a manager writes is compressed', async (t) => {
+t.test("a manager's tables are compressed", async (t) => {
   const path = mkdtempSync(join(tmpdir(), 'quorate-tables-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
   const { directory } = await makeSpecimen(join(path, 'specimen'));
   const tables = tablesIn(join(directory, 'db'));
   t.ok(tables.length > 0, 'there are tables');
-  // Each value of the specimen is one text over and over.
-  for (const table of tables) t.notMatch(readFileSync(table, 'latin1'), /(\d\.\d\.\d )\1{10}/, 'no value lies there as it is');
+  // Each value of the specimen is one repeated string.
+  for (const table of tables) t.notMatch(readFileSync(table, 'latin1'), /(\d\.\d\.\d )\1{10}/, 'no value is stored uncompressed');
 });
 
 for (const compression of [true, false])
-  t.test(`tables ${compression ? 'with' : 'without'} compression: whole ones are, and no flipped bit stays unseen`, async (t) => {
+  t.test(`tables ${compression ? 'with' : 'without'} compression: intact ones pass, and every flipped bit is detected`, async (t) => {
     const path = await tablesWith(t, compression);
     const tables = tablesIn(path);
     t.ok(tables.length > 0, 'there are tables');
@@ -56,7 +56,7 @@ for (const compression of [true, false])
     for (const table of tables) {
       const bytes = readFileSync(table);
       const index = indexOf(table);
-      t.equal(bytes[index.offset + index.size], compression ? 1 : 0, 'the index is what this test is about');
+      t.equal(bytes[index.offset + index.size], compression ? 1 : 0, 'the index has the expected compression');
       copyFileSync(table, `${table}.whole`);
       // Data, filter, the index in both halves, its type, its checksum, the footer.
       const places = [
@@ -78,12 +78,12 @@ for (const compression of [true, false])
     }
   });
 
-t.test('an index that is no compressed block, under a checksum that holds', async (t) => {
+t.test('an index with a valid checksum but invalid compressed data is detected', async (t) => {
   const path = await tablesWith(t, true);
   const table = tablesIn(path)[0] as string;
   const bytes = readFileSync(table);
   const { offset, size } = indexOf(table);
-  // As if memory had been damaged before the checksum was made: a length without end.
+  // Simulate memory corruption before the checksum was computed, with an unterminated length.
   bytes.fill(0xff, offset, offset + size);
   const check = crc32c(bytes, offset, offset + size + 1);
   bytes.writeUInt32LE((((check >>> 15) | (check << 17)) + 0xa282ead8) >>> 0, offset + size + 1);

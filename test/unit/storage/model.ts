@@ -3,7 +3,7 @@ import type { Random } from '../../../src/random.js';
 import type { Batch, Storage } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, order, put, readAll, show, state } from './kit.js';
 
-/** What a storage holds, as plain data: compared before and after crashes. */
+/** The contents of a storage as plain data, for comparison before and after crashes. */
 export interface Picture {
   readonly term: number;
   readonly vote: number;
@@ -19,11 +19,11 @@ export async function picture(storage: Storage): Promise<Picture> {
   return { ...hardState, base: base.index, applied: applied.index, log: show(await readAll(storage, base.index + 1)), state: await state(storage) };
 }
 
-/** A second, naive storage: arrays and objects. */
+/** A naive reference storage, made of arrays and objects. */
 export class Model {
   term = 0;
   vote = 0;
-  /** How many batches made it; each batch also writes it down. */
+  /** The number of batches applied. Each batch also stores it. */
   writes = 0;
   base = 0;
   baseTerm = 0;
@@ -47,7 +47,7 @@ export class Model {
   }
 }
 
-/** The model of what a storage holds: to go on from there. */
+/** Builds a model from the current contents of a storage. */
 export async function modelOf(storage: Storage): Promise<Model> {
   const { hardState, base, applied } = storage.recovered;
   const content = await state(storage);
@@ -63,7 +63,7 @@ export async function modelOf(storage: Storage): Promise<Model> {
   });
 }
 
-/** Draws a batch and says what the storage holds once it is in. */
+/** Returns a random batch, and the model after it. */
 export function draw(before: Model, random: Random): { readonly batch: Batch; readonly after: Model } {
   const after = before.clone();
   const orders = [];

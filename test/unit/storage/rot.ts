@@ -6,7 +6,7 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './kit.js';
 
-/** A closed data directory with everything in it that LevelDB can hold: several tables, old versions, deletions, a write-ahead file. */
+/** A closed data directory with every kind of LevelDB content: several tables, old versions, deletions and a write-ahead file. */
 export interface Specimen {
   readonly directory: string;
   readonly entries: readonly string[];
@@ -19,7 +19,7 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
   const gone: string[] = [];
   let index = 0;
   for (let round = 1; round <= 5; round += 1) {
-    // Each open turns the write-ahead file of the round before into a table.
+    // Each open turns the previous round's write-ahead file into a table.
     const storage = await openLevelStorage({ ...OPTIONS, directory });
     for (let step = 0; step < 8; step += 1) {
       const entries = Array.from({ length: 8 }, (_, at) => entry(index + 1 + at, round, `${round}.${step}.${at} `.repeat(20)));
@@ -52,7 +52,7 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
   const check = await openLevelStorage({ ...OPTIONS, directory });
   const specimen = { directory, entries: show(await readAll(check, check.recovered.base.index + 1)), state: await state(check), gone };
   deepStrictEqual(specimen.state, content);
-  // The last round stays in the write-ahead file: the copy is taken of a directory that was open and is now closed.
+  // The last round stays in the write-ahead file, because the directory is not opened again.
   await check.write(batch({ state: [put('wal/1', 'in the write-ahead file')], applied: meta(index, 5) }));
   await check.write(batch({ entries: [entry(index + 1, 5, 'the last one '.repeat(10))], hardState: hard(6, 0, index) }));
   await check.write(batch({ state: [put('wal/1', 'newer'), put('wal/2', 'second')], applied: meta(index + 1, 5) }));
@@ -70,7 +70,7 @@ export interface Verdict {
   readonly file: string;
 }
 
-/** Turns one bit in a copy of the specimen, opens it and reads everything. LevelDB's info file is no data, and its lock is empty. */
+/** Flips one bit in a copy of the specimen, opens it and reads everything. LevelDB's info and lock files hold no data, and are skipped. */
 export async function flipOnce(specimen: Specimen, copy: string, random: Random): Promise<Verdict> {
   rmSync(copy, { recursive: true, force: true });
   cpSync(specimen.directory, copy, { recursive: true });
@@ -81,7 +81,7 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
       .map((name) => join(copy, 'db', name)),
   ];
   const sizes = files.map((file) => statSync(file).size);
-  // Half by size, half by file: so that small files get their share.
+  // Half of the choices are weighted by size and half are uniform, so that small files are hit too.
   let at = random.uint32() % files.length;
   if (random.uint32() % 2 === 0) {
     let place = random.uint32() % sizes.reduce((sum, size) => sum + size, 0);
@@ -113,8 +113,8 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
 const FOOTER = 48;
 
 /**
- * What LevelDB reads in the last 48 bytes of a table (its doc/table_format.md): two handles, each an offset and a size as varints, and after zeros up to
- * byte 40 a magic number. Nothing covers the zeros with a checksum, and nobody reads them: a bit turned there changes nothing.
+ * The last 48 bytes of a table (LevelDB's doc/table_format.md) hold two handles, each an offset and a size as varints, then zeros up to byte 40, then a magic
+ * number. The zeros are neither checksummed nor read, so a flipped bit there changes nothing.
  */
 export function footerMeaning(file: string): string {
   const bytes = readFileSync(file).subarray(-FOOTER);
@@ -144,8 +144,8 @@ export function flip(file: string, offset: number, bit: number): void {
 }
 
 /**
- * 'exact': opened, and everything is what was written. 'repaired': opened with the mark that stops it from voting, the newest term kept, and nothing in it
- * that was not written. 'refused': a StorageError said no. Otherwise what was wrong without an error.
+ * Returns 'exact' if the storage opened with exactly what was written. Returns 'repaired' if it opened with a repair mark, the newest term, and only data
+ * that was written. Returns 'refused' on a StorageError. Any other result describes a silent error.
  */
 export async function readEverything(specimen: Specimen, directory: string): Promise<string> {
   let storage: Storage;

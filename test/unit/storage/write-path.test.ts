@@ -1,4 +1,4 @@
-/** From a batch to bytes: the plan's rules, the head's text, the sealer's buffer, and a device that fails. */
+/** The path from a batch to bytes: validation, the head record, the sealer's buffer, and device failures. */
 import t from 'tap';
 import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
@@ -43,7 +43,7 @@ t.test('a batch that breaks a rule of the port is refused before anything is wri
   }
 });
 
-t.test('a head is written as JSON that says the same', async (t) => {
+t.test('a head is written as equivalent JSON', async (t) => {
   const repair = { index: logIndex(7), term: term(3) };
   const words: HardState[] = [hard(3, 2, 1), { ...hard(3, 2, 1), repair }, { ...hard(3, 2, 1), repair: null }];
   for (const hardState of words)
@@ -56,7 +56,7 @@ t.test('a head is written as JSON that says the same', async (t) => {
     }
 });
 
-t.test('what a sealer gives holds until it is used again, and is what the record says', async (t) => {
+t.test("a sealer's output matches the record, and stays valid until the sealer is used again", async (t) => {
   const sealer = new Sealer(16);
   const key = Buffer.from('s0000key');
   for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
@@ -65,7 +65,7 @@ t.test('what a sealer gives holds until it is used again, and is what the record
     t.ok(unseal(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4, `${bytes} bytes`);
     t.equal(value.readUInt32BE(0), sealer.checksum);
     t.same(value, seal(key, body));
-    t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'room that nobody needs is let go of');
+    t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'unused buffer space is freed');
   }
   const text = 'äöü 漢字 🚀 "\n';
   t.equal(Buffer.from(unseal(key, sealer.sealText(key, text))).toString(), text);
@@ -73,7 +73,7 @@ t.test('what a sealer gives holds until it is used again, and is what the record
   t.match(record, { index: 5, term: 2, previousHash: 99, hash: sealer.checksum });
 });
 
-t.test('a device that throws where it should reject has failed: nothing is written after it', async (t) => {
+t.test('a device that throws instead of rejecting counts as failed, and nothing more is written', async (t) => {
   const storage = await openLevelStorage({ ...OPTIONS, directory: t.testdir() });
   await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
   const { writeNote } = PositionFile.prototype;

@@ -4,7 +4,7 @@ import type { CallPort } from '../../../src/protocol/call.js';
 import type { Random } from '../../../src/random.js';
 import type { BeatOrder, LinePort } from '../../../src/worker/line/line-port.js';
 
-/** A worker's line to a fake cluster that knows calls only: the leader is asked for, and a heartbeat is an empty report. */
+/** A worker's line to a fake cluster that supports only calls. It looks the leader up, and sends empty reports as heartbeats. */
 export function calledLine(call: CallPort, addresses: readonly string[], clock: Clock, random: Random): LinePort {
   const managers = new Managers({ addresses, call, clock, random });
   let beating: { readonly to: BeatOrder; timer: Timer } | null = null;
@@ -14,7 +14,7 @@ export function calledLine(call: CallPort, addresses: readonly string[], clock: 
     const { address, nodeId, session, everyMs } = beating.to;
     beating.timer = clock.after(everyMs, beat);
     void call.call(address, 'reportNode', { params: { id: nodeId }, query: {}, body: { session, items: [] } }, { timeoutMs: 2 * everyMs }).then((result) => {
-      // A line on which nothing is heard is given up, with its streams.
+      // A silent line is closed, together with its streams.
       if (result.kind !== 'unreachable') return;
       broken.abort();
       broken = new AbortController();

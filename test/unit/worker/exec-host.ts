@@ -4,7 +4,7 @@ import { createExecExecutor } from '../../../src/worker/executors/exec.js';
 import type { Containment } from '../../../src/worker/executors/host.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
-/** Runs each argument behind the first as a shell script, until it is killed: what a worker is to its programs. Says which have ended. */
+/** A stand-in for a worker process. Runs each argument after the first as a shell script, prints which have ended, and stays until it is killed. */
 const [containment, ...scripts] = process.argv.slice(2) as [Containment, ...string[]];
 const executor = createExecExecutor({ nodeId: 'host', clock: systemClock, logger: silentLogger, containment });
 for (const [at, script] of scripts.entries()) {

@@ -10,7 +10,7 @@ import type { HandlerContext, Handlers } from '../../../src/protocol/jobs.js';
 import { createHandlerExecutor, StoppedError } from '../../../src/worker/executors/handler.js';
 import { responsible } from '../../../src/worker/executors/responsible.js';
 import { AttemptOutput, CHANGES_MAX, OUTPUT_BYTES, OutputRing } from '../../../src/worker/executors/output.js';
-import { ManualClock, settle } from '../client/manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 
 function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Assignment {
@@ -18,7 +18,7 @@ function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Ass
 }
 const program = (argv: string[], env: Record<string, string> = {}, cwd: string | null = null): Assignment => assignment({ type: 'exec', argv, env, cwd });
 const sh = (script: string, env: Record<string, string> = {}): Assignment => program(['/bin/sh', '-c', script], env);
-/** For one attempt. */
+/** Hooks for one attempt. */
 const hooks = (): ExecutorHooks => ({ progress() {}, output: new AttemptOutput() });
 
 function exec(t: Test, environment?: { readonly [name: string]: string | undefined }) {
@@ -29,7 +29,7 @@ function exec(t: Test, environment?: { readonly [name: string]: string | undefin
 
 t.setTimeout(300_000);
 
-t.test('exec: exit code, output of both pipes, environment', async (t) => {
+t.test('exec: passes the environment, and returns the exit code and the output of both pipes', async (t) => {
   const executor = exec(t, { PATH: process.env['PATH'], HOME: '/home/x', SECRET: 'do not pass on', LANG: 'C.UTF-8' });
   t.match(await executor.start(sh('echo out; echo err >&2; exit 0'), hooks()).done, {
     state: 'succeeded',
@@ -61,7 +61,7 @@ t.test('exec: exit code, output of both pipes, environment', async (t) => {
   );
 });
 
-t.test('exec: what cannot be started says why', async (t) => {
+t.test('exec: a program that cannot start fails with the reason', async (t) => {
   const executor = exec(t);
   const dir = folder(t);
   const file = join(dir, 'no-program');
@@ -81,7 +81,7 @@ t.test('exec: what cannot be started says why', async (t) => {
   t.match(await why(assignment({ type: 'handler', name: 'h', input: null })), /cannot run/);
 });
 
-t.test('exec: the last 64 KiB, cut between characters', async (t) => {
+t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', async (t) => {
   const executor = exec(t);
   const { result } = await executor.start(sh('i=0; while [ $i -lt 30000 ]; do echo "line $i ü"; i=$((i+1)); done'), hooks()).done;
   t.equal(result.outputTruncated, true);
@@ -102,8 +102,8 @@ t.test('exec: the last 64 KiB, cut between characters', async (t) => {
   t.same([text(), ring.output().from], ['3456789abcdefghi', 3]);
   t.same([ring.begin, ring.total, ring.slice(5, 18).bytes.toString()], [3, 19, '56789abcdefgh']);
   write('漢字漢字漢字漢字');
-  t.equal(text(), '字漢字漢字', 'a character whose first byte is gone is gone');
-  // Whatever is written in whatever pieces, it is the tail of the whole, and each byte knows its stream.
+  t.equal(text(), '字漢字漢字', 'a character that lost its first byte is dropped');
+  // For any sequence of writes, the result is the tail of the output, and each byte keeps its stream.
   let whole: [string, string][] = [];
   const other = new OutputRing(100);
   for (let at = 0; at < 500; at++) {
@@ -146,7 +146,7 @@ function handlers(table: Handlers) {
   return { clock, logged, progress, start };
 }
 
-t.test('handler: input, context, result', async (t) => {
+t.test('handler: receives its input and context, and returns a result', async (t) => {
   const seen: unknown[] = [];
   const { start, progress, clock } = handlers({
     echo: (input) => input,
@@ -164,8 +164,8 @@ t.test('handler: input, context, result', async (t) => {
   });
   t.match(await start('echo', { a: [1, 'ü'] }).done, { state: 'succeeded', result: { value: { a: [1, 'ü'] }, exitCode: null, output: '', error: null } });
   const late = await start('late', 'in').done;
-  t.strictSame(late.result.value, { got: 'in', at: '1970-01-01T00:00:00.000Z' }, 'the value as it will be read');
-  t.equal(late.result.output, 'begins\n', 'what it has logged');
+  t.strictSame(late.result.value, { got: 'in', at: '1970-01-01T00:00:00.000Z' }, 'the value after a JSON round trip');
+  t.equal(late.result.output, 'begins\n', 'its log is the output');
   t.same(seen, [['task-1', 7, 2]]);
   t.match(progress, [
     [0.5, 'half'],
@@ -177,7 +177,7 @@ t.test('handler: input, context, result', async (t) => {
   t.equal(clock.pending, 0, 'no timers');
 });
 
-t.test('handler: throws, unknown names and results that are no JSON', async (t) => {
+t.test('handler: exceptions, unknown names and non-JSON results fail the attempt', async (t) => {
   const circle: Record<string, unknown> = {};
   circle['self'] = circle;
   const { start } = handlers({
@@ -212,10 +212,10 @@ t.test('handler: throws, unknown names and results that are no JSON', async (t) 
   t.match(await error('wide'), /1500002 bytes/);
   t.match(await error('absent'), /handlerNotFound: .*'absent'; it has async, big, circle/);
   t.match(await error('toString'), /handlerNotFound/);
-  t.equal((await start('nan').done).result.value, null, 'as JSON has it');
+  t.equal((await start('nan').done).result.value, null, 'NaN becomes null, as in JSON');
 });
 
-t.test('handler: whatever it returns or throws, its attempt ends, and nothing else', async (t) => {
+t.test('handler: whatever it returns or throws ends only its own attempt', async (t) => {
   const hostile = (of: object = {}): object =>
     new Proxy(of, {
       get() {
@@ -294,10 +294,10 @@ t.test('handler: whatever it returns or throws, its attempt ends, and nothing el
   t.match(await error('endless'), /cannot be written as JSON: .*stack|nests deeper than 64 levels/);
   t.match(await error('tooDeep'), /nests deeper than 64 levels/);
   t.match(await start('deepEnough').done, { state: 'succeeded', result: { value: deep(64) } });
-  t.match(await start('both').done, { state: 'succeeded', result: { value: 1 } }, 'the first word counts');
+  t.match(await start('both').done, { state: 'succeeded', result: { value: 1 } }, 'the first outcome counts');
 });
 
-t.test('handler: stop aborts with the reason; who ignores it is ended after the grace', async (t) => {
+t.test('handler: stop aborts the signal with the reason, and an attempt that ignores it ends after the grace period', async (t) => {
   const reasons: unknown[] = [];
   const owners: unknown[] = [];
   let release: () => void = () => {};
@@ -318,7 +318,7 @@ t.test('handler: stop aborts with the reason; who ignores it is ended after the 
       new Promise((resolve) => {
         release = () => {
           context.progress(0.9);
-          t.equal(context.signal.aborted, true, 'a signal asked for late is aborted too');
+          t.equal(context.signal.aborted, true, 'a signal first accessed after the stop is aborted too');
           resolve('too late');
         };
       }),
@@ -334,7 +334,7 @@ t.test('handler: stop aborts with the reason; who ignores it is ended after the 
     t.equal((await attempt.done).state, state);
     const seen = reasons.pop();
     t.ok(seen instanceof StoppedError && seen.reason === reason);
-    t.equal(owners.pop(), 7, 'what a listener of the signal throws is known to be of this attempt');
+    t.equal(owners.pop(), 7, 'an exception in an abort listener is attributed to this attempt');
   }
   const finishes = start('finishes');
   finishes.stop('shutdown', 1000);

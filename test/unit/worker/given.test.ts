@@ -1,4 +1,4 @@
-/** What an attempt is given beside its task: devices that it has for itself, and secrets that nobody else sees. */
+/** The exclusive devices and the secrets that an attempt is given. */
 import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
@@ -10,17 +10,17 @@ import { variablesOf } from '../../../src/worker/given.js';
 import { findGpus, gpusIn } from '../../../src/worker/gpus.js';
 import { Mask } from '../../../src/worker/mask.js';
 import { Secrets } from '../../../src/worker/secrets.js';
-import { ManualClock, settle } from '../client/manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 import { handler, started } from './worker-kit.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 
-t.test('devices are taken whole, lowest first, and what hangs is not offered', async (t) => {
+t.test('devices are allocated all or nothing, lowest first, and those of hung attempts are not offered', async (t) => {
   const devices = new Devices({ ...GPUS, fpga: ['x'] });
   t.same(devices.take({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
   t.equal(devices.take({ gpu: 1, fpga: 1 }), null);
-  t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'nothing was taken for the one that did not get all');
+  t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
   t.equal(devices.take({ gpu: 1 }), null);
   t.equal(devices.take({ tpu: 1 }), null);
   devices.mark({ gpu: ['1', '3'] }, 'free');
@@ -30,7 +30,7 @@ t.test('devices are taken whole, lowest first, and what hangs is not offered', a
   t.same(devices.take({ gpu: 1 }), { gpu: ['1'] });
 });
 
-t.test('the variables of a program', async (t) => {
+t.test('devices and secrets become environment variables of a program', async (t) => {
   t.same(variablesOf({ devices: { gpu: ['0', 'GPU-5c'], 'usb-stick': ['/dev/sdb'] }, secrets: { DB_PASSWORD: 'hunter2' } }), {
     DB_PASSWORD: 'hunter2',
     QUORATE_DEVICE_GPU: '0,GPU-5c',
@@ -40,7 +40,7 @@ t.test('the variables of a program', async (t) => {
   t.same(variablesOf({ devices: {}, secrets: {} }), {});
 });
 
-t.test('GPUs are known by their UUIDs; those that are cut into instances by the instances', async (t) => {
+t.test('GPUs are identified by UUID, and partitioned ones by their instances', async (t) => {
   const text = [
     'GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-5c89852c-d268-c3f3-1b07-005d5ae1dc3f)',
     '  MIG 1g.5gb      Device  0: (UUID: MIG-1a)',
@@ -52,7 +52,7 @@ t.test('GPUs are known by their UUIDs; those that are cut into instances by the 
   t.same(gpusIn('No devices were found\n'), []);
 });
 
-t.test('nvidia-smi: not there, broken, and there', async (t) => {
+t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', async (t) => {
   const logged: string[] = [];
   const logger: Logger = { log: (level, message, fields) => logged.push(`${level}: ${message} ${fields?.['reason']}`), child: () => logger };
   const path = process.env['PATH'];
@@ -67,13 +67,13 @@ t.test('nvidia-smi: not there, broken, and there', async (t) => {
     process.env['PATH'] = path;
     return found;
   };
-  t.same([await find(null), logged], [[], []], 'most machines have none, which is no news');
+  t.same([await find(null), logged], [[], []], 'a missing nvidia-smi is normal, and is not logged');
   t.same(await find('exit 9'), []);
   t.match(logged, [/^warn: nvidia-smi could not list the GPUs.* it ended with exit code 9$/]);
   t.same(await find('echo "GPU 0: A (UUID: GPU-1)"'), ['GPU-1']);
 });
 
-t.test('an attempt has its devices alone, and waits for them where others still end', async (t) => {
+t.test('an attempt has exclusive devices, and waits while a stopping attempt still holds them', async (t) => {
   const { clock, cluster, gates, worker } = await started(t, { devices: GPUS });
   t.match(cluster.calls.find(({ name }) => name === 'registerNode')?.input.body, { devices: GPUS, secrets: [], limits: false });
   const start = (id: string, gpu: number, name = 'hold') => cluster.assign('n1', id, handler(name), { devices: { gpu }, graceMs: 1000 });
@@ -82,13 +82,13 @@ t.test('an attempt has its devices alone, and waits for them where others still 
   const b = start('b', 2, 'deaf');
   await settle();
   t.same(has(), { a: ['0'], b: ['1', '2'] });
-  // The cluster has taken b from here, and gives its place away while it still ends.
+  // The cluster has withdrawn b, and reassigns its devices while it is still stopping.
   cluster.stop('n1', b, 'superseded');
   start('c', 3);
   start('d', 1);
   cluster.assign('n1', 'e', handler('hold'));
   await settle();
-  t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined }, 'd does not overtake c, and who needs no device does not wait');
+  t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined }, 'd does not overtake c, and a task without devices does not wait');
   gates.find(({ context }) => context.taskId === 'b')?.finish();
   await settle();
   t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
@@ -97,7 +97,7 @@ t.test('an attempt has its devices alone, and waits for them where others still 
   t.same(has()['d'], ['0']);
   t.equal(worker.stats.running, 3);
 
-  // One that does not end keeps its devices, whatever the cluster counts.
+  // An attempt that does not end keeps its devices, even if the cluster counts them as free.
   const registrations = cluster.count('registerNode');
   const stubborn = start('stubborn', 1, 'deaf');
   gates.find(({ context }) => context.taskId === 'd')?.finish();
@@ -116,7 +116,7 @@ t.test('an attempt has its devices alone, and waits for them where others still 
   t.match(offered(), { devices: GPUS });
 });
 
-t.test('one that waits for devices can be stopped', async (t) => {
+t.test('an attempt that waits for devices can be stopped', async (t) => {
   const { cluster, gates } = await started(t, { devices: { gpu: ['0'] } });
   const want = { devices: { gpu: 1 } };
   const first = cluster.assign('n1', 'first', handler('deaf'), want);
@@ -136,7 +136,7 @@ t.test('one that waits for devices can be stopped', async (t) => {
   );
 });
 
-t.test('secrets: one file each, read anew for each attempt; new names are registered, values never', async (t) => {
+t.test('secrets: each is a file that is read for every attempt; new names are registered, but never values', async (t) => {
   const directory = folder(t);
   const put = (name: string, value: string | Uint8Array) => writeFileSync(join(directory, name), value, { mode: 0o600 });
   put('DB_PASSWORD', 'hunter2\n');
@@ -171,7 +171,7 @@ t.test('secrets: one file each, read anew for each attempt; new names are regist
   t.notMatch(JSON.stringify([cluster.calls, logged]), /hunter2|changed/, 'no value leaves the worker');
 });
 
-t.test('a volume of Kubernetes: files are links into ..data, which is replaced at once', async (t) => {
+t.test('secrets work in a Kubernetes volume, whose files are links into an atomically replaced ..data', async (t) => {
   const directory = folder(t);
   const version = (name: string, value: string): void => {
     mkdirSync(join(directory, name));
@@ -195,7 +195,7 @@ t.test('a volume of Kubernetes: files are links into ..data, which is replaced a
   secrets.close();
 });
 
-t.test('a secret does not get through, however the output is cut into pieces', async (t) => {
+t.test('a secret is redacted however the output is chunked', async (t) => {
   const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
   const mask = new Mask(secrets);
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');

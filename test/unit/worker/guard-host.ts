@@ -3,7 +3,7 @@ import { closeSync, openSync } from 'node:fs';
 import type { Logger } from '../../../src/logger.js';
 import { Guard } from '../../../src/worker/executors/guard.js';
 
-/** A worker that has no file descriptor left when its first program needs a guard, and has some for the second. To be run under a low limit of them. */
+/** A worker that is out of file descriptors when its first program needs a guard, but not for the second. Run it with a low descriptor limit. */
 const warned: string[] = [];
 const logger: Logger = { log: (level, text) => warned.push(`${level} ${text}`), child: () => logger };
 const program = (): ChildProcess => spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
@@ -13,7 +13,7 @@ const open: number[] = [];
 try {
   for (;;) open.push(openSync('/dev/null', 'r'));
 } catch {
-  // EMFILE: that is it.
+  // EMFILE: all descriptors are used up.
 }
 let threw = false;
 try {

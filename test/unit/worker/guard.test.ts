@@ -4,12 +4,12 @@ import { join } from 'node:path';
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
 import { Guard } from '../../../src/worker/executors/guard.js';
-import { condition, folder, lives } from './programs.js';
+import { waitUntil, folder, isRunning } from './programs.js';
 
-/** Who ends the programs of a worker that was killed. */
+/** The guard process, which stops the programs of a killed worker. */
 t.setTimeout(300_000);
 
-t.test('exec: a guard that was killed is replaced, and the new one knows who runs', async (t) => {
+t.test('exec: a killed guard is replaced, and the new one knows the running programs', async (t) => {
   const directory = folder(t);
   const guard = new Guard(silentLogger);
   const first = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
@@ -19,13 +19,13 @@ t.test('exec: a guard that was killed is replaced, and the new one knows who run
       .trim()
       .split(' ')
       .map(Number)
-      .filter((pid) => pid > 0 && lives(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('read -r change group'));
+      .filter((pid) => pid > 0 && isRunning(pid) && readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('read -r change group'));
   guard.add(first.pid as number);
-  await condition('a guard', () => shells().length === 1);
+  await waitUntil('a guard', () => shells().length === 1);
   const [before] = shells() as [number];
   process.kill(before, 'SIGKILL');
-  // Not only dead: this process has collected it, and so knows.
-  await condition('it is gone', () => !existsSync(`/proc/${before}`));
+  // Wait until this process has reaped the guard, and so knows that it died.
+  await waitUntil('it is gone', () => !existsSync(`/proc/${before}`));
   await new Promise((resolve) => setImmediate(resolve));
   const second = spawn(
     'sh',
@@ -36,21 +36,21 @@ t.test('exec: a guard that was killed is replaced, and the new one knows who run
     },
   );
   t.teardown(() => second.kill('SIGKILL'));
-  await condition('the second runs', () => existsSync(join(directory, 'up')));
+  await waitUntil('the second runs', () => existsSync(join(directory, 'up')));
   guard.add(second.pid as number);
   const third = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
   t.teardown(() => third.kill('SIGKILL'));
   guard.add(third.pid as number);
   guard.remove(third.pid as number);
-  await condition('another guard', () => shells().length === 1 && shells()[0] !== before);
+  await waitUntil('another guard', () => shells().length === 1 && shells()[0] !== before);
   guard.close();
-  await condition('both were ended', () => !lives(first.pid as number) && !lives(second.pid as number));
+  await waitUntil('both were ended', () => !isRunning(first.pid as number) && !isRunning(second.pid as number));
   t.ok(existsSync(join(directory, 'asked')));
-  await condition('and the guard', () => shells().length === 0);
-  t.ok(lives(third.pid as number), 'a group that was taken off the list is left alone');
+  await waitUntil('and the guard', () => shells().length === 0);
+  t.ok(isRunning(third.pid as number), 'a group that was taken off the list is left alone');
 });
 
-t.test('exec: a guard that could not be started throws nothing, and is started with the next program', async (t) => {
+t.test('exec: a guard that fails to start throws nothing, and is retried with the next program', async (t) => {
   const host = spawn('/bin/sh', ['-c', 'ulimit -n 200; exec "$@"', 'sh', process.execPath, join(import.meta.dirname, 'guard-host.js')], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
@@ -59,13 +59,13 @@ t.test('exec: a guard that could not be started throws nothing, and is started w
   host.stdout.setEncoding('utf8').on('data', (chunk: string) => {
     text += chunk;
   });
-  await condition('the host has spoken', () => text.endsWith('\n'), 60_000);
+  await waitUntil('the host has spoken', () => text.endsWith('\n'), 60_000);
   const said = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
   t.teardown(() => {
-    for (const pid of said.pids) if (lives(pid)) process.kill(pid, 'SIGKILL');
+    for (const pid of said.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
   });
   t.match(said, { threw: false, warned: [/^warn \/bin\/sh cannot be started to guard programs/] });
-  t.ok(said.pids.every(lives));
+  t.ok(said.pids.every(isRunning));
   host.kill('SIGKILL');
-  await condition('both programs have ended', () => !said.pids.some(lives), 60_000);
+  await waitUntil('both programs have ended', () => !said.pids.some(isRunning), 60_000);
 });

@@ -14,7 +14,7 @@ function folder(t: Test): string {
   return path;
 }
 
-t.test('each copy has a place of its own, and finds it again', async (t) => {
+t.test('each worker process gets its own identity, and finds it again after a restart', async (t) => {
   const state = folder(t);
   const open = (name = 'w', managers = MANAGERS) => openIdentity(state, name, managers, systemRandom, silentLogger);
   const first = await open();
@@ -23,24 +23,24 @@ t.test('each copy has a place of its own, and finds it again', async (t) => {
   t.not(first.key, second.key);
   await first.release();
   const again = await open();
-  t.match(again, { nodeId: 'w', key: first.key }, 'the first place is free again');
+  t.match(again, { nodeId: 'w', key: first.key }, 'the first identity is free again');
   again.rename('w-abc');
   const other = await open('v');
   const elsewhere = await open('w', ['http://c:1']);
   t.same([other.nodeId, elsewhere.nodeId], ['v', 'w'], 'another name, another cluster');
   await Promise.all([again, second, other, elsewhere].map((each) => each.release()));
   const renamed = await open();
-  t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'a name that it was given stays');
+  t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
   await renamed.release();
 });
 
-t.test('a folder that cannot be used is said to be', async (t) => {
+t.test('an unusable folder is reported', async (t) => {
   const file = join(folder(t), 'file');
   writeFileSync(file, '');
   await t.rejects(openIdentity(file, 'w', MANAGERS, systemRandom, silentLogger), /ENOTDIR|EEXIST/);
 });
 
-t.test('loggers of others: console takes the message first, pino the fields', async (t) => {
+t.test('external loggers are adapted: console takes the message first, and pino the fields', async (t) => {
   const said: unknown[][] = [];
   const levels = { debug() {}, info() {}, error() {}, warn: (...args: unknown[]) => said.push(args) };
   const log = (to: Parameters<typeof anyLogger>[0]): void => anyLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });

@@ -1,4 +1,4 @@
-/** A worker process that runs one program under limits, for a test that kills it. Arguments: its control groups for memory and for processor time. */
+/** A worker process that runs one program under limits, for a test that kills it. The arguments are its memory and CPU control groups. */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { systemClock } from '../../../src/clock.js';

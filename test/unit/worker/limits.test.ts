@@ -1,4 +1,4 @@
-/** Memory and processor time: what a worker may take itself, and what it lets programs take. */
+/** Memory and CPU limits, of the worker itself and of its programs. */
 import { execFileSync, spawn } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -12,9 +12,9 @@ import { RUN_OPTIONS } from '../../../src/cluster/words/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { Limits } from '../../../src/worker/executors/limits.js';
 import { packageRoot } from '../../package-root.js';
-import { condition, folder, lives } from './programs.js';
+import { waitUntil, folder, isRunning } from './programs.js';
 
-t.test('where the own control group is', async (t) => {
+t.test('the worker finds its own control group', async (t) => {
   const mounts = (...lines: string[]) => lines.map((line, at) => `${30 + at} 25 0:${at} ${line}`).join('\n');
   const v1 = mounts('/ /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu,cpuacct', '/ /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory');
   const groups1 = '9:memory:/system.slice/q.service\n4:cpu,cpuacct:/\n0::/system.slice/q.service\n';
@@ -29,7 +29,7 @@ t.test('where the own control group is', async (t) => {
   t.equal(placeOf('memory', '0::/\n', mounts('/ /proc rw - proc proc rw')), null);
 });
 
-t.test('the smallest limit on the path up counts', async (t) => {
+t.test('the smallest limit of a control group and its ancestors applies', async (t) => {
   const mount = folder(t);
   const directory = join(mount, 'pod', 'container');
   mkdirSync(directory, { recursive: true });
@@ -51,7 +51,7 @@ t.test('the smallest limit on the path up counts', async (t) => {
   t.same(limits(1), [64 << 20, 500]);
 });
 
-t.test('version 2: the worker moves into a group of its own, and makes others beside it', async (t) => {
+t.test('cgroup v2: the worker moves into its own group, and creates sibling groups', async (t) => {
   const mount = folder(t);
   const place = { version: 2, mount, directory: mount } as const;
   const limits = new Limits(systemClock, { memory: place, cpu: place });
@@ -68,7 +68,7 @@ t.test('version 2: the worker moves into a group of its own, and makes others be
   t.equal(group.ranOutOfMemory(), true);
 });
 
-/** A group like those that systemd and container engines make; null: this machine gives none. */
+/** Creates a control group as systemd or a container engine would. Returns null if this machine does not allow it. */
 function serviceGroup(): { readonly memory: string; readonly cpu: string } | null {
   const memory = ownPlace('memory');
   const cpu = ownPlace('cpu');
@@ -83,7 +83,7 @@ function serviceGroup(): { readonly memory: string; readonly cpu: string } | nul
   }
 }
 
-t.test('programs are held to what they asked for, in real control groups', async (t) => {
+t.test('real control groups limit programs to the resources that they requested', async (t) => {
   const service = serviceGroup();
   if (service === null) {
     console.error('SKIPPED: limits of programs were not tested: that needs root, and control groups of version 1');
@@ -91,7 +91,7 @@ t.test('programs are held to what they asked for, in real control groups', async
     return;
   }
   t.teardown(async () => {
-    await condition('the groups are gone', () => {
+    await waitUntil('the groups are gone', () => {
       try {
         for (const directory of Object.values(service)) if (existsSync(directory)) rmdirSync(directory);
         return true;
@@ -123,7 +123,7 @@ t.test('programs are held to what they asked for, in real control groups', async
         },
         { progress() {}, output: new AttemptOutput() },
       ).done;
-    // The one that takes too much is a child of the program.
+    // The process that exceeds the limit is a child of the program.
     const [greedy, modest] = await Promise.all([
       run('system "perl", "-e", q{my $x = "x" x (200 << 20); print "had it"}; exit(($? & 127) || 1)', 64),
       run('my $x = "x" x (20 << 20); print length $x', 64),
@@ -137,7 +137,7 @@ t.test('programs are held to what they asked for, in real control groups', async
       containment,
     );
     t.match(modest, { state: 'succeeded', result: { output: String(20 << 20) } }, containment);
-    // Half a second of processor time takes two seconds with a quarter of a core. The clock can only be late.
+    // Half a second of CPU time takes two seconds on a quarter of a core. A busy machine only makes it longer.
     const slow = await run('use Time::HiRes "time"; my $from = time; 1 while (times)[0] < 0.5; print time - $from', 0, 250);
     t.ok(Number(slow.result.output) > 1.5, `${containment}: ${slow.result.output} s`);
     t.match(
@@ -147,27 +147,30 @@ t.test('programs are held to what they asked for, in real control groups', async
       ).done,
       { state: 'succeeded' },
     );
-    await condition('their groups are removed', () => groups().length === 0);
+    await waitUntil('their groups are removed', () => groups().length === 0);
     executor.close();
   }
 
-  // A worker in a container, or in a unit of systemd, offers what it may take itself.
+  // A worker in a container or a systemd unit offers its own limits as capacity.
   writeFileSync(join(service.memory, 'memory.limit_in_bytes'), String(768 << 20));
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '50000');
   const inside = ['-c', 'echo 0 > "$0/cgroup.procs"; echo 0 > "$1/cgroup.procs"; exec "$2" --input-type=module -e "$3"', service.memory, service.cpu];
   const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/control-groups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
   t.same(JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })), { cpuMillis: 500, memoryMiB: 768 });
-  t.doesNotThrow(() => limits.make(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(), 'a task may ask for more than there is: what there is holds');
+  t.doesNotThrow(
+    () => limits.make(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
+    'a task that requests more than is available is limited to what is available',
+  );
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '-1');
 
-  // What a killed worker left behind goes with the start of the next one.
+  // The next worker cleans up after a killed one when it starts.
   const host = spawn(process.execPath, [join(packageRoot(), 'dist/test/unit/worker/limits-host.js'), service.memory, service.cpu], {
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   await new Promise((resolve) => host.stdout.once('data', resolve));
   t.equal(groups().length, 2);
   host.kill('SIGKILL');
-  await condition('it is gone', () => !lives(host.pid as number));
+  await waitUntil('it is gone', () => !isRunning(host.pid as number));
   new Limits(systemClock, places);
-  await condition('its groups are removed', () => groups().length === 0);
+  await waitUntil('its groups are removed', () => groups().length === 0);
 });

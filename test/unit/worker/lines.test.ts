@@ -1,7 +1,8 @@
 import t from 'tap';
 import type { FromWorker, LeaderWord, WireEvents } from '../../../src/protocol/line.js';
 import { Lines, type Word } from '../../../src/worker/line/lines.js';
-import { ManualClock, seededRandom, settle } from '../client/manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
+import { seededRandom } from '../../seeded-random.js';
 
 const A = 'http://a:1';
 const B = 'http://b:1';
@@ -15,7 +16,7 @@ interface Opened {
   closed: boolean;
 }
 
-/** Lines to managers that are whatever the test says. */
+/** Lines to fake managers that the test controls. */
 function setUp(addresses: readonly string[] = [A, B, C], refused: ReadonlySet<string> = new Set(), slow: ReadonlySet<string> = new Set()) {
   const clock = new ManualClock();
   const wires: Opened[] = [];
@@ -55,10 +56,10 @@ function setUp(addresses: readonly string[] = [A, B, C], refused: ReadonlySet<st
   };
 }
 
-t.test('a failover needs no connection: the new leader is reached over the line that stood there before', async (t) => {
+t.test('a failover opens no connection: the new leader is reached over the existing line', async (t) => {
   const { wires, wire, leads, target } = setUp();
   await settle();
-  t.same(wires.map(({ address }) => address).sort(), [A, B, C], 'one line to every manager, before anybody leads');
+  t.same(wires.map(({ address }) => address).sort(), [A, B, C], 'there is a line to every manager before there is a leader');
   t.same(wire(A).said, [{ hello: true }]);
   leads(B, { term: 1, address: A, ready: false });
   t.equal(target(), null, 'a follower names the leader, which has not invited this worker yet');
@@ -71,7 +72,7 @@ t.test('a failover needs no connection: the new leader is reached over the line 
   t.equal(target(), null);
   leads(B, { term: 2, address: B, ready: true });
   t.equal(target(), B);
-  t.equal(wires.filter(({ address }) => address === B).length, 1, 'no connection was made for it');
+  t.equal(wires.filter(({ address }) => address === B).length, 1, 'no new connection was opened');
 });
 
 t.test('a manager that is slow to open a line is given more time with each try', async (t) => {
@@ -87,7 +88,7 @@ t.test('a manager that is slow to open a line is given more time with each try',
   t.same(tookMs, [2000, 4000, 8000, 16_000, 16_000]);
 });
 
-t.test('every manager is told which cluster the worker belongs to, also one that comes back', async (t) => {
+t.test('the worker tells every manager its cluster, including a manager that restarts', async (t) => {
   const { clock, lines, wire, wires } = setUp([A, B]);
   await settle();
   const cluster = { id: 'c', era: '2.new' };
@@ -100,10 +101,10 @@ t.test('every manager is told which cluster the worker belongs to, also one that
   await clock.until(() => wires.filter(({ address }) => address === B).length === 2, 'another line', 10_000);
   await settle();
   t.same(wire(B).said, [{ hello: true, cluster }]);
-  t.equal(wire(B).cluster, 'c', 'before the line opens, too: one with an empty disk opens none');
+  t.equal(wire(B).cluster, 'c', 'even before the line opens, because an empty manager accepts no line');
 });
 
-t.test('a manager that was deposed and does not know it is not gone to', async (t) => {
+t.test('the worker does not use a deposed manager that still claims to lead', async (t) => {
   const { leads, target } = setUp();
   await settle();
   leads(A, { term: 3, address: A, ready: true });
@@ -112,7 +113,7 @@ t.test('a manager that was deposed and does not know it is not gone to', async (
   t.equal(target(), B);
 });
 
-t.test('a worker that does not reach the leader goes through a manager that does', async (t) => {
+t.test('a worker that cannot reach the leader goes through a manager that can', async (t) => {
   const { clock, leads, target } = setUp([B], new Set([A]));
   await settle();
   leads(B, { term: 1, address: A, ready: false });
@@ -122,7 +123,7 @@ t.test('a worker that does not reach the leader goes through a manager that does
   t.equal(target(), B);
 });
 
-t.test('heartbeats leave whatever the main loop does, and say for how long it has stood still', async (t) => {
+t.test('heartbeats are sent even when the main loop is blocked, and report for how long', async (t) => {
   const { clock, lines, wire, leads, words, hold } = setUp([A]);
   await settle();
   leads(A, { term: 1, address: A, ready: true });
@@ -146,7 +147,7 @@ t.test('heartbeats leave whatever the main loop does, and say for how long it ha
   );
 });
 
-t.test('a line that is not used is tried now and then, and more often while the worker is not registered', async (t) => {
+t.test('an idle line is probed periodically, and more often while the worker is not registered', async (t) => {
   const { clock, lines, wire, wires, leads } = setUp([A, B]);
   await settle();
   const asked = () => wire(B).said.filter((message) => 'hello' in message).length;
@@ -164,10 +165,10 @@ t.test('a line that is not used is tried now and then, and more often while the 
   const registered = await within(60_000);
   t.ok(registered >= 3 && registered <= 6, `${registered} times`);
   t.ok(alone > 2 * registered, `${alone} times`);
-  t.equal(wires.length, 2, 'no line was given up');
+  t.equal(wires.length, 2, 'no line was closed');
 });
 
-t.test('calls: answered once, streams until their end, and what a broken line leaves is told', async (t) => {
+t.test('calls are answered once, streams run until they end, and a broken line fails pending calls', async (t) => {
   const { clock, lines, wire, words } = setUp([A]);
   const of = (id: number) => words.filter((word) => (word.type === 'text' || word.type === 'broken') && word.id === id);
   lines.take({ type: 'send', address: A, id: 1, text: '{"id":1}', timeoutMs: 1000, stream: false });
@@ -191,7 +192,7 @@ t.test('calls: answered once, streams until their end, and what a broken line le
   t.match(of(6), [{ type: 'broken', sent: true, reason: 'reset' }]);
 });
 
-t.test('a manager that failed is asked anew, and a line that does not answer is made again', async (t) => {
+t.test('a failed manager is retried, and an unresponsive line is reopened', async (t) => {
   const { clock, lines, wire, wires, leads, target } = setUp([A]);
   await settle();
   leads(A, { term: 1, address: A, ready: true });

@@ -1,4 +1,4 @@
-/** What attempts write: in memory, on disk, and as it is read. */
+/** The output of attempts: in memory, on disk, and when it is read. */
 import { readdirSync } from 'node:fs';
 import t from 'tap';
 import { piecesOf } from '../../../src/client/written.js';
@@ -6,13 +6,13 @@ import type { LogAnswer } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
 import { Logs } from '../../../src/worker/logs/logs.js';
-import { ManualClock, settle } from '../client/manual-clock.js';
+import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 import { assignment } from './worker-kit.js';
 
 const HOUR = 3_600_000;
 
-/** Reads on until the log is over, or nothing new is there. Gives what each stream wrote, and the bytes that were gone. */
+/** Reads until the log ends or has nothing new. Returns the output of each stream, and the number of lost bytes. */
 async function readAll(read: (from: number) => Promise<LogAnswer>, begin = 0): Promise<{ out: string; err: string; gone: number; over: boolean }> {
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
   let gone = 0;
@@ -26,7 +26,7 @@ async function readAll(read: (from: number) => Promise<LogAnswer>, begin = 0): P
   }
 }
 
-t.test('is read as it comes, from any place, and characters stay whole', async (t) => {
+t.test('output can be read as it is written, from any offset, without splitting characters', async (t) => {
   const clock = new ManualClock();
   const output = new AttemptOutput();
   const answers: LogAnswer[] = [];
@@ -35,7 +35,7 @@ t.test('is read as it comes, from any place, and characters stay whole', async (
   t.same(answers, [], 'it waits');
   output.write('stdout', Buffer.from('grün').subarray(0, 3));
   await settle();
-  t.match(answers, [{ from: 0, to: 2, output: 'gr', over: false }], 'half a character is none');
+  t.match(answers, [{ from: 0, to: 2, output: 'gr', over: false }], 'an incomplete character is held back');
   output.write('stdout', Buffer.from('grün').subarray(3));
   output.write('stderr', Buffer.from('!'));
   t.match(await output.read(2, 1000, clock), { from: 2, to: 6, output: 'ün!', outputTurns: [3, 1] });
@@ -45,13 +45,13 @@ t.test('is read as it comes, from any place, and characters stay whole', async (
   const last = output.read(6, 1000, clock);
   output.end();
   t.match(await last, { from: 6, to: 6, over: true });
-  t.match(await output.read(0, 0, clock), { output: 'grün!', over: true }, 'also when it has ended');
+  t.match(await output.read(0, 0, clock), { output: 'grün!', over: true }, 'it can be read after the attempt has ended');
   t.match(await output.read(-2, 0, clock), { from: 4, output: 'n!'.slice(0, 2), over: true }, 'the last bytes');
   output.write('stdout', Buffer.from('too late'));
   t.equal(output.total, 6);
 });
 
-t.test('what is longer than memory is read from the disk, and one that nobody reads costs nothing', async (t) => {
+t.test('output that exceeds the memory buffer is read from disk, and short output stays in memory', async (t) => {
   const clock = new ManualClock();
   const logs = new Logs(clock, silentLogger);
   const directory = folder(t);
@@ -81,9 +81,9 @@ t.test('what is longer than memory is read from the disk, and one that nobody re
   const program = { ...assignment(9, 'task-1'), run: { type: 'exec' as const, argv: ['true'], env: {}, cwd: null } };
   logs.begin(program);
   logs.end(program);
-  t.match(await read(9)(0), { output: '', over: true }, 'a program that was silent has a log without a word');
+  t.match(await read(9)(0), { output: '', over: true }, 'a silent program has an empty log');
 
-  // The next process of this worker.
+  // The worker restarts.
   const kept = logs.begin({ ...assignment(3, 'task-1'), keepLog: HOUR });
   kept.write('stderr', Buffer.from('in short'));
   logs.end(assignment(3, 'task-1'));
@@ -97,7 +97,7 @@ t.test('what is longer than memory is read from the disk, and one that nobody re
   t.equal(await later.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
 });
 
-t.test('the disk has a limit, and what is old goes first', async (t) => {
+t.test('logs on disk have a size limit, and the oldest are deleted first', async (t) => {
   const clock = new ManualClock();
   const logs = new Logs(clock, silentLogger);
   const directory = folder(t);
@@ -112,27 +112,27 @@ t.test('the disk has a limit, and what is old goes first', async (t) => {
   logs.end(assignment(1, 'task-1'));
   write(2, 400_000);
   write(3, 400_000);
-  t.same(epochs(), ['1', '2', '3'], 'what is wanted does not make room for what is not');
+  t.same(epochs(), ['1', '2', '3'], 'a log with keepLog is not evicted for one without');
   t.same(
     await readAll((from) => logs.read({ taskId: 'task-1', epoch: 3, from, waitMs: 0 })),
     { out: '3'.repeat(150_000 + OUTPUT_BYTES), err: '', gone: 400_000 - 150_000 - OUTPUT_BYTES, over: false },
-    'one that finds no room has its beginning, and its end',
+    'a log that does not fit keeps its beginning and its end',
   );
   logs.end(assignment(2, 'task-1'));
   write(4, 400_000, HOUR);
-  t.same(epochs(), ['1', '3', '4'], 'what nobody wants goes first');
+  t.same(epochs(), ['1', '3', '4'], 'logs without keepLog are deleted first');
   write(5, 400_000, HOUR);
   t.same(epochs(), ['3', '4', '5'], 'then the oldest');
   for (const epoch of [3, 4, 5]) logs.end(assignment(epoch, 'task-1'));
   await clock.advance(130_000);
-  t.same(epochs(), ['4', '5'], 'what nobody asked to keep goes a minute after its end');
+  t.same(epochs(), ['4', '5'], 'a log without keepLog is deleted a minute after it ends');
   await clock.advance(HOUR);
   t.same(epochs(), []);
   write(6, 600_000);
   t.match(
     await readAll((from) => logs.read({ taskId: 'task-1', epoch: 6, from, waitMs: 0 })),
     { gone: 600_000 - 450_000 - OUTPUT_BYTES },
-    'and takes half of it at most',
+    'one log takes at most half of the limit',
   );
   logs.end(assignment(6, 'task-1'));
 });

@@ -5,10 +5,10 @@ import { join } from 'node:path';
 import t from 'tap';
 import { folder, launcher, written } from './programs.js';
 
-/** What programs write, how they end, and why some do not start: real processes. */
+/** The output, exit status and start failures of real programs. */
 t.setTimeout(300_000);
 
-t.test('every signal is told: by its name, and real-time signals by 128 + number as shells do', async (t) => {
+t.test('signals are reported by name, and real-time signals as 128 + number, as in shells', async (t) => {
   const { sh, start } = launcher(t);
   const told = await Promise.all(
     [1, 2, 4, 6, 8, 9, 11, 13, 14, 15, ...Array.from({ length: 31 }, (_, at) => 34 + at)].map(async (signal) => {
@@ -23,30 +23,30 @@ t.test('every signal is told: by its name, and real-time signals by 128 + number
   }
   const { result } = await sh('grep -E "Sig(Ign|Blk)" /proc/self/status').done;
   const masks = [...result.output.matchAll(/^Sig(?:Blk|Ign):\t([0-9a-f]{16})$/gm)].map(([, mask]) => BigInt(`0x${mask}`));
-  // 32 and 33 belong to the C library, which lets nobody change them: they are as the worker's parent left them.
+  // The C library reserves signals 32 and 33, so they stay as the worker's parent left them.
   const LIBRARY = (1n << 31n) | (1n << 32n);
   t.same(
     masks.map((mask) => mask & ~LIBRARY),
     [0n, 0n],
-    'programs begin with every signal as it is',
+    'programs start with no signal blocked or ignored',
   );
-  t.match(await sh('exit 137').done, { state: 'failed', result: { exitCode: 137, signal: null } }, 'an exit code is no signal');
+  t.match(await sh('exit 137').done, { state: 'failed', result: { exitCode: 137, signal: null } }, 'an exit code is not mistaken for a signal');
 });
 
-t.test('/dev/stdout and /dev/stderr can be opened by name, and nothing is wiped', async (t) => {
+t.test('/dev/stdout and /dev/stderr can be opened by name without truncating the output', async (t) => {
   const { sh, start } = launcher(t);
   const script =
     'echo 1; echo 2 | tee /dev/stderr > /dev/null; sleep 0.05; echo 3 > /dev/stdout; echo 4 > /proc/self/fd/1; cat /etc/hostname > /dev/null; echo 5 >> /dev/stdout; [ -p /dev/stdout ]';
   for (const mergeOutput of [false, true]) t.match(await sh(script, { mergeOutput }).done, { state: 'succeeded', result: { output: '1\n2\n3\n4\n5\n' } });
   if (process.getuid?.() === 0) {
     const asNobody = ['setpriv', '--reuid', '65534', '--regid', '65534', '--clear-groups', 'sh', '-c', 'echo hi > /dev/stdout; echo ho > /dev/stderr'];
-    t.match(await start(asNobody).done, { state: 'succeeded', result: { output: 'hi\nho\n' } }, 'another user may, too');
+    t.match(await start(asNobody).done, { state: 'succeeded', result: { output: 'hi\nho\n' } }, 'also by another user');
   }
 });
 
-t.test('parts that are some milliseconds apart keep their order; with merged output all do', async (t) => {
+t.test('writes a few milliseconds apart keep their order, and with merged output all writes do', async (t) => {
   const { sh } = launcher(t);
-  // Far enough apart for a machine on which everything else is tested at the same time.
+  // Far enough apart for a machine that is busy with other tests.
   t.match(await sh('for i in 1 3 5 7 9; do echo $i; sleep 0.1; echo $((i+1)) >&2; sleep 0.1; done').done, {
     result: { output: '1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n' },
   });
@@ -54,7 +54,7 @@ t.test('parts that are some milliseconds apart keep their order; with merged out
   t.equal((await sh('for ((i = 1; i < 2000; i += 2)); do echo $i; echo $((i+1)) >&2; done', { mergeOutput: true }).done).result.output, all);
 });
 
-t.test('each part knows its stream, and bytes that are no UTF-8 survive', async (t) => {
+t.test('each part of the output keeps its stream, and bytes that are not UTF-8 survive', async (t) => {
   const { sh } = launcher(t);
   const said = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
   t.match(said, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
@@ -65,13 +65,13 @@ t.test('each part knows its stream, and bytes that are no UTF-8 survive', async 
   t.same(Buffer.from(result.outputBase64 as string, 'base64'), all);
 });
 
-t.test('no last line is lost, however fast the program ends', async (t) => {
+t.test('the last line of output is not lost, however quickly the program exits', async (t) => {
   const { sh } = launcher(t);
   const ends = await Promise.all(Array.from({ length: 40 }, (_, at) => sh(`seq ${at * 1000}; echo the last line; echo of both >&2`).done));
   for (const { result } of ends) t.ok(result.output.includes('the last line\n') && result.output.includes('of both\n'), result.output.slice(-40));
 });
 
-t.test('environment: names with dots and dashes, nothing else of the worker', async (t) => {
+t.test("env names may contain dots and dashes, and the worker's other variables are not inherited", async (t) => {
   const { start } = launcher(t);
   const { result } = await start(['env', '-0'], { env: { 'spring.profiles-active': 'a=b\nc', EMPTY: '', UID: '7', PATH: process.env['PATH'] as string } }).done;
   const names = result.output.split('\0').map((line) => line.split('=')[0]);
@@ -85,7 +85,7 @@ t.test('environment: names with dots and dashes, nothing else of the worker', as
 });
 
 for (const containment of ['tree', 'group'] as const)
-  t.test(`${containment}: what cannot be started says why, with the exit codes of shells`, async (t) => {
+  t.test(`${containment}: a program that cannot start fails with the reason, and the exit code that a shell would give`, async (t) => {
     const { start } = launcher(t, containment);
     const at = folder(t);
     const file = (name: string, text: string, mode = 0o755): string => {
@@ -130,6 +130,6 @@ t.test('programs have the soft limit on open files that the worker was started w
   t.same(
     await limits(`ulimit -S -n 200; bash -c 'ulimit -n 300; exec "$@"' bash "$@"; exit`),
     ['300\n', '300\n'],
-    'a script that sets both and ends in the worker',
+    'a script that sets both limits and then starts the worker',
   );
 });

@@ -11,16 +11,16 @@ import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
 import type { Containment } from '../../../src/worker/executors/host.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
-/** Real programs in tests: how they are started, where they write, whether they live, and waiting until something holds. */
+/** Helpers for tests that run real programs. */
 
-/** A directory that is gone after the test. */
+/** A temporary directory that is deleted after the test. */
 export function folder(t: Test): string {
   const path = mkdtempSync(join(tmpdir(), 'quorate-exec-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
   return path;
 }
 
-export async function condition(what: string, holds: () => boolean, withinMs = 90_000): Promise<void> {
+export async function waitUntil(what: string, holds: () => boolean, withinMs = 90_000): Promise<void> {
   const untilMs = performance.now() + withinMs;
   while (!holds()) {
     if (performance.now() > untilMs) throw new Error(`not within ${withinMs} ms: ${what}`);
@@ -31,7 +31,7 @@ export async function condition(what: string, holds: () => boolean, withinMs = 9
 export const written = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
 
 let marks = 0;
-/** A time to sleep that no other process sleeps. Process ids do not tell: they are others in a process namespace. */
+/** A unique sleep duration that identifies a process. Process ids cannot, because they differ inside a PID namespace. */
 export const uniqueSleep = (): string => `86${process.pid}.${String(++marks).padStart(4, '0')}`;
 
 /** The processes of this machine whose command line contains `text`, without zombies. */
@@ -41,15 +41,15 @@ export function processes(text: string): number[] {
     .map(Number)
     .filter((pid) => {
       try {
-        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').includes(text) && lives(pid);
+        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').includes(text) && isRunning(pid);
       } catch {
         return false;
       }
     });
 }
 
-/** Zombies that nobody waits for do not run any more. */
-export const lives = (pid: number): boolean => {
+/** Whether the process is running. A zombie counts as dead. */
+export const isRunning = (pid: number): boolean => {
   try {
     return !/^State:\s+[ZX]/m.test(readFileSync(`/proc/${pid}/status`, 'utf8'));
   } catch {

@@ -2,10 +2,10 @@ import t from 'tap';
 import { ending } from '../../../src/worker/executors/executor.js';
 import { EndedEpochs, isOlder, reconcile } from '../../../src/worker/reconcile.js';
 import { Outbox } from '../../../src/worker/reports.js';
-import { settle } from '../client/manual-clock.js';
+import { settle } from '../../manual-clock.js';
 import { assignment } from './worker-kit.js';
 
-t.test('reconcile: should run against runs', async (t) => {
+t.test('reconcile: compares assignments with running attempts, and returns what to start and stop', async (t) => {
   const here = (runs: number[], ended: number[] = []) => ({ running: runs, isKnown: (epoch: number) => runs.includes(epoch) || ended.includes(epoch) });
   const at = { term: 1, revision: 1 };
   const epochs = (orders: ReturnType<typeof reconcile>) => ({
@@ -22,12 +22,12 @@ t.test('reconcile: should run against runs', async (t) => {
       ),
     ),
     { stop: ['2 superseded', '3 cancelled'], start: [4], neverStarted: [5] },
-    'a set is the whole truth',
+    'attempts missing from a set are stopped',
   );
   t.same(
     epochs(reconcile({ type: 'set', ...at, assignments: [assignment(1)], stop: [], later: [2, 7] }, here([1, 2, 3]))),
     { stop: ['3 superseded'], start: [], neverStarted: [] },
-    'what comes behind it is in the set, too',
+    'assignments announced for later lines count as part of the set',
   );
   t.same(
     epochs(
@@ -54,7 +54,7 @@ t.test('reconcile: should run against runs', async (t) => {
   t.same([ended.has(4000), ended.has(4001), ended.has(5000)], [false, true, true]);
 });
 
-t.test('outbox: one item an attempt, the latest; an end stays until it is answered', async (t) => {
+t.test('outbox: keeps the latest item per attempt, and keeps a result until it is answered', async (t) => {
   const outbox = new Outbox();
   const end = (epoch: number) => {
     const { state, result, bytes } = ending('succeeded', { value: epoch });
@@ -68,12 +68,12 @@ t.test('outbox: one item an attempt, the latest; an end stays until it is answer
   outbox.running('t2', 2, null);
   end(1);
   outbox.running('t1', 1, { fraction: 0.2, message: null });
-  t.same(urgent, [true, false, true, true], 'nothing is said of an attempt after its end');
+  t.same(urgent, [true, false, true, true], 'nothing is reported for an attempt after its result');
   t.same(said(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 running']);
   end(2);
   end(3);
   outbox.putBack();
-  t.same(said(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 succeeded', '3 succeeded'], 'again, before the rest, without what is overtaken');
+  t.same(said(outbox.take(1000, 1 << 20)), ['1 succeeded', '2 succeeded', '3 succeeded'], 'unanswered items are resent first, unless superseded');
   t.same(
     outbox.unanswered().map(({ epoch }) => epoch),
     [1, 2, 3],

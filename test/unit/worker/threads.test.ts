@@ -1,4 +1,4 @@
-/** Handlers in threads: the same interface, and nothing that one of them does reaches another. */
+/** Handlers in threads have the same interface, and are isolated from each other. */
 import t, { type Test } from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
@@ -24,7 +24,7 @@ function open(t: Test, threads: number, module = MODULE) {
   return { executor, start, progress, run: (name: string): Promise<AttemptEnding> => start(name).done };
 }
 
-t.test('a handler gets in a thread what it gets in the main thread', async (t) => {
+t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, run, progress } = open(t, 2);
   t.match(await executor.handlers, ['tell', 'throws']);
   const given = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
@@ -37,7 +37,7 @@ t.test('a handler gets in a thread what it gets in the main thread', async (t) =
   t.match(await run('nobody'), { state: 'failed', result: { error: /^handlerNotFound/ } });
 });
 
-t.test('what a handler does wrong ends its attempt, and no other', async (t) => {
+t.test('a faulty handler ends only its own attempt', async (t) => {
   const { start, run } = open(t, 2);
   const beside = start('holds');
   for (const [name, error] of [
@@ -46,20 +46,20 @@ t.test('what a handler does wrong ends its attempt, and no other', async (t) => 
     ['microtask', /^Error: out of place/],
   ] as const) {
     t.match(await run(name), { state: 'failed', result: { error } }, name);
-    t.match(await run('tell'), { state: 'succeeded' }, `and its place is free after ${name}`);
+    t.match(await run('tell'), { state: 'succeeded' }, `its thread is available again after ${name}`);
   }
   beside.stop('cancelled', 60_000);
   t.match(await beside.done, { state: 'cancelled' });
 });
 
-t.test('what an attempt left behind ends the thread: the next one there goes back without a lost try', async (t) => {
+t.test('if leftovers of an attempt kill its thread, the next attempt there is returned and does not count', async (t) => {
   const { run } = open(t, 1);
   t.match(await run('exitsLater'), { state: 'succeeded' });
   t.match(await run('holds'), { state: 'returned', result: { error: /an earlier task ended the thread: .*process\.exit\(3\)/ } });
   t.match(await run('tell'), { state: 'succeeded' });
 });
 
-t.test('one that does not end loses its thread when its grace is over', async (t) => {
+t.test('the thread of a handler that does not stop is terminated after the grace period', async (t) => {
   const { start, run } = open(t, 2);
   const beside = start('holds');
   const blocks = start('block', { timeoutMs: 50 });
@@ -67,10 +67,10 @@ t.test('one that does not end loses its thread when its grace is over', async (t
   t.match(await blocks.done, { state: 'timedOut', result: { error: /^timed out after 50 ms, and its thread was ended/ } });
   t.match(await run('tell'), { state: 'succeeded' });
   beside.stop('shutdown', 60_000);
-  t.match(await beside.done, { state: 'returned' }, 'the other one lived on');
+  t.match(await beside.done, { state: 'returned' }, 'the other attempt survived');
 });
 
-t.test('more attempts than threads wait for one', async (t) => {
+t.test('attempts wait when all threads are busy', async (t) => {
   const { start } = open(t, 1);
   const first = start('holds');
   const second = start('tell');
@@ -79,13 +79,13 @@ t.test('more attempts than threads wait for one', async (t) => {
   t.match(await third.done, { state: 'cancelled', result: { error: /before a thread was free/ } });
   const fourth = start('tell', { timeoutMs: 50 });
   fourth.stop('timeout', 0);
-  t.match(await fourth.done, { state: 'returned', result: { error: /no thread was free within its timeout of 50 ms/ } }, 'it costs no try');
+  t.match(await fourth.done, { state: 'returned', result: { error: /no thread was free within its timeout of 50 ms/ } }, 'the attempt does not count');
   first.stop('timeout', 60_000);
   t.match(await first.done, { state: 'timedOut' });
   t.match(await second.done, { state: 'succeeded' });
 });
 
-t.test('a module that is none, and options that do not fit', async (t) => {
+t.test('an invalid module and invalid options are refused', async (t) => {
   await t.rejects(open(t, 1, new URL('./nowhere.js', import.meta.url)).executor.handlers, /could not be loaded: .*nowhere/);
   await t.rejects(open(t, 1, new URL('./worker-kit.js', import.meta.url)).executor.handlers, /not defineHandlers/);
   const managers = ['http://127.0.0.1:1'];

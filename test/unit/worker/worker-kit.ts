@@ -3,7 +3,8 @@ import type { Logger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import { defineHandlers, type HandlerContext, Worker, type WorkerOptions } from '../../../src/worker/index.js';
 import { FakeCluster } from '../client/fake-cluster.js';
-import { ManualClock, seededRandom } from '../client/manual-clock.js';
+import { ManualClock } from '../../manual-clock.js';
+import { seededRandom } from '../../seeded-random.js';
 import { calledLine } from './called-line.js';
 
 /** One attempt of handler `h`, as a manager gives it to a worker. */

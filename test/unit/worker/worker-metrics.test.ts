@@ -1,20 +1,20 @@
-/** What a worker serves at an address of its own. */
+/** The worker's own metrics and health endpoints. */
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import t from 'tap';
-import { settle } from '../client/manual-clock.js';
+import { settle } from '../../manual-clock.js';
 import { faultsOf, missingIn, promtool } from '../metrics/rules.js';
 import { handler, setUp } from './worker-kit.js';
 
 const listenMetrics = { host: '127.0.0.1', port: 0 };
 
-t.test('a worker tells whether it is registered, and counts what ends on it', async (t) => {
+t.test("a worker's metrics show whether it is registered, and count its finished attempts", async (t) => {
   const { clock, cluster, worker } = await setUp(t, { listenMetrics });
   const ready = worker.start();
   await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
   await ready;
   const [said] = cluster.calls.filter(({ name }) => name === 'registerNode');
-  t.match(said, { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } }, 'the cluster knows where');
+  t.match(said, { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } }, 'it registers its metrics address');
   const base = `http://127.0.0.1:${worker.metricsPort}`;
   const ask = (path: string, method = 'GET'): Promise<Response> => fetch(base + path, { method });
   t.equal((await ask('/healthz')).status, 200);
@@ -46,7 +46,7 @@ t.test('a worker tells whether it is registered, and counts what ends on it', as
   await t.rejects(ask('/healthz'), 'a worker that was stopped serves nothing');
 });
 
-t.test('a worker that knows no leader lives, and is not ready', async (t) => {
+t.test('a worker without a leader is healthy but not ready', async (t) => {
   const { worker, clock, cluster } = await setUp(t, { listenMetrics });
   cluster.leader = null;
   worker.start().catch(() => {});
@@ -56,7 +56,7 @@ t.test('a worker that knows no leader lives, and is not ready', async (t) => {
   t.match([answer.status, await answer.json()], [503, { code: 'noLeader' }]);
 });
 
-t.test('an address that is taken, or none, ends the worker with a reason', async (t) => {
+t.test('a metrics address that is invalid or in use stops the worker with a reason', async (t) => {
   const other = createServer().listen(0, '127.0.0.1');
   await new Promise((resolve) => other.once('listening', resolve));
   t.teardown(() => other.close());

@@ -1,8 +1,8 @@
 import t from 'tap';
-import { settle } from '../client/manual-clock.js';
+import { settle } from '../../manual-clock.js';
 import { handler, setUp, started } from './worker-kit.js';
 
-t.test('stop: takes nothing new, ends what runs within the grace, reports it, closes', async (t) => {
+t.test('stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes', async (t) => {
   const { clock, cluster, worker, gates, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'), { graceMs: 3_600_000 });
   cluster.assign('n1', 'b', handler('deaf'), { graceMs: 3_600_000 });
@@ -14,7 +14,7 @@ t.test('stop: takes nothing new, ends what runs within the grace, reports it, cl
   await clock.advance(500);
   t.ok(gates[0]?.context.signal.aborted);
   t.match(cluster.ends('a'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-  t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 }, 'nothing more fits there');
+  t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 }, 'the node offers no capacity');
   const registrations = logged.filter((line) => /^info: registered/.test(line)).map((line) => line.replace(/ \{.*/, ''));
   t.same(registrations, ['info: registered', 'info: registered without capacity, to stop: no more tasks arrive']);
   cluster.assign('n1', 'c', handler('now'));
@@ -34,7 +34,7 @@ t.test('stop: takes nothing new, ends what runs within the grace, reports it, cl
   t.equal(cluster.calls.length, calls);
 });
 
-t.test('stop as soon as start has resolved: the farewell is said at once, and nothing is offered meanwhile', async (t) => {
+t.test('stop right after start: the worker leaves at once, and offers no capacity meanwhile', async (t) => {
   const { clock, cluster, worker } = await setUp(t);
   let stopped = false;
   void worker
@@ -49,7 +49,7 @@ t.test('stop as soon as start has resolved: the farewell is said at once, and no
   t.ok((await clock.until(() => stopped, 'stopped')) < 500);
 });
 
-t.test('stop with a drain: what runs may end by itself, what waits is given back at once, what is left when the time is over goes back too', async (t) => {
+t.test('stop with a drain: running attempts may finish, waiting ones are returned at once, and the rest at the timeout', async (t) => {
   const { clock, cluster, worker, gates } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   cluster.assign('n1', 'b', handler('hold'));
@@ -75,7 +75,7 @@ t.test('stop with a drain: what runs may end by itself, what waits is given back
   t.equal(clock.pending, 0, 'no timer is left');
 });
 
-t.test('stop without a cluster: bounded', async (t) => {
+t.test('stop completes in bounded time when the cluster is down', async (t) => {
   const { clock, cluster, worker, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();

@@ -3,10 +3,10 @@ import { failure as failed } from '../../../src/worker/executors/executor.js';
 import type { AttemptEnding, Executor } from '../../../src/worker/index.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { refusal } from '../client/fake-cluster.js';
-import { settle } from '../client/manual-clock.js';
+import { settle } from '../../manual-clock.js';
 import { assignment, handler, setUp, started } from './worker-kit.js';
 
-t.test('registers at the leader, runs what it is given, reports in batches', async (t) => {
+t.test('a worker registers with the leader, runs its assignments, and reports in batches', async (t) => {
   const { clock, cluster, worker, gates } = await started(t, { managers: ['http://m3:1'], labels: { zone: 'a' } });
   t.match(
     cluster.calls.find((call) => call.name === 'registerNode'),
@@ -27,7 +27,7 @@ t.test('registers at the leader, runs what it is given, reports in batches', asy
   await settle();
   t.equal(cluster.ends().length, 10);
   t.match(cluster.ends('fast3'), [{ state: 'succeeded', result: { value: 3 } }]);
-  t.equal(cluster.accepted.length, 10, 'a fast one is never reported as running');
+  t.equal(cluster.accepted.length, 10, 'a fast attempt is never reported as running');
   t.ok(cluster.count('reportNode') <= 2, `${cluster.count('reportNode')} reports`);
 
   const epoch = cluster.assign('n1', 'slow', handler('hold', 'in'));
@@ -35,13 +35,13 @@ t.test('registers at the leader, runs what it is given, reports in batches', asy
   t.match(cluster.accepted.slice(-1), [{ taskId: 'slow', epoch, state: 'running', progress: null }]);
   const reports = cluster.count('reportNode');
   await clock.advance(300);
-  t.equal(cluster.count('reportNode'), reports, 'running without progress is said once');
+  t.equal(cluster.count('reportNode'), reports, 'running without progress is reported once');
   gates[0]?.context.progress(0.25, 'a quarter');
   await settle();
   gates[0]?.context.progress(0.3);
   gates[0]?.context.progress(0.5, 'half');
   await settle();
-  t.equal(cluster.count('reportNode'), reports + 1, 'progress in quick succession waits');
+  t.equal(cluster.count('reportNode'), reports + 1, 'rapid progress updates are throttled');
   await clock.advance(cluster.heartbeatMs);
   const progress = cluster.accepted
     .filter((item) => item.state === 'running' && item.progress !== null)
@@ -55,7 +55,7 @@ t.test('registers at the leader, runs what it is given, reports in batches', asy
   const before = cluster.count('reportNode');
   await clock.advance(10 * cluster.heartbeatMs);
   const beats = cluster.count('reportNode') - before;
-  t.ok(beats >= 9 && beats <= 11, `${beats} heartbeats in ten times their interval`);
+  t.ok(beats >= 9 && beats <= 11, `${beats} heartbeats in ten intervals`);
 });
 
 t.test('a task that comes with the answer to a report, and ends at once, is never reported as running', async (t) => {
@@ -63,11 +63,11 @@ t.test('a task that comes with the answer to a report, and ends at once, is neve
     for (let turn = 0; turn < 100; turn++) await null;
   };
   const { cluster } = await started(t, { handlers: { brief } });
-  cluster.obstacle = ({ name }) => {
+  cluster.intercept = ({ name }) => {
     if (name !== 'reportNode') return null;
-    cluster.obstacle = () => null;
+    cluster.intercept = () => null;
     cluster.assign('n1', 'second', handler('brief'));
-    return { kind: 'ok', answer: { revision: cluster.revision, verdicts: ['accepted'] } } as ReturnType<typeof cluster.obstacle>;
+    return { kind: 'ok', answer: { revision: cluster.revision, verdicts: ['accepted'] } } as ReturnType<typeof cluster.intercept>;
   };
   cluster.assign('n1', 'first', handler('brief'));
   await settle();
@@ -75,7 +75,7 @@ t.test('a task that comes with the answer to a report, and ends at once, is neve
   t.equal(cluster.accepted.length, 1);
 });
 
-t.test('at most one start per epoch; cancel and supersede', async (t) => {
+t.test('an epoch is started at most once, and cancelled or superseded attempts are stopped', async (t) => {
   const { clock, cluster, gates, worker } = await started(t);
   const first = cluster.assign('n1', 'a', handler('hold'));
   await settle();
@@ -89,7 +89,7 @@ t.test('at most one start per epoch; cancel and supersede', async (t) => {
   t.equal(cluster.ends('a').length, 1);
   cluster.send('n1', { ...stale, revision: (stale as { revision: number }).revision } as typeof stale);
   await settle();
-  t.equal(gates.length, 1, 'a line from before its end does not start it again');
+  t.equal(gates.length, 1, 'a stale line does not restart a finished attempt');
 
   const second = cluster.assign('n1', 'b', handler('hold'));
   await settle();
@@ -111,9 +111,9 @@ t.test('at most one start per epoch; cancel and supersede', async (t) => {
   cluster.revision++;
   cluster.send('n1', cluster.set('n1'));
   await settle();
-  t.ok(gates[3]?.context.signal.aborted, 'what is not in the set is stopped');
+  t.ok(gates[3]?.context.signal.aborted, 'an attempt missing from the set is stopped');
 
-  // Given away while its reports were under way: the verdict stops it.
+  // The task is reassigned while its reports are in flight, so the verdict stops it.
   const fifth = cluster.assign('n1', 'e', handler('hold'));
   cluster.node('n1').assigned.delete(fifth);
   await settle();
@@ -161,7 +161,7 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
   t.equal(gates.length, 3);
 });
 
-t.test('timeouts are kept here, with the grace of the task', async (t) => {
+t.test("the worker enforces timeouts, with the task's grace period", async (t) => {
   const { clock, cluster, worker, logged } = await started(t);
   cluster.assign('n1', 'a', handler('hold'), { timeoutMs: 2000, graceMs: 500 });
   cluster.assign('n1', 'b', handler('deaf'), { timeoutMs: 2000, graceMs: 500 });
@@ -176,7 +176,7 @@ t.test('timeouts are kept here, with the grace of the task', async (t) => {
   t.ok(logged.some((line) => /ignores its signal/.test(line)));
 });
 
-t.test('failover: everything runs on, held attempts are kept, unanswered ends are reported once', async (t) => {
+t.test('failover: attempts keep running, held attempts are kept, and unanswered results are reported once', async (t) => {
   for (const seed of [1, 2, 3, 4]) {
     const { clock, cluster, gates, worker } = await started(t, { seed });
     const kept = cluster.assign('n1', 'kept', handler('hold'));
@@ -186,7 +186,7 @@ t.test('failover: everything runs on, held attempts are kept, unanswered ends ar
     cluster.kill('http://m1:1');
     gates[2]?.finish('ended while nobody led');
     await clock.advance(1500);
-    t.equal(worker.stats.running, 2, 'they run on');
+    t.equal(worker.stats.running, 2, 'they keep running');
     cluster.node('n1').assigned.delete(lost);
     cluster.elect('http://m2:1');
     const tookMs = await clock.until(
@@ -208,7 +208,7 @@ t.test('failover: everything runs on, held attempts are kept, unanswered ends ar
       [kept, lost, ending],
     );
     t.match(cluster.ends('ending'), [{ epoch: ending, result: { value: 'ended while nobody led' } }]);
-    t.ok(gates[1]?.context.signal.aborted, 'what is not kept is stopped');
+    t.ok(gates[1]?.context.signal.aborted, 'an attempt that is not kept is stopped');
     t.notOk(gates[0]?.context.signal.aborted);
     gates[0]?.finish();
     await settle();
@@ -218,14 +218,14 @@ t.test('failover: everything runs on, held attempts are kept, unanswered ends ar
   }
 });
 
-t.test('what a registration does not keep is stopped at once, before any line', async (t) => {
+t.test('an attempt that the registration does not keep is stopped at once, before any assignment line', async (t) => {
   const { clock, cluster, gates, worker, logged } = await started(t);
   const lost = cluster.assign('n1', 'lost', handler('hold'));
   const ended = cluster.assign('n1', 'ended', handler('hold'));
   await settle();
   cluster.kill('http://m1:1');
   gates[1]?.finish();
-  cluster.obstacle = ({ name }) => (name === 'watchAssignments' || name === 'reportNode' ? refusal('overloaded', 'busy', 5000) : null);
+  cluster.intercept = ({ name }) => (name === 'watchAssignments' || name === 'reportNode' ? refusal('overloaded', 'busy', 5000) : null);
   cluster.node('n1').assigned.delete(lost);
   cluster.node('n1').assigned.delete(ended);
   cluster.elect('http://m2:1');
@@ -233,7 +233,7 @@ t.test('what a registration does not keep is stopped at once, before any line', 
   await settle();
   t.ok(logged.some((line) => /^info: the assignment stream ended unexpectedly/.test(line)));
   t.ok(gates[0]?.context.signal.aborted);
-  cluster.obstacle = () => null;
+  cluster.intercept = () => null;
   await clock.advance(20_000);
   t.same(
     cluster.calls.filter(
@@ -242,28 +242,28 @@ t.test('what a registration does not keep is stopped at once, before any line', 
         (call.input.body as { items: { taskId: string }[] }).items.some((item) => item.taskId === 'ended' && call.address === 'http://m2:1'),
     ),
     [],
-    'nor is its end reported any more',
+    'its result is no longer reported',
   );
 });
 
-t.test('an answer that is lost: the end goes again, and counts once', async (t) => {
+t.test('when an answer is lost, the result is sent again and counts once', async (t) => {
   const { clock, cluster, gates } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
-  cluster.obstacle = ({ name }) => (name === 'reportNode' ? 'lose' : null);
+  cluster.intercept = ({ name }) => (name === 'reportNode' ? 'lose' : null);
   gates[0]?.finish(1);
   await settle();
-  t.equal(cluster.ends('a').length, 1, 'it was carried out');
-  cluster.obstacle = () => null;
+  t.equal(cluster.ends('a').length, 1, 'the first report was applied');
+  cluster.intercept = () => null;
   cluster.endStreams();
   await clock.until(() => cluster.open === 1, 'registered again', 5000);
   await clock.advance(100);
   t.equal(cluster.ends('a').length, 1);
   const last = cluster.calls.filter((call) => call.name === 'registerNode').at(-1)?.input.body as { held: unknown[] };
-  t.equal(last.held.length, 1, 'an end that was not answered is held');
+  t.equal(last.held.length, 1, 'an attempt with an unanswered result counts as held');
 });
 
-t.test('refusals on the way: nothing is lost, nothing stops', async (t) => {
+t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   const { clock, cluster, gates, worker } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
@@ -271,26 +271,26 @@ t.test('refusals on the way: nothing is lost, nothing stops', async (t) => {
     const epoch = cluster.assign('n1', `x-${code}`, handler('hold'));
     await settle();
     let times = 0;
-    cluster.obstacle = ({ name }) => (name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null);
+    cluster.intercept = ({ name }) => (name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null);
     gates.at(-1)?.finish(code);
     await clock.until(() => cluster.ends(`x-${code}`).length === 1, `${code} is got over`, 10_000);
     t.match(cluster.ends(`x-${code}`), [{ epoch, result: { value: code } }]);
   }
-  cluster.obstacle = ({ name }) =>
+  cluster.intercept = ({ name }) =>
     name === 'registerNode' ? refusal('overloaded', 'x', 100) : name === 'watchAssignments' ? refusal('overloaded', 'x', 100) : null;
   cluster.endStreams();
   await clock.advance(3000);
   const registrations = cluster.count('registerNode');
-  t.ok(registrations < 35, `${registrations} registrations: a storm is bounded`);
-  cluster.obstacle = () => null;
+  t.ok(registrations < 35, `${registrations} registrations: their rate is limited`);
+  cluster.intercept = () => null;
   await clock.until(() => cluster.open === 1, 'back', 5000);
   t.notOk(gates[0]?.context.signal.aborted);
   t.equal(worker.stats.running, 1);
 });
 
-t.test('a report that the manager will never take is singled out', async (t) => {
+t.test('a report that the manager always refuses is isolated from its batch', async (t) => {
   const { clock, cluster } = await started(t);
-  cluster.obstacle = ({ name, input }) =>
+  cluster.intercept = ({ name, input }) =>
     name === 'reportNode' && (input.body as { items: { result?: { value: unknown } }[] }).items.some((item) => item.result?.value === 'poison')
       ? refusal('invalidRequest', 'items/3 is no good')
       : null;
@@ -305,7 +305,7 @@ t.test('a report that the manager will never take is singled out', async (t) => 
   t.match(cluster.ends('t8'), [{ state: 'succeeded', result: { value: 8 } }]);
 });
 
-t.test('a silent leader: reports that are not answered end the session, not the work', async (t) => {
+t.test('with a silent leader, unanswered reports end the session but not the attempts', async (t) => {
   const { clock, cluster, worker } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
@@ -317,7 +317,7 @@ t.test('a silent leader: reports that are not answered end the session, not the 
   t.equal(worker.stats.running, 1);
 });
 
-t.test('views of older terms are not acted upon', async (t) => {
+t.test('assignment lines from older terms are ignored', async (t) => {
   const { clock, cluster, gates } = await started(t);
   cluster.term = 5;
   cluster.assign('n1', 'a', handler('hold'));
@@ -330,10 +330,10 @@ t.test('views of older terms are not acted upon', async (t) => {
   await clock.until(() => cluster.count('registerNode') === registrations + 1 && cluster.open > 0, 'a deposed leader is left', 2000);
   cluster.send('n1', { type: 'change', term: 5, revision: 3, start: [{ ...assignment(99), run: handler('hold') }], stop: [] });
   await settle();
-  t.equal(gates.length, 1, 'nor older revisions of the same term');
+  t.equal(gates.length, 1, 'so are older revisions of the same term');
 });
 
-t.test('a line that was overtaken by an answer starts nothing again', async (t) => {
+t.test("an assignment line older than a report's answer restarts nothing", async (t) => {
   const { clock, cluster, gates } = await started(t);
   const epoch = cluster.assign('n1', 'a', handler('hold'));
   await settle();
@@ -356,20 +356,20 @@ t.test('a line that was overtaken by an answer starts nothing again', async (t) 
   t.equal(gates.length, 2, 'a new one is started');
 });
 
-t.test('the last line says where to go on', async (t) => {
+t.test('the worker goes to the leader named in the last line of the stream', async (t) => {
   const { clock, cluster } = await started(t);
   cluster.elect('http://m3:1');
   cluster.endStreams({ type: 'end', reason: 'leadershipMoved', leader: 'http://m3:1' });
   const asked = cluster.count('getLeader');
   await clock.until(() => cluster.open === 1, 'registered there', 1000);
-  t.equal(cluster.count('getLeader'), asked, 'nobody had to be asked');
+  t.equal(cluster.count('getLeader'), asked, 'no leader lookup was needed');
   t.equal(cluster.calls.at(-1)?.address, 'http://m3:1');
   cluster.endStreams({ type: 'end', reason: 'nodeRemoved', leader: null });
   cluster.nodes.delete('n1');
-  await clock.until(() => cluster.open === 1, 'registered anew', 5000);
+  await clock.until(() => cluster.open === 1, 'registered again', 5000);
 });
 
-t.test('its own lost registration is no other worker', async (t) => {
+t.test('a worker does not mistake its own lost registration for another worker', async (t) => {
   const { clock, cluster, failure } = await started(t);
   for (let round = 0; round < 5; round++) {
     cluster.node('n1').session += 100;
@@ -379,7 +379,7 @@ t.test('its own lost registration is no other worker', async (t) => {
   t.equal(failure.error, null);
 });
 
-t.test('two workers with one node id: the newer one has it, the other stops and never registers again', async (t) => {
+t.test('of two workers with one node id, the newer keeps it, and the older stops and never registers again', async (t) => {
   for (const seed of [1, 2, 3]) {
     const first = await started(t, { seed });
     const { clock, cluster } = first;
@@ -399,12 +399,12 @@ t.test('two workers with one node id: the newer one has it, the other stops and 
   }
 });
 
-t.test('a failover in the moment of the takeover does not give the node back to the older worker', async (t) => {
+t.test('a failover during a takeover does not return the node to the older worker', async (t) => {
   const first = await started(t);
   const { clock, cluster } = first;
-  // The leader dies before its word of the takeover reaches the first worker: that one knows of a failover only.
+  // The leader dies before it tells the first worker of the takeover, so that worker sees only a failover.
   const second = await setUp(t, { cluster, clock, seed: 100, managers: ['http://m2:1'] });
-  cluster.obstacle = ({ name, input }) => {
+  cluster.intercept = ({ name, input }) => {
     if (name !== 'registerNode' || (input.body as { session?: number }).session !== undefined) return null;
     cluster.kill('http://m1:1');
     cluster.elect('http://m2:1');
@@ -418,30 +418,30 @@ t.test('a failover in the moment of the takeover does not give the node back to 
   t.equal(cluster.open, 1);
 });
 
-t.test('a worker that cannot learn who took its node over asks again, and does not take it back', async (t) => {
+t.test('a worker that cannot find out who took over its node asks again, and does not take it back', async (t) => {
   const first = await started(t);
   const { clock, cluster } = first;
-  cluster.obstacle = ({ name }) => (name === 'getNode' ? refusal('noLeader') : null);
+  cluster.intercept = ({ name }) => (name === 'getNode' ? refusal('noLeader') : null);
   const second = await setUp(t, { cluster, clock, seed: 100 });
   await clock.until(() => second.worker.start() !== null && cluster.count('registerNode') === 2, 'the second registers', 20_000);
   await clock.advance(10_000);
   t.equal(cluster.count('registerNode'), 2);
-  t.ok(cluster.count('getNode') < 250, `${cluster.count('getNode')} questions in ten seconds`);
-  cluster.obstacle = () => null;
+  t.ok(cluster.count('getNode') < 250, `${cluster.count('getNode')} requests in ten seconds`);
+  cluster.intercept = () => null;
   await clock.until(() => first.failure.error !== null, 'the first gives up', 5000);
   t.equal(cluster.count('registerNode'), 2);
 });
 
-t.test('a node that cannot be registered: start rejects with the reason', async (t) => {
+t.test('start rejects with the reason if the node cannot be registered', async (t) => {
   const { clock, cluster, worker, failure } = await setUp(t);
-  cluster.obstacle = ({ name }) => (name === 'registerNode' ? { kind: 'refused', problem: problem('invalidRequest', 'body/labels: must match') } : null);
+  cluster.intercept = ({ name }) => (name === 'registerNode' ? { kind: 'refused', problem: problem('invalidRequest', 'body/labels: must match') } : null);
   const start = worker.start();
   start.catch(() => {});
   await clock.until(() => failure.error !== null, 'gives up', 5000);
   await t.rejects(start, { code: 'invalidRequest', message: /n1 cannot be registered: body\/labels/ });
 });
 
-t.test('start goes on trying until there is a cluster, and says what it sees instead', async (t) => {
+t.test('start retries until there is a cluster, and logs why it is waiting', async (t) => {
   const { clock, cluster, worker, logged } = await setUp(t);
   for (const address of cluster.addresses) cluster.down.add(address);
   let ready = false;
@@ -450,13 +450,13 @@ t.test('start goes on trying until there is a cluster, and says what it sees ins
   });
   const warnings = (): string[] => logged.filter((line) => /no leader is found/.test(line));
   await clock.advance(4900);
-  t.same(warnings(), [], 'an election is nothing to speak of');
+  t.same(warnings(), [], 'a wait as short as an election is not logged');
   await clock.advance(200);
   t.match(warnings(), [/^warn: .*http:\/\/m1:1: not reached \(ECONNREFUSED\); http:\/\/m2:1: not reached/]);
   await clock.advance(54_900);
-  t.equal(warnings().length, 2, 'and every half minute again');
+  t.equal(warnings().length, 2, 'the warning repeats every 30 s');
   t.notOk(ready);
-  t.ok(cluster.count('getLeader') < 700, `${cluster.count('getLeader')} questions in a minute`);
+  t.ok(cluster.count('getLeader') < 700, `${cluster.count('getLeader')} requests in a minute`);
   cluster.down.clear();
   await clock.until(() => ready, 'registered', 2000);
 });
@@ -470,7 +470,7 @@ t.test('a task that this worker cannot run fails at once', async (t) => {
   t.match(cluster.ends('b'), [{ state: 'failed', result: { error: /handlerNotFound/ } }]);
 });
 
-t.test('an executor that breaks its promise costs its own attempt, no other', async (t) => {
+t.test('an executor that breaks its contract fails only its own attempt', async (t) => {
   const executor: Executor = {
     start: ({ taskId }) => {
       if (taskId === 'throws') throw new Error('cannot start');
@@ -486,6 +486,6 @@ t.test('an executor that breaks its promise costs its own attempt, no other', as
   await settle();
   t.match(cluster.ends('throws'), [{ state: 'failed', result: { error: /cannot start/ } }]);
   t.match(cluster.ends('rejects'), [{ state: 'failed', result: { error: /cannot end/ } }]);
-  t.equal(worker.stats.running, 1, 'the bystander runs on');
+  t.equal(worker.stats.running, 1, 'the other attempt keeps running');
   t.equal(failure.error, null);
 });

@@ -1,31 +1,31 @@
 import { type Configuration, decodeConfiguration, isWitness, type Message, sameConfiguration, UNKNOWN_CLUSTER } from '../../../../raft/index.js';
 import { messageWords } from '../../../model/words.js';
-import { type Disk, entry, Network, type Server, sid, type Transfer, tm, ix, text, untext } from '../network.js';
+import { type Disk, entry, Network, type Server, sid, type Transfer, tm, ix, text, textOf } from '../network.js';
 
 /**
- * Plays a scenario: `> command` lines of a text file, each followed by what came of it, indented. Everything else is prose and stays.
- * After each command: what was sent, reads that ended, and a line for each server that has changed.
+ * Plays a scenario: `> command` lines of a text file, each followed by its indented output. Everything else is prose, and is kept.
+ * The output lists the messages sent, the reads that ended, and each server that changed.
  *
  *     servers N [slow disks] [one entry an append] [leases]
- *                                    slow: a write is done when `persist` says so; else at once
+ *                                    with slow disks, a write completes only on `persist`
  *     servers N of which S S S [learner S] [witness S]
  *                                    the others have an empty disk and wait to be added
- *     disk S term T log T T T ...    what a server finds when it starts: the terms of its entries
- *     campaign S                     its election timer has run out
- *     silence S                      it hears nothing for an election timeout; S stands still in its role otherwise
+ *     disk S term T log T T T ...    the initial disk of S: its term, and the terms of its entries
+ *     campaign S                     the election timer of S expires
+ *     silence S                      S receives nothing for an election timeout, but does not campaign
  *     change S to S S S [learner S] [witness S]
- *                                    who shall belong to the cluster: voters, some of them witnesses, and learners
+ *                                    the target membership: voters, some of them witnesses, and learners
  *     propose S a b    read S N      commands; a linearizable read with a number
- *     transfer S [S]                 S hands leadership over, to the other or to whom it finds fit
+ *     transfer S [S]                 S transfers leadership, to the given server or to one that it picks
  *     deliver S>S | all              the oldest message from one to the other, or all until none is left
- *     lose S>S | all                 the same, lost
- *     persist S [N]                  its disk finishes all, or N, of the orders under way
+ *     lose S>S | all                 drops those messages instead
+ *     persist S [N]                  its disk completes all, or N, of the writes in flight
  *     tick S [N]    time N           ticks of one server; of all, with everything delivered and written after each
- *     stall S                        a tick that says that more time has passed
+ *     stall S                        a tick that reports a stall
  *     settle                         everything is delivered and written
- *     cut S    heal                  partitions; what is sent over a cut link is lost
- *     crash S [keeping N]  restart S N orders under way reach the disk all the same
- *     compact S N    fail S          its log up to N is gone; its next write fails
+ *     cut S    heal                  partitions; messages over a cut link are lost
+ *     crash S [keeping N]  restart S N writes in flight still reach the disk
+ *     compact S N    fail S          its log is compacted up to N; its next write fails
  *     show                           all servers
  */
 export function play(script: string): string {
@@ -38,7 +38,7 @@ export function play(script: string): string {
     try {
       for (const told of stage.command(line.slice(2))) out.push(`    ${told}`);
     } catch (error) {
-      // It stands in the transcript, where the author sees it; the test takes no such transcript.
+      // The error goes into the transcript, where the author sees it. The test fails on such a transcript.
       out.push(`    error: ${(error as Error).message.split('\n', 1)[0]}`);
     }
   }
@@ -159,7 +159,7 @@ class Stage {
     const sent = (list: (Message | Transfer)[]): void => {
       for (const one of list) this.#sent.push(one);
     };
-    // What is sent is told, also where it is delivered within the same command.
+    // Every sent message is printed, even if the same command delivers it.
     network.wire.push = function record(this: (Message | Transfer)[], ...list: (Message | Transfer)[]): number {
       sent(list);
       return push.apply(this, list);
@@ -178,7 +178,7 @@ class Stage {
     this.network.restart(id);
   }
 
-  /** A follower forgets its leader, and does not campaign; a leader that hears nobody steps down. */
+  /** A follower forgets its leader without campaigning. A leader steps down. */
   #silence(id: number): void {
     const server = this.network.at(id);
     const before = server.raft.status().role;
@@ -212,7 +212,7 @@ class Stage {
   }
 }
 
-/** The servers behind "to" or "of which", "learner" and "witness". */
+/** The servers listed after "to" or "of which", "learner" and "witness". */
 function listsOf(line: string): Pick<Configuration, 'voters' | 'learners' | 'witnesses'> {
   const after = (word: string): Configuration['voters'] =>
     (line.match(new RegExp(`${word}((?: \\d+)+)`))?.[1] ?? '')
@@ -228,10 +228,10 @@ function listsOf(line: string): Pick<Configuration, 'voters' | 'learners' | 'wit
 
 function showEntry(one: { readonly term: number; readonly kind: string; readonly data: Uint8Array }): string {
   if (one.kind === 'configuration') return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
-  return `${one.term}.${one.kind === 'command' ? untext(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
+  return `${one.term}.${one.kind === 'command' ? textOf(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
 }
 
-/** {1 2 3 -> 1 2 4}: joint. 3w: a witness. */
+/** {1 2 3 -> 1 2 4} is a joint configuration, and 3w is a witness. */
 function showConfiguration(one: Configuration): string {
   const list = (servers: Configuration['voters']): string => servers.map((server) => `${server}${isWitness(one, server) ? 'w' : ''}`).join(' ');
   const learners = one.learners.length === 0 ? '' : `, learner ${list(one.learners)}`;
@@ -245,11 +245,11 @@ function sentWords(message: Message | Transfer): string {
   return way + messageWords(message, showEntry);
 }
 
-/** `|` stands behind what is committed; `[ ]` holds what is compacted; `(not durable: ...)` what the disk does not have yet. */
+/** `|` follows the committed entries, `[ ]` encloses the compacted ones, and `(not durable: ...)` lists what is not on disk yet. */
 function stateLine(server: Server, first: Configuration): string {
   if (!server.up) return `${server.id}: down`;
   const status = server.raft.status();
-  const { base, entries } = server.belief;
+  const { base, entries } = server.expectedDisk;
   const words: string[] = base.index > 0 ? [`[1..${base.index}]`] : [];
   if (status.commit === base.index) words.push('|');
   for (const one of entries) {

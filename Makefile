@@ -20,14 +20,14 @@ BASE ?= HEAD
 LOAD ?= submit
 # `baseline` is the revision in bench/baseline: a tag does not travel with every clone.
 BASE_REVISION = $(if $(filter baseline,$(BASE)),$(shell cat bench/baseline),$(BASE))
-# On a terminal Node's own pictures, which end with what failed; else TAP, and what failed once more behind it.
+# Node's spec reporter on a terminal, TAP otherwise. Both end with a list of the failures.
 REPORTERS = $$([ -t 2 ] && echo --test-reporter=spec || echo --test-reporter=tap --test-reporter-destination=stdout \
 	--test-reporter=./dist/test/failures.js --test-reporter-destination=stderr)
 
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
-help: ## this list
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-16s %s\n", $$1, $$2}'
+help: ## list the targets
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-16s %s\n", $$1, $$2}'
 
 $(NODE_MODULES): package.json package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
@@ -42,58 +42,58 @@ $(DIST): $(NODE_MODULES) $(SOURCES)
 	@npm run --silent bundle
 	@touch $@
 
-# The page that managers serve: some files that a browser loads.
+# The static files of the dashboard.
 $(DASHBOARD): $(NODE_MODULES) $(DASHBOARD_SOURCES)
 	@npm run --silent dashboard
 	@touch $@
 
 build: $(DIST) $(DASHBOARD) ## compile to dist/
 
-demo: build ## the main job: a cluster works through node_modules while its leader and a worker are killed
+demo: build ## hash node_modules on a cluster while its leader and a worker are killed
 	node dist/bench/demo/demo.js
 
-# tap would give a file 30 s, which a slow machine may need for what takes a fast one three.
-test: build ## every quick test: under 5 minutes of CPU
+# tap's default limit of 30 s per file is too short for slow machines.
+test: build ## run the quick tests (under 5 minutes of CPU)
 	TAP_TIMEOUT=400 node --test --test-concurrency=2 --test-timeout=420000 $(REPORTERS) $$(node dist/test/rooms.js)
 
-test-times: build ## CPU seconds of what make test runs, the dearest last (FILES='dist/test/unit/raft/*.test.js' for some)
+test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raft/*.test.js' selects files)
 	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),$$(node dist/test/rooms.js)); do \
 		times=$$({ time TAP_TIMEOUT=400 node $$file >/dev/null 2>&1; } 2>&1); echo "$$times $$file" | tee -a /dev/stderr; \
 	done | awk '{ printf "%7.1f  %s\n", $$1 + $$2, $$3; sum += $$1 + $$2 } END { printf "%7.1f  in all\n", sum }' | sort -n
 
-campaign: build ## the long runs: simulated clusters, kills under load, deployments, an install on each Node.js (ONLY='name name' for some; LONG=1: in full size)
+campaign: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/campaign/main.js $(ONLY)
 
-test-node: build ## the quick tests on another Node.js: NODE=26 (fetched from npm)
+test-node: build ## run the quick tests on another Node.js release, fetched from npm (NODE=26)
 	@node dist/test/install/fetch-node.js $(NODE) >/dev/null
 	PATH="$$(node dist/test/install/fetch-node.js $(NODE)):$$PATH" $(MAKE) --no-print-directory test
 
-verify: build ## compile, lint, house rules (arrows, cycles, pure folders, dead links); changes no source
+verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings
 	node --test dist/test/structure.test.js dist/test/links.test.js
 
-fix: $(NODE_MODULES) ## format and mend what the linter can
+fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write
 
-sim: build ## simulate SEEDS=1..300 (PROFILE=storm to pick one, FAULTS_MS=500 for short ones, JOBS=processes): whole clusters under virtual time and faults
+sim: build ## simulate clusters under virtual time and faults (SEEDS=1..300, PROFILE=storm, FAULTS_MS=500 for short seeds, JOBS=2)
 	node dist/test/sim/main.js --seeds $(SEEDS) $(if $(PROFILE),--profile $(PROFILE)) $(if $(FAULTS_MS),--faults-ms $(FAULTS_MS)) $(if $(JOBS),--jobs $(JOBS))
 
-sim-10k: build ## simulate 10,000 short seeds and write bench/results/sim.json: some 10 minutes on two cores
+sim-10k: build ## simulate 10,000 short seeds and write bench/results/sim.json (about 10 minutes on two cores)
 	node dist/test/sim/main.js --seeds 1..10000 --faults-ms 500 --keep-going --write $(if $(JOBS),--jobs $(JOBS))
 
-model: build ## explore the production Raft core breadth-first, every order of messages, crashes and syncs: millions of states in a minute; STATES=100000000 for an hour
+model: build ## model-check the Raft core over all orders of messages, crashes and syncs (a minute; STATES=100000000 takes an hour)
 	node dist/test/model/main.js $(if $(STATES),--long --write --states $(STATES)) $(if $(MINUTES),--minutes $(MINUTES))
 
-mutants: build ## put known bugs back one at a time; each must be killed by a checker it names
+mutants: build ## inject known bugs one at a time, and check that each is caught
 	node dist/test/mutants/main.js --write
 
-pictures: build ## the dashboard in every view, for the documentation: docs/images
+pictures: build ## update the dashboard screenshots in docs/images
 	PICTURES='now waiting failures' node --test dist/test/browser/views.long.js
 
-chaos: build ## kill, cut off and freeze real managers under clients for SECONDS_OF_CHAOS=60 seconds, and judge what the clients were told
+chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))
 
-upgrade-test: build ## managers, workers and clients of BASE=revision and of this build in one cluster, changed one by one, forth and back, under load
+upgrade-test: build ## upgrade a cluster from BASE=revision to this build and back, under load
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make upgrade-test BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base --exclude biome.json
@@ -104,7 +104,7 @@ upgrade-test: build ## managers, workers and clients of BASE=revision and of thi
 kill-storage: build ## kill a writing process CYCLES=300 times and reopen its storage each time
 	CYCLES=$(CYCLES) node dist/test/chaos/storage-kill.js
 
-bench: bench-submit bench-lifecycle bench-pickup bench-failover ## every bench, side by side with etcd and BullMQ where they are installed
+bench: bench-submit bench-lifecycle bench-pickup bench-failover ## run the submit, lifecycle, pickup and failover benchmarks, against etcd and BullMQ if installed
 
 bench/peers/node_modules/.package-lock.json: bench/peers/package.json bench/peers/package-lock.json
 	cd bench/peers && npm ci --no-audit --no-fund --loglevel=error
@@ -116,7 +116,7 @@ bench-submit: build bench/peers/node_modules/.package-lock.json ## durable submi
 bench-lifecycle: build bench/peers/node_modules/.package-lock.json ## submit to accepted completion, against BullMQ
 	node dist/bench/lifecycle.js
 
-bench-failover: build ## SIGKILL the leader until the next acknowledged submit, against etcd
+bench-failover: build ## time from killing the leader to the next acknowledged submit, against etcd
 	node dist/bench/failover.js
 
 bench-pickup: build bench/peers/node_modules/.package-lock.json ## submit to the start of the task, 50 workers connected, against BullMQ
@@ -125,19 +125,19 @@ bench-pickup: build bench/peers/node_modules/.package-lock.json ## submit to the
 bench-backlog: build ## a million pending tasks: memory, submit latency, restart
 	node dist/bench/backlog.js
 
-bench-line: build ## 5,000 workers' lines to a manager: HTTP, WebSockets and bare frames (WORKERS=1000 for fewer)
+bench-line: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
 	node dist/bench/line.js $(if $(WORKERS),--workers $(WORKERS))
 
 bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer)
 	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE))
 
-bench-raft-step: build ## the bare Raft core: microseconds a step, clone and encode
+bench-raft-step: build ## the Raft core alone: microseconds per step, clone and encode
 	node dist/bench/raft-step.js
 
-bench-apply: build ## the bare state machine and scheduler: microseconds a command, bytes a pending task
+bench-apply: build ## the state machine and scheduler alone: microseconds per command, bytes per pending task
 	node --expose-gc dist/bench/apply.js 1000000
 
-bench-versus: build ## this build beside the one of BASE=revision or BASE=baseline, in interleaved windows (LOAD=submit, single, arrays, lifecycle or pickup)
+bench-versus: build ## compare this build with BASE=revision or BASE=baseline (LOAD=submit, single, arrays, lifecycle or pickup)
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-versus BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
@@ -145,10 +145,10 @@ bench-versus: build ## this build beside the one of BASE=revision or BASE=baseli
 	node dist/bench/versus.js --base .out/base --load $(LOAD)
 	rm -rf .out/base
 
-bench-tls: build ## what TLS costs: this build with it beside itself without (LOADS=submit,arrays,lifecycle,single)
+bench-tls: build ## compare this build with and without TLS (LOADS=submit,arrays,lifecycle,single)
 	node dist/bench/tls.js $(if $(LOADS),--loads $(LOADS))
 
-bench-programs: build ## starts of `true` a second on a worker, beside the build of BASE=revision or BASE=baseline
+bench-programs: build ## program starts per second on a worker, against BASE=revision or BASE=baseline
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-programs BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
@@ -156,15 +156,15 @@ bench-programs: build ## starts of `true` a second on a worker, beside the build
 	node dist/bench/programs.js --base .out/base
 	rm -rf .out/base
 
-bench-cpu: build ## CPU microseconds an operation, by process (PROFILE_DIR=folder for V8 profiles)
+bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=folder for V8 profiles)
 	node dist/bench/cpu.js $(if $(PROFILE_DIR),--profile $(PROFILE_DIR))
 
-bench-schedules: build ## 100,000 schedules at rest, and 10,000 that come due in the same second
+bench-schedules: build ## 100,000 idle schedules, and 10,000 that come due in the same second
 	node dist/bench/schedules.js
 
 .PHONY: bench-start
-bench-start: build ## CPU time of short commands (status, tasks, --help, ...) beside that of node -e 0
+bench-start: build ## CPU time of short commands (status, tasks, --help, ...), against node -e 0
 	node dist/bench/start.js
 
-clean: ## remove what was built
+clean: ## remove the build output
 	rm -rf dist .out

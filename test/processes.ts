@@ -12,6 +12,8 @@ export const PROCESSES: readonly string[] = [
   'logs',
   'managers',
   'old-disks',
+  'page-commands',
+  'page-snippets',
   'planned-restart',
   'sizes',
   'tls',

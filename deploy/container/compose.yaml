@@ -1,5 +1,5 @@
 # A cluster on one machine: three managers and a worker in containers. docker compose up --detach --scale worker=2
-# Nobody needs a token in this network, and other machines do not reach it: 127.0.0.1:7101 is the way in. For several machines: docs/deploy.md.
+# It requires no tokens, and is published only on 127.0.0.1:7101. For several machines, see docs/deploy.md.
 x-manager: &manager
   image: quorate
   command: manager --insecure
@@ -28,7 +28,7 @@ services:
     environment:
       QUORATE_MANAGERS: http://m1:7101,http://m2:7101,http://m3:7101
     restart: unless-stopped
-    # Its tasks may go on for 10 seconds (--grace), and then have a grace of their own.
+    # Tasks get 10 seconds to finish (--grace), and then their own grace period.
     stop_grace_period: 1m
 
 volumes:

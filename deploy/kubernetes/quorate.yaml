@@ -19,7 +19,7 @@ metadata:
 spec:
   serviceName: quorate
   replicas: 3
-  # All at once: by default the first would have to be ready before the second is started, and after a power cut it cannot be.
+  # Start all pods at once. By default the second waits until the first is ready, which needs a quorum.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: quorate-manager }
@@ -53,7 +53,7 @@ spec:
           env:
             - name: QUORATE_EXPECT
               value: quorate-0=quorate-0.quorate:7101,quorate-1=quorate-1.quorate:7101,quorate-2=quorate-2.quorate:7101
-            # Clients may ask for the service, too.
+            # Clients may also use the service's host name.
             - { name: QUORATE_ALLOW_HOST, value: quorate }
           ports:
             - { name: api, containerPort: 7101 }
@@ -62,7 +62,7 @@ spec:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
           livenessProbe:
             httpGet: { path: /healthz, port: api, scheme: HTTPS }
-            # A disk that joins serves nothing before it has its certificate.
+            # A joining manager serves nothing until it has its certificate.
             initialDelaySeconds: 60
             timeoutSeconds: 5
             failureThreshold: 6
@@ -87,7 +87,7 @@ spec:
   selector:
     matchLabels: { app: quorate-manager }
 ---
-# Workers keep their names, and a small disk on which each remembers which worker it is.
+# Workers have stable names, and a small volume for their identity.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -102,7 +102,7 @@ spec:
     metadata:
       labels: { app: quorate-worker }
     spec:
-      # Its tasks may go on for 10 seconds (--grace), and then have a grace of their own.
+      # Tasks get 10 seconds to finish (--grace), and then their own grace period.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000 }
@@ -125,7 +125,7 @@ spec:
             - { name: data, mountPath: /data }
             - { name: token, mountPath: /etc/quorate/token, readOnly: true }
       volumes:
-        # The pods wait until there is one. The other token would make a manager of whoever may run programs here.
+        # The pods wait for this secret. Mount only the worker token: with the other one, any task could become a manager.
         - name: token
           secret: { secretName: quorate-tokens, items: [{ key: worker, path: worker }] }
   volumeClaimTemplates:

@@ -3,7 +3,7 @@
 groups:
   - name: quorate-records
     rules:
-      # Ends of tasks a second. Each manager counts what it did itself, so only the sum is true.
+      # Finished tasks per second. Each manager counts only while it leads, so use the sum.
       - record: cluster:quorate_tasks_finished:rate10m
         expr: sum by (cluster, outcome) (rate(quorate_tasks_finished_total[10m]))
       - record: cluster:quorate_tasks_failed:ratio10m
@@ -38,7 +38,7 @@ groups:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} does not answer'
           runbook_url: docs/runbook.md#quoratemanagerdown
       - alert: QuorateManagerBehind
-        # One that does not answer has an alert of its own.
+        # A manager that is down has its own alert.
         expr: >-
           max by (cluster, manager) (quorate_raft_lag_seconds) > 30
           unless on (cluster, manager) label_replace(up{component="manager"} == 0, "manager", "$1", "name", "(.+)")

@@ -20,9 +20,9 @@ export interface ClusterFlags {
 }
 
 export const managersOption = (standard = DEFAULT_MANAGERS): Option =>
-  new Option('--managers <urls>', 'addresses of managers, with commas between; any of them will do').env('QUORATE_MANAGERS').default(standard);
+  new Option('--managers <urls>', 'addresses of one or more managers, separated by commas').env('QUORATE_MANAGERS').default(standard);
 
-export const jsonOption = (): Option => new Option('--json', 'one JSON value a line, for programs');
+export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
 /** Creates a verb that talks to a cluster, with the common flags. */
 export function clusterVerb(name: string, description: string): Command {

@@ -20,9 +20,9 @@ interface Flags {
 export const command = (): Command =>
   new Command('init')
     .description('Prepare an empty data directory. Its manager will found a new cluster, which others can join.')
-    .requiredOption('--data <directory>', 'of the manager')
+    .requiredOption('--data <directory>', 'the empty data directory of the manager')
     .addOption(outOption())
-    .addOption(recoveryKeyOption('write the recovery key there, readable by you alone, instead of printing it'))
+    .addOption(recoveryKeyOption('write the recovery key into this file, which only you can read, instead of printing it'))
     .addOption(jsonOption())
     .addHelpText('after', '\nThen: quorate manager --data DIRECTORY. docs/tls.md shows three machines, step by step.')
     .action(init);

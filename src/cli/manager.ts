@@ -26,12 +26,12 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   electionTicks: 'ticks without a leader before an election',
   heartbeatTicks: "ticks between a leader's heartbeats",
   workerHeartbeatMs: 'workers report at least this often',
-  leaseMs: 'a node is lost after this silence',
+  leaseMs: 'a node is lost after being silent for this long',
   writeTimeoutMs: 'a write waits this long for its commit',
-  flushMs: 'state is written at the latest after this time',
+  flushMs: 'the longest delay before the state is written',
   upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
-  taskBytesMax: 'one task as JSON',
-  bodyBytesMax: 'one request',
+  taskBytesMax: 'the maximum size of one task as JSON',
+  bodyBytesMax: 'the maximum size of one request',
   pendingCommandsMax: 'writes waiting for their commit, before 429',
   pendingBytesMax: 'bytes waiting for their commit, before 429',
   connectionsMax: 'connections to the API',
@@ -53,13 +53,13 @@ export function command(): Command {
     .addOption(
       new Option(
         '--expect <name=host:port>',
-        'the managers that found a cluster together, each with its name and API address, including this one. The same on all. Can stay later',
+        'the managers that found a cluster together, each with its name and API address, including this one. Use the same list on all of them',
       ).argParser(collect),
     )
     .addOption(new Option('--listen <host:port>', 'the address of the API (default: the one in --expect for this manager, else 127.0.0.1:7101)'))
     .option('--listen-peer <host:port>', "the address for the other managers (default: the API's host, its port + 100)")
-    .option('--advertise <host:port>', 'the address at which others reach the API, if it is another one')
-    .option('--advertise-peer <host:port>', 'the address at which the other managers reach this one, if it is another one')
+    .option('--advertise <host:port>', 'the address at which others reach the API, if it differs from --listen')
+    .option('--advertise-peer <host:port>', 'the address at which the other managers reach this one, if it differs from --listen-peer')
     .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
     .option('--witness', 'with --expect: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)')
     .option('--replace-after-ms <n>', 'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 60000)')
@@ -74,9 +74,9 @@ export function command(): Command {
     .option('--tls-cert <file>', 'your own certificate for the API, as PEM with its chain')
     .option('--tls-key <file>', 'its key')
     .option('--allow-host <name>', 'another host name of the API, for example of a proxy; may be repeated', collect)
-    .option('--backup-every <duration>', 'the leader makes a backup this often; on every manager')
-    .option('--backup-to <directory>', 'into this directory, which the managers may share')
-    .option('--backup-keep <n>', 'and keeps the newest ones there (default: 24)')
+    .option('--backup-every <duration>', 'the leader makes a backup this often; set it on all managers')
+    .option('--backup-to <directory>', 'the directory for these backups, which the managers may share')
+    .option('--backup-keep <n>', 'how many of these backups to keep (default: 24)')
     .option('--tokens', 'callers of the API need a token: see quorate tokens')
     .addOption(new Option('--log-level <level>', 'the lowest level that is logged on stderr').choices(['debug', 'info', 'warn', 'error']).default('info'))
     .addOption(new Option('--json', 'events on stdout as JSON lines'))

@@ -107,7 +107,7 @@ async function until(client: Client, done: (answer: ManagersAnswer) => boolean):
 /** Only prints commands, because a new manager joins by itself when it starts. */
 const add = (): Command =>
   clusterVerb('add', 'Print the commands that add a new manager. Run them on its machine.')
-    .argument('<name>', 'of the new manager')
+    .argument('<name>', 'the name of the new manager')
     .option('--witness', 'it votes and acknowledges writes, but stores no tasks')
     .action(async (given: string, { witness }: { readonly witness?: boolean }, self: Command) => {
       const flags = merged(self);
@@ -152,7 +152,7 @@ const mayStop = (): Command =>
     'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. For the steps of a rolling restart.',
   )
     .argument('<name>', 'the manager')
-    .option('--wait <duration>', 'wait this long for the answer to be yes', '0s')
+    .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
     .action(async (name: string, { wait }: { readonly wait: string }, self: Command) => {
       const flags = merged(self);
       const untilMs = systemClock.nowMs() + durationMs(wait, '--wait');

@@ -11,8 +11,8 @@ export const command = (): Command =>
     .description(
       'Start again from the data directory of one manager when the majority is gone for good. Shows what the directory has, and asks before it changes anything.',
     )
-    .requiredOption('--data <directory>', 'of the surviving manager, which must not run')
-    .option('--yes', 'do not ask')
+    .requiredOption('--data <directory>', 'the data directory of the surviving manager, which must be stopped')
+    .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(async ({ data, yes, json }: { readonly data: string; readonly yes?: boolean; readonly json?: boolean }) => {
       const recovery = await Recovery.open(data);

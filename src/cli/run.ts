@@ -31,7 +31,7 @@ export const command = (): Command =>
     .argument('[command...]', 'the command and its arguments, best after --')
     .option('-q, --quiet', 'nothing on stderr but errors')
     .passThroughOptions()
-    .addHelpText('after', '\nCtrl-C cancels the task; a second one leaves at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname')
+    .addHelpText('after', '\nCtrl-C cancels the task; a second one exits at once.\nExample: quorate run --timeout 1m -- sha256sum /etc/hostname')
     .action(async (argv: string[], flags: Flags) => {
       const request = taskRequest({ ...flags, attempts: flags.attempts ?? String(ATTEMPTS) }, argv, uuidv7, 'run');
       outliveOutput(`'quorate logs ${request.id}' shows what it printed`, 'own');

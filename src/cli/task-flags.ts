@@ -19,7 +19,7 @@ const OPTION_FLAGS = {
   priority: { flag: '--priority <n>', about: '-1000 to 1000, higher first (default: 0)', read: (text, flag) => integer(text, flag, -1000, 1000) },
   attemptsMax: {
     flag: '--attempts <n>',
-    about: 'how many attempts there are in all, if one fails or its node is lost (default: 3, of run 1)',
+    about: 'the maximum number of attempts (default: 3, or 1 for run)',
     read: (text, flag) => integer(text, flag, 1, 1000),
   },
   backoffMs: { flag: '--backoff <duration>', about: 'the pause before the second attempt; doubles with each (default: 1s)', read: durationMs },

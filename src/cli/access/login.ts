@@ -20,10 +20,10 @@ interface Flags {
 export const command = (): Command =>
   new Command('login')
     .description('Store the address and token of a cluster, which commands use from now on. Without an address: list the stored clusters.')
-    .argument('[addresses]', 'one or more of its managers, with commas between, such as 10.0.0.1:7101')
+    .argument('[addresses]', 'one or more of its managers, separated by commas, such as 10.0.0.1:7101')
     .addOption(tokenFileOption())
-    .option('--context <name>', 'your name for the cluster (default: the address); without an address: use this one again')
-    .option('--forget <name>', 'delete this one, with its token')
+    .option('--context <name>', 'your name for the cluster (default: the address); without an address: switch to this cluster')
+    .option('--forget <name>', 'delete this stored cluster, with its token')
     .addOption(new Option('--within <duration>', 'give up when the cluster has not answered for this long').default('30s'))
     .addOption(jsonOption())
     .action(login);

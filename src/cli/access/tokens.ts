@@ -42,7 +42,7 @@ function rowOf({ id: tokenId, name, role, madeAtMs, endsAtMs }: Awaited<ReturnTy
 const make = (): Command =>
   clusterVerb('make', 'Make a token. It is shown only once.')
     .argument('<name>', 'who or what uses the token')
-    .addOption(new Option('--role <role>', 'what it allows; of the first five, each allows all before it').choices(ROLES).makeOptionMandatory())
+    .addOption(new Option('--role <role>', 'what it allows; each of the first five includes those before it').choices(ROLES).makeOptionMandatory())
     .option('--ends-in <duration>', 'the token expires after this time (default: never)')
     .addOption(outOption())
     .action(async (name: string, { role, endsIn, out }: MakeFlags, self: Command) => {

@@ -30,7 +30,7 @@ export const command = (): Command =>
     .requiredOption('--data <directory>', 'the empty data directory of the manager')
     .option('--name <name>', 'the name of the manager (default: the name of this machine)')
     .addOption(recoveryKeyOption('the file with the recovery key that quorate init has shown; with it the workers reconnect by themselves'))
-    .option('--yes', 'do not ask')
+    .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(run);
 

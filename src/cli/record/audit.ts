@@ -26,7 +26,7 @@ export const command = (): Command =>
     .option('--node <id>', 'only changes of this node and its tasks')
     .option('--verb <verb>', 'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...')
     .option('--all', 'all changes, also those by workers and managers')
-    .addOption(new Option('--limit <n>', 'the most lines; 0 for all').default('50'))
+    .addOption(new Option('--limit <n>', 'the maximum number of lines; 0 for all').default('50'))
     .action(async (flags: Flags) => {
       const most = integer(flags.limit, '--limit', 0, 1_000_000_000);
       const filter = {

@@ -24,7 +24,7 @@ export const command = (): Command =>
     .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
     .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
-    .option('--type <types>', 'only events of these types, with commas between: task, node, task.succeeded, node.lost, ...')
+    .option('--type <types>', 'only events of these types, separated by commas: task, node, task.succeeded, node.lost, ...')
     .option('--task <id>', 'only events of this task')
     .option('--node <id>', 'only events of this node and its tasks')
     .option('--handler <name>', 'only tasks of this handler')

@@ -23,7 +23,7 @@ export const command = (): Command =>
   ])
     .argument('[id]', 'show this task with all details')
     .addOption(new Option('--order <order>', 'the order within unfinished and finished tasks').choices(['newest', 'oldest']))
-    .option('--limit <n>', 'the most tasks; 0 for all', '50')
+    .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
     .action(async (taskId: string | undefined, flags: Flags) => {
       await withClient(flags, async (client) => {
         if (taskId !== undefined) {

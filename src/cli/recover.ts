@@ -28,7 +28,7 @@ export const command = (): Command =>
         if (json === true) printJson({ event: 'recovered', era });
         else
           print(
-            `Era ${era} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY`,
+            `Era ${era} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
           );
       } finally {
         await recovery.close();

@@ -53,7 +53,7 @@ async function run(file: string, { data, name, recoveryKeyFile, yes, json }: Fla
     [
       `Era ${era} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
       'No task is started before you run: quorate resume',
-      `Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY`,
+      'Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)',
     ].join('\n'),
   );
 }

@@ -4,11 +4,14 @@ export interface Random {
   uint32(): number;
 }
 
+/** PERF: a call for 256 numbers costs about as much as a call for one. */
+const pool = new Uint32Array(256);
+let unused = 0;
+
 export const systemRandom: Random = {
   uint32: () => {
-    const word = new Uint32Array(1);
-    crypto.getRandomValues(word);
-    return word[0] as number;
+    if (unused === 0) unused = crypto.getRandomValues(pool).length;
+    return pool[--unused] as number;
   },
 };
 

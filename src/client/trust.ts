@@ -1,4 +1,4 @@
-import type { PeerCertificate } from 'node:tls';
+import type { PeerCertificate, SecureContext } from 'node:tls';
 import { certifiedAs } from '../protocol/certified.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
@@ -8,6 +8,8 @@ export interface TlsOptions {
   readonly ca?: readonly string[];
   readonly cert?: string;
   readonly key?: string;
+  /** `ca`, `cert` and `key`, already parsed. */
+  readonly secureContext?: SecureContext;
   readonly servername?: string;
   readonly checkServerIdentity?: (host: string, certificate: PeerCertificate) => Error | undefined;
 }

@@ -1,5 +1,5 @@
 import { pause } from '../client/retry.js';
-import type { Clock } from '../clock.js';
+import type { Clock, Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import type { CallResult } from '../protocol/call.js';
 import type { RegisterAnswer, ReportsAnswer } from '../protocol/worker-schemas.js';
@@ -43,8 +43,9 @@ export class ReportSender {
   private readonly options: ReportSenderOptions;
   private readonly endedEpochs: EndedEpochs;
   private readonly stats: ReportStats;
-  /** While the sender waits for something to send. */
-  private wait: { readonly endSoon: () => void; readonly endNow: () => void } | null = null;
+  /** Set while the sender waits for something to send. */
+  private endWait: (() => void) | null = null;
+  private progressTimer: Timer | null = null;
   private sentMs = Number.NEGATIVE_INFINITY;
   /** Halved while a manager refuses the whole report, to find the item that it refuses. */
   private itemsMax = ITEMS_MAX;
@@ -53,18 +54,16 @@ export class ReportSender {
     this.options = options;
     this.endedEpochs = endedEpochs;
     this.stats = stats;
-    options.outbox.onItem = (urgent) => {
-      if (urgent || options.clock.nowMs() - this.sentMs >= PROGRESS_MS) this.wait?.endSoon();
-    };
+    options.outbox.onItem = (urgent) => this.onItem(urgent);
   }
 
-  /** Runs until `over` is aborted, or until this manager does not accept reports any more. Progress waits for one heartbeat interval at most. */
-  async run(leader: string, { session, heartbeatMs }: RegisterAnswer, over: AbortSignal): Promise<ReportsEnd> {
+  /** Runs until `over` is aborted, or until this manager does not accept reports any more. */
+  async run(leader: string, { session }: RegisterAnswer, over: AbortSignal): Promise<ReportsEnd> {
     const { outbox, clock, random } = this.options;
-    over.addEventListener('abort', () => this.wait?.endNow(), { once: true });
+    over.addEventListener('abort', () => this.wakeSoon(), { once: true });
     let failures = 0;
     while (!over.aborted) {
-      await this.waitForItems(heartbeatMs);
+      await this.waitForItems();
       if (over.aborted) break;
       if (outbox.size === 0) continue;
       const items = outbox.take(this.itemsMax, BYTES_MAX);
@@ -156,24 +155,27 @@ export class ReportSender {
     else outbox.drop(epoch);
   }
 
-  /** Resolves when an item should leave (and the event loop has finished the work at hand), after `maxMs`, or when the session is over. */
-  private waitForItems(maxMs: number): Promise<void> {
-    const { clock, outbox } = this.options;
+  /** Resolves when an item should leave, or when the session is over. */
+  private waitForItems(): Promise<void> {
     return new Promise((resolve) => {
-      const endNow = (): void => {
-        timer.cancel();
-        this.wait = null;
-        resolve();
-      };
-      const timer = clock.after(maxMs, endNow);
-      let scheduled = false;
-      const endSoon = (): void => {
-        if (scheduled) return;
-        scheduled = true;
-        clock.soon(endNow);
-      };
-      this.wait = { endSoon, endNow };
-      if (outbox.size > 0) endSoon();
+      this.endWait = resolve;
+      if (this.options.outbox.size > 0) this.onItem(true);
     });
+  }
+
+  /** An urgent item leaves when the event loop has finished the work at hand. PERF: only progress needs a timer, so an idle worker has none. */
+  private onItem(urgent: boolean): void {
+    if (this.endWait === null) return;
+    const { clock } = this.options;
+    const waitMs = urgent ? 0 : this.sentMs + PROGRESS_MS - clock.nowMs();
+    if (waitMs <= 0) this.wakeSoon();
+    else this.progressTimer ??= clock.after(waitMs, () => this.wakeSoon());
+  }
+
+  private wakeSoon(): void {
+    this.progressTimer?.cancel();
+    this.progressTimer = null;
+    if (this.endWait !== null) this.options.clock.soon(this.endWait);
+    this.endWait = null;
   }
 }

@@ -277,7 +277,8 @@ export class Session {
     const end = (reason: SessionEnd): void => {
       if (why !== null) return;
       why = reason;
-      over.abort();
+      // PERF: without a reason, abort() builds an exception with a stack.
+      over.abort(reason);
     };
     const crashed = (error: unknown): void => {
       crash ??= error;

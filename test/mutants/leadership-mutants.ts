@@ -3,6 +3,22 @@ import { type Mutant, mutant, unit } from './mutant.js';
 /** Bugs in the leader's duties and in its responses to writes and reads. */
 export const LEADERSHIP: readonly Mutant[] = [
   mutant(
+    'waits-for-silent-leader',
+    'a worker stays with a silent leader for a whole lease, although the next leader has invited it',
+    'src/worker/line/lines.ts',
+    'if (word?.ready === true) this.leaveOthers(',
+    'if (word?.term === -1) this.leaveOthers(',
+    unit('when the leader falls silent with its connections open', 'test/sim/workers.test.ts'),
+  ),
+  mutant(
+    'detour-to-dead-leader',
+    'a worker takes a detour without asking whether the leader is still alive',
+    'src/worker/line/lines.ts',
+    'if (by.heardMs >= detourAtMs)',
+    'if (by.open)',
+    unit('a worker that cannot reach the leader goes through a manager that can'),
+  ),
+  mutant(
     'outcome-of-another',
     'a writer that gave up waiting shifts the outcomes of those that share its block',
     'src/manager/replica/proposals.ts',

@@ -24,3 +24,20 @@ t.test('a task whose node an operator removes twice in a row is not a suspect, s
     t.match(story.task('first'), { state: 'running', attempt: 3, attempts: [{ end: 'lost' }, { end: 'lost' }, { end: null }] });
   });
 });
+
+t.test('when the leader falls silent with its connections open, all workers follow the next one within a second of its election', async (t) => {
+  for (const seed of [1, 2, 3]) {
+    const story = new Story('silent leader', seed, { managers: 3, workers: 4 });
+    const { world } = story;
+    await story.run(async () => {
+      await story.begin('held', { ms: 600_000, fate: 'hang' });
+      const old = await story.until('a leader', () => story.leader);
+      for (const other of [...world.managers.map(({ endpoint }) => endpoint), ...world.workers.map(({ nodeId }) => nodeId)])
+        world.network.cutBoth(old.endpoint, other);
+      const next = await story.until('the next leader', () => story.leader !== old && story.leader);
+      await world.scheduler.sleep(1000);
+      t.equal(next.replica?.leadership?.watches.size, 4);
+      t.match(story.task('held'), { state: 'running', attempt: 1 });
+    });
+  }
+});

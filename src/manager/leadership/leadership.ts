@@ -276,7 +276,7 @@ export class Leadership {
     const node = this.host.state.nodes.get(nodeId);
     if (node === undefined || node.state === 'lost') return [];
     const items: ReportItem[] = [];
-    for (const [taskId, epoch] of this.watches.unconfirmedOf(nodeId)) {
+    for (const [epoch, taskId] of this.watches.unconfirmedOf(nodeId)) {
       const task = node.assigned.get(taskId);
       if (task?.epoch === epoch && task.state === 'assigned') items.push({ taskId, epoch, state: 'returned', result: NEVER_SENT });
     }
@@ -288,7 +288,7 @@ export class Leadership {
     this.liveness.heard(nodeId, session, this.host.clock.nowMs());
   }
 
-  /** The node's worker is connected, and is to register when it is its turn. */
+  /** The node's worker is connected, and waits for its turn to register. */
   waits(nodeId: NodeId): void {
     this.liveness.waits(nodeId, this.host.clock.nowMs());
   }

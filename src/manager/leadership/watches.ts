@@ -15,8 +15,8 @@ const PENDING_MAX = 4096;
 /** A line ends with the assignment that reaches this size, and the rest follows in the next line, because workers refuse longer lines. */
 const LINE_BYTES_MAX = 4 << 20;
 
-/** Watches that get their lines in one pass of the event loop, which takes 10 ms. This also spreads the reports of their workers. */
-const FLUSHED_AT_ONCE = 256;
+/** At most this many watches get a line in one pass of the event loop. Commits proceed in between, and the other watches gather more assignments per line. */
+const FLUSHED_AT_ONCE = 64;
 
 /**
  * The stream of assignments for one node. Lines are built only when the reader asks for them: a slow reader gets all changes since its last line in one `change`, or a
@@ -31,29 +31,29 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   beatAtMs = 0;
   private readonly source: WatchSource;
   private readonly onClosed: (watch: Watch) => void;
-  private readonly onConfirmed: (watch: Watch, line: AssignmentLine) => void;
+  private readonly onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
   private readonly starts = new Map<TaskId, Epoch>();
   private readonly stops: StopOrder[] = [];
   private setDue = true;
   private beatDue = false;
   private last: AssignmentLine | null = null;
   private ended = false;
-  /** Lines that the worker has not received yet, as far as is known. */
-  private readonly sent: AssignmentLine[] = [];
+  /** The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines themselves would survive young collections. */
+  private readonly sent: (readonly number[])[] = [];
   private pendingRead: ((result: IteratorResult<AssignmentLine, undefined>) => void) | null = null;
 
-  constructor(nodeId: NodeId, session: Session, source: WatchSource, left: (watch: Watch) => void, told: (watch: Watch, line: AssignmentLine) => void) {
+  constructor(nodeId: NodeId, session: Session, source: WatchSource, onClosed: Watch['onClosed'], onConfirmed: Watch['onConfirmed']) {
     this.nodeId = nodeId;
     this.session = session;
     this.source = source;
-    this.onClosed = left;
-    this.onConfirmed = told;
+    this.onClosed = onClosed;
+    this.onConfirmed = onConfirmed;
   }
 
   /** The worker has received the oldest line in `sent`. */
   received(): void {
-    const line = this.sent.shift();
-    if (line !== undefined) this.onConfirmed(this, line);
+    const epochs = this.sent.shift();
+    if (epochs !== undefined) this.onConfirmed(this, epochs);
   }
 
   [Symbol.asyncIterator](): this {
@@ -123,14 +123,15 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
     this.beatDue = true;
   }
 
-  /** Sends the next line if the reader is waiting for one. */
-  flush(): void {
-    if (this.pendingRead === null) return;
+  /** Sends the next line if the reader is waiting for one. Returns whether the reader got something. */
+  flush(): boolean {
+    if (this.pendingRead === null) return false;
     const line = this.take();
-    if (line === null && !this.ended) return;
+    if (line === null && !this.ended) return false;
     const answer = this.pendingRead;
     this.pendingRead = null;
     answer(line === null ? { done: true, value: undefined } : { done: false, value: line });
+    return true;
   }
 
   private bound(): void {
@@ -146,7 +147,7 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
 
   private take(): AssignmentLine | null {
     const line = this.build();
-    if (line !== null) this.sent.push(line);
+    if (line !== null) this.sent.push(assignmentsOf(line).map(({ epoch }) => epoch));
     return line;
   }
 
@@ -205,12 +206,14 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   }
 }
 
+const assignmentsOf = (line: AssignmentLine): readonly Assignment[] => (line.type === 'set' ? line.assignments : line.type === 'change' ? line.start : []);
+
 /** The watches of one leadership, at most one for each node. PERF: a turn touches only watches with changes, a tick only those whose heartbeat is due. */
 export class Watches {
   private readonly byNode = new Map<NodeId, Watch>();
   private readonly dirty = new Set<Watch>();
   /** Attempts assigned under this leadership that their worker has not received, whether or not it has a watch. */
-  private readonly unconfirmed = new Map<NodeId, Map<TaskId, Epoch>>();
+  private readonly unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
   /** In order of `beatAtMs`, because all intervals are equal. */
   private readonly beats = new Set<Watch>();
   private readonly source: WatchSource;
@@ -234,15 +237,14 @@ export class Watches {
     this.byNode.get(nodeId)?.close();
     const watch = new Watch(nodeId, session, this.source, (gone) => this.remove(gone), this.confirmed);
     this.byNode.set(nodeId, watch);
-    watch.beatAtMs = nowMs + this.beatMs;
-    this.beats.add(watch);
+    this.scheduleHeartbeat(watch, nowMs);
     return watch;
   }
 
   assigned(nodeId: NodeId, taskId: TaskId, epoch: Epoch): void {
     const unconfirmed = this.unconfirmed.get(nodeId);
-    if (unconfirmed === undefined) this.unconfirmed.set(nodeId, new Map([[taskId, epoch]]));
-    else unconfirmed.set(taskId, epoch);
+    if (unconfirmed === undefined) this.unconfirmed.set(nodeId, new Map([[epoch, taskId]]));
+    else unconfirmed.set(epoch, taskId);
     const watch = this.byNode.get(nodeId);
     if (watch === undefined) return;
     watch.start(taskId, epoch);
@@ -250,6 +252,8 @@ export class Watches {
   }
 
   stop(nodeId: NodeId, order: StopOrder): void {
+    // The attempt is over, and may never be sent.
+    if (order.reason === 'superseded') this.unconfirmed.get(nodeId)?.delete(order.epoch as Epoch);
     const watch = this.byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(order);
@@ -257,12 +261,13 @@ export class Watches {
   }
 
   /** Sends lines to nodes with changes, the longest waiting first. Returns whether more nodes wait, for which the caller must call again later. */
-  flush(): boolean {
+  flush(nowMs: number): boolean {
     let flushed = 0;
     for (const watch of this.dirty) {
       if (flushed++ >= FLUSHED_AT_ONCE) return true;
       this.dirty.delete(watch);
-      watch.flush();
+      // Any line shows that the leader is alive.
+      if (watch.flush()) this.scheduleHeartbeat(watch, nowMs);
     }
     return false;
   }
@@ -270,12 +275,16 @@ export class Watches {
   tick(nowMs: number): void {
     for (const watch of this.beats) {
       if (watch.beatAtMs > nowMs) break;
-      this.beats.delete(watch);
-      watch.beatAtMs = nowMs + this.beatMs;
-      this.beats.add(watch);
+      this.scheduleHeartbeat(watch, nowMs);
       watch.beat();
       watch.flush();
     }
+  }
+
+  private scheduleHeartbeat(watch: Watch, nowMs: number): void {
+    this.beats.delete(watch);
+    watch.beatAtMs = nowMs + this.beatMs;
+    this.beats.add(watch);
   }
 
   endNode(nodeId: NodeId, line: AssignmentLine & { readonly type: 'end' }): void {
@@ -287,7 +296,7 @@ export class Watches {
   }
 
   /** Attempts that the node's worker has not received, as far as this leader knows. */
-  unconfirmedOf(nodeId: NodeId): Iterable<[TaskId, Epoch]> {
+  unconfirmedOf(nodeId: NodeId): Iterable<[Epoch, TaskId]> {
     return this.unconfirmed.get(nodeId) ?? [];
   }
 
@@ -295,11 +304,9 @@ export class Watches {
     this.unconfirmed.delete(nodeId);
   }
 
-  private readonly confirmed = ({ nodeId }: Watch, line: AssignmentLine): void => {
+  private readonly confirmed = ({ nodeId }: Watch, epochs: readonly number[]): void => {
     const unconfirmed = this.unconfirmed.get(nodeId);
-    if (unconfirmed === undefined || unconfirmed.size === 0 || (line.type !== 'set' && line.type !== 'change')) return;
-    for (const { taskId, epoch } of line.type === 'set' ? line.assignments : line.start)
-      if (unconfirmed.get(taskId as TaskId) === epoch) unconfirmed.delete(taskId as TaskId);
+    for (const epoch of epochs) unconfirmed?.delete(epoch as Epoch);
   };
 
   private remove(watch: Watch): void {

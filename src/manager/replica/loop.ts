@@ -380,7 +380,7 @@ export class Loop {
       more = packed || drained || (role.leadership !== null && this.proposals.ready);
       if (more && this.clock.nowMs() - startedMs > TURN_MS_MAX) break;
     }
-    const linesLeft = role.leadership?.watches.flush() ?? false;
+    const linesLeft = role.leadership?.watches.flush(this.clock.nowMs()) ?? false;
     this.groupCommit.startWrite();
     return more || linesLeft;
   }

@@ -1,5 +1,6 @@
 import { generateKeyPair, X509Certificate } from 'node:crypto';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
 import { createBriefCall } from '../../client/brief-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, trustOf } from '../../client/trust.js';
@@ -26,6 +27,15 @@ interface Kept {
   readonly authorities: readonly string[];
 }
 
+/** PERF: parsed once, because parsing keys and certificates costs milliseconds, also for a connection that is refused. */
+interface Parsed {
+  readonly authorities: readonly string[];
+  readonly tls: TlsOptions;
+  /** Both in milliseconds since 1970. */
+  readonly renewAtMs: number;
+  readonly expiresAtMs: number;
+}
+
 const ASK_MS = 5000;
 /** A certificate is renewed when less than a third of its lifetime is left. */
 const LEFT_MIN = 1 / 3;
@@ -38,7 +48,7 @@ const LOOK_MS = 3_600_000;
 export class WorkerKeys {
   private readonly pass: Pass;
   private readonly clock: Clock;
-  private kept: Kept | null;
+  private kept: Parsed | null;
   private renewing: Promise<void> | null = null;
   /** The manager that was dialled last. */
   private address = '';
@@ -69,10 +79,10 @@ export class WorkerKeys {
     if (this.kept === null || this.due(this.kept)) {
       const renewed = this.renew(address);
       // A certificate that is still valid can be used meanwhile.
-      if (this.kept === null || Date.parse(new X509Certificate(this.kept.certificate).validTo) <= this.clock.wallMs()) await renewed;
+      if (this.kept === null || this.kept.expiresAtMs <= this.clock.wallMs()) await renewed;
       else renewed.catch(() => {});
     }
-    return ownTls(this.kept as Kept);
+    return (this.kept as Parsed).tls;
   }
 
   /** A manager refused the certificate. The next try uses the token, which can be newer. */
@@ -89,7 +99,7 @@ export class WorkerKeys {
   private async follow(): Promise<void> {
     const { kept, address } = this;
     if (kept === null) return;
-    const call = createBriefCall({ clock: this.clock, trust: async () => ownTls(kept) });
+    const call = createBriefCall({ clock: this.clock, trust: async () => kept.tls });
     try {
       const result = await call.call(address, 'getAuthority', { params: {}, query: {}, body: null }, { timeoutMs: ASK_MS });
       if (result.kind === 'ok' && (this.due(kept) || result.answer.certificates.join() !== kept.authorities.join())) await this.renew(address);
@@ -102,10 +112,8 @@ export class WorkerKeys {
     return this.pass.token !== null && parseToken(this.pass.token)?.authority != null;
   }
 
-  private due({ certificate }: Kept): boolean {
-    const { validFrom, validTo } = new X509Certificate(certificate);
-    const [fromMs, toMs] = [Date.parse(validFrom), Date.parse(validTo)];
-    return toMs - this.clock.wallMs() < (toMs - fromMs) * LEFT_MIN;
+  private due({ renewAtMs }: Parsed): boolean {
+    return this.clock.wallMs() > renewAtMs;
   }
 
   private renew(address: string): Promise<void> {
@@ -126,7 +134,7 @@ export class WorkerKeys {
     });
     const call = createBriefCall({
       clock: this.clock,
-      ...(kept === null ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) } : { trust: async () => ownTls(kept) }),
+      ...(kept === null ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) } : { trust: async () => kept.tls }),
     });
     try {
       const result = await call.call(address, 'certify', { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } }, { timeoutMs: ASK_MS });
@@ -137,27 +145,33 @@ export class WorkerKeys {
         throw new QuorateError(refusal.code, refusal.detail);
       }
       const { certificate, chain, authorities } = result.answer;
-      this.kept = { nodeId, key, certificate, chain, authorities };
-      if (file !== null) write(file, this.kept);
+      const issued = { nodeId, key, certificate, chain, authorities };
+      this.kept = parse(issued);
+      if (file !== null) write(file, issued);
     } finally {
       await call.close();
     }
   }
 }
 
-const ownTls = ({ key, certificate, chain, authorities }: Kept): TlsOptions => ({
-  ca: authorities,
-  cert: [certificate, ...chain].join('\n'),
-  key,
-  servername: CLUSTER_NAME,
-  checkServerIdentity: isManager,
-});
+/** Throws if the key or the certificate is damaged. */
+function parse({ key, certificate, chain, authorities }: Kept): Parsed {
+  const pem = { ca: [...authorities], cert: [certificate, ...chain].join('\n'), key };
+  const { validFrom, validTo } = new X509Certificate(certificate);
+  const expiresAtMs = Date.parse(validTo);
+  return {
+    authorities,
+    tls: { ...pem, secureContext: createSecureContext(pem), servername: CLUSTER_NAME, checkServerIdentity: isManager },
+    renewAtMs: expiresAtMs - (expiresAtMs - Date.parse(validFrom)) * LEFT_MIN,
+    expiresAtMs,
+  };
+}
 
 /** Returns null if the file is missing, damaged, or for another node. */
-function read(file: string, nodeId: string): Kept | null {
+function read(file: string, nodeId: string): Parsed | null {
   try {
     const kept = JSON.parse(readFileSync(file, 'utf8')) as Kept;
-    return kept.nodeId === nodeId && new X509Certificate(kept.certificate).validTo !== '' ? kept : null;
+    return kept.nodeId === nodeId ? parse(kept) : null;
   } catch {
     return null;
   }

@@ -48,16 +48,23 @@ interface Seat {
   connectMs: number;
   /** The pause before the next try to connect, without jitter. */
   retryMs: number;
-  closedSinceMs: number;
+  /** The timer of that pause, or null while there is a wire. */
+  redial: Timer | null;
+  /** When the line closed, or when this manager became the leader if that was later. */
+  missedSinceMs: number;
+  /** The last term in which this manager was named as the leader, or 0. */
+  ledTerm: number;
   /** Open streams, and calls without an answer. */
   readonly calls: Map<number, Call>;
 }
 interface Call {
   readonly timer: Timer;
   readonly stream: boolean;
+  /** The term of the leader that the manager forwards this call to, or infinite if it does not forward it. */
+  readonly detourTerm: number;
 }
 
-/** How long a connection may take; twice as long after each one that took longer, because a manager that thousands want at once answers late. */
+/** The timeout for connecting. It doubles each time it expires, because a manager answers late when thousands of workers connect at once. */
 const CONNECT_MS = 2000;
 const CONNECT_MS_MAX = 16_000;
 const RETRY_MS = 100;
@@ -65,13 +72,13 @@ const RETRY_MS = 100;
 const RETRY_MS_MAX = 8000;
 const RETRY_ALONE_MS_MAX = 1000;
 const ASK_MS = 100;
-/** A line on which nothing is said is tried after this long; */
+/** A silent line is probed after this long. */
 const PROBE_MS = 5000;
-/** and after this long while the worker is registered over another one: thousands of workers have such lines to each manager. */
+/** Replaces PROBE_MS while the worker is registered, because each manager has thousands of spare lines. */
 const SPARE_PROBE_MS = 15_000;
 const ANSWER_MS = 4000;
 /** After this long without a connection to the leader, the worker connects through another manager. */
-const DETOUR_MS = 1000;
+const DETOUR_MS = 1500;
 const ADDRESSES_MAX = 32;
 
 /**
@@ -160,14 +167,29 @@ export class Lines {
       got: 0,
       connectMs: CONNECT_MS,
       retryMs: RETRY_MS,
-      closedSinceMs: this.clock.nowMs(),
+      redial: null,
+      missedSinceMs: this.clock.nowMs(),
+      ledTerm: 0,
       calls: new Map(),
     };
     this.seats.set(address, seat);
     this.connect(seat);
   }
 
+  /** A new leader is dialled at once, because it may have been restarted a moment ago. */
+  private learnLeader(address: string, term: number): void {
+    this.learn(address);
+    const seat = this.seats.get(address);
+    if (seat === undefined || term <= seat.ledTerm) return;
+    seat.ledTerm = term;
+    seat.missedSinceMs = this.clock.nowMs();
+    seat.retryMs = RETRY_MS;
+    if (seat.redial !== null) this.connect(seat);
+  }
+
   private connect(seat: Seat): void {
+    seat.redial?.cancel();
+    seat.redial = null;
     if (this.closed) return;
     const events: WireEvents = {
       onOpen: () => {
@@ -215,22 +237,36 @@ export class Lines {
 
   private broken(seat: Seat, reason: string): void {
     const nowMs = this.clock.nowMs();
-    if (seat.open) seat.closedSinceMs = nowMs;
+    if (seat.open) seat.missedSinceMs = nowMs;
     seat.wire = null;
     seat.open = false;
     seat.word = null;
     seat.said = `not reached (${reason})`;
-    for (const [id, { timer }] of seat.calls) {
-      timer.cancel();
-      this.tell({ type: 'broken', id, sent: true, reason });
-    }
-    seat.calls.clear();
+    this.abandonCalls(seat, reason);
     if (this.closed) return;
     const alone = ![...this.seats.values()].some((other) => other.open);
     const waitMs = Math.min(seat.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
-    seat.retryMs = Math.min(RETRY_MS_MAX, seat.retryMs * 2);
-    this.clock.after(jitter(this.random, waitMs), () => this.connect(seat));
+    seat.retryMs = Math.min(RETRY_MS_MAX, seat.retryMs * (alone ? 2 : 4));
+    seat.redial = this.clock.after(jitter(this.random, waitMs), () => this.reconnect(seat, RETRY_MS_MAX - waitMs));
     this.aim();
+  }
+
+  private abandonCalls(seat: Seat, reason: string): void {
+    for (const id of [...seat.calls.keys()]) {
+      this.forget(seat.address, id);
+      this.tell({ type: 'broken', id, sent: true, reason });
+    }
+  }
+
+  /** While the leader is reached over another line, this one is a spare, and waits up to `spareMs` longer: after a failover, registering comes first. */
+  private reconnect(seat: Seat, spareMs: number): void {
+    if (this.reachesLeader()) seat.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(seat));
+    else this.connect(seat);
+  }
+
+  private reachesLeader(): boolean {
+    const word = this.bestInformed()?.word;
+    return word != null && (word.ready || this.seats.get(word.address as string)?.open === true);
   }
 
   /** PERF: answers for the main thread are not parsed here. */
@@ -251,10 +287,12 @@ export class Lines {
     if (message.ask !== undefined) this.tell({ type: 'ask', address: seat.address, ask: message as Ask });
     if (message.leader === undefined) return;
     seat.word = message.leader;
-    if (message.leader.address !== null) this.learn(message.leader.address);
     const { term, address, ready } = message.leader;
+    if (address !== null) this.learnLeader(address, term);
     seat.said = ready ? `leads term ${term}` : address === null ? `knows no leader in term ${term}` : `says ${address} leads term ${term}`;
     this.aim();
+    // The manager may still wait for an old leader whose machine has died.
+    if ([...seat.calls.values()].some(({ detourTerm }) => detourTerm < term)) this.abandonCalls(seat, seat.said);
   }
 
   private send({ address, id, text, timeoutMs, stream }: Extract<Order, { readonly type: 'send' }>): void {
@@ -267,7 +305,7 @@ export class Lines {
       seat.calls.delete(id);
       this.tell({ type: 'broken', id, sent: true, reason: `no answer within ${Math.round(timeoutMs)} ms` });
     });
-    seat.calls.set(id, { timer, stream });
+    seat.calls.set(id, { timer, stream, detourTerm: seat.word?.ready === false ? seat.word.term : Number.POSITIVE_INFINITY });
     seat.wire.send(text);
   }
 
@@ -324,6 +362,16 @@ export class Lines {
     if (target === this.target) return;
     this.target = target;
     this.tell({ type: 'target', address: target });
+    const word = target === null ? null : this.seats.get(target)?.word;
+    if (word?.ready === true) this.leaveOthers(word.term, `${target} leads term ${word.term}`);
+  }
+
+  /** The leader invites this worker. Ends its calls to an older leader, whose machine may have died without closing the line, and those that take a detour. */
+  private leaveOthers(term: number, reason: string): void {
+    for (const seat of this.seats.values()) {
+      const { word } = seat;
+      if (word !== null && (word.term < term || (word.term === term && !word.ready))) this.abandonCalls(seat, reason);
+    }
   }
 
   /**
@@ -336,10 +384,8 @@ export class Lines {
     return enough && seats.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
   }
 
-  /** Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that forwards to it. */
-  private choose(): string | null {
-    this.detour?.cancel();
-    this.detour = null;
+  /** Returns the manager that names the leader of the highest term, or null if none names a leader. Prefers the leader itself. */
+  private bestInformed(): Seat | null {
     let newest: LeaderWord | null = null;
     let by: Seat | null = null;
     for (const seat of this.seats.values()) {
@@ -348,14 +394,24 @@ export class Lines {
       newest = word;
       by = seat;
     }
-    if (newest === null || by === null) return null;
+    return by;
+  }
+
+  /** Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that forwards to it. */
+  private choose(): string | null {
+    this.detour?.cancel();
+    this.detour = null;
+    const by = this.bestInformed();
+    if (by?.word == null) return null;
+    const newest = by.word;
     if (newest.ready) return by.address;
     const leader = this.seats.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
-    const waitMs = leader.closedSinceMs + DETOUR_MS - this.clock.nowMs();
-    if (waitMs <= 0) return by.address;
-    this.detour = this.clock.after(waitMs + jitter(this.random, DETOUR_MS), () => this.aim());
+    // Only a recent answer justifies a detour. After the leader's death, thousands of workers would otherwise take one.
+    const detourAtMs = leader.missedSinceMs + DETOUR_MS;
+    if (by.heardMs >= detourAtMs) return by.address;
+    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () => this.ask(by));
     return null;
   }
 
@@ -364,7 +420,10 @@ export class Lines {
     this.beat(null);
     this.probing.cancel();
     this.detour?.cancel();
-    for (const seat of this.seats.values()) seat.wire?.close();
+    for (const seat of this.seats.values()) {
+      seat.redial?.cancel();
+      seat.wire?.close();
+    }
   }
 }
 

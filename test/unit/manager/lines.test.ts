@@ -1,6 +1,6 @@
 import t from 'tap';
 import type { Handlers } from '../../../src/manager/api/api.js';
-import { ANYWAY, LineServer, type LinesOptions } from '../../../src/manager/api/lines/lines.js';
+import { ANYWAY, INVITED_MAX, LineServer, type LinesOptions } from '../../../src/manager/api/lines/lines.js';
 import { Questions } from '../../../src/manager/api/lines/questions.js';
 import { ANYBODY, type Caller } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
@@ -57,10 +57,12 @@ function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
 
 const register = { params: {}, query: {}, body: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] } };
 
+const FLEET = 3 * INVITED_MAX;
+
 t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
   let most = 0;
   const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
-  const workers = Array.from({ length: 1000 }, connect);
+  const workers = Array.from({ length: FLEET }, connect);
   await clock.advance(200);
   t.ok(
     workers.every(({ heard }) => heard.length === 0),
@@ -81,23 +83,23 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
     }
     await settle();
   }
-  t.equal(registered.size, 1000, 'all were invited without a pause');
-  t.ok(most <= 64, `${most} at once`);
-  t.match(workers[999]?.heard, [{ leader: { term: 4, ready: true } }, { id: 1, answer: { session: 1 } }]);
+  t.equal(registered.size, FLEET, 'all were invited without a pause');
+  t.ok(most <= INVITED_MAX, `${most} at once`);
+  t.match(workers.at(-1)?.heard, [{ leader: { term: 4, ready: true } }, { id: 1, answer: { session: 1 } }]);
 
   // A busy worker does not delay the others.
   leading.word = { term: 5, address: 'http://a:1', ready: true };
-  await clock.until(() => invited().filter(({ heard }) => heard.length === 3).length === 1000, 'all are invited though none registers', 30_000);
+  await clock.until(() => invited().filter(({ heard }) => heard.length === 3).length === FLEET, 'all are invited though none registers', 30_000);
 });
 
 t.test('a worker that asks before its turn gets an answer, and keeps its line and its place in the queue', async (t) => {
   const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
   leading.word = { term: 4, address: 'http://a:1', ready: true };
   await clock.advance(100);
-  const workers = Array.from({ length: 100 }, () => connect());
+  const workers = Array.from({ length: INVITED_MAX + 36 }, () => connect());
   for (const { say } of workers) say({ hello: true });
   const told = (ready: boolean) => workers.filter(({ heard }) => heard.length === 1 && (heard[0] as { readonly leader: LeaderWord }).leader.ready === ready);
-  t.same([told(true).length, told(false).length], [64, 36]);
+  t.same([told(true).length, told(false).length], [INVITED_MAX, 36]);
   const [waiting] = told(false);
   for (const { say } of told(true)) say({ id: 1, call: 'registerNode', input: register });
   await settle();
@@ -105,7 +107,7 @@ t.test('a worker that asks before its turn gets an answer, and keeps its line an
 
   // A worker that registers without an invitation is told that the leader is ready.
   const late = connect();
-  for (const { say } of Array.from({ length: 64 }, () => connect())) say({ hello: true });
+  for (const { say } of Array.from({ length: INVITED_MAX }, () => connect())) say({ hello: true });
   late.say({ hello: true });
   late.say({ id: 1, call: 'registerNode', input: register });
   await settle();
@@ -117,7 +119,7 @@ t.test('slow registrations do not let more workers in, and workers waiting for t
   const waited: string[] = [];
   const registerNode = () => new Promise((resolve) => answers.push(() => resolve({ session: 1 })));
   const { clock, leading, connect } = setUp({ registerNode }, { waits: (node) => waited.push(node) });
-  const workers = Array.from({ length: 100 }, (_, at) => {
+  const workers = Array.from({ length: INVITED_MAX + 36 }, (_, at) => {
     const worker = connect();
     worker.say({ hello: true, node: `n${at}` });
     worker.heard.length = 0;
@@ -128,14 +130,14 @@ t.test('slow registrations do not let more workers in, and workers waiting for t
   await clock.until(() => invited().length > 0, 'the first are invited', 100);
   for (const { say } of invited()) say({ id: 1, call: 'registerNode', input: register });
   await clock.advance(5000);
-  t.equal(invited().length, 64);
+  t.equal(invited().length, INVITED_MAX);
   t.same(
     waited.slice(-36),
     workers.flatMap((worker, at) => (worker.heard.length === 0 ? [`n${at}`] : [])),
   );
   for (const answer of answers) answer();
   await settle();
-  t.equal(invited().length, 100);
+  t.equal(invited().length, INVITED_MAX + 36);
   waited.length = 0;
   await clock.advance(1000);
   t.same(waited, []);

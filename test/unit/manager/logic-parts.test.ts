@@ -40,7 +40,7 @@ t.test('an unread watch omits assignments that were withdrawn again, but keeps t
   }
   watches.stop('n' as never, { taskId: 'a', epoch: 5, reason: 'superseded' });
   watches.stop('n' as never, { taskId: 'old', epoch: 2, reason: 'superseded' });
-  watches.flush();
+  watches.flush(0);
   t.match(await next(), { type: 'change', start: [{ taskId: 'b', epoch: 6 }], stop: [{ taskId: 'old', epoch: 2 }] });
   watches.tick(999);
   const waiting = track(next());
@@ -87,7 +87,7 @@ t.test('a watch splits large inputs into lines of a few megabytes, announces the
     assign(epoch, 'assigned');
     watches.assigned('n' as never, `t${epoch}` as never, epoch as never);
   }
-  watches.flush();
+  watches.flush(0);
   t.match(await next(), { type: 'change', start: [{ epoch: 7 }, { epoch: 8 }, { epoch: 9 }] });
   const last = (await next()) as AssignmentLine & { type: 'change' };
   t.same(
@@ -115,15 +115,37 @@ t.test('thousands of watches are served in batches, and each gets its line once'
   let most = 0;
   for (let more = true; more; ) {
     const before = got.length;
-    more = watches.flush();
+    more = watches.flush(0);
     await tick();
     most = Math.max(most, got.length - before);
   }
-  t.equal(most, 256);
+  t.equal(most, 64);
   t.same(
     got,
     Array.from({ length: 1000 }, (_, at) => `n${at}`),
   );
+});
+
+t.test('a watch gets a heartbeat only after a whole interval without a line', async (t) => {
+  const watches = new Watches({ term: 3, state: newState() }, 1000);
+  const watch = watches.open('n' as never, 1 as never, 0);
+  await watch.next();
+  const change = watch.next();
+  watches.stop('n' as never, { taskId: 'a', epoch: 1, reason: 'cancelled' });
+  watches.flush(600);
+  await change;
+  const heartbeat = track(watch.next());
+  // An attempt that is over before it was sent makes no line, and is not remembered.
+  watches.assigned('n' as never, 'b' as never, 2 as never);
+  watches.stop('n' as never, { taskId: 'b', epoch: 2, reason: 'superseded' });
+  watches.flush(900);
+  t.same([...watches.unconfirmedOf('n' as never)], []);
+  watches.tick(1599);
+  await tick();
+  t.equal(heartbeat.text, 'waiting');
+  watches.tick(1600);
+  await tick();
+  t.match(heartbeat.text, /"type":"beat"/);
 });
 
 t.test('timeouts fire in order, once, and only for running attempts; memory is proportional to those attempts', async (t) => {

@@ -114,13 +114,68 @@ t.test('the worker does not use a deposed manager that still claims to lead', as
 });
 
 t.test('a worker that cannot reach the leader goes through a manager that can', async (t) => {
-  const { clock, leads, target } = setUp([B], new Set([A]));
+  const { clock, leads, target, wire } = setUp([B], new Set([A]));
   await settle();
   leads(B, { term: 1, address: A, ready: false });
   await clock.advance(500);
   t.equal(target(), null, 'first the leader itself is tried');
-  await clock.until(() => target() !== null, 'the detour', 5000);
+  await clock.until(() => wire(B).said.length === 2, 'the follower is asked again', 1600);
+  t.equal(target(), null, 'an old answer is not enough: the leader may be dead');
+  leads(B, { term: 1, address: A, ready: false });
   t.equal(target(), B);
+});
+
+t.test("the leader's invitation ends calls to a silent old leader and over a detour, but not to the leader's other address", async (t) => {
+  const cases: [what: string, word: LeaderWord, ended: boolean][] = [
+    ['an old leader', { term: 1, address: A, ready: true }, true],
+    ['a detour', { term: 2, address: B, ready: false }, true],
+    ['another address of the leader', { term: 2, address: B, ready: true }, false],
+    ['a manager in a newer term', { term: 3, address: null, ready: false }, false],
+  ];
+  for (const [what, word, ended] of cases) {
+    const { lines, leads, words, wire } = setUp();
+    const broken = () => words.some(({ type }) => type === 'broken');
+    await settle();
+    leads(A, word);
+    lines.take({ type: 'send', address: A, id: 1, text: '{"id":1}', timeoutMs: 6000, stream: true });
+    leads(B, { term: 2, address: B, ready: false });
+    t.notOk(broken(), `${what}: the stream stays until the invitation`);
+    leads(B, { term: 2, address: B, ready: true });
+    t.same([broken(), wire(A).said.some((message) => 'stop' in message)], [ended, ended], what);
+  }
+});
+
+t.test('a detour ends when its manager reports a new term', async (t) => {
+  const { lines, leads, words } = setUp([B], new Set([A, C]));
+  const broken = () => words.some(({ type }) => type === 'broken');
+  await settle();
+  leads(B, { term: 1, address: A, ready: false });
+  lines.take({ type: 'send', address: B, id: 1, text: '{"id":1}', timeoutMs: 6000, stream: true });
+  leads(B, { term: 1, address: A, ready: false });
+  t.notOk(broken());
+  leads(B, { term: 2, address: C, ready: false });
+  t.ok(broken());
+});
+
+t.test('a dead follower is dialled rarely, and at once when it is named as the leader', async (t) => {
+  const dead = new Set([A]);
+  const { clock, wires, leads, target } = setUp([A, B], dead);
+  const dials = () => wires.filter(({ address }) => address === A).length;
+  const elapse = async (seconds: number): Promise<void> => {
+    for (let second = 0; second < seconds; second += 1) {
+      leads(B, { term: 1, address: B, ready: true });
+      await clock.advance(1000);
+    }
+  };
+  await settle();
+  await elapse(3);
+  t.equal(dials(), 1);
+  await elapse(5);
+  t.equal(dials(), 2);
+  dead.clear();
+  leads(B, { term: 2, address: A, ready: false });
+  t.equal(dials(), 3);
+  t.equal(target(), null, 'no detour, although the line has been closed for seconds');
 });
 
 t.test('heartbeats are sent even when the main loop is blocked, and report for how long', async (t) => {

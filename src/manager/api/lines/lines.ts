@@ -16,15 +16,15 @@ import type { Questions } from './questions.js';
 
 export interface LinesOptions {
   readonly handlers: Handlers;
-  /** Told which cluster a worker knows. Throws if it belongs elsewhere. */
+  /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
   readonly meet: (cluster: ClusterMark) => void;
-  /** As whom this manager passes heartbeats on; null, or absent: as one of the workers. */
+  /** The identity under which this manager forwards heartbeats. Without one, it uses that of one of the workers. */
   readonly self?: Caller | null;
   /** Who leads, as this manager knows it now. `ready`: it leads itself, and takes registrations. */
   readonly leader: () => LeaderWord;
-  /** This manager leads, and has not let the node's worker register yet. Told again and again until it is the worker's turn. */
+  /** Called repeatedly for each node whose worker waits for this leader's invitation to register. */
   readonly waits: (nodeId: string) => void;
-  /** A stream of the leader's, for a worker that does not reach it. Refusals reject. */
+  /** Opens the leader's stream for a worker that cannot reach the leader. Rejects if the leader refuses. */
   readonly relay: (input: CallInput<'watchAssignments'>, signal: AbortSignal, caller: Caller | null) => Promise<AsyncIterable<AssignmentLine>>;
   /** What this manager asks the workers. */
   readonly questions: Questions;
@@ -33,19 +33,19 @@ export interface LinesOptions {
   readonly logger: Logger;
 }
 
-/** How often this manager looks whether the leadership has moved. */
+/** How often this manager checks whether the leadership has moved. */
 const LOOK_MS = 20;
-/** Lines that are told of a new leader in one pass of the event loop: 2 ms. */
+/** At most this many lines are notified of a new leader in one pass of the event loop, which takes 2 ms. */
 const TOLD_AT_ONCE = 200;
-/** Workers that were invited to register and have not yet: what they send at once must not hold up the event loop. */
-const INVITED_MAX = 64;
+/** At most this many workers are invited or registering. More would block the event loop. With fewer, a busy leader needs many round trips for a large fleet. */
+export const INVITED_MAX = 1024;
 /** An invited worker that does not register within this time (its main loop may be busy) makes room for the next. */
 const INVITED_MS = 250;
 const WAITS_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one call. */
 const BEATS_MS = 100;
 
-/** The leader's own streams (leadership/watches.ts) want to know what the worker has. */
+/** The leader's own streams (leadership/watches.ts) track which lines the worker has received. */
 type Lines = AsyncIterable<AssignmentLine> & { confirms?: boolean; received?(): void };
 
 interface Line {
@@ -53,26 +53,26 @@ interface Line {
   readonly visitor: Visitor;
   /** The streams that are open, by the worker's number. */
   readonly streams: Map<number, AbortController>;
-  /** Lines of assignments that were sent, oldest first, and whose they are; those before `confirmed` have come. */
+  /** The stream of each unconfirmed assignment line, oldest first. `confirmed` counts the lines before them. */
   readonly sent: Lines[];
   confirmed: number;
   /** Calls that are not answered yet. */
   calls: number;
   /** The term in which a worker registered over this line. */
   registeredTerm: number;
-  /** The node that its worker serves; null: it has not said so yet. */
+  /** The node that its worker serves, or null until the worker names it. */
   node: string | null;
 }
 
-/** The worker behind a line. `admit`: whether it would still be let in; throws or rejects if not. */
+/** The worker behind a line. `admit` checks its credentials again, and throws or rejects if they are no longer valid. */
 export interface Visitor {
   readonly caller: Caller | null;
   readonly admit: (() => Caller | Promise<Caller>) | null;
 }
-/** Where nobody is asked. */
+/** The visitor of a cluster without authentication. */
 export const ANYWAY: Visitor = { caller: null, admit: null };
 
-/** What a wire's owner on the manager's side does. */
+/** The owner of an accepted wire calls these for its events. */
 export interface AcceptedLine {
   heard(text: string): void;
   closed(): void;
@@ -87,10 +87,10 @@ export class LineServer {
   private readonly log: LimitedLog;
   private readonly validators = new Map<LineRoute, Validator>();
   private readonly lines = new Set<Line>();
-  /** Those that are to hear who leads. */
+  /** Lines that must still be told who leads. */
   private readonly waiting = new Set<Line>();
   private readonly invited = new Map<Line, number>();
-  /** Those whose registration is under way: what takes long here makes no room for more of it. */
+  /** Lines whose registration is under way. They count against INVITED_MAX however long it takes. */
   private readonly registering = new Set<Line>();
   private waitsAtMs = 0;
   private word: LeaderWord = { term: 0, address: null, ready: false };
@@ -219,7 +219,7 @@ export class LineServer {
     } else line.wire.send(JSON.stringify({ leader: this.word }));
   }
 
-  /** Said once on each line: a worker that has lost its node to another one says it again and again, until it has ended. */
+  /** Called only when the node of a line changes, because a worker that lost its node to another one keeps naming it until it ends. */
   private serves(line: Line, node: string): void {
     refuseOtherNode(line.visitor.caller, node);
     const { questions } = this.options;
@@ -279,7 +279,7 @@ export class LineServer {
     }
   }
 
-  /** The cluster may have revoked its token since, or dropped the authority that signed its certificate: then it is told so at the door. */
+  /** Closes the line if the worker's token was revoked or its certificate authority removed. The worker learns the reason when it reconnects. */
   private async recheck(line: Line, nodeId: string | null): Promise<void> {
     try {
       if (nodeId !== null) refuseOtherNode(line.visitor.caller, nodeId);
@@ -291,7 +291,7 @@ export class LineServer {
 
   private registered(line: Line): void {
     line.registeredTerm = this.word.term;
-    // It did not wait for its turn, and may have been told that this is not it.
+    // The worker registered without an invitation, and may still believe that this leader is not ready.
     if (this.waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.word }));
   }
 

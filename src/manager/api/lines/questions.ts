@@ -12,12 +12,12 @@ interface Asked {
   readonly settle: (answer: LogAnswer | Unanswered) => void;
 }
 
-/** An answer that waits for something new comes a little later than it may wait. */
+/** How much longer than its `waitMs` an answer may take. */
 const LATE_MS = 2000;
 const validAnswer = compileValidator(LogAnswerSchema, 'body');
 
 /**
- * What this manager asks workers, over the lines that they hold to it. Every manager has them, so nobody needs the leader for that.
+ * Questions to workers, sent over their lines. Every manager has a line to each worker, so this works without a leader.
  */
 export class Questions {
   private readonly clock: Clock;
@@ -29,7 +29,7 @@ export class Questions {
     this.clock = clock;
   }
 
-  /** `silent`, too, when the signal aborts. Never rejects. */
+  /** Also resolves with `silent` when the signal aborts. Never rejects. */
   log(nodeId: string, log: LogQuestion, signal: AbortSignal): Promise<LogAnswer | Unanswered> {
     const wire = this.wires.get(nodeId);
     if (wire === undefined) return Promise.resolve('unconnected');
@@ -59,7 +59,7 @@ export class Questions {
     for (const asked of [...this.asked.values()]) if (asked.wire === wire) asked.settle('unconnected');
   }
 
-  /** What is wrong with the answer, or null. */
+  /** Returns why the answer is invalid, or null. */
   told(wire: Wire, id: unknown, log: unknown): string | null {
     const asked = this.asked.get(id as number);
     // It came too late.

@@ -131,6 +131,12 @@ bench-line: build ## 5,000 worker connections to a manager: HTTP, WebSockets and
 bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer)
 	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE))
 
+bench-cold: build ## submits a second of managers that were just started, against warm ones
+	node dist/bench/cold.js
+
+bench-footprint: build ## the size of the managers' databases while 10 million tasks pass and 100,000 are kept (TASKS=1000000 for fewer)
+	node dist/bench/footprint.js $(if $(TASKS),--tasks $(TASKS))
+
 bench-raft-step: build ## the Raft core alone: microseconds per step, clone and encode
 	node dist/bench/raft-step.js
 

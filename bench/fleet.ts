@@ -1,7 +1,8 @@
 /**
  * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks while the leader is killed, and how long all are away after a leader's death.
- * `node dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only idle,deaths,tasks,tls]`
+ * `node dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only idle,deaths,silence,tasks,tls,machines]`
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
 import { Fleet, WATCHED } from './support/fleet.js';
@@ -19,7 +20,7 @@ const { values } = parseArgs({
     tasks: { type: 'string', default: '1000000' },
     rest: { type: 'string', default: '20' },
     deaths: { type: 'string', default: '3' },
-    only: { type: 'string', default: 'idle,deaths,tasks,tls' },
+    only: { type: 'string', default: 'idle,deaths,silence,tasks,tls,machines' },
   },
 });
 const idle = Number(values.idle);
@@ -30,6 +31,8 @@ const deaths = Number(values.deaths);
 const ARRAY = 100;
 const CALLERS = 4;
 const TASKS_WITHIN_MS = 600_000;
+/** How long after a worker the leader dies: shortly before the node's lease can expire. */
+const LEADER_DIES_MS = 4000;
 
 const rows: [what: string, measured: string, goal: string][] = [];
 const note = (what: string, measured: string, goal = ''): void => {
@@ -39,14 +42,14 @@ const note = (what: string, measured: string, goal = ''): void => {
 
 const started = async (): Promise<Fleet> => new Fleet(await QuorateProcesses.start({ managers: 3, nodeFlags: WATCHED }));
 
-/** All that nobody asked for. */
+/** Notes lost nodes and elections that the bench did not cause. */
 async function noteHarm(fleet: Fleet, name: string, killed: number): Promise<void> {
   const { lost, leaderships } = await fleet.count();
   note(`${name}: healthy nodes that were declared lost`, number(lost), '0');
   note(`${name}: leaderships lost without a kill`, number(leaderships - 1 - killed), '0');
 }
 
-/** `computed`: what the thread itself did. The rest is what others did to it. */
+/** Ranks passes by CPU time, because their elapsed time includes waiting for a core. */
 function notePasses(name: string, passes: readonly LongPass[]): void {
   const longest = passes.reduce<LongPass | null>((most, pass) => (most === null || pass.cpuMs > most.cpuMs ? pass : most), null);
   const computed = passes.filter(({ cpuMs }) => cpuMs > 50).length;
@@ -77,14 +80,15 @@ async function idleWorkers(): Promise<void> {
   }
 }
 
-async function leadersDie(cluster: () => Promise<Fleet>, name: string, times: number): Promise<void> {
+async function leadersDie(cluster: () => Promise<Fleet>, name: string, times: number, signal?: 'SIGSTOP'): Promise<void> {
   const took: number[] = [];
   for (let death = 0; death < times; death += 1) {
     const fleet = await cluster();
     try {
       progress(`${name}, death ${death + 1}/${times}`);
-      await fleet.start('worker', workers, slots);
-      took.push(await fleet.killLeader());
+      const upSeconds = await fleet.start('worker', workers, slots);
+      if (death === 0) note(`${name}: seconds until all are registered`, number(upSeconds));
+      took.push(await fleet.killLeader(signal));
       if (death === times - 1) await noteHarm(fleet, name, 1);
     } finally {
       await fleet.stop();
@@ -142,11 +146,56 @@ async function manyTasks(): Promise<void> {
   }
 }
 
+/** Two workers of the fleet hold one task each, and are killed one after the other. The second death is followed by that of the leader. */
+async function machinesDie(size: number, goal: string): Promise<void> {
+  const fleet = await started();
+  const client = new QuorateClient({ managers: [...fleet.cluster.addresses] });
+  const runs = (id: string, attempt: number): Promise<true> =>
+    waitFor(
+      `attempt ${attempt} of task ${id}`,
+      async () => {
+        const task = await client.getTask(id);
+        return task.state === 'running' && task.attempt === attempt ? true : null;
+      },
+      TASKS_WITHIN_MS,
+    );
+  try {
+    for (const id of ['first', 'second']) {
+      await fleet.start(id, 1, 1);
+      await client.submit({ id, run: { type: 'handler', name: 'hold', input: null } });
+      await runs(id, 1);
+    }
+    await fleet.start('worker', size - 2, slots);
+    for (const [id, election] of [
+      ['first', false],
+      ['second', true],
+    ] as const) {
+      const killedMs = performance.now();
+      await fleet.killFirstWorker();
+      if (election) await sleep(LEADER_DIES_MS).then(async () => fleet.cluster.kill(await fleet.leaderId()));
+      await runs(id, 2);
+      note(
+        `${size} workers: seconds until a dead worker's task runs again${election ? ', with an election' : ''}`,
+        number((performance.now() - killedMs) / 1000),
+        goal,
+      );
+    }
+  } finally {
+    await client.close();
+    await fleet.stop();
+  }
+}
+
 const parts: { readonly [name: string]: () => Promise<void> } = {
   idle: idleWorkers,
   deaths: () => leadersDie(started, `${workers} workers`, deaths),
+  silence: () => leadersDie(started, `${workers} workers, connections stay open`, deaths, 'SIGSTOP'),
   tasks: manyTasks,
   tls: () => leadersDie(async () => new Fleet(await SecureQuorate.start(WATCHED)), `${workers} workers with TLS`, 1),
+  machines: async () => {
+    await machinesDie(Math.min(1000, idle), '12');
+    await machinesDie(idle, '30');
+  },
 };
 for (const name of values.only.split(',')) {
   const run = parts[name];

@@ -1,7 +1,7 @@
 /**
- * How much disk a cluster takes while many tasks pass through it and few are kept: at every stop the largest that a manager's directory has been since the last one, beside
- * what it holds. `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5]`.
- * It fails beyond the limit below.
+ * The size of the managers' databases while many tasks pass through a cluster that keeps few. At each stop, one database's peak size since the last stop is compared
+ * with its content. Exits with 1 above LIMIT.
+ * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--changes-kept 1GiB]`
  */
 import { cpSync, type Dirent, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -15,7 +15,7 @@ import { remove, temporary, waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { number, printTable, progress } from './support/report.js';
 
-/** So many times what it holds. */
+/** The largest allowed ratio of size to content. */
 const LIMIT = 3;
 const LOOK_EVERY_MS = 250;
 const MANAGERS = 3;
@@ -23,7 +23,7 @@ const WORKERS = 20;
 const SLOTS = 50;
 const CALLERS = 4;
 const PER_SUBMIT = 100;
-/** So many wait at most. */
+/** At most this many tasks are pending. */
 const AHEAD = 10_000;
 
 const { values } = parseArgs({
@@ -31,13 +31,14 @@ const { values } = parseArgs({
     tasks: { type: 'string', default: '10000000' },
     kept: { type: 'string', default: '100000' },
     stops: { type: 'string', default: '5' },
+    'changes-kept': { type: 'string', default: '1GiB' },
     'log-bytes-kept': { type: 'string', default: String(64 << 20) },
   },
 });
 const tasks = Number(values.tasks);
 const stops = Number(values.stops);
 
-/** Files come and go while it looks. */
+/** Tolerates files that are deleted meanwhile. */
 function sizeOf(directory: string): number {
   let entries: Dirent[] = [];
   try {
@@ -51,9 +52,9 @@ function sizeOf(directory: string): number {
 }
 
 interface Held {
-  /** Keys and values that can be read, as they were written. */
+  /** The uncompressed size of all live keys and values. */
   readonly bytes: number;
-  /** Of a copy of the files without anything that is out of date: LevelDB compresses what it holds to a fraction. */
+  /** The size of a fully compacted copy. It is smaller, because LevelDB compresses its tables. */
   readonly compactedBytes: number;
 }
 
@@ -65,7 +66,7 @@ async function held(database: string): Promise<Held> {
     const level = new Level<Buffer, Buffer>(copy, { keyEncoding: 'buffer', valueEncoding: 'buffer' });
     let bytes = 0;
     for await (const [key, value] of level.iterator()) bytes += key.length + value.length;
-    // The types of `level` are those that it has in a browser, too.
+    // The types of `level` lack the methods that browsers do not have.
     await (level as unknown as { compactRange(from: Buffer, to: Buffer): Promise<void> }).compactRange(Buffer.alloc(0), Buffer.alloc(32, 0xff));
     await level.close();
     return { bytes, compactedBytes: sizeOf(copy) };
@@ -78,7 +79,7 @@ const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
 
 const quorate = await QuorateProcesses.start({
   managers: MANAGERS,
-  flags: ['--finished-count-max', values.kept, '--log-bytes-kept', values['log-bytes-kept']],
+  flags: ['--finished-count-max', values.kept, '--changes-kept', values['changes-kept'], '--log-bytes-kept', values['log-bytes-kept']],
 });
 const managers = [...quorate.addresses];
 const client = new QuorateClient({ managers, timeoutMs: 60_000 });

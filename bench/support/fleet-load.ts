@@ -1,4 +1,4 @@
-/** Thousands of workers in one process: the worker as it is, but both halves of its lines run in this thread. They run no-ops, and tasks that hold their slot. */
+/** Thousands of workers in one process: real ones, except that their lines run in the main thread. They run no-ops, and tasks that hold their slot. */
 import { systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import { systemRandom } from '../../src/random.js';
@@ -10,7 +10,7 @@ import { Lines, type Order, type Word } from '../../src/worker/line/lines.js';
 import { dialWith } from '../../src/worker/line/websocket.js';
 import { serve } from './processes.js';
 
-/** Starts workers for the nodes `NAME-0` and so on, all at once. Answered when the last one is registered. */
+/** Starts workers for the nodes `NAME-0` and so on. Answered when the last one is registered. */
 export interface FleetOrder {
   readonly managers: readonly string[];
   readonly token: string | null;
@@ -19,8 +19,11 @@ export interface FleetOrder {
   readonly slots: number;
 }
 
-/** So many are made in one pass of the event loop. */
+/** This many workers are created in one pass of the event loop. */
 const MADE_AT_ONCE = 50;
+
+/** With TLS at most this many workers join at once. One thread does the cryptography of all, so with thousands every handshake would time out. */
+const JOINING_MAX = 50;
 
 const handlers = defineHandlers({
   noop: async () => null,
@@ -30,7 +33,7 @@ const handlers = defineHandlers({
   },
 });
 
-/** What the two halves tell each other goes over once in a pass of the event loop, as between two threads. */
+/** Delivers messages once per pass of the event loop, as between two threads. */
 function inTurns<What>(take: (what: What) => void): (what: What) => void {
   let waiting: What[] = [];
   return (what) => {
@@ -67,6 +70,7 @@ serve<FleetOrder, number>(async (order) => {
       logger: silentLogger,
     });
     starts.push(worker.start());
+    if (order.token !== null) await starts[at - JOINING_MAX];
     if (at % MADE_AT_ONCE === MADE_AT_ONCE - 1) await new Promise((resolve) => setImmediate(resolve));
   }
   await Promise.all(starts);

@@ -1,5 +1,6 @@
-/** A cluster with thousands of workers, and what its managers say of them. */
+/** A cluster with thousands of workers, and the managers' metrics about them. */
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type buildConnector, Client } from 'undici';
 import { trustOf } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
@@ -11,7 +12,7 @@ import { Remote, temporary } from './processes.js';
 /** Three managers, by their ids from 1 on. */
 export interface FleetCluster {
   readonly addresses: readonly string[];
-  /** Absent where managers ask for none. */
+  /** Absent if the managers require no token. */
   readonly token?: string;
   pid(id: number): number;
   leader(): Promise<{ readonly address: string }>;
@@ -26,7 +27,7 @@ export interface Counts {
   readonly leaderships: number;
 }
 
-/** Given to a manager's process, so that `Fleet.passes` knows more. */
+/** Flags of Node.js that a manager needs for `Fleet.passes`. */
 export const WATCHED = ['--import', `${import.meta.dirname}/long-passes.js`];
 process.env['LONG_PASSES'] = join(temporary('passes'), 'long');
 
@@ -47,7 +48,7 @@ export class Fleet {
     this.cluster = cluster;
   }
 
-  /** Starts workers beside those that are there. Resolves to the seconds until the last one is registered. */
+  /** Starts more workers. Resolves to the seconds until the last one is registered. */
   async start(name: string, workers: number, slots: number): Promise<number> {
     const { addresses: managers, token = null } = this.cluster;
     const processes = Math.ceil(workers / WORKERS_MAX);
@@ -59,31 +60,40 @@ export class Fleet {
       const share = Math.ceil(workers / processes);
       starts.push(load.ask({ managers, token, name: `${name}-${at}`, workers: Math.min(share, workers - at * share), slots }));
     }
-    await Promise.all(starts);
+    const timeout = sleep(PATIENCE_MS, null, { ref: false });
+    if ((await Promise.race([Promise.all(starts), timeout])) === null) throw new Error(`${workers} workers did not register within ${PATIENCE_MS} ms`);
     this.workers += workers;
     return (performance.now() - startedMs) / 1000;
   }
 
-  /** SIGKILL for the workers that were started last. */
-  async killLast(): Promise<void> {
-    const { child, exited } = (this.loads.pop() as Remote<FleetOrder, number>).started;
+  /** Kills the oldest process of workers, which must have a single worker. */
+  async killFirstWorker(): Promise<void> {
+    this.workers -= 1;
+    const { child, exited } = (this.loads.shift() as Remote<FleetOrder, number>).started;
     child.kill('SIGKILL');
     await exited;
   }
 
-  /** SIGKILL for the leader. Resolves to the seconds until every worker gets its assignments from the next one. */
-  async killLeader(): Promise<number> {
+  /**
+   * Resolves to the seconds until every worker gets its assignments from the next leader. With SIGSTOP the old leader's connections stay open and silent meanwhile,
+   * as when its machine loses power.
+   */
+  async killLeader(signal: 'SIGKILL' | 'SIGSTOP' = 'SIGKILL'): Promise<number> {
     const { cluster } = this;
     const id = await this.leaderId();
     await this.count();
     const killedMs = performance.now();
-    await cluster.kill(id);
+    process.kill(cluster.pid(id), signal);
+    const others = cluster.addresses.toSpliced(id - 1, 1);
     for (;;) {
-      // Each look costs the managers some milliseconds.
-      await new Promise((resolve) => setTimeout(resolve, LOOK_MS));
-      const connected = await Promise.all(cluster.addresses.map(async (address) => (await this.metrics(address))?.get('quorate_nodes_connected') ?? 0));
+      // Each scrape costs the managers some milliseconds.
+      await sleep(LOOK_MS);
+      const connected = await Promise.all(others.map(async (address) => (await this.metrics(address))?.get('quorate_nodes_connected') ?? 0));
       const tookMs = performance.now() - killedMs;
-      if (Math.max(...connected) >= this.workers) return tookMs / 1000;
+      if (Math.max(...connected) >= this.workers) {
+        await cluster.kill(id);
+        return tookMs / 1000;
+      }
       if (tookMs > PATIENCE_MS) throw new Error(`after the leader's death ${Math.max(...connected)} of ${this.workers} workers came to the next one`);
     }
   }
@@ -98,7 +108,7 @@ export class Fleet {
     const pids = [leader, ...this.cluster.addresses.map((_, at) => at + 1).filter((id) => id !== leader)].map((id) => this.cluster.pid(id));
     const before = pids.map(cpuMs);
     const startedMs = performance.now();
-    await new Promise((resolve) => setTimeout(resolve, seconds * 1000));
+    await sleep(seconds * 1000);
     const ms = performance.now() - startedMs;
     return pids.map((pid, at) => (cpuMs(pid) - (before[at] as number)) / ms);
   }
@@ -130,7 +140,7 @@ export class Fleet {
     await this.cluster.stop();
   }
 
-  /** Null: the manager does not answer. */
+  /** Returns null if the manager does not answer. */
   private async metrics(address: string): Promise<ReadonlyMap<string, number> | null> {
     const { token } = this.cluster;
     try {

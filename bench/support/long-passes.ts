@@ -1,6 +1,6 @@
 /**
- * Loaded into a manager with `--import`: notes each pass of its event loop that took long, in the file LONG_PASSES.PID. What the thread computed meanwhile is told apart from
- * what it waited for: a CPU that others had, or a disk.
+ * Loaded into a manager with `--import`: appends each long pass of its event loop to the file LONG_PASSES.PID. CPU time is recorded apart from elapsed time,
+ * which includes waiting for a core or a disk.
  */
 import { appendFileSync, readFileSync } from 'node:fs';
 import { isMainThread } from 'node:worker_threads';
@@ -9,7 +9,7 @@ export interface LongPass {
   /** When it was over, in milliseconds since 1970. */
   readonly atMs: number;
   readonly ms: number;
-  /** Of them this thread had a CPU for. */
+  /** The CPU time of the main thread during the pass. */
   readonly cpuMs: number;
 }
 
@@ -33,7 +33,7 @@ if (file !== undefined && isMainThread) {
   }, LOOK_MS).unref();
 }
 
-/** What the process has noted so far. */
+/** The passes that the process has recorded so far. */
 export function longPasses(prefix: string, pid: number): LongPass[] {
   try {
     return readFileSync(`${prefix}.${pid}`, 'utf8')

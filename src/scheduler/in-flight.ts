@@ -2,6 +2,7 @@ import type { Command } from '../cluster/words/command.js';
 import type { Needs, NodeEntry } from '../cluster/state/entries.js';
 import { addDevices } from '../cluster/state/fit.js';
 import { peekTask } from '../cluster/state/alive.js';
+import { TransientMap } from '../cluster/state/transient-map.js';
 import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../cluster/words/model.js';
 import type { TaskId } from '../cluster/words/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -28,7 +29,7 @@ interface Step {
 export class InFlight {
   readonly #steps: Step[] = [];
   readonly #tasks = new Set<number>();
-  readonly #used = new Map<NodeEntry, { -readonly [Name in keyof Resources]: number }>();
+  readonly #used = new TransientMap<NodeEntry, { -readonly [Name in keyof Resources]: number }>();
   readonly #devices = new Map<NodeEntry, Map<string, number>>();
 
   /** Whether a block in flight assigns this task. */

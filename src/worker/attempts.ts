@@ -1,5 +1,6 @@
 import { pause } from '../client/retry.js';
 import type { Clock, Timer } from '../clock.js';
+import { TransientMap } from '../cluster/state/transient-map.js';
 import type { Logger } from '../logger.js';
 import { EndCounts, PlainHistogram, RUN_BOUNDS_S } from '../metrics/counts.js';
 import type { Assignment } from '../protocol/worker-schemas.js';
@@ -84,9 +85,9 @@ export class Attempts {
   private readonly clock: Clock;
   private readonly logger: Logger;
   private readonly events: Events;
-  private readonly byEpoch = new Map<number, Attempt>();
+  private readonly byEpoch = new TransientMap<number, Attempt>();
   /** The running attempt of each task. */
-  private readonly byTask = new Map<string, Attempt>();
+  private readonly byTask = new TransientMap<string, Attempt>();
   private readonly devices: Devices;
   private readonly secrets: () => Pick<Secrets, 'read'> | null;
   private readonly onOffer: () => void;

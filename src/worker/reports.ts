@@ -1,3 +1,4 @@
+import { TransientMap } from '../cluster/state/transient-map.js';
 import type { ReportsBody } from '../protocol/worker-schemas.js';
 
 export type ReportItem = ReportsBody['items'][number];
@@ -19,11 +20,11 @@ const RUNNING_BYTES = 150;
 export class Outbox {
   /** Called for each new item. One that is not urgent can wait for the next report. */
   onItem: (urgent: boolean) => void = () => {};
-  private pending = new Map<number, Entry>();
+  private pending = new TransientMap<number, Entry>();
   /** Sent and not answered yet. */
   private inFlight: Entry[] = [];
   /** Ends that were not answered yet, pending or in flight. */
-  private readonly ends = new Map<number, Entry>();
+  private readonly ends = new TransientMap<number, Entry>();
   private readonly drainWaiters: (() => void)[] = [];
 
   /** The number of items to send. */
@@ -85,7 +86,7 @@ export class Outbox {
   /** The items in flight were not answered: they are sent again before the others, unless the attempt has a newer item. */
   putBack(): void {
     if (this.inFlight.length === 0) return;
-    const again = new Map<number, Entry>();
+    const again = new TransientMap<number, Entry>();
     for (const entry of this.inFlight) {
       const { item } = entry;
       if (isEnd(item) ? this.ends.get(item.epoch) === entry : !this.pending.has(item.epoch) && !this.ends.has(item.epoch)) again.set(item.epoch, entry);

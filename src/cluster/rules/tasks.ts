@@ -84,6 +84,8 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   const attempt: Attempt = { ...NEW_ATTEMPT, attempt: task.attempt, epoch: state.epoch, nodeId: node.id, assignedAtMs: state.nowMs };
   if (task.attempts.length === 0) task.attempts = [attempt];
   else if (task.attempts.push(attempt) > ATTEMPTS_KEPT) task.attempts.shift();
+  // PERF: state/transient-map.ts gives the reason.
+  if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.requirement, 1);
   state.deadlines.follow(task);

@@ -36,7 +36,7 @@ export interface NodeEntry extends Node {
   /** How many devices of each kind those tasks use, without zeros. May exceed the offer, too. */
   readonly usedDevices: Map<string, number>;
   /** Its assigned and running tasks, in order of epoch. */
-  readonly assigned: Map<TaskId, TaskEntry>;
+  assigned: Map<TaskId, TaskEntry>;
   /** Its state in its last entry of the record of changes (history.ts); null if it has none. */
   noted: NodeState | null;
 }

@@ -1,4 +1,5 @@
 import { peekTask } from '../../cluster/state/alive.js';
+import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../cluster/words/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
 import { assignmentOf } from '../../cluster/rules/views.js';
@@ -32,7 +33,7 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   private readonly source: WatchSource;
   private readonly onClosed: (watch: Watch) => void;
   private readonly onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
-  private readonly starts = new Map<TaskId, Epoch>();
+  private readonly starts = new TransientMap<TaskId, Epoch>();
   private readonly stops: StopOrder[] = [];
   private setDue = true;
   private beatDue = false;

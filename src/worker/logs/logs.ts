@@ -1,4 +1,5 @@
 import type { Clock } from '../../clock.js';
+import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Logger } from '../../logger.js';
 import type { LogAnswer, LogQuestion } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
@@ -14,7 +15,7 @@ const ENTRY_BYTES = 512;
 export class Logs {
   private readonly clock: Clock;
   private readonly logger: Logger;
-  private readonly running = new Map<number, AttemptOutput>();
+  private readonly running = new TransientMap<number, AttemptOutput>();
   /** Oldest first. */
   private readonly ended = new Map<number, AttemptOutput>();
   private endedBytes = 0;

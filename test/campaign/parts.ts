@@ -109,7 +109,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'footprint',
     what: `${size(100_000, 10_000_000)} tasks pass through a cluster that keeps a few: its directories stay within three times what they hold`,
-    args: ['dist/bench/footprint.js', '--tasks', size(100_000, 10_000_000), '--kept', size(10_000, 100_000), '--stops', size(2, 5)],
+    args: ['dist/bench/footprint.js', '--tasks', size(100_000, 10_000_000), '--kept', size(10_000, 100_000), '--stops', size(2, 5), '--changes-kept', '16MiB'],
   },
   {
     name: 'old-disks',

@@ -33,7 +33,7 @@ export type Word =
   | { readonly type: 'summary'; readonly text: string; readonly refusal: Problem | null };
 
 /** What is known of one manager, and the connection to it. */
-interface Seat {
+interface Line {
   readonly address: string;
   wire: Wire | null;
   open: boolean;
@@ -91,7 +91,7 @@ export class Lines {
   private readonly random: Random;
   private readonly tell: (word: Word) => void;
   private readonly stillMs: () => number;
-  private readonly seats = new Map<string, Seat>();
+  private readonly lines = new Map<string, Line>();
   private beating: { readonly to: BeatOrder; timer: Timer } | null = null;
   private target: string | null = null;
   private cluster: ClusterMark | null = null;
@@ -121,7 +121,7 @@ export class Lines {
     if (this.closed) return;
     switch (order.type) {
       case 'learn':
-        this.belongs(order.cluster);
+        this.announceCluster(order.cluster);
         for (const address of order.addresses) this.learn(address);
         return;
       case 'send':
@@ -137,8 +137,8 @@ export class Lines {
         this.beat(order.to);
         return;
       case 'tell': {
-        const seat = this.seats.get(order.address);
-        if (seat?.open === true) this.say(seat, order.told);
+        const line = this.lines.get(order.address);
+        if (line?.open === true) this.say(line, order.told);
         return;
       }
       case 'close':
@@ -147,16 +147,16 @@ export class Lines {
   }
 
   /** Tells every manager, because one that was cut off may still run in an old era. */
-  private belongs(cluster: ClusterMark | null): void {
+  private announceCluster(cluster: ClusterMark | null): void {
     if (cluster === null || (cluster.id === this.cluster?.id && cluster.era === this.cluster.era)) return;
     this.cluster = cluster;
-    for (const seat of this.seats.values()) this.ask(seat);
+    for (const line of this.lines.values()) this.askWhoLeads(line);
   }
 
   private learn(given: string): void {
     const address = given.replace(/\/+$/, '');
-    if (this.seats.has(address) || this.seats.size >= ADDRESSES_MAX) return;
-    const seat: Seat = {
+    if (this.lines.has(address) || this.lines.size >= ADDRESSES_MAX) return;
+    const line: Line = {
       address,
       wire: null,
       open: false,
@@ -172,160 +172,160 @@ export class Lines {
       ledTerm: 0,
       calls: new Map(),
     };
-    this.seats.set(address, seat);
-    this.connect(seat);
+    this.lines.set(address, line);
+    this.connect(line);
   }
 
   /** A new leader is dialled at once, because it may have been restarted a moment ago. */
   private learnLeader(address: string, term: number): void {
     this.learn(address);
-    const seat = this.seats.get(address);
-    if (seat === undefined || term <= seat.ledTerm) return;
-    seat.ledTerm = term;
-    seat.missedSinceMs = this.clock.nowMs();
-    seat.retryMs = RETRY_MS;
-    if (seat.redial !== null) this.connect(seat);
+    const line = this.lines.get(address);
+    if (line === undefined || term <= line.ledTerm) return;
+    line.ledTerm = term;
+    line.missedSinceMs = this.clock.nowMs();
+    line.retryMs = RETRY_MS;
+    if (line.redial !== null) this.connect(line);
   }
 
-  private connect(seat: Seat): void {
-    seat.redial?.cancel();
-    seat.redial = null;
+  private connect(line: Line): void {
+    line.redial?.cancel();
+    line.redial = null;
     if (this.closed) return;
     const events: WireEvents = {
       onOpen: () => {
         late.cancel();
-        seat.open = true;
-        seat.refusal = null;
-        seat.got = 0;
-        seat.heardMs = this.clock.nowMs();
-        seat.connectMs = CONNECT_MS;
-        seat.retryMs = RETRY_MS;
-        this.ask(seat);
+        line.open = true;
+        line.refusal = null;
+        line.got = 0;
+        line.heardMs = this.clock.nowMs();
+        line.connectMs = CONNECT_MS;
+        line.retryMs = RETRY_MS;
+        this.askWhoLeads(line);
       },
       onText: (text) => {
-        seat.heardMs = this.clock.nowMs();
-        this.heard(seat, text);
+        line.heardMs = this.clock.nowMs();
+        this.heard(line, text);
       },
       onClosed: (reason, lasting) => {
         late.cancel();
-        seat.refusal = lasting ?? null;
-        this.broken(seat, reason);
+        line.refusal = lasting ?? null;
+        this.broken(line, reason);
       },
     };
-    const wire = this.dial(seat.address, events, this.cluster?.id ?? null);
-    const late = this.clock.after(seat.connectMs, () => {
-      seat.connectMs = Math.min(CONNECT_MS_MAX, seat.connectMs * 2);
+    const wire = this.dial(line.address, events, this.cluster?.id ?? null);
+    const late = this.clock.after(line.connectMs, () => {
+      line.connectMs = Math.min(CONNECT_MS_MAX, line.connectMs * 2);
       wire.close();
     });
-    seat.wire = wire;
+    line.wire = wire;
   }
 
-  private say(seat: Seat, message: FromWorker): void {
-    seat.wire?.send(JSON.stringify(message));
+  private say(line: Line, message: FromWorker): void {
+    line.wire?.send(JSON.stringify(message));
   }
 
   /** Asks the manager who leads. Closes the line if there is no answer. */
-  private ask(seat: Seat): void {
-    const { wire } = seat;
-    if (wire === null || !seat.open) return;
+  private askWhoLeads(line: Line): void {
+    const { wire } = line;
+    if (wire === null || !line.open) return;
     const askedMs = this.clock.nowMs();
-    this.say(seat, { hello: true, ...(this.cluster === null ? {} : { cluster: this.cluster }), ...(this.node === null ? {} : { node: this.node }) });
+    this.say(line, { hello: true, ...(this.cluster === null ? {} : { cluster: this.cluster }), ...(this.node === null ? {} : { node: this.node }) });
     this.clock.after(ANSWER_MS, () => {
-      if (seat.wire === wire && seat.heardMs < askedMs) wire.close();
+      if (line.wire === wire && line.heardMs < askedMs) wire.close();
     });
   }
 
-  private broken(seat: Seat, reason: string): void {
+  private broken(line: Line, reason: string): void {
     const nowMs = this.clock.nowMs();
-    if (seat.open) seat.missedSinceMs = nowMs;
-    seat.wire = null;
-    seat.open = false;
-    seat.word = null;
-    seat.said = `not reached (${reason})`;
-    this.abandonCalls(seat, reason);
+    if (line.open) line.missedSinceMs = nowMs;
+    line.wire = null;
+    line.open = false;
+    line.word = null;
+    line.said = `not reached (${reason})`;
+    this.abandonCalls(line, reason);
     if (this.closed) return;
-    const alone = ![...this.seats.values()].some((other) => other.open);
-    const waitMs = Math.min(seat.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
-    seat.retryMs = Math.min(RETRY_MS_MAX, seat.retryMs * (alone ? 2 : 4));
-    seat.redial = this.clock.after(jitter(this.random, waitMs), () => this.reconnect(seat, RETRY_MS_MAX - waitMs));
-    this.aim();
+    const alone = ![...this.lines.values()].some((other) => other.open);
+    const waitMs = Math.min(line.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
+    line.retryMs = Math.min(RETRY_MS_MAX, line.retryMs * (alone ? 2 : 4));
+    line.redial = this.clock.after(jitter(this.random, waitMs), () => this.reconnect(line, RETRY_MS_MAX - waitMs));
+    this.retarget();
   }
 
-  private abandonCalls(seat: Seat, reason: string): void {
-    for (const id of [...seat.calls.keys()]) {
-      this.forget(seat.address, id);
+  private abandonCalls(line: Line, reason: string): void {
+    for (const id of [...line.calls.keys()]) {
+      this.forget(line.address, id);
       this.tell({ type: 'broken', id, sent: true, reason });
     }
   }
 
   /** While the leader is reached over another line, this one is a spare, and waits up to `spareMs` longer: after a failover, registering comes first. */
-  private reconnect(seat: Seat, spareMs: number): void {
-    if (this.reachesLeader()) seat.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(seat));
-    else this.connect(seat);
+  private reconnect(line: Line, spareMs: number): void {
+    if (this.reachesLeader()) line.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(line));
+    else this.connect(line);
   }
 
   private reachesLeader(): boolean {
     const word = this.bestInformed()?.word;
-    return word != null && (word.ready || this.seats.get(word.address as string)?.open === true);
+    return word != null && (word.ready || this.lines.get(word.address as string)?.open === true);
   }
 
   /** PERF: answers for the main thread are not parsed here. */
-  private heard(seat: Seat, text: string): void {
+  private heard(line: Line, text: string): void {
     const start = START.exec(text);
     if (start !== null) {
       const id = Number(start[1]);
-      const call = seat.calls.get(id);
+      const call = line.calls.get(id);
       if (call === undefined) return;
       const key = start[2];
-      if (key === 'line') seat.got++;
+      if (key === 'line') line.got++;
       else call.timer.cancel();
-      if (!call.stream || key === 'problem' || key === 'end') seat.calls.delete(id);
+      if (!call.stream || key === 'problem' || key === 'end') line.calls.delete(id);
       this.tell({ type: 'text', id, text });
       return;
     }
     const message = JSON.parse(text) as Partial<Extract<FromManager, { readonly leader: unknown }> & Ask>;
-    if (message.ask !== undefined) this.tell({ type: 'ask', address: seat.address, ask: message as Ask });
+    if (message.ask !== undefined) this.tell({ type: 'ask', address: line.address, ask: message as Ask });
     if (message.leader === undefined) return;
-    seat.word = message.leader;
+    line.word = message.leader;
     const { term, address, ready } = message.leader;
     if (address !== null) this.learnLeader(address, term);
-    seat.said = ready ? `leads term ${term}` : address === null ? `knows no leader in term ${term}` : `says ${address} leads term ${term}`;
-    this.aim();
+    line.said = ready ? `leads term ${term}` : address === null ? `knows no leader in term ${term}` : `says ${address} leads term ${term}`;
+    this.retarget();
     // The manager may still wait for an old leader whose machine has died.
-    if ([...seat.calls.values()].some(({ detourTerm }) => detourTerm < term)) this.abandonCalls(seat, seat.said);
+    if ([...line.calls.values()].some(({ detourTerm }) => detourTerm < term)) this.abandonCalls(line, line.said);
   }
 
   private send({ address, id, text, timeoutMs, stream }: Extract<Order, { readonly type: 'send' }>): void {
-    const seat = this.seats.get(address);
-    if (seat === undefined || !seat.open || seat.wire === null) {
-      this.tell({ type: 'broken', id, sent: false, reason: seat?.said ?? 'no such manager' });
+    const line = this.lines.get(address);
+    if (line === undefined || !line.open || line.wire === null) {
+      this.tell({ type: 'broken', id, sent: false, reason: line?.said ?? 'no such manager' });
       return;
     }
     const timer = this.clock.after(timeoutMs, () => {
-      seat.calls.delete(id);
+      line.calls.delete(id);
       this.tell({ type: 'broken', id, sent: true, reason: `no answer within ${Math.round(timeoutMs)} ms` });
     });
-    seat.calls.set(id, { timer, stream, detourTerm: seat.word?.ready === false ? seat.word.term : Number.POSITIVE_INFINITY });
-    seat.wire.send(text);
+    line.calls.set(id, { timer, stream, detourTerm: line.word?.ready === false ? line.word.term : Number.POSITIVE_INFINITY });
+    line.wire.send(text);
   }
 
   private forget(address: string, id: number): void {
-    const seat = this.seats.get(address);
-    const call = seat?.calls.get(id);
-    if (seat === undefined || call === undefined) return;
+    const line = this.lines.get(address);
+    const call = line?.calls.get(id);
+    if (line === undefined || call === undefined) return;
     call.timer.cancel();
-    seat.calls.delete(id);
-    if (seat.open) this.say(seat, { stop: id });
+    line.calls.delete(id);
+    if (line.open) this.say(line, { stop: id });
   }
 
   /** Forgets which leader the manager named, and asks it again. */
   private failed(address: string, said: string): void {
-    const seat = this.seats.get(address);
-    if (seat === undefined) return;
-    seat.word = null;
-    seat.said = said;
-    this.aim();
-    this.clock.after(jitter(this.random, ASK_MS), () => this.ask(seat));
+    const line = this.lines.get(address);
+    if (line === undefined) return;
+    line.word = null;
+    line.said = said;
+    this.retarget();
+    this.clock.after(jitter(this.random, ASK_MS), () => this.askWhoLeads(line));
   }
 
   private beat(to: BeatOrder | null): void {
@@ -334,16 +334,16 @@ export class Lines {
     if (to === null) return;
     if (this.node !== to.nodeId) {
       this.node = to.nodeId;
-      for (const seat of this.seats.values()) this.ask(seat);
+      for (const line of this.lines.values()) this.askWhoLeads(line);
     }
     const next = (): Timer => this.clock.after(to.everyMs, send);
     const send = (): void => {
       if (this.beating === null) return;
       this.beating.timer = next();
-      const seat = this.seats.get(to.address);
-      if (seat === undefined || !seat.open) return;
-      if (this.clock.nowMs() - seat.heardMs > to.silenceMs) seat.wire?.close();
-      else this.say(seat, { beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.stillMs()) }, got: seat.got });
+      const line = this.lines.get(to.address);
+      if (line === undefined || !line.open) return;
+      if (this.clock.nowMs() - line.heardMs > to.silenceMs) line.wire?.close();
+      else this.say(line, { beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.stillMs()) }, got: line.got });
     };
     this.beating = { to, timer: next() };
   }
@@ -352,25 +352,25 @@ export class Lines {
   private probe(): void {
     const nowMs = this.clock.nowMs();
     const quietMs = (this.beating === null ? PROBE_MS : SPARE_PROBE_MS) - PROBE_MS / 2;
-    for (const seat of this.seats.values()) if (nowMs - seat.heardMs > quietMs) this.ask(seat);
+    for (const line of this.lines.values()) if (nowMs - line.heardMs > quietMs) this.askWhoLeads(line);
     this.probing = this.clock.after(jitter(this.random, PROBE_MS), () => this.probe());
   }
 
-  private aim(): void {
+  private retarget(): void {
     const target = this.closed ? null : this.choose();
-    this.tell({ type: 'summary', text: [...this.seats.values()].map((seat) => `${seat.address}: ${seat.said}`).join('; '), refusal: this.refusal });
+    this.tell({ type: 'summary', text: [...this.lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '), refusal: this.refusal });
     if (target === this.target) return;
     this.target = target;
     this.tell({ type: 'target', address: target });
-    const word = target === null ? null : this.seats.get(target)?.word;
+    const word = target === null ? null : this.lines.get(target)?.word;
     if (word?.ready === true) this.leaveOthers(word.term, `${target} leads term ${word.term}`);
   }
 
   /** The leader invites this worker. Ends its calls to an older leader, whose machine may have died without closing the line, and those that take a detour. */
   private leaveOthers(term: number, reason: string): void {
-    for (const seat of this.seats.values()) {
-      const { word } = seat;
-      if (word !== null && (word.term < term || (word.term === term && !word.ready))) this.abandonCalls(seat, reason);
+    for (const line of this.lines.values()) {
+      const { word } = line;
+      if (word !== null && (word.term < term || (word.term === term && !word.ready))) this.abandonCalls(line, reason);
     }
   }
 
@@ -378,21 +378,21 @@ export class Lines {
    * A new worker stops when one manager refuses it for good and no other can be reached. A worker that was registered before stops only when a majority refuses it.
    */
   private get refusal(): Problem | null {
-    const seats = [...this.seats.values()];
-    const refusals = seats.flatMap(({ refusal }) => refusal ?? []);
-    const enough = this.cluster === null || 2 * refusals.length > seats.length;
-    return enough && seats.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
+    const lines = [...this.lines.values()];
+    const refusals = lines.flatMap(({ refusal }) => refusal ?? []);
+    const enough = this.cluster === null || 2 * refusals.length > lines.length;
+    return enough && lines.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
   }
 
   /** Returns the manager that names the leader of the highest term, or null if none names a leader. Prefers the leader itself. */
-  private bestInformed(): Seat | null {
+  private bestInformed(): Line | null {
     let newest: LeaderWord | null = null;
-    let by: Seat | null = null;
-    for (const seat of this.seats.values()) {
-      const { word } = seat;
+    let by: Line | null = null;
+    for (const line of this.lines.values()) {
+      const { word } = line;
       if (word === null || word.address === null || (newest !== null && (word.term < newest.term || (word.term === newest.term && !word.ready)))) continue;
       newest = word;
-      by = seat;
+      by = line;
     }
     return by;
   }
@@ -405,13 +405,13 @@ export class Lines {
     if (by?.word == null) return null;
     const newest = by.word;
     if (newest.ready) return by.address;
-    const leader = this.seats.get(newest.address as string);
+    const leader = this.lines.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
     // Only a recent answer justifies a detour. After the leader's death, thousands of workers would otherwise take one.
     const detourAtMs = leader.missedSinceMs + DETOUR_MS;
     if (by.heardMs >= detourAtMs) return by.address;
-    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () => this.ask(by));
+    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () => this.askWhoLeads(by));
     return null;
   }
 
@@ -420,9 +420,9 @@ export class Lines {
     this.beat(null);
     this.probing.cancel();
     this.detour?.cancel();
-    for (const seat of this.seats.values()) {
-      seat.redial?.cancel();
-      seat.wire?.close();
+    for (const line of this.lines.values()) {
+      line.redial?.cancel();
+      line.wire?.close();
     }
   }
 }

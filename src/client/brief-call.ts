@@ -52,14 +52,14 @@ class BriefCall implements Calls {
   private readonly transports = new Map<string, Promise<Transport>>();
   private readonly onDate: (date: string | undefined) => void;
   private readonly following = new Set<() => void>();
-  private closed = false;
+  private readonly closing = new AbortController();
 
   constructor(options: BriefCallOptions) {
     this.onDate = options.onDate ?? (() => {});
     this.connectTimeoutMs = options.connectTimeoutMs ?? 2000;
     this.answerBytesMax = options.answerBytesMax ?? 256 << 20;
     this.clock = options.clock ?? systemClock;
-    this.trust = options.trust ?? trustOf(options.token);
+    this.trust = options.trust ?? trustOf(options.token, this.closing.signal);
     this.authorization = options.token === undefined ? null : bearer(options.token);
   }
 
@@ -106,8 +106,12 @@ class BriefCall implements Calls {
     });
   }
 
+  private get closed(): boolean {
+    return this.closing.signal.aborted;
+  }
+
   async close(): Promise<void> {
-    this.closed = true;
+    this.closing.abort();
     for (const end of [...this.following]) end();
     for (const transport of this.transports.values()) (await transport).agent.destroy();
   }

@@ -13,9 +13,9 @@ export const fingerprintOf = (certificate: string): string => new X509Certificat
  * Gets the certificate with this fingerprint from a manager that is not trusted yet. It ignores the rest of the answer, and sends nothing secret. Rejects if the
  * manager has no such certificate: it belongs to another cluster, or this is an attack.
  */
-export function authorityAt(address: string, fingerprint: string): Promise<string> {
+export function authorityAt(address: string, fingerprint: string, signal?: AbortSignal): Promise<string> {
   return new Promise((resolve, reject) => {
-    const asked = request(new URL(routes.getAuthority.path, address), { rejectUnauthorized: false, agent: false, timeout: ANSWER_MS }, (response) => {
+    const asked = request(new URL(routes.getAuthority.path, address), { rejectUnauthorized: false, agent: false, timeout: ANSWER_MS, signal }, (response) => {
       let text = '';
       response.setEncoding('utf8').on('data', (part: string) => {
         text += part;

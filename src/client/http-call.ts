@@ -52,7 +52,7 @@ class HttpCall implements CallPort {
   private readonly pools = new Map<string, Connections>();
   private readonly waitingPools = new Map<string, Connections>();
   private readonly watching = new Set<() => void>();
-  private closed = false;
+  private readonly closing = new AbortController();
 
   constructor(options: HttpCallOptions) {
     this.connections = options.connections ?? 128;
@@ -61,7 +61,7 @@ class HttpCall implements CallPort {
     this.answerBytesMax = options.answerBytesMax ?? 256 << 20;
     this.lineBytesMax = options.lineBytesMax ?? 64 << 20;
     this.clock = options.clock ?? systemClock;
-    this.trust = options.trust ?? trustOf(options.token);
+    this.trust = options.trust ?? trustOf(options.token, this.closing.signal);
     this.authorization = options.token === undefined ? null : bearer(options.token);
   }
 
@@ -141,8 +141,12 @@ class HttpCall implements CallPort {
     });
   }
 
+  private get closed(): boolean {
+    return this.closing.signal.aborted;
+  }
+
   async close(): Promise<void> {
-    this.closed = true;
+    this.closing.abort();
     for (const end of [...this.watching]) end();
     await Promise.all([...this.pools.values(), ...this.waitingPools.values()].map(({ pool }) => pool.destroy().catch(() => {})));
   }

@@ -26,8 +26,11 @@ export function isManager(_host: string, certificate: PeerCertificate): Error | 
   return new QuorateError('certificateForeign', 'the certificate of the server is not that of a manager');
 }
 
-/** Trusts the authority that the token names, and gets its certificate from the first manager. Without such a token, trusts the authorities of the system. */
-export function trustOf(token: string | undefined): Trust {
+/**
+ * Trusts the authority that the token names, and gets its certificate from the first manager. Without such a token, trusts the authorities of the system.
+ * `signal` ends the requests for that certificate.
+ */
+export function trustOf(token: string | undefined, signal?: AbortSignal): Trust {
   const authority = token === undefined ? null : (parseToken(token)?.authority ?? null);
   if (authority === null) return () => Promise.resolve({});
   let found: string | null = null;
@@ -35,7 +38,7 @@ export function trustOf(token: string | undefined): Trust {
   const asking = new Map<string, Promise<string>>();
   return async (address) => {
     if (found === null) {
-      const asked = asking.get(address) ?? import('./first-contact.js').then(({ authorityAt }) => authorityAt(address, authority));
+      const asked = asking.get(address) ?? import('./first-contact.js').then(({ authorityAt }) => authorityAt(address, authority, signal));
       asking.set(address, asked);
       try {
         found = await asked;

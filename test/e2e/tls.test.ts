@@ -1,5 +1,5 @@
 /** Founds, joins (in both ways) and uses a TLS cluster from the command line, and rotates its certificate authority. */
-import { readFileSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { freePort } from '../../src/cli/local/children.js';
@@ -100,8 +100,25 @@ t.test("three managers and a worker use the cluster's own certificate authority,
   await third.done;
   t.match(await cli(t, ['status'], me), { code: 0 }, 'the manager that was named at login is down, the others are remembered');
   t.match(await cli(t, ['tokens'], me), { code: 0, stdout: /admin/ }, 'the token of the first login is still there');
-  await start(3, ['--expect', expect]);
+  let running = await start(3, ['--expect', expect]);
   await works('after a restart');
+
+  // A manager that joins anew is a new server, and the certificate of the old one must not be used for it.
+  for (const how of ['join --again', 'all but the keys deleted']) {
+    running.process.kill('SIGTERM');
+    await running.done;
+    t.match(await cli(t, ['managers', 'remove', 'm3'], admin), { code: 0 });
+    const again = how === 'join --again';
+    if (!again) for (const name of readdirSync(data(3))) if (name !== 'keys') rmSync(join(data(3), name), { recursive: true });
+    t.match(await cli(t, ['join', api[0] as string, ...(again ? ['--again'] : []), '--data', data(3), '--token-file', lead]), { code: 0 });
+    t.equal(existsSync(join(data(3), 'keys', 'ring')), !again, 'join --again also moves the old certificate authorities aside');
+    running = await start(3);
+    await waitFor(
+      `m3 to vote after: ${how}`,
+      async () => /"name":"m3".*"role":"(voter|leader)"/.test((await cli(t, ['managers', '--json'], admin)).stdout),
+      running.stderr,
+    );
+  }
   t.match(await cli(t, ['managers'], admin), { code: 0, stdout: /m1 .*\nm[23] .*\nm[23] / });
 
   t.match(await cli(t, ['authority', 'drop'], admin), { code: 2, stderr: /your token names an authority that would be removed/ });

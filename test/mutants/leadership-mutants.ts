@@ -8,7 +8,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'src/worker/line/lines.ts',
     'if (word?.ready === true) this.leaveOthers(',
     'if (word?.term === -1) this.leaveOthers(',
-    unit('when the leader falls silent with its connections open', 'test/sim/workers.test.ts'),
+    unit('when the leader falls silent with its connections open'),
   ),
   mutant(
     'detour-to-dead-leader',

@@ -97,7 +97,7 @@ export async function openBackup(path: string, onProgress: (bytes: number) => vo
   if (!check.holds())
     throw new BackupError(
       'backupDamaged',
-      `${path} is not a complete backup: it was truncated or changed, or is another kind of file. Nothing was restored; use another backup`,
+      `${path} is not a complete backup: it was truncated or changed, or is another kind of file. Nothing was changed; use another backup`,
     );
   const content = (): ByteReader => {
     const gunzip = createGunzip({ chunkSize: 256 << 10 });

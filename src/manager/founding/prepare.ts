@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
-import { isIgnored, createDirectory, openFailed, PEERS, RETIRED, START } from '../../../storage/directory.js';
+import { isIgnored, createDirectory, KEYS, openFailed, PEERS, RETIRED, START } from '../../../storage/directory.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
@@ -39,7 +39,7 @@ export async function emptyDirectory(given: string): Promise<string> {
   return directory;
 }
 
-/** Moves the data of a removed server into a subfolder, and returns the subfolder's path, or null if there was no data. */
+/** Moves the data and keys of a removed server into a subfolder, and returns the subfolder's path, or null if there was no data. */
 export async function retire(given: string): Promise<string | null> {
   const directory = resolve(given);
   const identity = await readIdentity(directory);
@@ -47,7 +47,7 @@ export async function retire(given: string): Promise<string | null> {
   await refuseWhileInUse(directory, identity);
   const aside = join(directory, `${RETIRED}${identity.serverId}`);
   await fsp.mkdir(aside);
-  const names = (await fsp.readdir(directory)).filter((name) => !isIgnored(name) || name === PEERS || name === START);
+  const names = (await fsp.readdir(directory)).filter((name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name));
   // The position file last, so that after an interrupted move the directory still says whose data it holds.
   for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position'))) await fsp.rename(join(directory, name), join(aside, name));
   return aside;

@@ -5,7 +5,7 @@ import type { Clock, Timer } from '../../clock.js';
 import type { Authority } from '../../cluster/words/access.js';
 import type { Logger } from '../../logger.js';
 import type { CertifyAnswer } from '../../protocol/access-schemas.js';
-import type { CertifiedAs } from '../../protocol/certified.js';
+import { type CertifiedAs, certifiedAs } from '../../protocol/certified.js';
 import type { Random } from '../../random.js';
 import { CERTIFICATE_MS, certify } from './certificates.js';
 import { readSecret, writeSecret } from './secrets.js';
@@ -47,7 +47,9 @@ export class Keyring {
 
   constructor(options: KeyringOptions, kept: StoredKeyring) {
     this.options = options;
-    this.stored = kept;
+    // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its certificate.
+    const holder = kept.own === null ? null : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
+    this.stored = holder?.name === options.holder.name ? kept : { ...kept, own: null };
   }
 
   get authorities(): readonly Authority[] {

@@ -1,3 +1,4 @@
+import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
@@ -5,6 +6,8 @@ import { createBriefCall } from '../../../src/client/brief-call.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { targetOf } from '../../../src/client/request.js';
 import { LineSplitter } from '../../../src/client/lines.js';
+import { newToken } from '../../../src/manager/keys/token.js';
+import { systemRandom } from '../../../src/random.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { freePort } from '../manager/shell-kit.js';
@@ -375,4 +378,20 @@ t.test('the line splitter joins chunks, skips empty lines and limits the line le
   splitter.push(Buffer.from('"\n'), (line) => seen.push(line));
   t.same(seen, [1, [2, 3], '4']);
   t.throws(() => splitter.push(Buffer.from('x'.repeat(17)), () => {}), RangeError);
+});
+
+t.test('close ends the first contact with a silent manager, which would keep a command from exiting', async (t) => {
+  const { text: token } = newToken(
+    systemRandom,
+    { clusterId: 'c'.repeat(20), authority: 'a'.repeat(32) },
+    { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
+  );
+  const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(0, '127.0.0.1');
+  t.teardown(() => void server.close());
+  await once(server, 'listening');
+  const call = createBriefCall({ token, clock: new ManualClock() });
+  const result = call.call(`https://127.0.0.1:${(server.address() as AddressInfo).port}`, 'getLeader', { params: {}, query: {}, body: null }, { timeoutMs: 1 });
+  await once(server, 'connection');
+  await call.close();
+  t.match(await result, { kind: 'unreachable', sent: false, reason: /abort/i });
 });

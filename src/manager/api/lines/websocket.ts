@@ -101,7 +101,7 @@ function responseOn(request: IncomingMessage, socket: Duplex): ServerResponse {
   const response = new ServerResponse(request);
   response.shouldKeepAlive = false;
   response.assignSocket(socket as Parameters<ServerResponse['assignSocket']>[0]);
-  // Node.js has let go of this connection. Unread bytes would keep it open for ever, and a long answer would wait for ever after its first piece.
+  // Node.js no longer manages this connection. Unread bytes would keep it open for ever, and a long answer would wait for ever after its first piece.
   socket.resume().on('drain', () => response.emit('drain'));
   response.on('finish', () => request.socket.destroySoon());
   return response;

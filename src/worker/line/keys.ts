@@ -141,7 +141,7 @@ export class WorkerKeys {
       if (result.kind !== 'ok') {
         const refusal = result.kind === 'refused' ? result.problem : result.lasting;
         if (refusal === undefined) throw new Error((result as Unreachable).reason);
-        if (refusal.status < 500) this.refused();
+        if (refusal.status < 500 && refusal.code !== 'overloaded') this.refused();
         throw new QuorateError(refusal.code, refusal.detail);
       }
       const { certificate, chain, authorities } = result.answer;

@@ -6,6 +6,7 @@ import { certify, makeAuthority } from '../../keys/certificates.js';
 import { isPublicKey } from '../../keys/recovery-key.js';
 import { chainOf, type Keyring } from '../../keys/keyring.js';
 import type { Replica } from '../../replica/replica.js';
+import { OnePerPass } from '../../shared/one-per-pass.js';
 import type { Handlers } from '../api.js';
 import { type Caller, roleMissing } from '../access/roles.js';
 import type { HandlersOptions } from './options.js';
@@ -13,7 +14,11 @@ import { proposeOne, unexpected } from './outcomes.js';
 
 type CertificateHandlers = Pick<Handlers, 'getAuthority' | 'certify' | 'changeAuthority' | 'dropAuthorities' | 'setRecoveryKey'>;
 
+/** Signing takes several milliseconds, so with more requests waiting, their callers would time out. */
+const WAITING_MAX = 100;
+
 export function certificateHandlers({ replica, config, clock, random, ring }: HandlersOptions): CertificateHandlers {
+  const signing = new OnePerPass(clock);
   const authorities = (): readonly Authority[] => replica.state.access.authorities;
   const answer = (all: readonly Authority[]): { certificates: string[] } => ({ certificates: all.map(({ certificate }) => certificate) });
   const newest = (): Authority => {
@@ -25,8 +30,10 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
     getAuthority: async () => answer(trustedAuthorities(replica, ring)),
 
     certify: async ({ body }, { caller = null }) => {
-      const authority = newest();
       if (caller !== null) refuseOther(caller, body);
+      if (signing.waiting >= WAITING_MAX) throw new QuorateError('overloaded', `${WAITING_MAX} certificates are waiting to be signed: try again later`, 1000);
+      await signing.wait();
+      const authority = newest();
       const { kind, name, publicKey, hosts = [] } = body;
       const holder = { clusterId: config.clusterId, kind, name, token: kind === 'worker' ? (caller?.token ?? '') : '' };
       let certificate: string;

@@ -1,0 +1,28 @@
+import { generateKeyPairSync } from 'node:crypto';
+import { setImmediate as nextPass } from 'node:timers/promises';
+import t from 'tap';
+import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';
+import { makeAuthority } from '../../../src/manager/keys/certificates.js';
+import type { QuorateError } from '../../../src/protocol/errors.js';
+import { systemRandom as random } from '../../../src/random.js';
+import { ManualClock } from '../../manual-clock.js';
+
+t.test('a burst of requests for certificates is signed one per pass of the event loop, and its excess is refused', async (t) => {
+  const clock = new ManualClock();
+  const replica = { state: { access: { authorities: [makeAuthority(random, 'c', clock.wallMs(), null)] } } };
+  const { certify } = certificateHandlers({ replica, config: { clusterId: 'c' }, clock, random } as never);
+  const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({ type: 'spki', format: 'pem' }) as string;
+  const context = { forwarded: false, signal: new AbortController().signal };
+  const outcomes: string[] = [];
+  const requests = Array.from({ length: 101 }, (_, at) =>
+    certify({ params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } }, context).then(
+      () => outcomes.push(`n${at}`),
+      (error: QuorateError) => outcomes.push(error.code),
+    ),
+  );
+  await nextPass();
+  await nextPass();
+  t.same(outcomes, ['overloaded', 'n0', 'n1']);
+  await Promise.all(requests);
+  t.equal(outcomes.at(-1), 'n99');
+});

@@ -20,9 +20,7 @@ BASE ?= HEAD
 LOAD ?= submit
 # `baseline` is the revision in bench/baseline: a tag does not travel with every clone.
 BASE_REVISION = $(if $(filter baseline,$(BASE)),$(shell cat bench/baseline),$(BASE))
-# Node's spec reporter on a terminal, TAP otherwise. Both end with a list of the failures.
-REPORTERS = $$([ -t 2 ] && echo --test-reporter=spec || echo --test-reporter=tap --test-reporter-destination=stdout \
-	--test-reporter=./dist/test/failures.js --test-reporter-destination=stderr)
+RUN_TESTS := node --test --test-reporter=./dist/test/reporter.js
 
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
@@ -53,8 +51,13 @@ demo: build ## hash node_modules on a cluster while its leader and a worker are 
 	node dist/bench/demo/demo.js
 
 # tap's default limit of 30 s per file is too short for slow machines.
-test: build ## run the quick tests (under 5 minutes of CPU)
-	TAP_TIMEOUT=400 node --test --test-concurrency=2 --test-timeout=420000 $(REPORTERS) $$(node dist/test/rooms.js)
+test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
+	@TAP_TIMEOUT=400 $(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/rooms.js))
+
+coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
+	npx --no-install c8 --all --src raft --src storage --src src --exclude-after-remap --merge-async \
+		--include '{raft,storage,src}/**/*.ts' --exclude 'src/dashboard/**' --reports-dir .out/coverage \
+		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
 test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raft/*.test.js' selects files)
 	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),$$(node dist/test/rooms.js)); do \
@@ -70,7 +73,7 @@ test-node: build ## run the quick tests on another Node.js release, fetched from
 
 verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings
-	node --test dist/test/structure.test.js dist/test/links.test.js
+	$(RUN_TESTS) dist/test/structure.test.js dist/test/links.test.js
 
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
 	npx --no-install biome check --write

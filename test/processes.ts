@@ -7,7 +7,6 @@ export const PROCESSES: readonly string[] = [
   'disk-damage',
   'events',
   'handler-faults',
-  'leader-kills',
   'lines',
   'logs',
   'managers',

@@ -8,7 +8,7 @@ const PLACES = [process.env['CHROMIUM'] ?? '', '/usr/bin/chromium', '/usr/bin/ch
 export async function openBrowser(t: Test): Promise<Browser | null> {
   const executablePath = PLACES.find((path) => path !== '' && existsSync(path));
   if (executablePath === undefined) {
-    t.plan(0, 'there is no Chromium here: apt-get install chromium, or name one in CHROMIUM');
+    t.pass('in a browser', { skip: 'Chromium is not installed: apt-get install chromium, or set CHROMIUM' });
     return null;
   }
   const browser = await chromium.launch({ executablePath, args: ['--no-sandbox', '--disable-gpu'] });

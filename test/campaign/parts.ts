@@ -4,7 +4,7 @@ import { PROCESSES } from '../processes.js';
 import type { Part } from './run.js';
 
 /** The timeout only catches hangs. */
-const TEST = ['--test', '--test-reporter=spec', '--test-timeout=900000'];
+const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
 
 const LONG = process.env['LONG'] === '1';
 /** Picks the smallest size that still finds bugs, or the full size before a release. */

@@ -1,5 +1,6 @@
 import { spawn } from 'node:child_process';
 import { packageRoot } from '../package-root.js';
+import { lacksRequiredTool } from '../required-tools.js';
 
 /** One part of a campaign: a program of its own. */
 export interface Part {
@@ -38,7 +39,7 @@ export async function runCampaign(parts: readonly Part[], write: (text: string) 
   }
   write(`\n${lines.join('\n')}\n`);
   // CI parses this line, so it must contain nothing else.
-  write(`${counts.passed} passed, ${counts.failed} failed\n`);
+  write(`${counts.passed} passed, ${counts.failed} failed, ${counts.skipped} skipped\n`);
   return counts.failed === 0;
 }
 
@@ -54,8 +55,10 @@ function runPart(part: Part, write: (text: string) => void): Promise<Outcome> {
     child.once('error', (error) => resolve({ kind: 'failed', why: error.message }));
     child.once('close', (code, signal) => {
       if (code === 0) resolve({ kind: 'passed' });
-      else if (code === CANNOT_RUN) resolve({ kind: 'skipped', why: tail.trimEnd().split('\n').at(-1) ?? '' });
-      else resolve({ kind: 'failed', why: signal === null ? `exit code ${code}` : `ended by ${signal}` });
+      else if (code === CANNOT_RUN) {
+        const why = tail.trimEnd().split('\n').at(-1) ?? '';
+        resolve({ kind: lacksRequiredTool(why) ? 'failed' : 'skipped', why });
+      } else resolve({ kind: 'failed', why: signal === null ? `exit code ${code}` : `ended by ${signal}` });
     });
   });
 }

@@ -22,8 +22,8 @@ export class PrivateEngine {
 
   /** Why this machine cannot run one, or null. */
   static missing(): string | null {
-    if (process.getuid?.() !== 0) return 'a container engine needs root';
-    if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0) return 'no namespaces can be made here';
+    if (process.getuid?.() !== 0) return 'a Docker engine needs root';
+    if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0) return 'a Docker engine needs the right to create namespaces';
     return spawnSync('dockerd', ['--version']).error === undefined ? null : "dockerd is not installed (Debian's package docker.io)";
   }
 

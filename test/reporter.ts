@@ -1,0 +1,107 @@
+/**
+ * A reporter for Node's test runner. It prints one line per file, then the failures, the skips with
+ * their reasons, and `N passed, N failed, N skipped`.
+ *
+ * tap reports each assertion as a test, so only top-level tests are counted. A test of which any
+ * part was skipped counts as skipped.
+ */
+import { relative } from 'node:path';
+import type { TestEvent } from 'node:test/reporters';
+import { inspect, stripVTControlCharacters } from 'node:util';
+import { lacksRequiredTool } from './required-tools.js';
+
+/** The most lines shown of an error, and of the stderr before it. */
+const MAX_LINES = 30;
+
+type Outcome = 'passed' | 'failed' | 'skipped';
+
+interface TestResult {
+  readonly file: string;
+  readonly outcome: Outcome;
+  readonly durationMs: number;
+}
+
+const indent = (text: string): string => text.trimEnd().replaceAll(/^/gm, '    ');
+
+const count = (results: readonly TestResult[], outcome: Outcome): number => results.filter((result) => result.outcome === outcome).length;
+
+function formatError(error: unknown): string {
+  const cause = error instanceof Error && error.cause !== undefined ? error.cause : error;
+  const text = typeof cause === 'string' ? cause : stripVTControlCharacters(inspect(cause));
+  const lines = text.split('\n');
+  const omitted = lines.length - MAX_LINES;
+  return omitted > 0 ? [...lines.slice(0, MAX_LINES), `... ${omitted} more lines`].join('\n') : text;
+}
+
+function formatFile(results: readonly TestResult[]): string {
+  if (results[0] === undefined) return '';
+  const status = count(results, 'failed') > 0 ? 'FAIL' : count(results, 'skipped') > 0 ? 'skip' : 'ok';
+  const source = results[0].file.replace(/^dist\/(.*)\.js$/, '$1.ts');
+  const seconds = results.reduce((sum, { durationMs }) => sum + durationMs, 0) / 1000;
+  const tests = results.length === 1 ? '1 test' : `${results.length} tests`;
+  return `${status.padEnd(4)}  ${source} (${tests}, ${seconds.toFixed(1)} s)\n`;
+}
+
+export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string, void> {
+  const results: TestResult[] = [];
+  const failures: string[] = [];
+  const skips: string[] = [];
+  const stderr = new Map<string, string>();
+  const failedFiles = new Set<string>();
+  /** The titles of the current test and of those around it, outermost first. */
+  const titles: string[] = [];
+  let fileResults: TestResult[] = [];
+  let outcome: Outcome = 'passed';
+
+  for await (const { type, data } of events) {
+    if (type === 'test:start') titles.push(data.name);
+    if (type === 'test:stderr') {
+      const file = relative('.', data.file);
+      const lines = `${stderr.get(file) ?? ''}${data.message}`.split('\n');
+      stderr.set(file, lines.slice(-MAX_LINES - 1).join('\n'));
+    }
+    if (type !== 'test:pass' && type !== 'test:fail') continue;
+
+    const file = relative('.', data.file ?? '');
+    titles.pop();
+    const title = [...titles, data.name].join(' > ');
+    const describe = (text: string): string => `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
+    if (type === 'test:fail' && data.todo === undefined) {
+      const { error } = data.details;
+      const isRepeat = outcome === 'failed' && (error as { failureType?: string }).failureType === 'subtestsFailed';
+      if (!isRepeat) failures.push(describe(formatError(error)));
+      outcome = 'failed';
+    } else if (data.skip !== undefined) {
+      const reason = typeof data.skip === 'string' ? data.skip : 'no reason given';
+      if (lacksRequiredTool(reason)) {
+        failures.push(describe(`skipped, but REQUIRED_TOOLS demands it: ${reason}`));
+        outcome = 'failed';
+      } else {
+        skips.push(`  ${title}: ${reason}\n`);
+        if (outcome === 'passed') outcome = 'skipped';
+      }
+    }
+    // Not data.nesting: tap reports a skipped top-level test one level too deep.
+    if (titles.length > 0) continue;
+
+    if (fileResults[0]?.file !== file) {
+      yield formatFile(fileResults);
+      fileResults = [];
+    }
+    const result = { file, outcome, durationMs: data.details.duration_ms };
+    results.push(result);
+    fileResults.push(result);
+    if (outcome === 'failed') failedFiles.add(file);
+    outcome = 'passed';
+  }
+  yield formatFile(fileResults);
+
+  if (failures.length > 0) {
+    process.exitCode = 1;
+    yield `\nFAILED:\n${failures.join('')}`;
+  }
+  for (const [file, text] of stderr) if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
+  if (skips.length > 0) yield `\nSKIPPED, and so not tested here:\n${skips.join('')}`;
+  const totals = (['passed', 'failed', 'skipped'] as const).map((each) => `${count(results, each)} ${each}`);
+  yield `\n${totals.join(', ')}\n`;
+}

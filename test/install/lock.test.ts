@@ -9,7 +9,6 @@ const { intersects } = createRequire(import.meta.url)('semver') as { intersects(
 
 interface Locked {
   readonly dev?: boolean;
-  readonly inBundle?: boolean;
   readonly resolved?: string;
   readonly engines?: { readonly node?: string };
 }
@@ -17,19 +16,12 @@ const read = (file: string): unknown => JSON.parse(readFileSync(join(packageRoot
 const { packages } = read('package-lock.json') as { packages: Record<string, Locked> };
 const shipped = Object.entries(packages).filter(([path, { dev }]) => path !== '' && dev !== true);
 
-t.test('every bundled package accepts each supported Node.js release: otherwise npm warns, or refuses with --engine-strict', async (t) => {
+t.test('every locked dependency accepts each supported Node.js release', async (t) => {
   t.ok(shipped.length > 30, `${shipped.length} packages`);
   for (const release of NODES) {
     const refusing = shipped.filter(([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`));
     t.same(refusing, [], `Node.js ${release}`);
   }
-});
-
-t.test('dependencies are bundled, so the tested versions are installed and no install script is needed', async (t) => {
-  t.same(
-    shipped.filter(([, { inBundle }]) => inBundle !== true),
-    [],
-  );
 });
 
 t.test('the lockfile names no registry, so it works with any', async (t) => {

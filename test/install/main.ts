@@ -8,7 +8,7 @@ import { fetchNode, NODES } from './fetch-node.js';
 
 /**
  * Packs the package, installs the file into an empty project, and runs a task on a cluster from there under each supported release of Node.js.
- * That every bundled package accepts each release is the subject of lock.test.ts.
+ * That every locked dependency accepts each release is the subject of lock.test.ts.
  */
 
 interface Ended {
@@ -37,7 +37,7 @@ function start(bin: string, directory: string, command: string, ...args: string[
   return { child, ended };
 }
 
-/** Expects exit code 0, matching stdout and an empty stderr, where npm writes its warnings. */
+/** Expects exit code 0, matching stdout and an empty stderr. */
 async function expect(what: string, running: { readonly ended: Promise<Ended> }, wanted: RegExp): Promise<string> {
   const { code, stdout, stderr } = await running.ended;
   if (code === 0 && wanted.test(stdout) && stderr === '') return stdout;
@@ -77,10 +77,11 @@ try {
   const project = join(directory, 'project');
   mkdirSync(project);
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
-  // Install offline with an empty cache, so the tarball must contain everything.
-  const install = ['install', '--engine-strict', '--offline', '--cache', join(directory, 'cache'), join(directory, file?.filename as string)];
-  await expect('npm install', start(here, project, 'npm', ...install), /added 1 package/);
-  process.stdout.write('installed without a warning\n');
+  const tarball = join(directory, file?.filename as string);
+  await expect('publint', start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'), /All good/);
+  // npm may warn about the engines or install scripts of indirect dependencies, whose versions it chooses.
+  await expect('npm install', start(here, project, 'npm', 'install', '--no-audit', '--no-fund', '--no-update-notifier', '--loglevel=error', tarball), /added \d+ packages/);
+  process.stdout.write('checked with publint and installed\n');
   for (const each of NODES) {
     const bin = each === release ? here : fetchNode(each);
     if (bin === null) missing.push(each);

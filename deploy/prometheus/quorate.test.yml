@@ -146,11 +146,11 @@ tests:
   - name: a manager is too busy
     interval: 30s
     input_series:
-      - { series: 'quorate_event_loop_delay_seconds{cluster="c", component="manager", name="m1", quantile="0.99"}', values: '0.001x9 0.4x40 0.001x40' }
+      - { series: 'nodejs_eventloop_lag_p99_seconds{cluster="c", component="manager", name="m1"}', values: '0.001x9 0.4x40 0.001x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateEventLoopSlow", alertstate="firing", severity="warning", cluster="c", component="manager", name="m1", quantile="0.99"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateEventLoopSlow", alertstate="firing", severity="warning", cluster="c", component="manager", name="m1"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 27m
         exp_samples: []

@@ -26,7 +26,7 @@ import type { Health } from './api/http/operations.js';
 import { Questions } from './api/lines/questions.js';
 import { lineSource } from './api/lines/relay.js';
 import { acceptLines } from './api/lines/websocket.js';
-import { createMetrics, timedStorage, WRITE_BOUNDS_S } from './metrics.js';
+import { createMetrics, createWriteHistogram, timedStorage } from './metrics.js';
 import { DiskWatch } from './disk-watch.js';
 import { findMoved } from './founding/finder.js';
 import { commitInitialAccess } from './founding/initial-access.js';
@@ -37,7 +37,6 @@ import type { FinalCode } from './peers/handshake.js';
 import { removalReason } from './peers/check-peer.js';
 import { createTcpTransport } from './peers/peers.js';
 import { Replica } from './replica/replica.js';
-import { PlainHistogram } from '../metrics/counts.js';
 import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
 
@@ -126,7 +125,7 @@ export async function startManager(
       bootstrap: first?.bootstrap ?? laterStart(config.serverId, book.book),
       randomIncarnation: () => v4({ random: uuidBytes(random) }),
     });
-    const writeSeconds = new PlainHistogram(WRITE_BOUNDS_S);
+    const writeSeconds = createWriteHistogram();
     const storage: Storage = timedStorage(opened, clock, writeSeconds);
     // Once the replica runs, it closes the storage and the transport.
     let running = false;
@@ -199,7 +198,6 @@ export async function startManager(
     const backups = config.backups === undefined ? null : scheduleBackups({ replica, clock, version, logger }, config.backups);
     closers.push(() => backups?.stop());
     const metrics = createMetrics({ replica, transport, backups, http: () => http?.stats ?? null, writeSeconds, disk, version, clock });
-    closers.push(() => metrics.close());
     const questions = new Questions(clock);
     const handlers = createHandlers({ replica, config, call, questions, clock, random, logger, version, over: retire, ring });
     const guard = new HttpGuard(directory, config.allowHosts);
@@ -217,6 +215,7 @@ export async function startManager(
       version,
       dateMs: () => replica.dateMs(),
     });
+    metrics.register(server.stats.seconds);
     http = server;
     const lines = new LineServer({
       handlers,

@@ -1,10 +1,10 @@
 import { X509Certificate } from 'node:crypto';
 import { statfs } from 'node:fs/promises';
+import type { Histogram } from 'prom-client';
 import type { Storage } from '../../storage/storage.js';
 import type { Clock } from '../clock.js';
 import { longestWaitSinceMs } from '../cluster/state/walk.js';
-import type { PlainHistogram } from '../metrics/counts.js';
-import { MetricsPage, type Sample } from '../metrics/page.js';
+import { createHistogram, MetricsPage, type Sample } from '../metrics/page.js';
 import type { HttpStats } from './api/http/server.js';
 import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
@@ -12,7 +12,7 @@ import type { TcpTransport } from './peers/peers.js';
 import type { Replica } from './replica/replica.js';
 
 /** The storage with its synced writes timed. */
-export function timedStorage(storage: Storage, clock: Clock, seconds: PlainHistogram): Storage {
+export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
   return {
     recovered: storage.recovered,
     write(batch) {
@@ -28,13 +28,14 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: PlainHisto
   };
 }
 
-export const WRITE_BOUNDS_S = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10];
+export const createWriteHistogram = (): Histogram =>
+  createHistogram('storage_write_seconds', 'Synced writes to the data directory', [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]);
 
 export interface MetricsSources {
   readonly replica: Replica;
   readonly transport: TcpTransport;
   readonly http: () => HttpStats | null;
-  readonly writeSeconds: PlainHistogram;
+  readonly writeSeconds: Histogram;
   /** Null if this manager makes no backups by itself. */
   readonly backups: BackupSchedule | null;
   readonly disk: DiskWatch;
@@ -45,13 +46,13 @@ export interface MetricsSources {
 /** The page /metrics. PERF: hot paths only increment plain numbers, which are read here at each scrape. */
 export function createMetrics(sources: MetricsSources): MetricsPage {
   const { replica, transport, http, writeSeconds, disk, backups, version, clock } = sources;
-  const page = new MetricsPage(version, clock.wallMs());
-  const { counter, gauge, histogram } = page;
+  const page = new MetricsPage(version);
+  const { counter, gauge, register } = page;
   const each = (label: string, values: { readonly [name: string]: number }): Sample[] =>
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
   // A witness holds no state. No sample is right there; zero would be wrong.
-  gauge('tasks', 'Tasks by state; finished ones as long as they are kept; none on a witness', () =>
+  gauge('tasks', 'Tasks by state; finished ones as long as they are kept; none on a witness', ['state'], () =>
     replica.isWitness ? [] : each('state', replica.state.counts as unknown as { [state: string]: number }),
   );
   gauge('tasks_longest_wait_seconds', 'The longest time that a task which could run has waited; none on a witness', () => {
@@ -59,7 +60,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
     return since === null ? 0 : Math.max(0, clock.wallMs() - since) / 1000;
   });
-  gauge('nodes', 'Nodes by state; none on a witness', () => {
+  gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
     if (replica.isWitness) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
@@ -79,7 +80,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge('raft_applied_index', 'The last index applied to the state', () => replica.stats.appliedIndex);
   gauge('raft_repairing', '1 while this manager does not vote, because its disk may have lost acknowledged entries', () => (replica.repair === null ? 0 : 1));
   counter('raft_leaderships_total', 'Times this manager became leader', () => replica.stats.leaderships);
-  counter('raft_transfers_total', 'Times this manager handed leadership over, or tried to', () => [
+  counter('raft_transfers_total', 'Times this manager handed leadership over, or tried to', ['outcome'], () => [
     [{ outcome: 'done' }, replica.stats.transfersDone],
     [{ outcome: 'failed' }, replica.stats.transfers - replica.stats.transfersDone],
   ]);
@@ -98,17 +99,17 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
 
   // Work of leaders. Each manager counts its own, so queries must sum over all managers.
   const { led } = replica;
-  counter('tasks_finished_total', 'Tasks that finished while this manager led, by outcome and handler', () =>
+  counter('tasks_finished_total', 'Tasks that finished while this manager led, by outcome and handler', ['handler', 'outcome'], () =>
     [...led.ends.byHandler].flatMap(([handler, ends]) => Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count])),
   );
-  histogram('task_wait_seconds', 'Time from when a task could run until it was assigned to a node, for each attempt', () => [[{}, led.waitSeconds]]);
-  histogram('task_run_seconds', 'How long attempts ran that finished their task', () => [[{}, led.runSeconds]]);
+  register(led.waitSeconds);
+  register(led.runSeconds);
   counter('nodes_lost_total', 'Nodes that this manager declared lost', () => led.nodesLost);
-  gauge('raft_lag_seconds', 'How old the newest log entry is that each other manager has; on the leader only', () =>
+  gauge('raft_lag_seconds', 'How old the newest log entry is that each other manager has; on the leader only', ['manager'], () =>
     [...replica.membership.lag.read(clock.nowMs())].map(([id, ms]): Sample => [{ manager: replica.members.entry(id)?.name ?? String(id) }, ms / 1000]),
   );
 
-  counter('backups_total', 'Backups that this manager made by itself, while it led', () =>
+  counter('backups_total', 'Backups that this manager made by itself, while it led', ['outcome'], () =>
     each('outcome', { made: backups?.stats.made ?? 0, failed: backups?.stats.failed ?? 0 }),
   );
   gauge('backup_interval_seconds', 'The configured interval between backups; 0 if there is none', () => (backups?.everyMs ?? 0) / 1000);
@@ -118,7 +119,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     () => (backups?.stats.newestMs ?? 0) / 1000,
   );
 
-  histogram('storage_write_seconds', 'Synced writes to the data directory', () => [[{}, writeSeconds]]);
+  register(writeSeconds);
   counter('storage_write_bytes_total', 'Bytes of log entries written', () => replica.stats.storage.entryBytes);
   counter('storage_entries_total', 'Log entries written', () => replica.stats.storage.entries);
   gauge('storage_free_bytes', 'Free space where the data directory is', async () => {
@@ -136,17 +137,19 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     const { clockOffsetMs } = replica;
     return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
   });
-  gauge('certificate_end_seconds', 'When the certificates of this manager expire, in seconds since 1970; none without TLS', () =>
+  gauge('certificate_end_seconds', 'When the certificates of this manager expire, in seconds since 1970; none without TLS', ['use'], () =>
     Object.entries(http()?.certificates ?? {}).map(([use, pem]): Sample => [{ use }, Date.parse(new X509Certificate(pem).validTo) / 1000]),
   );
 
   gauge('peers_linked', 'Other managers that this one is connected to', () => transport.peersLinked);
-  counter('peer_messages_total', 'Messages on the peer port', () =>
+  counter('peer_messages_total', 'Messages on the peer port', ['direction'], () =>
     each('direction', { sent: transport.stats.messagesSent, received: transport.stats.messagesReceived, dropped: transport.stats.messagesDropped }),
   );
   counter('peer_links_total', 'Connections that this manager made to other managers', () => transport.stats.linksMade);
-  counter('peer_rejected_total', 'Connections on the peer port that were refused or cut off, by reason', () => each('reason', transport.stats.rejected));
-  counter('snapshots_total', 'Snapshots streamed between managers', () =>
+  counter('peer_rejected_total', 'Connections on the peer port that were refused or cut off, by reason', ['reason'], () =>
+    each('reason', transport.stats.rejected),
+  );
+  counter('snapshots_total', 'Snapshots streamed between managers', ['outcome'], () =>
     each('outcome', {
       sent: transport.stats.snapshotsSent,
       received: transport.stats.snapshotsReceived,
@@ -155,7 +158,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     }),
   );
 
-  counter('http_requests_total', 'Answers by route and class', () =>
+  counter('http_requests_total', 'Answers by route and class', ['route', 'class'], () =>
     Object.entries(http()?.answers ?? {}).flatMap(([route, { ok, refused, failed }]): Sample[] =>
       // Most routes are never called on most managers.
       ok + refused + failed === 0
@@ -166,9 +169,6 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
             [{ route, class: '5xx' }, failed],
           ],
     ),
-  );
-  histogram('http_request_seconds', 'Time to the answer by route, long polls included, streams not', () =>
-    [...(http()?.seconds ?? [])].map(([route, seconds]) => [{ route }, seconds]),
   );
   gauge('http_watchers', 'Streams of assignments that are open', () => http()?.watchers ?? 0);
   gauge('http_event_readers', 'Streams of events that are open', () => http()?.readers ?? 0);

@@ -1,43 +1,36 @@
-import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks';
-import { type Metric, Registry } from 'prom-client';
-import type { PlainHistogram } from './counts.js';
+import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client';
 
-type Labels = { readonly [name: string]: string };
-export type Sample = readonly [Labels, number];
-type Value = number | readonly Sample[];
-type Read = () => Value | Promise<Value>;
+export type Sample = readonly [labels: { readonly [name: string]: string }, value: number];
+/** Reads a metric without or with labels. An empty list exports no sample. */
+type Source = [read: () => number | [] | Promise<number>] | [labelNames: readonly string[], read: () => readonly Sample[]];
 
-const LOOP_RESOLUTION_MS = 20;
+/** The buckets for how long a task waits or runs, in seconds. */
+export const TASK_BUCKETS = [0.01, 0.1, 0.5, 2, 10, 60, 300, 1800, 7200, 43_200];
 
-/** The text of /metrics. It reads plain numbers at each scrape, so that counting is cheap on hot paths. */
+/** Creates the histogram `quorate_NAME`. It is exported once it is registered with a page. */
+export function createHistogram(name: string, help: string, buckets: number[], labelNames: readonly string[] = []): Histogram {
+  return new Histogram({ name: `quorate_${name}`, help, buckets, labelNames, registers: [] });
+}
+
+/** The standard `process_*` and `nodejs_*` metrics. Their monitors cannot be stopped, so all pages of a process share them. */
+let processRegistry: Registry | null = null;
+
+function createProcessRegistry(): Registry {
+  const register = new Registry();
+  collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 20 });
+  // Gauges that are named like counters, which promtool rejects. Each is the sum of the gauge without `_total`.
+  for (const kind of ['handles', 'requests', 'resources']) register.removeSingleMetric(`nodejs_active_${kind}_total`);
+  return register;
+}
+
+/** The metrics of one manager or worker, apart from the global registry of an application. Counters and gauges are read at each scrape. */
 export class MetricsPage {
-  readonly #registry = new Registry();
-  readonly #loop: IntervalHistogram = monitorEventLoopDelay({ resolution: LOOP_RESOLUTION_MS });
+  readonly #registry: Registry;
 
-  /** Adds the metrics that every process has. `startedWallMs` is in milliseconds since 1970. */
-  constructor(version: string, startedWallMs: number) {
-    this.#loop.enable();
-    this.gauge('build_info', 'Always 1, with the version as a label', () => [[{ version }, 1]]);
-    const late = { sum: 0, count: 0 };
-    this.#summary('event_loop_delay_seconds', 'Delay of timers: quantiles since the last scrape, sum and count since the start', () => {
-      const lateS = (nanos: number): number => Math.max(0, (Number.isFinite(nanos) ? nanos / 1e6 : 0) - LOOP_RESOLUTION_MS) / 1000;
-      late.sum += lateS(this.#loop.mean) * this.#loop.count;
-      late.count += this.#loop.count;
-      const quantiles: Sample[] = [
-        [{ quantile: '0.5' }, lateS(this.#loop.percentile(50))],
-        [{ quantile: '0.99' }, lateS(this.#loop.percentile(99))],
-        [{ quantile: '1' }, lateS(this.#loop.max)],
-      ];
-      this.#loop.reset();
-      return { quantiles, ...late };
-    });
-    this.gauge('process_resident_memory_bytes', 'Resident memory', () => process.memoryUsage.rss());
-    this.gauge('process_heap_used_bytes', 'JavaScript heap in use', () => process.memoryUsage().heapUsed);
-    this.counter('process_cpu_seconds_total', 'CPU time, user and system', () => {
-      const { user, system } = process.cpuUsage();
-      return (user + system) / 1e6;
-    });
-    this.gauge('process_start_time_seconds', 'Start time of the process, in seconds since 1970', () => startedWallMs / 1000);
+  constructor(version: string) {
+    processRegistry ??= createProcessRegistry();
+    this.#registry = Registry.merge([processRegistry]);
+    this.gauge('build_info', 'Always 1, with the version as a label', ['version'], () => [[{ version }, 1]]);
   }
 
   get contentType(): string {
@@ -48,66 +41,20 @@ export class MetricsPage {
     return this.#registry.metrics();
   }
 
-  close(): void {
-    this.#loop.disable();
+  readonly counter = (name: string, help: string, ...source: Source): Counter => new Counter(this.#configure(name, help, source));
+  readonly gauge = (name: string, help: string, ...source: Source): Gauge => new Gauge(this.#configure(name, help, source));
+  readonly register = (histogram: Histogram): void => this.#registry.registerMetric(histogram);
+
+  #configure(name: string, help: string, source: Source) {
+    const [labelNames, read] = source.length === 1 ? [[], source[0]] : source;
+    async function collect(this: Counter | Gauge): Promise<void> {
+      const value = await read();
+      this.reset();
+      // Without labels, reset() leaves a sample of 0.
+      this.remove({});
+      if (typeof value === 'number') this.inc(value);
+      else for (const [labels, each] of value) this.inc(labels, each);
+    }
+    return { name: `quorate_${name}`, help, labelNames, registers: [this.#registry], collect };
   }
-
-  readonly #add = (type: 'counter' | 'gauge', name: string, help: string, read: Read): void => {
-    const metric = {
-      name: `quorate_${name}`,
-      help,
-      type,
-      aggregator: 'sum',
-      get: async () => {
-        const value = await read();
-        const values = typeof value === 'number' ? [{ labels: {}, value }] : value.map(([labels, each]) => ({ labels, value: each }));
-        return { name: `quorate_${name}`, help, type, aggregator: 'sum', values };
-      },
-    };
-    this.#registry.registerMetric(metric as unknown as Metric);
-  };
-  readonly counter = (name: string, help: string, read: Read): void => this.#add('counter', name, help, read);
-  readonly gauge = (name: string, help: string, read: Read): void => this.#add('gauge', name, help, read);
-  readonly histogram = (name: string, help: string, read: () => Iterable<readonly [Labels, PlainHistogram]>): void => {
-    const full = `quorate_${name}`;
-    const get = async (): Promise<unknown> => ({
-      name: full,
-      help,
-      type: 'histogram',
-      aggregator: 'sum',
-      values: [...read()].flatMap((one) => series(full, ...one)),
-    });
-    this.#registry.registerMetric({ name: full, help, type: 'histogram', aggregator: 'sum', get } as unknown as Metric);
-  };
-  readonly #summary = (
-    name: string,
-    help: string,
-    read: () => { readonly quantiles: readonly Sample[]; readonly sum: number; readonly count: number },
-  ): void => {
-    const full = `quorate_${name}`;
-    const get = async (): Promise<unknown> => {
-      const { quantiles, sum, count } = read();
-      const values = [
-        ...quantiles.map(([labels, value]) => ({ labels, value })),
-        { labels: {}, value: sum, metricName: `${full}_sum` },
-        { labels: {}, value: count, metricName: `${full}_count` },
-      ];
-      return { name: full, help, type: 'summary', aggregator: 'sum', values };
-    };
-    this.#registry.registerMetric({ name: full, help, type: 'summary', aggregator: 'sum', get } as unknown as Metric);
-  };
-}
-
-function series(name: string, labels: Labels, { bounds, counts, sum, count }: PlainHistogram): object[] {
-  let below = 0;
-  const buckets = bounds.map((bound, at) => {
-    below += counts[at] as number;
-    return { labels: { ...labels, le: bound }, value: below, metricName: `${name}_bucket` };
-  });
-  return [
-    ...buckets,
-    { labels: { ...labels, le: '+Inf' }, value: count, metricName: `${name}_bucket` },
-    { labels, value: sum, metricName: `${name}_sum` },
-    { labels, value: count, metricName: `${name}_count` },
-  ];
 }

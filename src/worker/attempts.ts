@@ -1,8 +1,9 @@
+import type { Histogram } from 'prom-client';
 import { pause } from '../client/retry.js';
 import type { Clock, Timer } from '../clock.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import type { Logger } from '../logger.js';
-import { EndCounts, PlainHistogram, RUN_BOUNDS_S } from '../metrics/counts.js';
+import { EndCounts } from '../metrics/counts.js';
 import type { Assignment } from '../protocol/worker-schemas.js';
 import {
   type AttemptEnding,
@@ -78,7 +79,8 @@ export interface AttemptsOptions {
 export class Attempts {
   readonly stats: AttemptStats = { started: 0, succeeded: 0, failed: 0, timedOut: 0, cancelled: 0, returned: 0, superseded: 0 };
   readonly ends = new EndCounts({ succeeded: 0, failed: 0, timedOut: 0, cancelled: 0, returned: 0 });
-  readonly runSeconds = new PlainHistogram(RUN_BOUNDS_S);
+  /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
+  runSeconds: Histogram | null = null;
   private readonly executors: Executors;
   private readonly outbox: Outbox;
   private readonly logs: Logs;
@@ -333,7 +335,7 @@ export class Attempts {
     } else {
       this.stats[end.state]++;
       this.ends.count(end.state, assignment.run.type === 'handler' ? assignment.run.name : null);
-      this.runSeconds.observe((this.clock.nowMs() - attempt.startedMs) / 1000);
+      this.runSeconds?.observe((this.clock.nowMs() - attempt.startedMs) / 1000);
       if (end.state === 'failed' && assignment.run.type === 'handler')
         this.logger.log('warn', 'a handler failed', {
           taskId: assignment.taskId,

@@ -2,9 +2,8 @@ import { once } from 'node:events';
 import { createServer, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { hostname } from 'node:os';
-import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
-import { MetricsPage, type Sample } from '../metrics/page.js';
+import { createHistogram, MetricsPage, type Sample, TASK_BUCKETS } from '../metrics/page.js';
 import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../package.js';
 import type { Attempts } from './attempts.js';
@@ -17,7 +16,6 @@ export interface MetricsOptions {
   readonly attempts: Attempts;
   readonly logs: Logs;
   readonly session: Session;
-  readonly clock: Clock;
 }
 
 export interface MetricsServer {
@@ -50,7 +48,6 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
   } catch (error) {
-    page.close();
     throw new Error(`metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`, { cause: error });
   }
   const { port } = server.address() as AddressInfo;
@@ -59,7 +56,6 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
     port,
     reachedAt: `${host.includes(':') ? `[${host}]` : host}:${port}`,
     close: async () => {
-      page.close();
       const closed = once(server, 'close');
       server.close();
       server.closeAllConnections();
@@ -68,16 +64,17 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
   };
 }
 
-function pageOf({ attempts, logs, session, slots, clock }: MetricsOptions): MetricsPage {
-  const page = new MetricsPage(packageVersion(), clock.wallMs());
-  const { counter, gauge, histogram } = page;
+function pageOf({ attempts, logs, session, slots }: MetricsOptions): MetricsPage {
+  const page = new MetricsPage(packageVersion());
+  const { counter, gauge } = page;
   gauge('worker_registered', '1 while this worker is registered with a leader', () => (session.isRegistered ? 1 : 0));
   gauge('worker_slots', 'Tasks that this worker offers to run at once', () => slots);
   gauge('worker_running', 'Attempts that run here', () => attempts.size);
-  counter('worker_attempts_total', 'Attempts that ended here, by outcome and handler', () =>
+  counter('worker_attempts_total', 'Attempts that ended here, by outcome and handler', ['handler', 'outcome'], () =>
     [...attempts.ends.byHandler].flatMap(([handler, ends]) => Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count])),
   );
-  histogram('worker_run_seconds', 'How long attempts ran here', () => [[{}, attempts.runSeconds]]);
+  attempts.runSeconds = createHistogram('worker_run_seconds', 'How long attempts ran here', TASK_BUCKETS);
+  page.register(attempts.runSeconds);
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter('worker_registrations_total', 'Times this worker registered, which it does anew with each leader', () => session.stats.registrations);
   counter('worker_reports_total', 'Reports that a leader answered', () => session.stats.reports);

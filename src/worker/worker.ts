@@ -237,10 +237,10 @@ export class Worker {
 
   /** Returns false if the worker cannot listen there, and has to end. */
   private async listen(listen: Endpoint): Promise<boolean> {
-    const { attempts, logs, session, clock, slots } = this;
+    const { attempts, logs, session, slots } = this;
     try {
       const { serveMetrics } = await import('./metrics.js');
-      this.metrics = await serveMetrics({ listen, attempts, logs, session, clock, slots });
+      this.metrics = await serveMetrics({ listen, attempts, logs, session, slots });
       return true;
     } catch (error) {
       this.fatal(error as Error);

@@ -80,10 +80,10 @@ export async function runHostile(count: number, seed: number, log: (line: string
     await round('frames', 1, knock);
     const grownMiB = (await heapMiB(address, pid)) - before;
     const untilMs = performance.now() + LEAVING_MS;
-    let left = await gauge(address, 'http_connections');
+    let left = await gauge(address, 'quorate_http_connections');
     while (left > CONNECTIONS_LEFT_MAX && performance.now() < untilMs) {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-      left = await gauge(address, 'http_connections');
+      left = await gauge(address, 'quorate_http_connections');
     }
     if (left > CONNECTIONS_LEFT_MAX) faults.push(`${left} connections are still open after all clients have left`);
     await cluster.client.submit({ id: 'still-there', run: { type: 'handler', name: 'noop' } });
@@ -102,7 +102,7 @@ interface Card {
 
 async function gauge(address: string, name: string): Promise<number> {
   const text = await (await fetch(`${address}/metrics`)).text();
-  return Number(new RegExp(`^quorate_${name} (\\S+)$`, 'm').exec(text)?.[1]);
+  return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1]);
 }
 
 /** The heap size after garbage collection. Takes the minimum of several samples, because sampling creates garbage. */
@@ -110,7 +110,7 @@ async function heapMiB(address: string, pid: number): Promise<number> {
   let least = Number.POSITIVE_INFINITY;
   for (let look = 0; look < LOOKS; look += 1) {
     process.kill(pid, 'SIGUSR2');
-    least = Math.min(least, (await gauge(address, 'process_heap_used_bytes')) / 2 ** 20);
+    least = Math.min(least, (await gauge(address, 'nodejs_heap_size_used_bytes')) / 2 ** 20);
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
   return least;

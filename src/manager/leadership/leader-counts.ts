@@ -1,4 +1,5 @@
-import { EndCounts, PlainHistogram, RUN_BOUNDS_S } from '../../metrics/counts.js';
+import { EndCounts } from '../../metrics/counts.js';
+import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 
 /**
  * Counts over all leaderships of this process. A finished task is counted by the manager that led when that was committed, so the sum over all managers is right,
@@ -6,8 +7,12 @@ import { EndCounts, PlainHistogram, RUN_BOUNDS_S } from '../../metrics/counts.js
  */
 export class LeaderCounts {
   readonly ends = new EndCounts({ succeeded: 0, failed: 0, cancelled: 0 });
-  readonly waitSeconds = new PlainHistogram(RUN_BOUNDS_S);
-  readonly runSeconds = new PlainHistogram(RUN_BOUNDS_S);
+  readonly waitSeconds = createHistogram(
+    'task_wait_seconds',
+    'Time from when a task could run until it was assigned to a node, for each attempt',
+    TASK_BUCKETS,
+  );
+  readonly runSeconds = createHistogram('task_run_seconds', 'How long attempts ran that finished their task', TASK_BUCKETS);
   nodesLost = 0;
 
   assigned(waitedMs: number): void {

@@ -1,3 +1,4 @@
+import type { Histogram } from 'prom-client';
 /** The metrics of a leader. Uses virtual time. */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
@@ -5,6 +6,9 @@ import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { ReplicationLag } from '../../../src/manager/replica/lag.js';
 import { VirtualCluster, succeeded } from './logic-kit.js';
+
+const read = async (histogram: Histogram, part: 'sum' | 'count'): Promise<number> =>
+  (await histogram.get()).values.find(({ metricName }) => metricName?.endsWith(part))?.value ?? 0;
 
 t.test('a finished task is counted by the leader only, not by managers that replicate or catch up', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
@@ -30,10 +34,11 @@ t.test('a finished task is counted by the leader only, not by managers that repl
   const others = sim.managers.filter((manager) => manager !== leader);
   await sim.until(() => others.every(({ replica }) => replica.state.counts.succeeded === 1), 'the others know it too');
   t.same([...leader.replica.led.ends.byHandler.values()], [{ succeeded: 1, failed: 0, cancelled: 0 }]);
-  t.ok(leader.replica.led.runSeconds.sum >= 5, `it ran for ${leader.replica.led.runSeconds.sum} s`);
+  t.ok((await read(leader.replica.led.runSeconds, 'sum')) >= 5, 'the run time');
   for (const { replica } of others) t.equal(replica.led.ends.byHandler.size, 0);
-  await sim.until(() => leader.replica.led.waitSeconds.count === 2, 'the next one is given to the node');
-  t.ok(leader.replica.led.waitSeconds.sum >= 2, `both waited ${leader.replica.led.waitSeconds.sum} s`);
+  await sim.until(() => leader.replica.state.counts.pending === 0, 'the next one is given to the node');
+  t.equal(await read(leader.replica.led.waitSeconds, 'count'), 2);
+  t.ok((await read(leader.replica.led.waitSeconds, 'sum')) >= 2, 'the wait time of both');
   t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
   const lags = () => sim.managers.map(({ replica, process }) => [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms));

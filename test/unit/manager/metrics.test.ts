@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { PlainHistogram } from '../../../src/metrics/counts.js';
+import { MetricsPage } from '../../../src/metrics/page.js';
 import { packageRoot } from '../../package-root.js';
 import { DEPLOY, faultsOf, missingIn, promtool, RULES } from '../metrics/rules.js';
 import { tasks, Trio } from './trio.js';
@@ -21,7 +21,8 @@ t.test('/metrics is valid for Prometheus: unique families, base units and bounde
   t.match(text, /^quorate_raft_is_leader 1$/m);
   t.match(text, /^quorate_http_requests_total\{route="submitTasks",class="2xx"\} 1$/m);
   t.match(text, /^quorate_storage_write_seconds_count [1-9]/m);
-  t.match(text, /^quorate_event_loop_delay_seconds_count \d+$/m);
+  for (const name of ['process_cpu_seconds_total', 'process_resident_memory_bytes', 'nodejs_heap_size_used_bytes', 'nodejs_eventloop_lag_p99_seconds'])
+    t.match(text, new RegExp(`^${name} \\d`, 'm'));
 
   const offset = Number(/^quorate_clock_offset_seconds (\S+)$/m.exec(text)?.[1]);
   t.ok(Math.abs(offset) < 60, `a single manager's clock is the cluster's: the offset is ${offset} s`);
@@ -60,8 +61,16 @@ t.test('our metric rules refuse what promtool refuses', async (t) => {
   ]);
 });
 
-t.test('a histogram counts each value in the first bucket that holds it', async (t) => {
-  const histogram = new PlainHistogram([1, 2, 5]);
-  for (const value of [0.5, 1, 1.5, 5, 9]) histogram.observe(value);
-  t.same([histogram.counts, histogram.sum, histogram.count], [[2, 1, 1], 17, 5]);
+t.test('each scrape exports the current values, also when scrapes overlap', async (t) => {
+  const page = new MetricsPage('1');
+  let value: number | null = -2;
+  page.counter('a_total', 'a', () => 3);
+  page.gauge('b', 'b', () => value ?? []);
+  page.gauge('c', 'c', ['kind'], () => (value === null ? [] : [[{ kind: 'x' }, value]]));
+  const scrape = async () => (await page.scrape()).match(/^quorate_(a_total|b|c)\b.*/gm);
+  for (const samples of await Promise.all([scrape(), scrape()])) t.same(samples, ['quorate_a_total 3', 'quorate_b -2', 'quorate_c{kind="x"} -2']);
+  value = 0;
+  t.same(await scrape(), ['quorate_a_total 3', 'quorate_b 0', 'quorate_c{kind="x"} 0']);
+  value = null;
+  t.same(await scrape(), ['quorate_a_total 3'], 'a missing value is not exported as 0');
 });

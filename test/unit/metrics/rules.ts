@@ -27,7 +27,7 @@ export function faultsOf(text: string): string[] {
       if (types.has(family)) faults.push(`${family}: there twice`);
       types.set(family, type[2] as string);
     } else {
-      const sample = /^([a-z_0-9]+)(?:\{([a-z_]+="[^"]*"(?:,[a-z_]+="[^"]*")*)\})? (-?[\d.e+-]+|\+Inf)$/.exec(line);
+      const sample = /^([a-z_0-9]+)(?:\{([a-z_]+="[^"]*"(?:,[a-z_]+="[^"]*")*)\})? (-?[\d.e+-]+|\+Inf|Nan)$/.exec(line);
       const [, name = '', labels = ''] = sample ?? [];
       const kind = types.get(family) as string;
       if (name !== family && name.replace(SUFFIXES[kind] ?? /$^/, '') !== family) faults.push(`${line}: no sample of ${family}`);
@@ -37,13 +37,13 @@ export function faultsOf(text: string): string[] {
     }
   }
   for (const [name, type] of types) {
-    if (!/^quorate_[a-z_]+$/.test(name)) faults.push(`${name}: no name of ours`);
+    if (!/^(quorate|process|nodejs)_[a-z_0-9]+$/.test(name)) faults.push(`${name}: no name of ours`);
     if (!helped.has(name)) faults.push(`${name}: no help`);
     if (name.endsWith('_total') !== (type === 'counter')) faults.push(`${name}: a counter, and only a counter, ends in _total`);
     if (/_(ms|millis|milliseconds|kib|mib|bucket|sum|count|gauge|counter|histogram|summary)(_|$)/.test(name))
       faults.push(`${name}: a unit that is no base unit, or a type`);
   }
-  if (samples.size >= 300) faults.push(`${samples.size} series`);
+  if (samples.size >= 400) faults.push(`${samples.size} series`);
   return faults;
 }
 
@@ -64,7 +64,7 @@ const DASHBOARD = join(DEPLOY, 'grafana/quorate.json');
 export function missingIn(text: string, ours: (name: string) => boolean): string[] {
   const spoken = [RULES, DASHBOARD, join(packageRoot(), 'docs/metrics.md'), join(packageRoot(), 'docs/runbook.md')].map((file) => readFileSync(file, 'utf8'));
   // Names with colons belong to recording rules.
-  const names = spoken.join('\n').matchAll(/(?<![:\w])quorate_[a-z_]+(?![:\w])/g);
+  const names = spoken.join('\n').matchAll(/(?<![:\w])(?:quorate|process|nodejs)_[a-z_0-9]+(?![:\w])/g);
   const there = new Set([...text.matchAll(/^# TYPE (\S+)/gm)].map(([, name]) => name));
   return [...new Set([...names].map(([name]) => name.replace(/_(bucket|sum|count)$/, '')))].filter((name) => ours(name) && !there.has(name));
 }

@@ -3,7 +3,7 @@ import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
 import { type Problem, problem } from '../../../protocol/errors.js';
 import { routes } from '../../../protocol/routes.js';
-import { PlainHistogram } from '../../../metrics/counts.js';
+import { createHistogram } from '../../../metrics/page.js';
 import { LimitedLog } from '../../shared/log-limit.js';
 import { problemOf, sendProblem } from './errors.js';
 import { textOf } from './result-text.js';
@@ -26,8 +26,9 @@ export class Replies {
   readonly counts: { readonly [route: string]: AnswerCounts } = Object.fromEntries(
     [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, refused: 0, failed: 0 }]),
   );
-  /** How long answers took, for each route that was called. Without streams. */
-  readonly seconds = new Map<string, PlainHistogram>();
+  readonly seconds = createHistogram('http_request_seconds', 'Time to the response by route, including long polls but not streams', REQUEST_BOUNDS_S, [
+    'route',
+  ]);
   readonly log: LimitedLog;
   readonly #clock: Clock;
   readonly #bodyBytesMax: number;
@@ -61,12 +62,7 @@ export class Replies {
   }
 
   #took(name: string, startedMs: number): void {
-    let seconds = this.seconds.get(name);
-    if (seconds === undefined) {
-      seconds = new PlainHistogram(REQUEST_BOUNDS_S);
-      this.seconds.set(name, seconds);
-    }
-    seconds.observe((this.#clock.nowMs() - startedMs) / 1000);
+    this.seconds.observe({ route: name }, (this.#clock.nowMs() - startedMs) / 1000);
   }
 
   fail(error: unknown, request: FastifyRequest, reply: FastifyReply): void {

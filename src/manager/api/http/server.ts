@@ -6,7 +6,7 @@ import type { Logger } from '../../../logger.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Endpoint, Limits } from '../../shared/config.js';
 import type { Gate } from '../access/gate.js';
-import type { PlainHistogram } from '../../../metrics/counts.js';
+import type { Histogram } from 'prom-client';
 import type { Handlers } from '../api.js';
 import { admitRequests } from './admission.js';
 import { answerPlain, followTls, type ServerTls, tlsOptions } from './tls.js';
@@ -44,7 +44,7 @@ export interface HttpOptions extends OperationsOptions {
 /** Numbers for metrics. */
 export interface HttpStats {
   readonly answers: { readonly [route: string]: AnswerCounts };
-  readonly seconds: ReadonlyMap<string, PlainHistogram>;
+  readonly seconds: Histogram;
   readonly watchers: number;
   /** Open streams of events. */
   readonly readers: number;

@@ -8,17 +8,17 @@ groups:
         expr: sum by (cluster, outcome) (rate(quorate_tasks_finished_total[10m]))
       - record: cluster:quorate_tasks_failed:ratio10m
         expr: sum by (cluster) (cluster:quorate_tasks_finished:rate10m{outcome="failed"}) / sum by (cluster) (cluster:quorate_tasks_finished:rate10m)
-      - record: cluster:quorate_task_wait_seconds:p95_10m
-        expr: histogram_quantile(0.95, sum by (cluster, le) (rate(quorate_task_wait_seconds_bucket[10m])))
-      - record: cluster:quorate_task_run_seconds:p95_10m
-        expr: histogram_quantile(0.95, sum by (cluster, le) (rate(quorate_task_run_seconds_bucket[10m])))
-      - record: cluster_route:quorate_http_request_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (cluster, route, le) (rate(quorate_http_request_seconds_bucket[5m])))
+      - record: cluster:quorate_task_wait_duration_seconds:p95_10m
+        expr: histogram_quantile(0.95, sum by (cluster, le) (rate(quorate_task_wait_duration_seconds_bucket[10m])))
+      - record: cluster:quorate_task_run_duration_seconds:p95_10m
+        expr: histogram_quantile(0.95, sum by (cluster, le) (rate(quorate_task_run_duration_seconds_bucket[10m])))
+      - record: cluster_route:quorate_http_request_duration_seconds:p99_5m
+        expr: histogram_quantile(0.99, sum by (cluster, route, le) (rate(quorate_http_request_duration_seconds_bucket[5m])))
       - record: cluster:quorate_http_requests_failed:ratio5m
         expr: sum by (cluster) (rate(quorate_http_requests_total{class="5xx"}[5m])) / sum by (cluster) (rate(quorate_http_requests_total[5m]))
-      - record: cluster_name:quorate_storage_write_seconds:p99_5m
-        expr: histogram_quantile(0.99, sum by (cluster, name, le) (rate(quorate_storage_write_seconds_bucket[5m])))
-      - record: cluster:quorate_clock_spread_seconds
+      - record: cluster_name:quorate_storage_write_duration_seconds:p99_5m
+        expr: histogram_quantile(0.99, sum by (cluster, name, le) (rate(quorate_storage_write_duration_seconds_bucket[5m])))
+      - record: cluster:quorate_clock_skew_seconds
         expr: max by (cluster) (quorate_clock_offset_seconds) - min by (cluster) (quorate_clock_offset_seconds)
 
   - name: quorate-managers
@@ -28,16 +28,16 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} has no leader: it takes no work, and gives none out'
+          summary: 'Cluster {{ $labels.cluster }} has no leader: it cannot accept or assign tasks'
           runbook_url: docs/runbook.md#quoratenoleader
       - alert: QuorateManagerDown
         expr: up{component="manager"} == 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} does not answer'
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
           runbook_url: docs/runbook.md#quoratemanagerdown
-      - alert: QuorateManagerBehind
+      - alert: QuorateManagerLagging
         # A manager that is down has its own alert.
         expr: >-
           max by (cluster, manager) (quorate_raft_lag_seconds) > 30
@@ -46,37 +46,37 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: 'Manager {{ $labels.manager }} of cluster {{ $labels.cluster }} is {{ humanizeDuration $value }} behind its leader'
-          runbook_url: docs/runbook.md#quoratemanagerbehind
+          runbook_url: docs/runbook.md#quoratemanagerlagging
       - alert: QuorateManagerRepairing
         expr: quorate_raft_repairing == 1
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} gives no vote: its disk was damaged, and is not repaired yet'
+          summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} cannot vote: its disk was damaged, and is not repaired yet'
           runbook_url: docs/runbook.md#quoratemanagerrepairing
       - alert: QuorateBackupOverdue
         expr: >-
-          time() - max by (cluster) (quorate_backup_newest_timestamp_seconds) > 3 * max by (cluster) (quorate_backup_interval_seconds)
+          time() - max by (cluster) (quorate_backup_last_success_timestamp_seconds) > 3 * max by (cluster) (quorate_backup_interval_seconds)
           and max by (cluster) (quorate_backup_interval_seconds) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: 'Cluster {{ $labels.cluster }} makes backups, and the newest is {{ humanizeDuration $value }} old'
           runbook_url: docs/runbook.md#quoratebackupoverdue
-      - alert: QuorateLeaderMoves
+      - alert: QuorateFrequentLeaderChanges
         expr: sum by (cluster) (increase(quorate_raft_leaderships_total[30m])) > 6
         for: 1m
         labels: { severity: warning }
         annotations:
           summary: 'The leadership of cluster {{ $labels.cluster }} moved {{ $value | printf "%.0f" }} times in half an hour'
-          runbook_url: docs/runbook.md#quorateleadermoves
-      - alert: QuorateClocksApart
-        expr: cluster:quorate_clock_spread_seconds > 1
+          runbook_url: docs/runbook.md#quoratefrequentleaderchanges
+      - alert: QuorateClockSkew
+        expr: cluster:quorate_clock_skew_seconds > 1
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'The clocks of the managers of cluster {{ $labels.cluster }} are {{ humanizeDuration $value }} apart'
-          runbook_url: docs/runbook.md#quorateclocksapart
+          runbook_url: docs/runbook.md#quorateclockskew
       - alert: QuorateDiskFull
         expr: quorate_storage_free_bytes / quorate_storage_size_bytes < 0.1
         for: 5m
@@ -85,7 +85,7 @@ groups:
           summary: 'The disk of manager {{ $labels.name }} of cluster {{ $labels.cluster }} has {{ humanizePercentage $value }} left: a manager whose disk is full stops'
           runbook_url: docs/runbook.md#quoratediskfull
       - alert: QuorateDiskSlow
-        expr: cluster_name:quorate_storage_write_seconds:p99_5m > 0.2
+        expr: cluster_name:quorate_storage_write_duration_seconds:p99_5m > 0.2
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -98,48 +98,48 @@ groups:
         annotations:
           summary: 'Manager {{ $labels.name }} of cluster {{ $labels.cluster }} is too busy: its timers are {{ humanizeDuration $value }} late'
           runbook_url: docs/runbook.md#quorateeventloopslow
-      - alert: QuorateCertificateEnds
-        expr: quorate_certificate_end_seconds - time() < 14 * 86400
+      - alert: QuorateCertificateExpiring
+        expr: quorate_certificate_expiration_timestamp_seconds - time() < 14 * 86400
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: 'A certificate ({{ $labels.use }}) of manager {{ $labels.name }} of cluster {{ $labels.cluster }} ends in {{ humanizeDuration $value }}'
-          runbook_url: docs/runbook.md#quoratecertificateends
+          summary: 'A certificate ({{ $labels.use }}) of manager {{ $labels.name }} of cluster {{ $labels.cluster }} expires in {{ humanizeDuration $value }}'
+          runbook_url: docs/runbook.md#quoratecertificateexpiring
 
   - name: quorate-api
     rules:
-      - alert: QuorateSubmitsSlow
-        expr: cluster_route:quorate_http_request_seconds:p99_5m{route="submitTasks"} > 0.5
+      - alert: QuorateHighSubmitLatency
+        expr: cluster_route:quorate_http_request_duration_seconds:p99_5m{route="submitTasks"} > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: 'One in a hundred submits to cluster {{ $labels.cluster }} takes {{ humanizeDuration $value }} or more'
-          runbook_url: docs/runbook.md#quoratesubmitsslow
-      - alert: QuorateRequestsFail
+          runbook_url: docs/runbook.md#quoratehighsubmitlatency
+      - alert: QuorateHighErrorRate
         expr: cluster:quorate_http_requests_failed:ratio5m > 0.05
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} answers {{ humanizePercentage $value }} of all requests with an error of its own'
-          runbook_url: docs/runbook.md#quoraterequestsfail
+          summary: 'Cluster {{ $labels.cluster }} fails {{ humanizePercentage $value }} of all requests with a server error'
+          runbook_url: docs/runbook.md#quoratehigherrorrate
       - alert: QuorateOverloaded
-        expr: sum by (cluster) (rate(quorate_proposals_refused_total[5m])) > 0
+        expr: sum by (cluster) (rate(quorate_proposals_rejected_total[5m])) > 0
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Cluster {{ $labels.cluster }} refuses work, because its queues are full'
+          summary: 'Cluster {{ $labels.cluster }} rejects work, because its queues are full'
           runbook_url: docs/runbook.md#quorateoverloaded
 
   - name: quorate-tasks
     rules:
-      - alert: QuorateTasksWait
+      - alert: QuorateHighQueueLatency
         expr: max by (cluster) (quorate_tasks_longest_wait_seconds) > 600
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: 'A task of cluster {{ $labels.cluster }} has waited for {{ humanizeDuration $value }}'
-          runbook_url: docs/runbook.md#quoratetaskswait
-      - alert: QuorateTasksFail
+          runbook_url: docs/runbook.md#quoratehighqueuelatency
+      - alert: QuorateHighTaskFailureRate
         expr: >-
           cluster:quorate_tasks_failed:ratio10m > 0.05
           and sum by (cluster) (increase(quorate_tasks_finished_total{outcome="failed"}[10m])) >= 10
@@ -147,7 +147,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ humanizePercentage $value }} of the tasks of cluster {{ $labels.cluster }} fail'
-          runbook_url: docs/runbook.md#quoratetasksfail
+          runbook_url: docs/runbook.md#quoratehightaskfailurerate
 
   - name: quorate-workers
     rules:
@@ -166,7 +166,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: 'Worker {{ $labels.name }} of cluster {{ $labels.cluster }} does not answer'
+          summary: 'Worker {{ $labels.name }} of cluster {{ $labels.cluster }} does not respond'
           runbook_url: docs/runbook.md#quorateworkerdown
       # Without a leader there is one alert, not one for each worker.
       - alert: QuorateWorkerNotConnected

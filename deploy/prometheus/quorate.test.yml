@@ -54,7 +54,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 10m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateManagerBehind", alertstate="firing", severity="warning", cluster="c", manager="m3"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateManagerLagging", alertstate="firing", severity="warning", cluster="c", manager="m3"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 14m
         exp_samples: []
@@ -63,10 +63,10 @@ tests:
     interval: 1m
     input_series:
       - { series: 'quorate_backup_interval_seconds{cluster="c", component="manager", name="m1"}', values: '600x90' }
-      - { series: 'quorate_backup_newest_timestamp_seconds{cluster="c", component="manager", name="m1"}', values: '0x59 3600x30' }
-      - { series: 'quorate_backup_newest_timestamp_seconds{cluster="c", component="manager", name="m2"}', values: '0x90' }
+      - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m1"}', values: '0x59 3600x30' }
+      - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m2"}', values: '0x90' }
       - { series: 'quorate_backup_interval_seconds{cluster="other", component="manager", name="m1"}', values: '0x90' }
-      - { series: 'quorate_backup_newest_timestamp_seconds{cluster="other", component="manager", name="m1"}', values: '0x90' }
+      - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="other", component="manager", name="m1"}', values: '0x90' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 40m
@@ -98,7 +98,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 12m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateLeaderMoves", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateFrequentLeaderChanges", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 50m
         exp_samples: []
@@ -111,7 +111,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 12m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateClocksApart", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateClockSkew", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
         exp_samples: []
@@ -132,9 +132,9 @@ tests:
   - name: a disk is slow
     interval: 30s
     input_series:
-      - { series: 'quorate_storage_write_seconds_bucket{cluster="c", component="manager", name="m1", le="0.1"}', values: '0x200' }
-      - { series: 'quorate_storage_write_seconds_bucket{cluster="c", component="manager", name="m1", le="0.5"}', values: '0+10x60 600x100' }
-      - { series: 'quorate_storage_write_seconds_bucket{cluster="c", component="manager", name="m1", le="+Inf"}', values: '0+10x60 600x100' }
+      - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="0.1"}', values: '0x200' }
+      - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="0.5"}', values: '0+10x60 600x100' }
+      - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="+Inf"}', values: '0+10x60 600x100' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
@@ -158,11 +158,11 @@ tests:
   - name: a certificate is not renewed
     interval: 30s
     input_series:
-      - { series: 'quorate_certificate_end_seconds{cluster="c", component="manager", name="m1", use="api"}', values: '864000x150 8640000x40' }
+      - { series: 'quorate_certificate_expiration_timestamp_seconds{cluster="c", component="manager", name="m1", use="api"}', values: '864000x150 8640000x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 70m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateCertificateEnds", alertstate="firing", severity="warning", cluster="c", component="manager", name="m1", use="api"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateCertificateExpiring", alertstate="firing", severity="warning", cluster="c", component="manager", name="m1", use="api"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 80m
         exp_samples: []
@@ -170,13 +170,13 @@ tests:
   - name: submits are slow
     interval: 30s
     input_series:
-      - { series: 'quorate_http_request_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="0.5"}', values: '0x200' }
-      - { series: 'quorate_http_request_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="2"}', values: '0+10x60 600x100' }
-      - { series: 'quorate_http_request_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="+Inf"}', values: '0+10x60 600x100' }
+      - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="0.5"}', values: '0x200' }
+      - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="2"}', values: '0+10x60 600x100' }
+      - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="+Inf"}', values: '0+10x60 600x100' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateSubmitsSlow", alertstate="firing", severity="warning", cluster="c", route="submitTasks"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateHighSubmitLatency", alertstate="firing", severity="warning", cluster="c", route="submitTasks"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 45m
         exp_samples: []
@@ -189,7 +189,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateRequestsFail", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateHighErrorRate", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 40m
         exp_samples: []
@@ -197,7 +197,7 @@ tests:
   - name: the queues are full
     interval: 30s
     input_series:
-      - { series: 'quorate_proposals_refused_total{cluster="c", component="manager", name="m1"}', values: '0x9 0+10x40 400x100' }
+      - { series: 'quorate_proposals_rejected_total{cluster="c", component="manager", name="m1"}', values: '0x9 0+10x40 400x100' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
@@ -213,7 +213,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 18m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTasksWait", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateHighQueueLatency", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 22m
         exp_samples: []
@@ -226,7 +226,7 @@ tests:
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
         eval_time: 20m
-        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTasksFail", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateHighTaskFailureRate", alertstate="firing", severity="warning", cluster="c"}', value: 1 }]
       - expr: ALERTS{alertstate="firing"}
         eval_time: 45m
         exp_samples: []

@@ -29,7 +29,11 @@ export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram)
 }
 
 export const createWriteHistogram = (): Histogram =>
-  createHistogram('storage_write_seconds', 'Synced writes to the data directory', [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10]);
+  createHistogram(
+    'storage_write_duration_seconds',
+    'Synced writes to the data directory',
+    [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10],
+  );
 
 export interface MetricsSources {
   readonly replica: Replica;
@@ -81,17 +85,17 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge('raft_repairing', '1 while this manager does not vote, because its disk may have lost acknowledged entries', () => (replica.repair === null ? 0 : 1));
   counter('raft_leaderships_total', 'Times this manager became leader', () => replica.stats.leaderships);
   counter('raft_transfers_total', 'Times this manager handed leadership over, or tried to', ['outcome'], () => [
-    [{ outcome: 'done' }, replica.stats.transfersDone],
-    [{ outcome: 'failed' }, replica.stats.transfers - replica.stats.transfersDone],
+    [{ outcome: 'success' }, replica.stats.transfersDone],
+    [{ outcome: 'failure' }, replica.stats.transfers - replica.stats.transfersDone],
   ]);
   counter('raft_messages_sent_total', 'Raft messages handed to the transport', () => replica.stats.messagesSent);
 
   counter('proposals_total', 'Calls that proposed something', () => replica.stats.proposals.proposals);
   counter('commands_proposed_total', 'Commands proposed here', () => replica.stats.proposals.commands);
   counter('commands_applied_total', 'Commands applied here', () => replica.stats.commandsApplied);
-  counter('blocks_applied_total', 'Log entries with commands applied here', () => replica.stats.blocksApplied);
-  counter('proposals_refused_total', 'Proposals refused because the queues were full', () => replica.stats.proposals.refused);
-  counter('proposals_unknown_total', 'Proposals answered outcomeUnknown', () => replica.stats.proposals.unknown);
+  counter('entries_applied_total', 'Log entries with commands applied here', () => replica.stats.blocksApplied);
+  counter('proposals_rejected_total', 'Proposals rejected because the queues were full', () => replica.stats.proposals.refused);
+  counter('proposals_unknown_total', 'Proposals that failed with outcomeUnknown', () => replica.stats.proposals.unknown);
   gauge('pending_commands', 'Commands waiting for their commit', () => replica.stats.pendingCommands);
   gauge('pending_bytes', 'Bytes of commands waiting for their commit', () => replica.stats.pendingBytes);
   counter('reads_total', 'Linearizable reads served', () => replica.stats.readsServed);
@@ -110,11 +114,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   counter('backups_total', 'Backups that this manager made by itself, while it led', ['outcome'], () =>
-    each('outcome', { made: backups?.stats.made ?? 0, failed: backups?.stats.failed ?? 0 }),
+    each('outcome', { success: backups?.stats.made ?? 0, failure: backups?.stats.failed ?? 0 }),
   );
   gauge('backup_interval_seconds', 'The configured interval between backups; 0 if there is none', () => (backups?.everyMs ?? 0) / 1000);
   gauge(
-    'backup_newest_timestamp_seconds',
+    'backup_last_success_timestamp_seconds',
     'When the newest backup was made, as of when this manager last led; 0 if there was none',
     () => (backups?.stats.newestMs ?? 0) / 1000,
   );
@@ -137,16 +141,16 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     const { clockOffsetMs } = replica;
     return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
   });
-  gauge('certificate_end_seconds', 'When the certificates of this manager expire, in seconds since 1970; none without TLS', ['use'], () =>
+  gauge('certificate_expiration_timestamp_seconds', 'When the certificates of this manager expire, in seconds since 1970; none without TLS', ['use'], () =>
     Object.entries(http()?.certificates ?? {}).map(([use, pem]): Sample => [{ use }, Date.parse(new X509Certificate(pem).validTo) / 1000]),
   );
 
-  gauge('peers_linked', 'Other managers that this one is connected to', () => transport.peersLinked);
+  gauge('peers_connected', 'Other managers that this one is connected to', () => transport.peersLinked);
   counter('peer_messages_total', 'Messages on the peer port', ['direction'], () =>
     each('direction', { sent: transport.stats.messagesSent, received: transport.stats.messagesReceived, dropped: transport.stats.messagesDropped }),
   );
-  counter('peer_links_total', 'Connections that this manager made to other managers', () => transport.stats.linksMade);
-  counter('peer_rejected_total', 'Connections on the peer port that were refused or cut off, by reason', ['reason'], () =>
+  counter('peer_connections_total', 'Connections that this manager made to other managers', () => transport.stats.linksMade);
+  counter('peer_rejected_total', 'Connections on the peer port that were rejected or closed, by reason', ['reason'], () =>
     each('reason', transport.stats.rejected),
   );
   counter('snapshots_total', 'Snapshots streamed between managers', ['outcome'], () =>
@@ -158,7 +162,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     }),
   );
 
-  counter('http_requests_total', 'Answers by route and class', ['route', 'class'], () =>
+  counter('http_requests_total', 'Responses by route and status class', ['route', 'class'], () =>
     Object.entries(http()?.answers ?? {}).flatMap(([route, { ok, refused, failed }]): Sample[] =>
       // Most routes are never called on most managers.
       ok + refused + failed === 0
@@ -170,10 +174,10 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
           ],
     ),
   );
-  gauge('http_watchers', 'Streams of assignments that are open', () => http()?.watchers ?? 0);
-  gauge('http_event_readers', 'Streams of events that are open', () => http()?.readers ?? 0);
+  gauge('http_assignment_streams', 'Streams of assignments that are open', () => http()?.watchers ?? 0);
+  gauge('http_event_streams', 'Streams of events that are open', () => http()?.readers ?? 0);
   gauge('http_connections', 'Connections to the API that are open', () => http()?.connections() ?? 0);
-  counter('http_connections_dropped_total', 'Connections refused because there were too many', () => http()?.connectionsDropped ?? 0);
+  counter('http_connections_dropped_total', 'Connections rejected because there were too many', () => http()?.connectionsDropped ?? 0);
 
   counter('event_loop_stalls_total', 'Times the event loop was blocked for several ticks', () => replica.stats.stalls);
   counter('event_loop_stall_seconds_total', 'Total time for which the event loop was blocked', () => replica.stats.stallMs / 1000);

@@ -70,14 +70,14 @@ function pageOf({ attempts, logs, session, slots }: MetricsOptions): MetricsPage
   gauge('worker_registered', '1 while this worker is registered with a leader', () => (session.isRegistered ? 1 : 0));
   gauge('worker_slots', 'Tasks that this worker offers to run at once', () => slots);
   gauge('worker_running', 'Attempts that run here', () => attempts.size);
-  counter('worker_attempts_total', 'Attempts that ended here, by outcome and handler', ['handler', 'outcome'], () =>
+  counter('worker_attempts_total', 'Attempts that finished here, by outcome and handler', ['handler', 'outcome'], () =>
     [...attempts.ends.byHandler].flatMap(([handler, ends]) => Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count])),
   );
-  attempts.runSeconds = createHistogram('worker_run_seconds', 'How long attempts ran here', TASK_BUCKETS);
+  attempts.runSeconds = createHistogram('worker_run_duration_seconds', 'How long attempts ran here', TASK_BUCKETS);
   page.register(attempts.runSeconds);
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
   counter('worker_registrations_total', 'Times this worker registered, which it does anew with each leader', () => session.stats.registrations);
-  counter('worker_reports_total', 'Reports that a leader answered', () => session.stats.reports);
+  counter('worker_reports_total', 'Reports that a leader acknowledged', () => session.stats.reports);
   return page;
 }
 

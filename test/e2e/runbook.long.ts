@@ -111,7 +111,7 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   t.match(seen, new RegExp(`clock of manager ${place.name} is 6912\\d\\d s ahead`));
 
   await client.submit({ id: 'stuck', run: { type: 'handler', name: 'nobodyHasIt' } });
-  const [listed, explained] = await type(t, cluster, place, commandsOf('QuorateTasksWait', { ID: 'stuck' }));
+  const [listed, explained] = await type(t, cluster, place, commandsOf('QuorateHighQueueLatency', { ID: 'stuck' }));
   t.match(listed?.stdout, /stuck/);
   t.match(explained?.stdout, /nobodyHasIt/);
 

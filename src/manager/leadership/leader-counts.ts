@@ -8,11 +8,11 @@ import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 export class LeaderCounts {
   readonly ends = new EndCounts({ succeeded: 0, failed: 0, cancelled: 0 });
   readonly waitSeconds = createHistogram(
-    'task_wait_seconds',
+    'task_wait_duration_seconds',
     'Time from when a task could run until it was assigned to a node, for each attempt',
     TASK_BUCKETS,
   );
-  readonly runSeconds = createHistogram('task_run_seconds', 'How long attempts ran that finished their task', TASK_BUCKETS);
+  readonly runSeconds = createHistogram('task_run_duration_seconds', 'How long attempts ran that finished their task', TASK_BUCKETS);
   nodesLost = 0;
 
   assigned(waitedMs: number): void {

@@ -89,7 +89,7 @@ export class PeerServer {
     const context = this.#context;
     if (this.#closing || this.#handshaking.size >= context.limits.handshakesMax) {
       socket.on('error', () => {});
-      this.#count('tooManyStrangers', `${socket.remoteAddress ?? '?'}`, 'too many handshakes are under way');
+      this.#count('tooManyHandshakes', `${socket.remoteAddress ?? '?'}`, 'too many handshakes are under way');
       socket.destroy();
       return;
     }

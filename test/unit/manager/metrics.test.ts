@@ -17,10 +17,10 @@ t.test('/metrics is valid for Prometheus: unique families, base units and bounde
   t.same(faultsOf(text), []);
   t.match(text, /^quorate_tasks\{state="pending"\} 1$/m);
   t.match(text, /^quorate_tasks_finished_total\{handler="noop",outcome="cancelled"\} 1$/m);
-  t.match(text, /^quorate_http_request_seconds_count\{route="submitTasks"\} 1$/m);
+  t.match(text, /^quorate_http_request_duration_seconds_count\{route="submitTasks"\} 1$/m);
   t.match(text, /^quorate_raft_is_leader 1$/m);
   t.match(text, /^quorate_http_requests_total\{route="submitTasks",class="2xx"\} 1$/m);
-  t.match(text, /^quorate_storage_write_seconds_count [1-9]/m);
+  t.match(text, /^quorate_storage_write_duration_seconds_count [1-9]/m);
   for (const name of ['process_cpu_seconds_total', 'process_resident_memory_bytes', 'nodejs_heap_size_used_bytes', 'nodejs_eventloop_lag_p99_seconds'])
     t.match(text, new RegExp(`^${name} \\d`, 'm'));
 

@@ -47,7 +47,7 @@ t.test('three managers: any address serves requests, one that was down gets a sn
   let text = '';
   const linked = async (): Promise<boolean> => {
     text = await (await fetch(`${trio.at(last).apiAddress}/metrics`)).text();
-    return /quorate_peers_linked 1\n/.test(text);
+    return /quorate_peers_connected 1\n/.test(text);
   };
   await until(linked, () => `one peer linked: ${text}`);
   t.match(text, /quorate_peer_messages_total\{direction="received"\} [1-9]/);

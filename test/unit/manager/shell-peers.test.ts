@@ -200,7 +200,7 @@ t.test('connections that send no handshake are closed, and their number is limit
   await until(() => silent.every((raw) => !raw.socket.connecting), 'five are connected');
   const sixth = new Raw(transport.address);
   await until(() => sixth.ended, 'the sixth is refused at once');
-  t.equal(transport.stats.rejected['tooManyStrangers'], 1);
+  t.equal(transport.stats.rejected['tooManyHandshakes'], 1);
   await clock.advance(199);
   t.equal(transport.stats.rejected['handshakeTimeout'], undefined);
   t.notOk(slow.ended);

@@ -38,7 +38,7 @@ t.test("a worker's metrics show whether it is registered, and count its finished
   t.match(text, /^quorate_worker_running 1$/m);
   t.match(text, /^quorate_worker_slots 10$/m);
   t.match(text, /^quorate_worker_log_bytes 0$/m);
-  t.match(text, /^quorate_worker_run_seconds_count 3$/m);
+  t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
 
   const stopped = worker.stop({ graceMs: 0 });
   await clock.advance(30_000);

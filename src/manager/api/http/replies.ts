@@ -26,7 +26,7 @@ export class Replies {
   readonly counts: { readonly [route: string]: AnswerCounts } = Object.fromEntries(
     [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, refused: 0, failed: 0 }]),
   );
-  readonly seconds = createHistogram('http_request_seconds', 'Time to the response by route, including long polls but not streams', REQUEST_BOUNDS_S, [
+  readonly seconds = createHistogram('http_request_duration_seconds', 'Time to the response by route, including long polls but not streams', REQUEST_BOUNDS_S, [
     'route',
   ]);
   readonly log: LimitedLog;

@@ -4,7 +4,6 @@
  */
 import { applyBlock } from '../src/cluster/rules/apply.js';
 import { changesDurable, takeChanges } from '../src/cluster/state/changes.js';
-import { dropPack } from '../src/cluster/state/packs.js';
 import { decodeBlock, encodeBlock } from '../src/cluster/format/blocks.js';
 import type { Block, Command } from '../src/cluster/words/command.js';
 import { nodeId, revision, type TaskId, taskId } from '../src/cluster/words/ids.js';
@@ -57,13 +56,13 @@ class Cluster {
   }
   /** Discards the pending writes. Their records can no longer be read. */
   drop(): void {
-    const { changes, finished } = this.state;
-    for (const pack of changes.packs) {
+    const { tasks: store, finished } = this.state;
+    const { dirty, packs } = store.inspect();
+    for (const pack of dirty.splice(0)) {
       pack.dirty = false;
-      if (pack.tasks.length === 0) dropPack(this.state, pack);
+      if (pack.tasks.length === 0) packs.delete(pack.first);
     }
-    changes.packs = [];
-    changes.dirtyTasks = 0;
+    store.dirtyCount = 0;
     finished.unwritten = [];
     finished.unread.clear();
   }

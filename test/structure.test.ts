@@ -274,11 +274,7 @@ t.test('files that the README links to are included in the package', async (t) =
   );
 });
 
-t.test('only the queue and the writer know about folding', async (t) => {
-  const KNOW = ['alive', 'walk', 'changes', 'restore'].map((name) => `src/cluster/state/${name}.ts`);
-  const importers = sources
-    .filter((source) => source.imports.some(({ from }) => target(source, from) === 'src/cluster/state/folding.ts'))
-    .map(({ path }) => path);
-  // The invariants look at everything.
-  t.same(importers.sort(), [...KNOW, 'src/cluster/rules/invariants.ts'].sort());
+t.test('only TaskStore knows that tasks are dehydrated', async (t) => {
+  const knowing = sources.filter(({ path, text }) => path.startsWith('src/') && /hydrat|tasks\.inspect\(/i.test(text)).map(({ path }) => path);
+  t.same(knowing, ['src/cluster/state/task-store.ts']);
 });

@@ -9,7 +9,7 @@ const LARGE_BYTES = 512 << 20;
 /**
  * Tunes the garbage collection of V8 for a manager. PERF, both (docs/decisions/0009 has the measurements):
  * - Pretenuring is off. V8 learns which objects live long, and allocates later ones of the same kind in the old generation. Tasks live long only while the backlog is
- *   short. In a long backlog they are folded at once (cluster/state/folding.ts), and pretenured ones would keep their inputs alive until the next major collection.
+ *   short. In a long backlog TaskStore drops them at once, and pretenured ones would keep their inputs alive until the next major collection.
  * - Small heaps may grow more. V8 starts a major collection when the heap and its external buffers have grown by a share of the heap. A manager has a small heap and
  *   many buffers, and would collect several times per second. So a heap of 50 MiB may grow to five times its size, and one of 400 MiB by half.
  */

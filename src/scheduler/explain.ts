@@ -1,6 +1,6 @@
 import { InFlight } from './in-flight.js';
 import { planAlone } from './alone.js';
-import { type QueuePlace, queuePlaceOf } from '../cluster/state/alive.js';
+import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
 import { dueAtMs } from '../cluster/state/queue.js';
@@ -29,7 +29,7 @@ const AHEAD_COUNTED = 1000;
 export function explain(state: ClusterState, task: Task, known: Known = NOTHING_MORE): Explanation {
   const { reaches } = known;
   const { id } = task.spec;
-  const place = task.state === 'pending' ? queuePlaceOf(state, id, AHEAD_COUNTED) : undefined;
+  const place = task.state === 'pending' ? state.tasks.positionOf(id, AHEAD_COUNTED) : undefined;
   if (place === undefined) return { id, state: task.state, summary: stateSummary(task), unblock: [], start: null, nodes: [] };
   const verdicts: Verdict[] = [];
   const { reserved } = planAlone(state, Number.POSITIVE_INFINITY, NOTHING_IN_FLIGHT, reaches, state.nowMs);
@@ -123,7 +123,7 @@ function waitsFor(task: Task): string {
   return task.spec.notBefore === dueMs ? 'its notBefore' : 'its delay';
 }
 
-function pendingSummary(state: ClusterState, task: Task, place: QueuePlace, verdicts: readonly Verdict[], { hadHandler, time }: Known): string {
+function pendingSummary(state: ClusterState, task: Task, place: QueuePosition, verdicts: readonly Verdict[], { hadHandler, time }: Known): string {
   const said = [`Pending${triesText(task)}.`];
   if (place.queued === 'delayed') said.push(`It waits until ${time(dueAtMs(task))} (${waitsFor(task)}).`);
   if (place.queued === 'blocked') said.push(`It waits until task ${state.uniques.blockerOf(task)} has ended, which has its unique key.`);
@@ -153,7 +153,7 @@ function pendingSummary(state: ClusterState, task: Task, place: QueuePlace, verd
 function startEstimate(
   state: ClusterState,
   task: Task,
-  { queued, requirement }: QueuePlace,
+  { queued, requirement }: QueuePosition,
   verdicts: readonly Verdict[],
   { runs, nowMs }: Known,
 ): Explanation['start'] {
@@ -173,7 +173,7 @@ function triesText({ attempt, attempts, spec }: Task): string {
 }
 
 /** Counts only tasks with the same needs and priority, up to AHEAD_COUNTED. */
-function aheadText({ requirement, queued, ahead }: QueuePlace, priority: number): string {
+function aheadText({ requirement, queued, ahead }: QueuePosition, priority: number): string {
   const { placeable, levels } = requirement;
   if (placeable <= 1) return 'No other task waits with the same needs.';
   const all = `${count(placeable, 'task')} wait with the same needs`;
@@ -183,7 +183,7 @@ function aheadText({ requirement, queued, ahead }: QueuePlace, priority: number)
   return `${all}, ${ahead >= AHEAD_COUNTED ? `more than ${AHEAD_COUNTED}` : ahead} of its priority before it${above}.`;
 }
 
-function advice({ paused }: ClusterState, task: Task, place: QueuePlace, verdicts: readonly Verdict[], { time }: Known): string[] {
+function advice({ paused }: ClusterState, task: Task, place: QueuePosition, verdicts: readonly Verdict[], { time }: Known): string[] {
   const help: string[] = [];
   const { constraints, devices } = place.requirement;
   if (place.queued === 'delayed') help.push(`Wait until ${time(dueAtMs(task))}.`);

@@ -1,7 +1,6 @@
 import type { Command } from '../cluster/words/command.js';
 import type { Needs, NodeEntry } from '../cluster/state/entries.js';
 import { addDevices } from '../cluster/state/fit.js';
-import { peekTask } from '../cluster/state/alive.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
 import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../cluster/words/model.js';
 import type { TaskId } from '../cluster/words/ids.js';
@@ -75,7 +74,7 @@ export class InFlight {
 
   #assign(state: ClusterState, step: Step, pairs: Pairs, newTasks: ReadonlyMap<TaskId, TaskSpec> = NO_TASKS): void {
     for (const { taskId, nodeId } of pairs) {
-      const task = peekTask(state, taskId);
+      const task = state.tasks.get(taskId);
       const needs = task?.spec ?? newTasks.get(taskId);
       const node = state.nodes.get(nodeId);
       if (needs === undefined || node === undefined) continue;

@@ -1,4 +1,3 @@
-import { peekTask } from '../cluster/state/alive.js';
 import type { Needs } from '../cluster/state/entries.js';
 import { needsKey, sameSimpleNeeds } from '../cluster/state/queue.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -40,5 +39,5 @@ export function groupByNeeds({ queuedSeq }: ClusterState, newTasks: readonly Tas
 /** The tasks of a group in order of placement, without those that were submitted before. */
 export function* inOrder(state: ClusterState, { tasks }: Group): Generator<WaitingTask, void, undefined> {
   tasks.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
-  for (const task of tasks) if (peekTask(state, task.spec.id) === undefined) yield task;
+  for (const task of tasks) if (state.tasks.get(task.spec.id) === undefined) yield task;
 }

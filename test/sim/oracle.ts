@@ -7,7 +7,7 @@ import { ChangeTail } from '../../src/cluster/rules/record.js';
 import type { Change } from '../../src/cluster/words/change.js';
 import type { Block, Outcome } from '../../src/cluster/words/command.js';
 import type { TaskId } from '../../src/cluster/words/ids.js';
-import { checkInvariants } from '../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../invariants.js';
 import { type ClusterState, newState } from '../../src/cluster/state/state.js';
 import { findTask, taskView } from '../../src/cluster/rules/views.js';
 import type { Entry } from '../../raft/entry.js';

@@ -1,6 +1,5 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import { everyTask } from '../../src/cluster/state/alive.js';
 import { EVERYTHING } from '../../src/cluster/state/paused.js';
 import { newestOf } from '../../src/cluster/words/versions.js';
 import { NEXT_BUILD } from './builds.js';
@@ -69,7 +68,7 @@ export async function settle(world: World): Promise<void> {
     240_000,
     () => world.oracle.state.tasks.size === 0,
     () =>
-      `tasks that never end: ${[...everyTask(world.oracle.state)]
+      `tasks that never end: ${[...world.oracle.state.tasks.values()]
         .slice(0, 5)
         .map(
           (task) =>
@@ -164,7 +163,7 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
-  for (const { spec } of [...everyTask(world.oracle.state)])
+  for (const { spec } of [...world.oracle.state.tasks.values()])
     if (spec.notBefore > nowMs + 60_000) await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
   const draining = [...world.oracle.state.nodes.values()].filter((node) => node.draining).map((node) => node.id);
   if (draining.length > 0) fail('liveness', `nodes are still draining after an undrain: ${draining.join(', ')}`);

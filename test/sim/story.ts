@@ -1,4 +1,3 @@
-import { peekTask } from '../../src/cluster/state/alive.js';
 import type { Task } from '../../src/cluster/words/model.js';
 import type { ManagerBox } from './box.js';
 import { type Plan, planOf } from './profiles.js';
@@ -42,7 +41,7 @@ export class Story {
 
   task(id: string): Task | undefined {
     const state = this.leader?.replica?.state;
-    return state === undefined ? undefined : peekTask(state, id as never);
+    return state === undefined ? undefined : state.tasks.get(id as never);
   }
 
   /** Waits for every worker, then submits a task and waits until it runs. */

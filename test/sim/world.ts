@@ -51,8 +51,8 @@ const DIGEST_EVERY = 401;
 const WORKER_COMES_MS = 5000;
 /** How long a disk must be silent before a new one may replace it. */
 const REPLACE_AFTER_MS = 2000;
-/** Each manager folds its backlog at a different length. Responses must not depend on it. */
-const FOLD_BEHIND = [0, 6, Number.POSITIVE_INFINITY];
+/** Each manager dehydrates its backlog at a different length. Responses must not depend on it. */
+const HOT_TASKS = [0, 6, Number.POSITIVE_INFINITY];
 
 /** One cluster under one seed: managers, workers and clients on one queue of events, and the checkers that watch them. */
 export class World {
@@ -431,7 +431,7 @@ export class World {
       logger,
       raft: { tailBytesMax: this.plan.tailBytes, appendBytesMax: 16_000, inflightCountMax: 8 },
       disk: () => box.room,
-      foldBehind: FOLD_BEHIND[Math.max(0, this.managers.indexOf(box)) % FOLD_BEHIND.length] as number,
+      hotTasks: HOT_TASKS[Math.max(0, this.managers.indexOf(box)) % HOT_TASKS.length] as number,
       onFatal: (error) => this.#fatal(box, process, error),
     });
     if (!isStale) await checkDisk(this, box, storage);

@@ -26,6 +26,8 @@ export const PAUSED_KEY = 'p';
 export const keptKey = (queuedSeq: number): string => `u/${seqText(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
+/** The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one more for each large task. */
+export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % ALIVE_PACK_TASKS);
 /** The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack that it would otherwise be in. */
 export const packKey = (first: number, large: boolean): string => (large ? `t/${seqText(first)}+` : `t/${seqText(first)}`);
 /** The lowest queuedSeq that the pack with this key may hold. */
@@ -48,18 +50,12 @@ export interface KeyRange {
 export const ALIVE_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
-/** The records that a restart reads, in this order. It reads only the header of each pack of finished tasks. */
-export const RESTORE_RANGES: readonly KeyRange[] = [
-  { gte: 'a', lt: 'a0' },
-  { gte: 'h', lt: 'h/' },
-  { gte: 'm', lt: 'm0' },
-  NODE_RANGE,
-  { gte: 'p', lt: 'q' },
-  { gte: 's/', lt: 's0' },
-  ALIVE_RANGE,
-  FINISHED_RANGE,
-  { gte: 'u/', lt: 'u0' },
-];
+
+/** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
+export interface StateChange {
+  readonly key: string;
+  readonly value: Uint8Array | null;
+}
 
 /** PERF: shared by all calls. Each call copies its result out before it returns. */
 const writer = new JsonWriter(64 << 10);

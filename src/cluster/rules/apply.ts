@@ -3,7 +3,6 @@ import { endOverdue } from './deadlines.js';
 import type { Block, Command, Outcome } from '../words/command.js';
 import { epoch, type Revision, session } from '../words/ids.js';
 import { invariant, unreachable } from '../words/invariant.js';
-import { foldAfterBlock } from '../state/changes.js';
 import { setClock } from './clock.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
@@ -24,7 +23,7 @@ export type { Applied, ClusterEvent, FinishedLookup } from '../state/state.js';
  */
 export function applyBlock(state: ClusterState, block: Block, index: Revision, lookup: FinishedLookup): Applied {
   invariant(index > state.revision, 'a block is applied once, and in order', index, state.revision);
-  foldAfterBlock(state);
+  state.tasks.compact();
   state.revision = index;
   if (block.atMs > state.nowMs) state.nowMs = block.atMs;
   const turn: Turn = { state, index, lookup, events: [], placeable: false };

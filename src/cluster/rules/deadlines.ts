@@ -1,4 +1,3 @@
-import { taskForUpdate } from '../state/alive.js';
 import { nextDeadline } from '../state/deadlines.js';
 import type { Turn } from '../state/state.js';
 import type { Deadline } from '../words/command.js';
@@ -20,7 +19,7 @@ export function endOverdue(turn: Turn): void {
   for (let left = ENDED_PER_BLOCK_MAX; left > 0; left--) {
     const due = state.deadlines.first;
     if (due === undefined || due.atMs > state.nowMs) return;
-    const task = taskForUpdate(state, due.id);
+    const task = state.tasks.getForUpdate(due.id);
     const missed = task === undefined ? null : nextDeadline(task);
     invariant(task !== undefined && missed !== null, 'a deadline belongs to an alive task', due.id);
     const reason = MISSED[missed.deadline];

@@ -1,4 +1,3 @@
-import { peekTask } from '../state/alive.js';
 import { handlerMark, holdsMark, holdsState, keyMark, labelMark, type PackHead } from '../state/pack-head.js';
 import type { TaskId } from '../words/ids.js';
 import { FINISHED, type Task, type TaskState } from '../words/model.js';
@@ -87,7 +86,7 @@ export function pageOfKnown(state: ClusterState, filter: TaskFilter, from: numbe
     if (page.length > limit) page.pop();
   };
   if (filter.key !== null) {
-    for (const id of state.uniques.aliveOf(filter.key)) add(peekTask(state, id as TaskId) as Task);
+    for (const id of state.uniques.aliveOf(filter.key)) add(state.tasks.get(id as TaskId) as Task);
     return page;
   }
   if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;

@@ -1,7 +1,6 @@
 import { markTask } from '../state/changes.js';
 import type { Outcome, ReportItem, ReportVerdict } from '../words/command.js';
 import { findFinished } from '../state/finished.js';
-import { peekTask } from '../state/alive.js';
 import type { NodeId, Session } from '../words/ids.js';
 import { unreachable } from '../words/invariant.js';
 import type { AttemptResult, Progress, Task } from '../words/model.js';
@@ -26,7 +25,7 @@ function reportItem(turn: Turn, node: NodeEntry, item: ReportItem): ReportVerdic
     applyToCurrent(turn, task, item);
     return 'accepted';
   }
-  const known = peekTask(turn.state, item.taskId) ?? findFinished(turn.state.finished, item.taskId, turn.lookup);
+  const known = turn.state.tasks.get(item.taskId) ?? findFinished(turn.state.finished, item.taskId, turn.lookup);
   return known === null ? 'unknown' : verdictOnEnded(known, node.id, item);
 }
 

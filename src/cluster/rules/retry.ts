@@ -1,4 +1,3 @@
-import { peekTask, taskForUpdate } from '../state/alive.js';
 import { markTask } from '../state/changes.js';
 import { isOverdue, nextDeadline } from '../state/deadlines.js';
 import { findFinished } from '../state/finished.js';
@@ -16,8 +15,8 @@ import { addTask } from './tasks.js';
  */
 export function retryTask(turn: Turn, id: TaskId): Outcome {
   const { state, index } = turn;
-  if (peekTask(state, id) !== undefined) {
-    endBackoff(turn, taskForUpdate(state, id) as TaskEntry);
+  if (state.tasks.get(id) !== undefined) {
+    endBackoff(turn, state.tasks.getForUpdate(id) as TaskEntry);
     return { code: 'ok', revision: index };
   }
   const finished = findFinished(state.finished, id, turn.lookup);

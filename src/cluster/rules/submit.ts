@@ -1,4 +1,3 @@
-import { peekTask } from '../state/alive.js';
 import { nextDeadline } from '../state/deadlines.js';
 import { findFinished } from '../state/finished.js';
 import { idHash } from '../state/id-hash.js';
@@ -13,7 +12,7 @@ import { uniqueConflict } from './uniques.js';
 export function submit(turn: Turn, spec: TaskSpec): Outcome {
   const { state, index } = turn;
   const hash = idHash(spec.id);
-  const known = peekTask(state, spec.id, hash) ?? findFinished(state.finished, spec.id, turn.lookup);
+  const known = state.tasks.get(spec.id, hash) ?? findFinished(state.finished, spec.id, turn.lookup);
   if (known !== null) {
     if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec)) return { code: 'taskConflict', taskId: spec.id };
     return { code: 'existing', taskId: spec.id, state: known.state, revision: known.submittedRevision };

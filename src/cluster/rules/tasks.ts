@@ -1,15 +1,13 @@
-import { markFinished, markNewTask, markTask } from '../state/changes.js';
+import { markTask } from '../state/changes.js';
 import type { Outcome } from '../words/command.js';
 import { isOverdue } from '../state/deadlines.js';
 import { newTask, withShared } from '../state/entries.js';
-import { findFinished, forgetFinished } from '../state/finished.js';
+import { addFinished, findFinished, forgetFinished } from '../state/finished.js';
 import { mayJoin, mayRun, addUsage } from '../state/fit.js';
-import { peekTask, taskForUpdate } from '../state/alive.js';
 import { idHash } from '../state/id-hash.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../words/ids.js';
 import { invariant } from '../words/invariant.js';
 import { type Attempt, type AttemptEnd, type AttemptResult, NEW_ATTEMPT, NO_RESULT, type TaskSpec } from '../words/model.js';
-import { joinPack, noteClosed } from '../state/packs.js';
 import { dequeue, dueAtMs, joinRequirement, leaveRequirement, waitsSinceMs } from '../state/queue.js';
 import { isPaused } from '../state/paused.js';
 import { enqueueUnlessBlocked } from '../state/uniques.js';
@@ -22,10 +20,8 @@ export function addTask(turn: Turn, spec: TaskSpec, past: Partial<TaskEntry> | n
   const task = newTask(withShared(spec, requirement), hash, requirement, ++state.queuedSeq, state.nowMs, index);
   if (past !== null) Object.assign(task, past);
   state.counts.pending++;
-  state.tasks.add(task, hash);
-  task.pack = joinPack(state, task);
-  markNewTask(state, task);
-  noteClosed(state, task);
+  state.tasks.add(task);
+  state.history.task(task);
   state.deadlines.follow(task);
   state.uniques.take(task);
   if (enqueueUnlessBlocked(state, task)) turn.placeable = true;
@@ -33,7 +29,7 @@ export function addTask(turn: Turn, spec: TaskSpec, past: Partial<TaskEntry> | n
 
 export function cancel(turn: Turn, id: TaskId, reason: string): Outcome {
   const { state, index } = turn;
-  const task = taskForUpdate(state, id);
+  const task = state.tasks.getForUpdate(id);
   if (task === undefined) {
     const finished = findFinished(state.finished, id, turn.lookup);
     return finished === null ? { code: 'taskNotFound', taskId: id } : { code: 'taskFinished', taskId: id, state: finished.state };
@@ -55,7 +51,7 @@ export function assign(turn: Turn, pairs: readonly { readonly taskId: TaskId; re
   const { state } = turn;
   const epochs: Epoch[] = [];
   for (const pair of pairs) {
-    const task = taskForUpdate(state, pair.taskId);
+    const task = state.tasks.getForUpdate(pair.taskId);
     const node = state.nodes.get(pair.nodeId);
     const fits = task !== undefined && node !== undefined && task.state === 'pending' && isDue(task, state.nowMs) && mayRun(node, task.requirement);
     const mayStart = fits && mayJoin(node, task, state.nowMs) && !isOverdue(task, state.nowMs) && !isPaused(state.paused, task.requirement.run);
@@ -96,7 +92,7 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
 
 export function timeoutAttempt(turn: Turn, id: TaskId, ofEpoch: Epoch): Outcome {
   const { state, index } = turn;
-  const task = taskForUpdate(state, id);
+  const task = state.tasks.getForUpdate(id);
   if (task === undefined || task.epoch !== ofEpoch || task.state === 'pending')
     return { code: 'stale', reason: `task ${id} is not under epoch ${ofEpoch} any more` };
   if (task.spec.timeoutMs === 0) return { code: 'stale', reason: `task ${id} has no timeout` };
@@ -179,11 +175,12 @@ export function finishTask(turn: Turn, task: TaskEntry, as: 'succeeded' | 'faile
   task.finishedSeq = ++state.finishedSeq;
   task.result = as === 'succeeded' || (result !== null && result.error !== null) ? result : { ...(result ?? NO_RESULT), error: why };
   task.revision = turn.index;
-  state.tasks.delete(task.spec.id);
+  state.tasks.delete(task);
   state.deadlines.leave(task);
-  markFinished(state, task);
+  state.history.task(task);
+  addFinished(state.finished, task);
   const next = state.uniques.leave(task, state.nowMs);
-  if (next !== null && enqueueUnlessBlocked(state, taskForUpdate(state, next) as TaskEntry)) turn.placeable = true;
+  if (next !== null && enqueueUnlessBlocked(state, state.tasks.getForUpdate(next) as TaskEntry)) turn.placeable = true;
   turn.events.push({ type: 'finished', taskId: task.spec.id, outcome: as, handler: run.type === 'handler' ? run.name : null, ranMs });
 }
 
@@ -203,7 +200,7 @@ export function forgetTasks(turn: Turn, upTo: number): Outcome {
   if (last > state.finished.forgottenSeq) {
     const dropped = forgetFinished(state.finished, last, turn.lookup, (id, as) => {
       // A task that was retried is counted in its newer state.
-      if (peekTask(state, id) === undefined && findFinished(state.finished, id, turn.lookup) === null) state.counts[as]--;
+      if (state.tasks.get(id) === undefined && findFinished(state.finished, id, turn.lookup) === null) state.counts[as]--;
     });
     state.changes.dropped.push(...dropped);
   }

@@ -1,4 +1,3 @@
-import { peekTask } from '../state/alive.js';
 import type { Turn } from '../state/state.js';
 import type { Outcome } from '../words/command.js';
 import { unreachable } from '../words/invariant.js';
@@ -16,7 +15,7 @@ export function uniqueConflict(turn: Turn, { id, unique }: TaskSpec): Outcome | 
     case 'reject':
       return { code: 'uniqueTaken', taskId: id, key, holder: taskId };
     case 'ignore': {
-      const known = holder.kept ?? peekTask(state, taskId);
+      const known = holder.kept ?? state.tasks.get(taskId);
       return known === undefined ? null : { code: 'existing', taskId, state: known.state, revision: known.submittedRevision };
     }
     case 'replace':

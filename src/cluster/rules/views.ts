@@ -1,6 +1,5 @@
 import { findFinished } from '../state/finished.js';
 import { fieldsOf } from '../format/fields.js';
-import { peekTask } from '../state/alive.js';
 import type { TaskId } from '../words/ids.js';
 import {
   type DeviceCounts,
@@ -32,7 +31,7 @@ export { specFromRequest } from './spec.js';
 
 /** The alive or finished task with this id, or null. Possibly a copy. */
 export function findTask(state: ClusterState, id: TaskId, lookup: FinishedLookup): Task | null {
-  return peekTask(state, id) ?? findFinished(state.finished, id, lookup);
+  return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
 
 const runView = (run: StoredRun): Run => (run.type === 'handler' ? { type: 'handler', name: run.name, input: JSON.parse(run.inputText) as Json } : run);

@@ -12,7 +12,7 @@ interface Due {
 
 const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs || (a.atMs === b.atMs && a.queuedSeq < b.queuedSeq);
 
-/** Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks, because a task may be folded (folding.ts). */
+/** Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks, because TaskStore may replace the objects. */
 export class Deadlines {
   readonly #heap = new Heap<Due>(soonerFirst, (due, index) => {
     due.index = index;

@@ -13,6 +13,7 @@ import {
   type TaskSpec,
   type TaskState,
 } from '../words/model.js';
+import { idHash } from './id-hash.js';
 
 /** A task with its links into the structures of the state. Never stringify it: `next` and `previous` lead through the whole queue (see rules/views.ts). */
 export interface TaskEntry extends Task {
@@ -24,8 +25,8 @@ export interface TaskEntry extends Task {
   previous: Queued | null;
   next: Queued | null;
   heapIndex: number;
-  /** The pack that it is stored in. Set by joinPack right after the task was made. */
-  pack: TaskPack;
+  /** Private to TaskStore. */
+  pack: unknown;
   /** Its state in its last entry of the record of changes (history.ts); null if it has none. */
   noted: TaskState | null;
 }
@@ -92,17 +93,15 @@ export interface Level {
   readonly returned: TaskHeap;
 }
 
-/** An element in the list of a level: one task, or several folded ones. */
-export type Queued = TaskEntry | Fold;
+/** An element in the list of a level. */
+export type Queued = TaskEntry | TaskRange;
 
-/** Consecutive tasks of a level that belong to the same folded pack (folding.ts). */
-export interface Fold {
-  readonly queued: 'folded';
-  readonly pack: TaskPack;
+/** Consecutive tasks of a level, as one element. Only TaskStore links and unlinks these. */
+export interface TaskRange {
+  readonly queued: 'range';
   readonly requirement: Requirement;
-  readonly level: Level;
-  /** A bit mask of positions in the pack. */
-  members: number;
+  /** Returns copies. */
+  tasks(): Task[];
   count: number;
   /** The queuedSeq of the last of them. */
   queuedSeq: number;
@@ -112,31 +111,6 @@ export interface Fold {
 
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
-
-/**
- * Alive tasks that share one record on disk, because a record for each would cost more than the task itself takes in memory.
- * The queuedSeq determines the pack, so every replica has the same packs. A change of one task writes the whole pack again.
- * That costs little, because tasks that were submitted together usually run together. A large task has a pack of its own.
- */
-export interface TaskPack {
-  /** The lowest queuedSeq it may hold. */
-  readonly first: number;
-  readonly large: boolean;
-  /** In the order of their queuedSeq; empty while the pack is folded. */
-  tasks: TaskEntry[];
-  /** Replaces `tasks` while the pack is folded (folding.ts). */
-  folded: Folded | null;
-  /** It is in `changes.packs`, to be written. */
-  dirty: boolean;
-  /** It has a record on disk, or one that is being written. */
-  stored: boolean;
-}
-
-export interface Folded {
-  /** The record of its tasks. */
-  readonly record: Uint8Array;
-  readonly folds: readonly Fold[];
-}
 
 /** The spec with the requirement's own objects for resources, constraints, devices and secrets, to save memory. */
 export const withShared = (spec: TaskSpec, { resources, constraints, devices, secrets }: Requirement): TaskSpec =>
@@ -148,7 +122,14 @@ export function newTask(spec: TaskSpec, idHash: number, requirement: Requirement
   return { ...BLANK_ENTRY, spec, submittedAtMs: atMs, submittedRevision: index, revision: index, queuedSeq, idHash, requirement };
 }
 
-const NO_PACK: TaskPack = { first: 0, large: false, tasks: [], folded: null, dirty: false, stored: false };
+/** Makes an entry from a stored task, as it was submitted. It is in no queue or store yet. */
+export function entryOf(stored: Task, requirement: Requirement): TaskEntry {
+  const spec = withShared(stored.spec, requirement);
+  const task = newTask(spec, idHash(spec.id), requirement, stored.queuedSeq, stored.submittedAtMs, stored.submittedRevision);
+  task.noted = stored.state;
+  return task;
+}
+
 const { resources, constraints, devices, secrets } = TASK_OPTIONS;
 const NO_REQUIREMENT: Requirement = { key: '', resources, constraints, devices, secrets, run: { type: 'exec' }, tasks: 0, placeable: 0, levels: [] };
 const BLANK_ENTRY: TaskEntry = {
@@ -159,7 +140,7 @@ const BLANK_ENTRY: TaskEntry = {
   previous: null,
   next: null,
   heapIndex: -1,
-  pack: NO_PACK,
+  pack: null,
   noted: null,
 };
 

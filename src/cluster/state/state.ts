@@ -3,13 +3,13 @@ import type { Outcome } from '../words/command.js';
 import type { Retention } from './change-log.js';
 import { Deadlines } from './deadlines.js';
 import type { Stretch } from '../words/dates.js';
-import type { LabelIndex, NodeEntry, Queues, TaskPack } from './entries.js';
+import type { LabelIndex, NodeEntry, Queues } from './entries.js';
 import { type Finished, type FinishedLookup, newFinished } from './finished.js';
 import { epoch, type Epoch, type NodeId, type Revision, revision, type Session, session, type TaskId } from '../words/ids.js';
 import type { TaskState } from '../words/model.js';
 import { History } from './history.js';
 import { newQueues } from './queue.js';
-import { TaskTable } from './task-table.js';
+import { TaskStore } from './task-store.js';
 import { Schedules } from './schedules.js';
 import { Uniques } from './uniques.js';
 import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
@@ -19,7 +19,7 @@ export type { FinishedLookup } from './finished.js';
 
 /**
  * The replicated state. Finished tasks are on disk; memory has their counts, an index, and those that are not written yet.
- * Only apply and restore change its content. Writing it to disk (changes.ts) may fold tasks, which does not change the content.
+ * Only apply and restore change its content.
  */
 export interface ClusterState {
   revision: Revision;
@@ -34,7 +34,7 @@ export interface ClusterState {
   session: Session;
   queuedSeq: number;
   finishedSeq: number;
-  readonly tasks: TaskTable;
+  readonly tasks: TaskStore;
   readonly nodes: Map<NodeId, NodeEntry>;
   readonly labels: LabelIndex;
   readonly access: Access;
@@ -47,12 +47,6 @@ export interface ClusterState {
   /** Paused handlers, and since when. EVERYTHING stands for all tasks. */
   readonly paused: Map<string, number>;
   readonly finished: Finished;
-  /** Packs by the lowest queuedSeq that they may hold, without those of large tasks. */
-  readonly packs: Map<number, TaskPack>;
-  /** Packs that the last block closed, for foldClosed. */
-  readonly closed: TaskPack[];
-  /** A task is folded only if more than this many tasks with the same needs wait. Infinity turns folding off. */
-  readonly foldBehind: number;
   readonly changes: Changes;
   readonly history: History;
 }
@@ -72,9 +66,6 @@ export type Counts = { [State in TaskState]: number };
 
 /** Changes since the last write (changes.ts). */
 export interface Changes {
-  packs: TaskPack[];
-  /** At most this many tasks are encoded by the next take. */
-  dirtyTasks: number;
   /** null deletes the record. */
   readonly nodes: Map<NodeId, NodeEntry | null>;
   access: boolean;
@@ -121,12 +112,9 @@ export interface Turn {
 
 export const ATTEMPTS_KEPT = 10;
 
-/** A small cluster starts this many tasks in half a second, so tasks behind them are not placed soon. */
-const FOLD_BEHIND = 10_000;
-
-/** `kept` limits the record of changes. */
-export function newState(foldBehind: number = FOLD_BEHIND, kept?: Retention): ClusterState {
-  return {
+/** `hotTasks` is passed to TaskStore. `kept` limits the record of changes. */
+export function newState(hotTasks?: number, kept?: Retention): ClusterState {
+  const state: ClusterState = {
     revision: revision(0),
     nowMs: 0,
     stretches: [],
@@ -135,7 +123,7 @@ export function newState(foldBehind: number = FOLD_BEHIND, kept?: Retention): Cl
     session: session(0),
     queuedSeq: 0,
     finishedSeq: 0,
-    tasks: new TaskTable(),
+    tasks: new TaskStore(() => state.queuedSeq, hotTasks),
     nodes: new Map(),
     labels: new Map(),
     access: { tokens: new Map(), revoked: new Set(), authorities: [], recoveryKey: null },
@@ -146,10 +134,8 @@ export function newState(foldBehind: number = FOLD_BEHIND, kept?: Retention): Cl
     schedules: new Schedules(),
     paused: new Map(),
     finished: newFinished(),
-    packs: new Map(),
-    closed: [],
-    foldBehind,
-    changes: { packs: [], dirtyTasks: 0, nodes: new Map(), access: false, paused: false, dropped: [], mark: 0, takenRevision: revision(0) },
+    changes: { nodes: new Map(), access: false, paused: false, dropped: [], mark: 0, takenRevision: revision(0) },
     history: new History(kept),
   };
+  return state;
 }

@@ -1,93 +1,89 @@
-import type { Folded, TaskEntry, TaskPack } from './entries.js';
 import { idHash, partOf, PARTS } from './id-hash.js';
 import type { TaskId } from '../words/ids.js';
 import { invariant } from '../words/invariant.js';
-import { aliveIds } from '../format/records.js';
 
 const SLOTS_MIN = 16;
 
-/** An entry of the table: a task, or the folded pack that contains it (folding.ts). */
-export type TaskOrPack = TaskEntry | TaskPack;
-
-export const isPack = (held: TaskOrPack): held is TaskPack => (held as TaskPack).first !== undefined;
+/** Whether a value belongs to an id. PERF: called only if the whole hash matches. */
+type HasId<Value> = (value: Value, id: TaskId) => boolean;
 
 /**
- * Alive tasks by id. PERF: adding an id to a table of a million takes one cache miss, where a Map of
+ * A map from task ids that does not store the ids. PERF: adding an id to a table of a million takes one cache miss, where a Map of
  * strings takes four or five. Growing reads no task, and the garbage collector does not scan the slots.
  */
-export class TaskTable {
-  readonly #parts: Part[] = Array.from({ length: PARTS }, () => new Part());
+export class TaskTable<Value> {
+  readonly #parts = Array.from({ length: PARTS }, () => new Part<Value>());
+  readonly #hasId: HasId<Value>;
   #size = 0;
+
+  constructor(hasId: HasId<Value>) {
+    this.#hasId = hasId;
+  }
 
   get size(): number {
     return this.#size;
   }
 
   /** Here and below, `hash` is idHash(id); callers that know it can pass it. */
-  get(id: TaskId, hash = idHash(id)): TaskOrPack | undefined {
-    return this.#partOf(hash).get(id, hash);
-  }
-
-  has(id: TaskId): boolean {
-    return this.get(id) !== undefined;
+  get(id: TaskId, hash = idHash(id)): Value | undefined {
+    return this.#partOf(hash).get(id, hash, this.#hasId);
   }
 
   /** The table must not have a task with this id yet. */
-  add(task: TaskEntry, hash = idHash(task.spec.id)): void {
+  add(task: Value, hash: number): void {
     this.#partOf(hash).add(task, hash);
     this.#size++;
   }
 
   /** Replaces the entry `was` of a task with this hash by `now`. */
-  replace(was: TaskOrPack, now: TaskOrPack, hash: number): void {
+  replace(was: Value, now: Value, hash: number): void {
     this.#partOf(hash).replace(hash, was, now);
   }
 
   /** Returns false if the task was not in the table. */
-  delete(id: TaskId): boolean {
-    const hash = idHash(id);
-    if (!this.#partOf(hash).delete(id, hash)) return false;
+  delete(id: TaskId, hash = idHash(id)): boolean {
+    if (!this.#partOf(hash).delete(id, hash, this.#hasId)) return false;
     this.#size--;
     return true;
   }
 
-  /** The entries of all tasks in no particular order, so a folded pack once for each of its tasks. The table must not change during the iteration. */
-  *values(): Generator<TaskOrPack, void, undefined> {
+  /** One value for each id, in no particular order. The table must not change during the iteration. */
+  *values(): Generator<Value, void, undefined> {
     for (const { held } of this.#parts) for (const one of held) if (one !== null) yield one;
   }
 
-  #partOf(hash: number): Part {
-    return this.#parts[partOf(hash)] as Part;
+  #partOf(hash: number): Part<Value> {
+    return this.#parts[partOf(hash)] as Part<Value>;
   }
 }
 
 /** A hash table with open addressing. A slot is two numbers: a hash, and the index in `held` plus 1, or 0 if the slot is empty. */
-class Part {
+class Part<Value> {
   #slots = new Int32Array(2 * SLOTS_MIN);
-  held: (TaskOrPack | null)[] = [];
+  held: (Value | null)[] = [];
   /** Free indexes of `held`. */
   #free: number[] = [];
   #size = 0;
 
-  get(id: TaskId, hash: number): TaskOrPack | undefined {
-    const at = this.#find(id, hash);
-    return at < 0 ? undefined : (this.held[(this.#slots[at + 1] as number) - 1] as TaskOrPack);
+  get(id: TaskId, hash: number, hasId: HasId<Value>): Value | undefined {
+    const at = this.#find(id, hash, hasId);
+    return at < 0 ? undefined : (this.held[(this.#slots[at + 1] as number) - 1] as Value);
   }
 
-  replace(hash: number, was: TaskOrPack, now: TaskOrPack): void {
+  replace(hash: number, was: Value, now: Value): void {
     const slots = this.#slots;
     const mask = slots.length - 1;
     for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
       const place = slots[at + 1] as number;
       invariant(place !== 0, 'what is replaced is in the table');
-      // PERF: ids are not compared. If two tasks of a pack share a hash, their entries are interchangeable.
+      // PERF: ids are not compared. If two ids share a value and a hash, their entries are interchangeable.
       if (slots[at] !== hash || this.held[place - 1] !== was) continue;
       this.held[place - 1] = now;
       return;
     }
   }
 
-  add(task: TaskEntry, hash: number): void {
+  add(task: Value, hash: number): void {
     // At most half full, so that a search takes one or two slots.
     if (this.#size * 4 >= this.#slots.length) this.#grow();
     let place = this.#free.pop();
@@ -97,8 +93,8 @@ class Part {
     this.#size++;
   }
 
-  delete(id: TaskId, hash: number): boolean {
-    const at = this.#find(id, hash);
+  delete(id: TaskId, hash: number, hasId: HasId<Value>): boolean {
+    const at = this.#find(id, hash, hasId);
     if (at < 0) return false;
     const place = (this.#slots[at + 1] as number) - 1;
     close(this.#slots, at);
@@ -110,13 +106,13 @@ class Part {
   }
 
   /** The index of its slot, or -1. */
-  #find(id: TaskId, hash: number): number {
+  #find(id: TaskId, hash: number, hasId: HasId<Value>): number {
     const slots = this.#slots;
     const mask = slots.length - 1;
     for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
       const place = slots[at + 1] as number;
       if (place === 0) return -1;
-      if (slots[at] === hash && isOf(this.held[place - 1] as TaskOrPack, id)) return at;
+      if (slots[at] === hash && hasId(this.held[place - 1] as Value, id)) return at;
     }
   }
 
@@ -129,19 +125,16 @@ class Part {
   /** Frees memory after most tasks have left. */
   #shrink(): void {
     const old = this.#slots;
-    const held: TaskOrPack[] = [];
+    const held: Value[] = [];
     this.#slots = new Int32Array(old.length / 4);
     for (let at = 0; at < old.length; at += 2) {
       const place = old[at + 1] as number;
-      if (place !== 0) insert(this.#slots, old[at] as number, held.push(this.held[place - 1] as TaskOrPack));
+      if (place !== 0) insert(this.#slots, old[at] as number, held.push(this.held[place - 1] as Value));
     }
     this.held = held;
     this.#free = [];
   }
 }
-
-/** PERF: called only if the whole hash matches, so a folded pack is rarely searched in vain. */
-const isOf = (held: TaskOrPack, id: TaskId): boolean => (isPack(held) ? aliveIds((held.folded as Folded).record).includes(id) : held.spec.id === id);
 
 function insert(slots: Int32Array, hash: number, place: number): void {
   const mask = slots.length - 1;

@@ -1,5 +1,4 @@
 import type { Queued, Queues, Requirement, TaskEntry } from './entries.js';
-import { tasksInFold } from './folding.js';
 import { Heap } from './heap.js';
 import { isPaused } from './paused.js';
 import type { Task } from '../words/model.js';
@@ -7,7 +6,7 @@ import { olderFirst, waitsSinceMs } from './queue.js';
 
 /**
  * The placeable tasks of a requirement in order of placement: by priority, then by
- * age. Folded tasks are copies. The queue must not change during the iteration.
+ * age. They may be copies. The queue must not change during the iteration.
  */
 export function* placeableTasks({ levels }: Requirement): Generator<Task, void, undefined> {
   for (const { first, returned } of levels) {
@@ -61,7 +60,7 @@ export function firstWaiting({ levels }: Requirement): Task | null {
 
 function* tasksInList(first: Queued | null): Generator<Task, void, undefined> {
   for (let queued = first; queued !== null; queued = queued.next) {
-    if (queued.queued === 'folded') yield* tasksInFold(queued);
+    if (queued.queued === 'range') yield* queued.tasks();
     else yield queued;
   }
 }
@@ -77,7 +76,7 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
 }
 
 /**
- * How many placeable tasks of a requirement come before this priority and queuedSeq. Up to 15 too few if tasks are folded. PERF: one step for each folded pack.
+ * How many placeable tasks of a requirement come before this priority and queuedSeq. PERF: one step for each range, so up to 15 too few.
  */
 export function countBefore({ levels }: Requirement, priority: number, queuedSeq: number): number {
   let before = 0;
@@ -86,7 +85,7 @@ export function countBefore({ levels }: Requirement, priority: number, queuedSeq
     const all = theirs > priority;
     for (const task of returned.items) if (all || task.queuedSeq < queuedSeq) before++;
     for (let queued = first; queued !== null && (all || queued.queuedSeq < queuedSeq); queued = queued.next)
-      before += queued.queued === 'folded' ? queued.count : 1;
+      before += queued.queued === 'range' ? queued.count : 1;
   }
   return before;
 }

@@ -5,7 +5,6 @@ import type { Command, Outcome, ReportItem } from '../../cluster/words/command.j
 import { type Known, versionDue } from '../../cluster/rules/versions.js';
 import { lastStretch } from '../../cluster/words/dates.js';
 import type { Versions } from '../../cluster/words/versions.js';
-import { peekTask } from '../../cluster/state/alive.js';
 import { NO_RESULT } from '../../cluster/words/model.js';
 import type { NodeId, Session } from '../../cluster/words/ids.js';
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
@@ -446,7 +445,7 @@ export class Leadership {
         // Try again later for attempts that are still running.
         const { state, clock } = this.host;
         for (const { taskId, epoch } of due) {
-          const task = peekTask(state, taskId);
+          const task = state.tasks.get(taskId);
           if (task !== undefined && task.epoch === epoch) this.timeouts.add(taskId, epoch, 1, 0, clock.nowMs(), state);
         }
       });

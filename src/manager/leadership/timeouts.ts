@@ -1,5 +1,4 @@
 import { Heap } from '../../cluster/state/heap.js';
-import { peekTask } from '../../cluster/state/alive.js';
 import type { Epoch, TaskId } from '../../cluster/words/ids.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 
@@ -57,6 +56,6 @@ export class AttemptTimeouts {
 }
 
 function runs(due: Due, state: ClusterState): boolean {
-  const task = peekTask(state, due.taskId);
+  const task = state.tasks.get(due.taskId);
   return task !== undefined && task.epoch === due.epoch && task.state === 'running';
 }

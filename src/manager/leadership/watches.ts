@@ -1,4 +1,3 @@
-import { peekTask } from '../../cluster/state/alive.js';
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../cluster/words/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
@@ -169,7 +168,7 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
       for (const [taskId, epoch] of this.starts) {
         if (bytes >= LINE_BYTES_MAX) break;
         this.starts.delete(taskId);
-        const task = peekTask(state, taskId);
+        const task = state.tasks.get(taskId);
         if (task === undefined || task.epoch !== epoch || task.nodeId !== this.nodeId || task.state !== 'assigned') continue;
         const assignment = assignmentOf(task);
         bytes += assignmentBytes(assignment);

@@ -8,7 +8,6 @@ import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import { encodeBlock } from '../../cluster/format/blocks.js';
 import type { Command, Outcome } from '../../cluster/words/command.js';
-import { foldAfterBlock } from '../../cluster/state/changes.js';
 import type { Logger } from '../../logger.js';
 import type { QuorateError } from '../../protocol/errors.js';
 import type { Random } from '../../random.js';
@@ -48,8 +47,8 @@ export interface ReplicaOptions {
   readonly raft?: Partial<RaftOptions>;
   /** The free space of the data directory's disk. Returns null, or is absent, if it is not known. */
   readonly disk?: () => DiskRoom | null;
-  /** How many tasks must be ahead of a task before it is folded (cluster/state/folding.ts). Set by tests. */
-  readonly foldBehind?: number;
+  /** Passed to TaskStore. Set by tests. */
+  readonly hotTasks?: number;
 }
 
 /** The maximum length of a turn, so that timers and sockets are served too. */
@@ -96,7 +95,7 @@ export class Loop {
   private raft: Raft | null = null;
   private turnScheduled = false;
   private inTurn = false;
-  private foldScheduled = false;
+  private compactionScheduled = false;
   private repairing = false;
 
   constructor(options: ReplicaOptions) {
@@ -128,7 +127,7 @@ export class Loop {
     this.waiters = new Waiters(clock, limits.watchersMax);
     const logBytesKept = witness ? Math.min(limits.logBytesKept, WITNESS_LOG_BYTES) : limits.logBytesKept;
     this.machine = new StateMachine(storage, clock, random, timing.flushMs, logBytesKept, {
-      foldBehind: options.foldBehind,
+      hotTasks: options.hotTasks,
       changesKept: config.changesKept,
       versions: this.members.versions.own,
     });
@@ -346,17 +345,17 @@ export class Loop {
       this.inTurn = false;
     }
     if (more) this.wake();
-    this.foldSoon();
+    this.compactTasksSoon();
   }
 
-  /** PERF: folds tasks only after the answers of this turn are sent. */
-  private foldSoon(): void {
-    if (this.foldScheduled || this.machine.state.closed.length === 0) return;
-    this.foldScheduled = true;
+  /** PERF: compacts tasks only after the answers of this turn are sent. */
+  private compactTasksSoon(): void {
+    if (this.compactionScheduled || !this.machine.state.tasks.needsCompaction) return;
+    this.compactionScheduled = true;
     this.clock.soon(() => {
-      this.foldScheduled = false;
+      this.compactionScheduled = false;
       try {
-        foldAfterBlock(this.machine.state);
+        this.machine.state.tasks.compact();
       } catch (error) {
         this.fail(error);
       }

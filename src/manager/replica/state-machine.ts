@@ -41,15 +41,15 @@ export class StateMachine {
     flushMs: number,
     logBytesKept: number,
     {
-      foldBehind,
+      hotTasks,
       changesKept,
       versions = VERSIONS,
-    }: { readonly foldBehind?: number | undefined; readonly changesKept?: Retention | undefined; readonly versions?: Versions | undefined } = {},
+    }: { readonly hotTasks?: number | undefined; readonly changesKept?: Retention | undefined; readonly versions?: Versions | undefined } = {},
   ) {
     const { applied } = storage.recovered;
     this.storage = storage;
     this.versions = versions;
-    this.empty = () => newState(foldBehind, changesKept);
+    this.empty = () => newState(hotTasks, changesKept);
     this.state = this.empty();
     this.index = applied.index;
     this.term = applied.term;

@@ -5,7 +5,6 @@ import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js'
 import type { CodecError } from '../../../src/cluster/format/bytes.js';
 import { aliveIds, decodeMeta, decodeNode, encodeAlivePack, finishedHeader, tasksInPack } from '../../../src/cluster/format/records.js';
 import type { Block, Command } from '../../../src/cluster/words/command.js';
-import { everyTask, peekTask } from '../../../src/cluster/state/alive.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
 import { jsonProblem } from '../../../src/cluster/format/json.js';
 import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/cluster/words/model.js';
@@ -317,7 +316,7 @@ t.test('inputs are stored verbatim after the JSON, for any text and order, and m
 
   const { state, apply } = bare();
   apply(...commands);
-  const tasks = [...everyTask(state)] as Task[];
+  const tasks = [...state.tasks.values()] as Task[];
   t.same(JSON.stringify(tasksInPack(encodeAlivePack(tasks)).map(({ spec }) => spec)), JSON.stringify(tasks.map(({ spec }) => spec)));
 });
 
@@ -334,7 +333,7 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
 
   const { state, apply } = bare();
   apply(commands[2] as Command);
-  const fresh = [...everyTask(state)] as Task[];
+  const fresh = [...state.tasks.values()] as Task[];
   const pack = encodeAlivePack(fresh);
   for (let length = 1; length < pack.length; length++)
     t.throws(() => tasksInPack(pack.subarray(0, length)), { code: 'damaged' }, `${length} of ${pack.length}`);
@@ -375,7 +374,7 @@ t.test('tasks that never ran share their common fields in a pack, with one run p
   apply(submit('a', { run: handler }), submit('b', { run: handler }), submit('c', { run: handler, priority: 3 }));
   apply(submit('d', { run: handler }), submit('e', { run: handler }));
   apply(submit('f', { run: handler }));
-  const tasks = [...everyTask(state)].sort((a, b) => a.queuedSeq - b.queuedSeq) as Task[];
+  const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as Task[];
   const runsIn = (of: readonly Task[]): unknown[] => {
     const bytes = Buffer.from(encodeAlivePack(of));
     const text = bytes.toString('utf8', 1, bytes.indexOf(9));
@@ -410,7 +409,7 @@ t.test('tasks that never ran share their common fields in a pack, with one run p
 t.test('tasks that never ran or succeeded on the first attempt have a short encoding that loses nothing', async (t) => {
   const { state, apply } = bare();
   apply(submit('a', { run: handler }), register('n', {}));
-  const fresh = taskOf(peekTask(state, taskId('a')) as Task);
+  const fresh = taskOf(state.tasks.get(taskId('a')) as Task);
   const first: Attempt = { attempt: 1, epoch: epoch(9), nodeId: nodeId('n'), assignedAtMs: 2, startedAtMs: 3, endedAtMs: 5, end: 'succeeded', reason: null };
   const done: Task = {
     ...fresh,

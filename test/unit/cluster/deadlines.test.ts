@@ -1,7 +1,7 @@
 /** Delays and deadlines take effect at the time of a block, identically on every replica and across restarts. */
 import t from 'tap';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import { RELEASED_PER_BLOCK_MAX } from '../../../src/cluster/state/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { bare, Cluster, register, submit } from './kit.js';

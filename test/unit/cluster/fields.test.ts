@@ -11,7 +11,6 @@ for (const table of [TASK_OPTIONS, RUN_OPTIONS, NEW_TASK, NEW_ATTEMPT, NO_RESULT
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, register, submit } = await import('./kit.js');
 const { markTask } = await import('../../../src/cluster/state/changes.js');
-const { taskForUpdate } = await import('../../../src/cluster/state/alive.js');
 const { nodeId, taskId } = await import('../../../src/cluster/words/ids.js');
 const { assignmentOf, findTask, nodeView, taskView } = await import('../../../src/cluster/rules/views.js');
 
@@ -43,7 +42,7 @@ t.test('a field added only to its table reaches every replica, record and view',
   // Status fields of a task and its attempt. No command sets them, so the test sets them in every replica.
   c.place();
   for (const { state } of Object.values(replicas)) {
-    const entry = taskForUpdate(state, taskId('a')) as TaskEntry;
+    const entry = state.tasks.getForUpdate(taskId('a')) as TaskEntry;
     Object.assign(entry, OWN);
     Object.assign(entry.attempts[0] as object, OWN);
     markTask(state, entry);
@@ -64,7 +63,7 @@ t.test('a field added only to its table reaches every replica, record and view',
   t.match(taskView(c.task('a')), { result: OWN });
 });
 
-t.test('an added option survives in a long, folded backlog', async (t) => {
+t.test('an added option survives in a long, dehydrated backlog', async (t) => {
   const c = new Cluster();
   c.apply(...Array.from({ length: 40 }, (_, at) => submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) })));
   c.register('n', { capacity: { slots: 40 } });

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { applyBlock } from '../../../src/cluster/rules/apply.js';
-import { changesDurable, liveRecords, foldAfterBlock, takeChanges } from '../../../src/cluster/state/changes.js';
+import { changesDurable, liveRecords, takeChanges } from '../../../src/cluster/state/changes.js';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
-import { FINISHED_RANGE, RESTORE_RANGES, tasksInPack } from '../../../src/cluster/format/records.js';
+import { FINISHED_RANGE, tasksInPack } from '../../../src/cluster/format/records.js';
 import type { Block, Command, HeldAttempt, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
 import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/cluster/words/ids.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import type { Abilities, AttemptResult, NodeOffer, Resources, Task } from '../../../src/cluster/words/model.js';
-import { Restore } from '../../../src/cluster/state/restore.js';
+import { Restore, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import type { ChangeLog } from '../../../src/cluster/state/change-log.js';
 import { type ChangeFilter, ChangeTail } from '../../../src/cluster/rules/record.js';
 import type { Change } from '../../../src/cluster/words/change.js';
@@ -18,21 +18,21 @@ import { plan } from '../../../src/scheduler/plan.js';
 
 /** A cluster state and the records it has written: a manager without log, disk or network. */
 export class Replica {
-  readonly #foldBehind: number | undefined;
+  readonly #hotTasks: number | undefined;
   state: ClusterState;
   readonly records = new Map<string, Uint8Array>();
   #writes: { readonly mark: number; readonly changes: ReturnType<typeof takeChanges>['changes'] }[] = [];
 
-  constructor(foldBehind?: number) {
-    this.#foldBehind = foldBehind;
-    this.state = newState(foldBehind);
+  constructor(hotTasks?: number) {
+    this.#hotTasks = hotTasks;
+    this.state = newState(hotTasks);
   }
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
 
   apply(block: Block, index: number): Applied {
     const applied = applyBlock(this.state, block, revision(index), this.finished);
-    foldAfterBlock(this.state);
+    this.state.tasks.compact();
     checkInvariants(this.state);
     return applied;
   }
@@ -57,7 +57,7 @@ export class Replica {
   restart(): void {
     this.take();
     while (this.#writes.length > 0) this.durable();
-    const restore = new Restore(newState(this.#foldBehind));
+    const restore = new Restore(newState(this.#hotTasks));
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
       for (const key of keys) if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
@@ -93,13 +93,13 @@ export function changesIn(log: ChangeLog, lookup: FinishedLookup, filter: Change
 }
 
 /** A single state, with records that only the caller fills. */
-export const bare = (foldBehind?: number) => {
-  const state = newState(foldBehind);
+export const bare = (hotTasks?: number) => {
+  const state = newState(hotTasks);
   let index = 0;
   const records = new Map<string, Uint8Array>();
   const apply = (...commands: Command[]): Applied => {
     const applied = applyBlock(state, { atMs: ++index, commands }, revision(index), (key) => records.get(key));
-    foldAfterBlock(state);
+    state.tasks.compact();
     return applied;
   };
   return { state, records, apply };
@@ -111,7 +111,7 @@ export const bareAt = () => {
   let index = 0;
   const apply = (atMs: number, ...commands: Command[]): Applied => {
     const applied = applyBlock(state, { atMs, commands }, revision(++index), () => undefined);
-    foldAfterBlock(state);
+    state.tasks.compact();
     return applied;
   };
   return { state, apply };
@@ -119,7 +119,7 @@ export const bareAt = () => {
 
 /**
  * Applies commands to three replicas, which must agree after every step: a leader, a follower that decodes each block from bytes, and a replica that restarts
- * after every block. The last two fold waiting tasks (folding.ts); the leader does not.
+ * after every block. The last two dehydrate waiting tasks (task-store.ts); the leader does not.
  */
 export class Cluster {
   static readonly codes = new Set<Outcome['code']>();

@@ -5,7 +5,6 @@ import t from 'tap';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
 import { type Change, isBefore } from '../../../src/cluster/words/change.js';
 import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
-import { everyTask, taskForUpdate } from '../../../src/cluster/state/alive.js';
 import { epoch, type NodeId, nodeId, session, type TaskId, taskId } from '../../../src/cluster/words/ids.js';
 import { FINISHED, type Task } from '../../../src/cluster/words/model.js';
 import { findTask } from '../../../src/cluster/rules/views.js';
@@ -74,7 +73,7 @@ function commandOf(replica: Replica, what: Step): Command {
     case 'assign':
       return { type: 'assign', pairs: [{ taskId: task(what.task), nodeId: node(what.node) }] };
     case 'report': {
-      const on = [...everyTask(state)].filter(({ nodeId: at }) => at !== null).sort((a, b) => a.epoch - b.epoch);
+      const on = [...state.tasks.values()].filter(({ nodeId: at }) => at !== null).sort((a, b) => a.epoch - b.epoch);
       const current = on[what.pick % Math.max(1, on.length)];
       const of = current?.spec.id ?? taskId(TASKS[what.pick % 7] as string);
       const at = state.nodes.get(what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)));
@@ -125,7 +124,7 @@ function commandOf(replica: Replica, what: Step): Command {
       return {
         type: 'timeoutAttempt',
         taskId: task(what.task),
-        epoch: epoch((taskForUpdate(state, task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0)),
+        epoch: epoch((state.tasks.getForUpdate(task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0)),
       };
     case 'forget':
       return { type: 'forget', upTo: state.finished.forgottenSeq + what.task };

@@ -4,7 +4,6 @@ import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/changes.js';
 import { finishedHeader, finishedKey, packKey, tasksInPack } from '../../../src/cluster/format/records.js';
 import type { Command } from '../../../src/cluster/words/command.js';
-import { taskForUpdate, peekTask } from '../../../src/cluster/state/alive.js';
 import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
 import { TASK_OPTIONS } from '../../../src/cluster/words/model.js';
 import { handlerMark } from '../../../src/cluster/state/pack-head.js';
@@ -18,6 +17,7 @@ import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import { assignmentOf, nodeView } from '../../../src/cluster/rules/views.js';
 import type { SpecRequest } from '../../../src/cluster/rules/spec.js';
 import { bare, Cluster, item, register, submit } from './kit.js';
+import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
 /** Without the record of changes, which has tests of its own. */
 const keys = (state: ReturnType<typeof newState>) =>
@@ -112,7 +112,7 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
   ] as const;
   apply(...runs.map((run, at) => submit(`t${at}`, { run })));
   t.same(
-    runs.map((_, at) => taskForUpdate(state, taskId(`t${at}`))?.pack.large),
+    runs.map((_, at) => (state.tasks.getForUpdate(taskId(`t${at}`))?.pack as TaskPack | undefined)?.large),
     [true, true, false, true, true, false, true, true, false],
   );
 });
@@ -275,7 +275,7 @@ t.test('paging through the tasks on nodes returns each once, in submission order
       t.ok(page.length <= limit);
       seen.push(...page.map((task) => task.spec.id));
       if (page.length === 0) break;
-      from = peekTask(state, taskId(seen.at(-1) as string))?.queuedSeq as number;
+      from = state.tasks.get(taskId(seen.at(-1) as string))?.queuedSeq as number;
     }
     return seen;
   };

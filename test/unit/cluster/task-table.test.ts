@@ -27,7 +27,7 @@ const alike = collisions(3);
 
 t.test('the table agrees with a Map under random inserts and deletes, including hash collisions', async (t) => {
   const random = new SimRandom(7);
-  const table = new TaskTable();
+  const table = new TaskTable<TaskEntry>(({ spec }, id) => spec.id === id);
   const model = new Map<TaskId, TaskEntry>();
   const ids = [...alike, ...Array.from({ length: 3000 }, (_, at) => taskId(`t-${at * 7919}`))];
   // The table repeatedly fills up and is nearly emptied.
@@ -38,12 +38,12 @@ t.test('the table agrees with a Map under random inserts and deletes, including 
     if (random.uint32() % 10 < (filling ? 8 : 1)) {
       if (model.has(id)) continue;
       const added = task(id);
-      table.add(added);
+      table.add(added, added.idHash);
       model.set(id, added);
     } else if (table.delete(id) !== model.delete(id)) return t.fail(`delete of ${id} at step ${step}`);
     if (table.size !== model.size) return t.fail(`size at step ${step}`);
     if (step % 5000 === 0) {
-      for (const known of ids) if (table.get(known) !== model.get(known) || table.has(known) !== model.has(known)) return t.fail(`${known} after step ${step}`);
+      for (const known of ids) if (table.get(known) !== model.get(known)) return t.fail(`${known} after step ${step}`);
       t.same(new Set(table.values()), new Set(model.values()), `all of them, and no other, after ${step} steps`);
       t.equal([...table.values()].length, model.size, 'each once');
     }
@@ -56,12 +56,12 @@ t.test('the table agrees with a Map under random inserts and deletes, including 
 t.test('ids with the same hash coexist, and can be deleted separately', async (t) => {
   const [a, b] = alike as [TaskId, TaskId];
   t.equal(hashOf(a), hashOf(b));
-  const table = new TaskTable();
+  const table = new TaskTable<TaskEntry>(({ spec }, id) => spec.id === id);
   const [first, second] = [task(a), task(b)];
-  table.add(first);
+  table.add(first, first.idHash);
   t.equal(table.get(b), undefined);
   t.equal(table.delete(b), false);
-  table.add(second);
+  table.add(second, second.idHash);
   t.equal(table.get(a), first);
   t.equal(table.get(b), second);
   t.equal(table.delete(a), true);

@@ -1,7 +1,6 @@
 /** Durations are independent of wall clocks, and dates follow the majority of them (docs/decisions/0002-cluster-time.md). Uses virtual time. */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import { dateOf, offSince, timeOf } from '../../../src/cluster/words/dates.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
@@ -117,7 +116,7 @@ t.test('when most clocks are set forward or back, dates follow at once and durat
     const notBefore = sim.leader.process.clock.wallMs() + 60_000;
     await sim.wait(sim.submit(sim.leader, { id: 'new', notBefore }));
     t.equal((await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }))).notBefore, notBefore);
-    const dueInMs = (peekTask(sim.leader.replica.state, 'new' as never)?.spec.notBefore ?? 0) - sim.leader.replica.state.nowMs;
+    const dueInMs = (sim.leader.replica.state.tasks.get('new' as never)?.spec.notBefore ?? 0) - sim.leader.replica.state.nowMs;
     t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
     const passedMs = sim.leader.replica.state.nowMs - timeMs;
     t.ok(Math.abs(passedMs - (sim.scheduler.nowMs - startedMs)) < 1500, `the cluster's time moved by ${passedMs} ms`);

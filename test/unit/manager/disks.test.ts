@@ -3,7 +3,6 @@ import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
 import { type DiskLevel, levelOf, majorityLevel, thresholdsOf, reserveBytes } from '../../../src/manager/shared/disk-room.js';
@@ -50,7 +49,7 @@ t.test('as disks fill, submits stop and then starts; cancels, reports and retent
   const schedule = { id: 'often', every: 1000, task: { run: { type: 'handler', name: 'nobody' } } };
   await sim.wait(sim.call(sim.leader, 'putSchedule', { body: schedule }));
   const scheduled = (): number => sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
-  const stateOf = (id: string): string | undefined => peekTask(sim.leader.replica.state, id as never)?.state;
+  const stateOf = (id: string): string | undefined => sim.leader.replica.state.tasks.get(id as never)?.state;
   await sim.until(() => stateOf('runs') === 'assigned', 'assigned');
 
   await fill(1 * GB);
@@ -67,7 +66,7 @@ t.test('as disks fill, submits stop and then starts; cancels, reports and retent
   t.equal(scheduled(), before, 'schedules submit nothing either');
 
   await fill(0.1 * GB);
-  const { epoch } = peekTask(sim.leader.replica.state, 'runs' as never) as { epoch: number };
+  const { epoch } = sim.leader.replica.state.tasks.get('runs' as never) as { epoch: number };
   t.equal(await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])), 'ok');
   await beats(5000);
   t.equal(stateOf('waits'), 'pending', 'nothing is started');

@@ -2,7 +2,6 @@
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { VERSIONS } from '../../../src/cluster/words/versions.js';
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import { Inheritance } from '../../../src/manager/leadership/inheritance.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { Machines } from '../../../src/manager/leadership/machines.js';
@@ -13,7 +12,7 @@ import { tick } from './promises.js';
 t.test('a decision that cannot be written is retried for as long as the leader leads', async (t) => {
   const sim = await VirtualCluster.open({ limits: { lostNodeAgeMs: 10_000, finishedAgeMs: 10_000 } });
   const { leader } = sim;
-  const task = (id: string) => peekTask(leader.replica.state, id as never);
+  const task = (id: string) => leader.replica.state.tasks.get(id as never);
   // Set up a long-lost node, a node that dies now, an attempt that will time out, and a task that will be in backoff.
   await sim.wait(sim.register(leader, 'long-lost'));
   await sim.until(() => leader.replica.state.nodes.get('long-lost' as never)?.state === 'lost', 'it is lost');
@@ -122,7 +121,7 @@ for (const [name, hours] of [
     const { session } = await sim.wait(sim.register(old, 'n1', { slots: 2 }));
     const submitted = ['done', 'retried'].map((id) => sim.submit(old, { id, attemptsMax: 2, backoffMs: 60_000, backoffMaxMs: 60_000 }));
     await sim.wait(Promise.all(submitted));
-    const task = (manager: VirtualManager, id: string) => peekTask(manager.replica.state, id as never);
+    const task = (manager: VirtualManager, id: string) => manager.replica.state.tasks.get(id as never);
     await sim.until(() => task(old, 'retried')?.state === 'assigned' && task(old, 'done')?.state === 'assigned', 'assigned');
     const items = [succeeded('done', task(old, 'done')?.epoch as number), { taskId: 'retried', epoch: task(old, 'retried')?.epoch, state: 'failed' }];
     await sim.wait(sim.report(old, 'n1', session, items));

@@ -17,7 +17,7 @@ import type { AnsweringRoute, RouteName } from '../../../src/protocol/routes.js'
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import type { AssignmentLine, RegisterAnswer } from '../../../src/protocol/worker-schemas.js';
 import type { RaftOptions } from '../../../raft/raft-types.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import { configOf, directoryOf, type Founded, founded } from '../../founded.js';
 import { SimDisk } from '../../sim/disk.js';

@@ -1,6 +1,5 @@
 /** What happens to reads and writes when leaders die, stop, stall or transfer leadership. Uses virtual time. */
 import t from 'tap';
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
 import { type VirtualManager, VirtualCluster, running, succeeded } from './logic-kit.js';
 
@@ -50,7 +49,7 @@ t.test('any of three managers accepts writes and reads, and no acknowledged writ
   for (const id of acknowledged) await sim.wait(sim.call(sim.leader, 'getTask', { params: { id } }));
 
   const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1000 }));
-  const task = () => peekTask(sim.leader.replica.state, 'through-a-follower' as never);
+  const task = () => sim.leader.replica.state.tasks.get('through-a-follower' as never);
   await sim.until(() => task()?.state === 'assigned', 'assigned by the new leader');
   await sim.wait(sim.report(sim.leader, 'n1', session, [succeeded('through-a-follower', task()?.epoch as number)]));
   t.equal((await sim.wait(waits, 1000)).state, 'succeeded', 'the long poll on a follower survived the failover');
@@ -361,7 +360,7 @@ t.test("a new leader enforces the old leader's timeouts, and a watch renews the 
   const sim = await VirtualCluster.open({ managers: 3 });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'a', timeoutMs: 1000, graceMs: 0, attemptsMax: 1 }));
-  const task = () => peekTask(sim.leader.replica.state, 'a' as never);
+  const task = () => sim.leader.replica.state.tasks.get('a' as never);
   await sim.until(() => task()?.state === 'assigned', 'assigned');
   await sim.wait(sim.report(sim.leader, 'n1', session, [running('a', task()?.epoch as number)]));
   const old = sim.leader;

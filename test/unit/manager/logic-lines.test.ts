@@ -1,11 +1,10 @@
 /** How the leader uses a worker's line: placement, undelivered attempts, node takeover, and leaving. */
 import t from 'tap';
 import { nodeId, session as toSession } from '../../../src/cluster/words/ids.js';
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import type { Watch } from '../../../src/manager/leadership/watches.js';
 import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
-const task = (manager: VirtualManager, id: string) => peekTask(manager.replica.state, id as never);
+const task = (manager: VirtualManager, id: string) => manager.replica.state.tasks.get(id as never);
 const open = (manager: VirtualManager, id: string, session: number): Watch => {
   const watch = manager.replica.leadership?.watch(nodeId(id), toSession(session)) as Watch;
   watch.confirms = true;

@@ -1,5 +1,4 @@
 /** Nodes that fall silent or return, clock jumps, and the assignment stream. Uses virtual time. */
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import t from 'tap';
 import { VirtualCluster } from './logic-kit.js';
 
@@ -35,8 +34,8 @@ t.test('a node that falls silent is lost after its lease, and its tasks run else
   const sim = await VirtualCluster.open({ managers: 3 });
   const one = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-  await sim.until(() => peekTask(sim.leader.replica.state, 'a' as never)?.nodeId === 'n1', 'assigned');
-  const epoch = peekTask(sim.leader.replica.state, 'a' as never)?.epoch as number;
+  await sim.until(() => sim.leader.replica.state.tasks.get('a' as never)?.nodeId === 'n1', 'assigned');
+  const epoch = sim.leader.replica.state.tasks.get('a' as never)?.epoch as number;
   const two = await sim.wait(sim.register(sim.leader, 'n2'));
   const beat = async (): Promise<void> => {
     await sim.wait(sim.report(sim.leader, 'n2', two.session));
@@ -49,8 +48,8 @@ t.test('a node that falls silent is lost after its lease, and its tasks run else
   t.equal(sim.leader.replica.state.nodes.get('n1' as never)?.state, 'ready', 'not before its lease expired');
   await sim.until(() => sim.leader.replica.state.nodes.get('n1' as never)?.state === 'lost', 'n1 is lost', 3000);
   t.ok(sim.scheduler.nowMs - silentSinceMs < 6500);
-  await sim.until(() => peekTask(sim.leader.replica.state, 'a' as never)?.nodeId === 'n2', 'it runs elsewhere');
-  t.ok((peekTask(sim.leader.replica.state, 'a' as never)?.epoch as number) > epoch);
+  await sim.until(() => sim.leader.replica.state.tasks.get('a' as never)?.nodeId === 'n2', 'it runs elsewhere');
+  t.ok((sim.leader.replica.state.tasks.get('a' as never)?.epoch as number) > epoch);
   t.equal(await sim.codeOf(sim.report(sim.leader, 'n1', one.session)), 'sessionSuperseded', 'a lost node has to register again');
   t.equal(await sim.codeOf(sim.report(sim.leader, 'nobody', 1)), 'nodeNotFound');
   const again = await sim.wait(sim.register(sim.leader, 'n1', { held: [{ taskId: 'a', epoch }] }));

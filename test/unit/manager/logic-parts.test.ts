@@ -16,6 +16,8 @@ import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';
 import { track, tick } from './promises.js';
+import { idHash } from '../../../src/cluster/state/id-hash.js';
+import { BLANK_SPEC } from '../../../src/cluster/words/model.js';
 
 t.test('an unread watch omits assignments that were withdrawn again, but keeps the stop of an earlier one', async (t) => {
   const state = newState();
@@ -31,6 +33,7 @@ t.test('an unread watch omits assignments that were withdrawn again, but keeps t
   ] as const) {
     state.tasks.add({
       spec: { id, run: { type: 'handler', name: 'x', inputText: 'null' }, timeoutMs: 0, graceMs: 0 },
+      idHash: idHash(id as never),
       epoch,
       nodeId: 'n',
       state: 'assigned',
@@ -64,7 +67,7 @@ t.test('a watch splits large inputs into lines of a few megabytes, announces the
   const assign = (epoch: number, taskState: string, cancelRequested = false): void => {
     const id = `t${epoch}`;
     const spec = { id, run: { type: 'handler', name: 'x', inputText }, timeoutMs: 0, graceMs: 0 };
-    const task = { spec, epoch, nodeId: 'n', state: taskState, attempt: 1, cancelRequested };
+    const task = { spec, idHash: idHash(id as never), epoch, nodeId: 'n', state: taskState, attempt: 1, cancelRequested };
     state.tasks.add(task as never);
     node.assigned.set(id, task);
   };
@@ -150,9 +153,13 @@ t.test('a watch gets a heartbeat only after a whole interval without a line', as
 
 t.test('timeouts fire in order, once, and only for running attempts; memory is proportional to those attempts', async (t) => {
   const state = newState();
+  const finish = (id: string): void => {
+    const task = state.tasks.getForUpdate(id as never);
+    if (task !== undefined) state.tasks.delete(task);
+  };
   const run = (id: string, epoch: number): void => {
-    state.tasks.delete(id as never);
-    state.tasks.add({ spec: { id }, epoch, state: 'running' } as never);
+    finish(id);
+    state.tasks.add({ spec: { ...BLANK_SPEC, id }, idHash: idHash(id as never), epoch, state: 'running' } as never);
   };
   const timeouts = new AttemptTimeouts();
   for (const [id, timeoutMs] of [
@@ -172,7 +179,7 @@ t.test('timeouts fire in order, once, and only for running attempts; memory is p
     const id = `t${at}`;
     run(id, at);
     timeouts.add(id as never, at as never, 3_600_000, 0, 0, state);
-    if (at >= 10) state.tasks.delete(`t${at - 10}` as never);
+    if (at >= 10) finish(`t${at - 10}`);
   }
   t.ok(timeouts.size < 3000, `${timeouts.size} entries for 10 running attempts`);
 });

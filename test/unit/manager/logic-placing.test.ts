@@ -1,10 +1,9 @@
 /** A leader reassigns a slot in the block that frees it, and assigns a new task in the block that submits it. */
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import t from 'tap';
 import type { VirtualManager } from './logic-kit.js';
 import { VirtualCluster } from './logic-kit.js';
 
-const taskOf = (manager: VirtualManager, id: string) => peekTask(manager.replica.state, id as never);
+const taskOf = (manager: VirtualManager, id: string) => manager.replica.state.tasks.get(id as never);
 const ended = (manager: VirtualManager, ...ids: string[]) => ids.map((taskId) => ({ taskId, epoch: taskOf(manager, taskId)?.epoch, state: 'succeeded' }));
 
 t.test('a task that fits is assigned in the block that submits it, and reaches its worker after one commit', async (t) => {

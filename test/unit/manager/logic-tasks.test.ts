@@ -1,5 +1,4 @@
 /** Submitting, reading, listing, cancelling, retrying and forgetting tasks through the API handlers. Uses virtual time. */
-import { peekTask } from '../../../src/cluster/state/alive.js';
 import t from 'tap';
 import type { LogIndex } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -67,10 +66,10 @@ t.test('result fields that a report omits default to null, empty or false', asyn
     ['rest', { signal: 'SIGTERM', value: false, error: '' }, { signal: 'SIGTERM', value: false, error: '' }],
   ];
   for (const [id] of said) await sim.wait(sim.submit(leader, { id }));
-  await sim.until(() => said.every(([id]) => peekTask(leader.replica.state, id as never)?.state === 'assigned'), 'assigned');
+  await sim.until(() => said.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'), 'assigned');
   const items = said.map(([taskId, result]) => ({
     taskId,
-    epoch: peekTask(leader.replica.state, taskId as never)?.epoch,
+    epoch: leader.replica.state.tasks.get(taskId as never)?.epoch,
     state: 'succeeded',
     ...(result === undefined ? {} : { result }),
   }));
@@ -117,8 +116,8 @@ t.test('a value that the log cannot hold is dropped from the result with a note,
     ['own', { value: deep, error: 'its own' }, { value: null, error: 'its own' }],
   ];
   for (const [id] of said) await sim.wait(sim.submit(leader, { id }));
-  const epochOf = (id: string) => peekTask(leader.replica.state, id as never)?.epoch;
-  await sim.until(() => said.every(([id]) => peekTask(leader.replica.state, id as never)?.state === 'assigned'), 'assigned');
+  const epochOf = (id: string) => leader.replica.state.tasks.get(id as never)?.epoch;
+  await sim.until(() => said.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'), 'assigned');
   const items = said.map(([taskId, result]) => ({ taskId, epoch: epochOf(taskId), state: 'succeeded', result }));
   await sim.wait(sim.report(leader, 'n1', session, items));
   for (const [id, , result] of said) t.match(await sim.wait(sim.call(leader, 'getTask', { params: { id } })), { state: 'succeeded', result }, id);
@@ -135,7 +134,7 @@ t.test('concurrent proposals share entries and writes and keep their order, and 
   t.ok(after.proposals.blocks - before.proposals.blocks <= 3, `500 submits in ${after.proposals.blocks - before.proposals.blocks} blocks`);
   t.ok(after.storage.writes - before.storage.writes <= 4, `and ${after.storage.writes - before.storage.writes} writes`);
   t.ok(results.every((result, at) => result.id === `s${at}`));
-  const seqs = results.map(({ id }) => peekTask(leader.replica.state, id as never)?.queuedSeq ?? 0);
+  const seqs = results.map(({ id }) => leader.replica.state.tasks.get(id as never)?.queuedSeq ?? 0);
   t.ok(
     seqs.every((seq, at) => at === 0 || seq > (seqs[at - 1] as number)),
     'the log keeps the order of arrival',
@@ -247,11 +246,11 @@ t.test('lists: alive tasks come in submission order, then finished ones newest f
   t.same((await collect({ limit: 5, state: 'succeeded' })).ids, [...endedIds].reverse());
   t.same(
     (await collect({ limit: 5, state: 'pending' })).ids,
-    alive.filter((id) => peekTask(leader.replica.state, id as never)?.state === 'pending'),
+    alive.filter((id) => leader.replica.state.tasks.get(id as never)?.state === 'pending'),
   );
   t.same(
     (await collect({ limit: 5, state: 'assigned' })).ids,
-    alive.filter((id) => peekTask(leader.replica.state, id as never)?.state === 'assigned'),
+    alive.filter((id) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
   );
   t.same((await collect({ limit: 4, nodeId: 'n1' })).ids.length, 42);
   t.same((await collect({ nodeId: 'n1', state: 'running' })).ids, []);
@@ -359,8 +358,8 @@ t.test('cancel ends a pending task at once and a running one through its worker,
   t.equal(await sim.codeOf(sim.call(leader, 'cancelTask', { params: { id: 'q' }, body: {} })), 'taskNotFound');
   const { session } = await sim.wait(sim.register(leader, 'n1'));
   await sim.wait(sim.submit(leader, { id: 'r' }));
-  await sim.until(() => peekTask(leader.replica.state, 'r' as never)?.state === 'assigned', 'assigned');
-  const epoch = peekTask(leader.replica.state, 'r' as never)?.epoch as number;
+  await sim.until(() => leader.replica.state.tasks.get('r' as never)?.state === 'assigned', 'assigned');
+  const epoch = leader.replica.state.tasks.get('r' as never)?.epoch as number;
   await sim.wait(sim.report(leader, 'n1', session, [succeeded('r', epoch)]));
   t.equal(await sim.codeOf(sim.call(leader, 'cancelTask', { params: { id: 'r' }, body: {} })), 'taskFinished');
 });
@@ -396,7 +395,7 @@ t.test('the leader times out an attempt that its worker does not end, and the re
   const sim = await VirtualCluster.open({ managers: 3 });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'a', timeoutMs: 2000, graceMs: 1000, attemptsMax: 2, backoffMs: 3000 }));
-  const task = () => peekTask(sim.leader.replica.state, 'a' as never);
+  const task = () => sim.leader.replica.state.tasks.get('a' as never);
   await sim.until(() => task()?.state === 'assigned', 'assigned');
   const reader = await sim.watch(sim.leader, 'n1', session);
   void reader.drain();

@@ -47,7 +47,7 @@ t.test('a growing backlog is persisted in small batches, and a steady flow of sh
     const writer = new StateWriter(new ManualClock(), { uint32: () => 0xffff_ffff }, 1000, 8000, begin);
     writer.applied({ index: logIndex(1), term: term(1), kind: 'command', data: new Uint8Array(1) });
     const state = newState();
-    state.changes.dirtyTasks = alive;
+    state.tasks.dirtyCount = alive;
     state.finishedSeq = finished;
     if (finished > 0) state.finished.unwritten.push({ first: 1, encode: () => new Uint8Array(0) } as never);
     return writer.take(state, logIndex(1), term(1)) !== null;

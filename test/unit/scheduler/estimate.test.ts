@@ -1,6 +1,5 @@
 /** Start time estimates over a simulated day, with the real scheduler and state machine on virtual time. */
 import t from 'tap';
-import { queuePlaceOf } from '../../../src/cluster/state/alive.js';
 import { waitsSinceMs } from '../../../src/cluster/state/queue.js';
 import { Heap } from '../../../src/cluster/state/heap.js';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
@@ -103,7 +102,7 @@ class Cluster {
   ask(number: number): void {
     const { state } = this.bare;
     const id = taskId(`t${number}`);
-    const standing = queuePlaceOf(state, id, 1);
+    const standing = state.tasks.positionOf(id, 1);
     const task = state.tasks.get(id) as TaskEntry | undefined;
     if (standing === undefined || task?.state !== 'pending') return;
     const estimate = estimateStart(state, task, standing.requirement, this.runs, this.nowMs);

@@ -4,9 +4,8 @@ import fc from 'fast-check';
 import t from 'tap';
 import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import type { Command, Outcome } from '../../../src/cluster/words/command.js';
-import { everyTask, taskForUpdate } from '../../../src/cluster/state/alive.js';
 import { nodeId, revision, session } from '../../../src/cluster/words/ids.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import { type ClusterState, newState, type NodeEntry, type TaskEntry } from '../../../src/cluster/state/state.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { newTasksOf } from '../../../src/scheduler/new-tasks.js';
@@ -53,13 +52,13 @@ class Leader {
 
   report(node: string, ends: readonly (readonly [string, (typeof ENDS)[number] | 'running'])[]): Command {
     const at = this.state.nodes.get(nodeId(node));
-    const items = ends.map(([id, end]) => item(id, taskForUpdate(this.state, id as never)?.epoch ?? 0, end));
+    const items = ends.map(([id, end]) => item(id, this.state.tasks.getForUpdate(id as never)?.epoch ?? 0, end));
     return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
   }
 
   /** With no block in flight, the bookkeeping must be empty. */
   empty(): boolean {
-    for (const task of everyTask(this.state)) if (this.ahead.assigns(task.queuedSeq)) return false;
+    for (const task of this.state.tasks.values()) if (this.ahead.assigns(task.queuedSeq)) return false;
     for (const node of this.state.nodes.values()) if (this.ahead.usedBy(node) !== null) return false;
     return true;
   }
@@ -100,7 +99,7 @@ t.test('a task is assigned in the block that submits it, after the tasks already
   t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
   t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
   t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
-  t.same([...everyTask(leader.state)].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
+  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
     'a assigned',
     'b pending',
     'c assigned',
@@ -133,18 +132,18 @@ t.test('a wrong prediction costs only one refused pair', async (t) => {
   t.same(leader.propose(said), ['c:n'], 'the planner cannot tell that a report is a duplicate');
   t.equal(refused(leader.commit()), 0);
   t.equal(refused(leader.commit()), 1);
-  t.same([...everyTask(leader.state)].map(({ spec, state }) => `${spec.id} ${state}`).sort(), ['b assigned', 'c pending']);
+  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), ['b assigned', 'c pending']);
   t.ok(leader.empty());
 
   const old = leader.report('n', [['b', 'succeeded']]);
-  const { epoch } = taskForUpdate(leader.state, 'b' as never) as TaskEntry;
+  const { epoch } = leader.state.tasks.getForUpdate('b' as never) as TaskEntry;
   leader.apply(register('n', { capacity: { slots: 1 }, held: [['b', epoch]] }));
   t.same(leader.propose(old), [], 'a report from an old session');
   t.same(leader.propose(leader.report('nobody', [['b', 'succeeded']])), [], 'a report from an unknown node');
   const { session: of } = leader.state.nodes.get(nodeId('n')) as NodeEntry;
   t.same(leader.propose({ type: 'report', nodeId: nodeId('n'), session: of, items: [item('b', epoch - 1, 'succeeded')] }), [], 'a report for an old attempt');
   while (leader.flight.length > 0) leader.commit();
-  t.equal(taskForUpdate(leader.state, 'b' as never)?.state, 'assigned');
+  t.equal(leader.state.tasks.getForUpdate('b' as never)?.state, 'assigned');
   t.ok(leader.empty());
 });
 

@@ -6,10 +6,9 @@ import fc from 'fast-check';
 import t from 'tap';
 import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import type { Command } from '../../../src/cluster/words/command.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import type { Needs } from '../../../src/cluster/state/entries.js';
 import { hasRoom, satisfies, satisfiesAll, mayRun, addUsage } from '../../../src/cluster/state/fit.js';
-import { everyTask, taskForUpdate } from '../../../src/cluster/state/alive.js';
 import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
 import { type Constraint, type DeviceCounts, NO_DEVICES, NO_SECRETS, type Resources } from '../../../src/cluster/words/model.js';
 import { type ClusterState, newState, type TaskEntry } from '../../../src/cluster/state/state.js';
@@ -184,7 +183,7 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
 /** A naive reference scheduler that tries every task on every node. */
 function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
   const left = new Map([...state.nodes.values()].map((node) => [node, { ...node, used: { ...node.used }, usedDevices: new Map(node.usedDevices) }]));
-  const pending = [...everyTask(state)].filter((task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs);
+  const pending = [...state.tasks.values()].filter((task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs);
   pending.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
   const share = ({ capacity, used }: { capacity: Resources; used: Resources }): number =>
     Math.min(
@@ -249,7 +248,7 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
           assert.ok(outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0), 'each pair fits');
           placed += planned.length;
           // Requeue some tasks, which are older than the waiting ones, and remove some.
-          for (const task of [...everyTask(state)].filter(({ nodeId: on }) => on !== null)) {
+          for (const task of [...state.tasks.values()].filter(({ nodeId: on }) => on !== null)) {
             if (chance.next().value !== 0) continue;
             // Its node may have been lost with another task already.
             const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
@@ -433,7 +432,7 @@ t.test('explain lists at most 100 nodes, closest fit first, and gives the total'
   const state = newState();
   const nodes = Array.from({ length: 150 }, (_, i) => register(`n${i}`, { labels: i === 149 ? { zone: 'a' } : {}, capacity: { slots: i === 149 ? 1 : 0 } }));
   applyBlock(state, { atMs: 1, commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })] }, revision(1), () => undefined);
-  const said = explain(state, taskForUpdate(state, taskId('a')) as TaskEntry);
+  const said = explain(state, state.tasks.getForUpdate(taskId('a')) as TaskEntry);
   t.equal(said.nodes.length, 100);
   t.match(said.nodes[0], { nodeId: 'n149', fits: true });
   t.match(said.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
@@ -461,12 +460,12 @@ t.test('200,000 waiting tasks take under 150 bytes of heap each, and a plan read
   t.ok(each < 150, `${Math.round(each)} bytes of heap per task`);
   t.equal(state.queues.requirements.size, 1);
   apply(...Array.from({ length: 200 }, (_, i) => register(`n${i}`, { capacity: { slots: 10 } })));
-  // A plan that walked the backlog would unfold it.
-  const folded = () => [...state.packs.values()].filter((pack) => pack.folded !== null).length;
-  const before2000 = folded();
-  t.ok(before2000 > 11_000, `${before2000} packs are folded`);
+  // A plan that walked the backlog would hydrate it.
+  const dehydrated = () => [...state.tasks.inspect().packs.values()].filter((pack) => pack.dehydrated !== null).length;
+  const before2000 = dehydrated();
+  t.ok(before2000 > 11_000, `${before2000} packs are dehydrated`);
   t.equal(plan(state, 2000).length, 2000);
-  t.equal(folded(), before2000, 'the first 10,000 tasks are not folded, and no other was looked at');
+  t.equal(dehydrated(), before2000, 'the first 10,000 tasks are not dehydrated, and no other was looked at');
   let placed = 0;
   for (let pairs = plan(state, 1000); pairs.length > 0; pairs = plan(state, 1000)) {
     apply({ type: 'assign', pairs });

@@ -1,9 +1,7 @@
 import type { Storage } from '../../../../storage/storage.js';
-import { ALIVE_RANGE, aliveIds, finishedKey, packFirst, packKey, tasksInPack } from '../../../cluster/format/records.js';
-import { peekTask } from '../../../cluster/state/alive.js';
+import { ALIVE_RANGE, aliveIds, finishedKey, groupOf, packFirst, packKey, tasksInPack } from '../../../cluster/format/records.js';
 import { findFinished, headerOf, isNewest, packAt } from '../../../cluster/state/finished.js';
 import type { PackHead } from '../../../cluster/state/pack-head.js';
-import { groupOf } from '../../../cluster/state/packs.js';
 import type { TaskId } from '../../../cluster/words/ids.js';
 import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../cluster/words/model.js';
 import { marksOf, matches, packMayMatch, pageOfKnown, type TaskFilter, timeOfTask } from '../../../cluster/rules/pages.js';
@@ -156,7 +154,7 @@ async function alivePart({ storage, live }: ListSource, page: Page, position: Al
   const show = (): boolean => {
     const alive: Task[] = [];
     for (const id of ids) {
-      const task = peekTask(live(), id);
+      const task = live().tasks.get(id);
       if (task !== undefined && (newest ? task.queuedSeq < after : task.queuedSeq > after)) alive.push(task);
     }
     page.checked += ids.length - alive.length;
@@ -221,7 +219,7 @@ async function finishedPart(source: ListSource, page: Page, position: FinishedCu
   /** Shows a retried task once, in its current state. */
   function show(state: ClusterState, task: Task, last: boolean): void {
     const { id } = task.spec;
-    const alive = peekTask(state, id);
+    const alive = state.tasks.get(id);
     if (alive !== undefined) {
       if (alive.queuedSeq > position.queuedSeq) page.addOnce(alive);
       else page.checked += 1;

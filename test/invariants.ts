@@ -1,23 +1,20 @@
-import { everyTask } from '../state/alive.js';
-import { placeableTasks } from '../state/walk.js';
-import { FINISHED, type Task, TASK_OPTIONS } from '../words/model.js';
-import { addDevices } from '../state/fit.js';
-import type { Fold, Level, Needs, Queued, Requirement, TaskPack } from '../state/entries.js';
-import { foldedOf } from '../state/folding.js';
-import type { PackHead } from '../state/pack-head.js';
-import { nextDeadline } from '../state/deadlines.js';
-import { idHash } from '../state/id-hash.js';
-import { invariant } from '../words/invariant.js';
-import { indexedPairs } from '../state/labels.js';
-import { dueAtMs, sameKind } from '../state/queue.js';
-import { isClosed } from '../state/packs.js';
-import { encodeAlivePack, tasksInPack } from '../format/records.js';
-import { sameFields } from '../format/fields.js';
-import { ATTEMPTS_KEPT, type ClusterState, type NodeEntry, type TaskEntry } from '../state/state.js';
-import { isUntouched } from '../format/task-line.js';
-import { isPack } from '../state/task-table.js';
+import { placeableTasks } from '../src/cluster/state/walk.js';
+import { ALIVE_PACK_TASKS, FINISHED, type Task, TASK_OPTIONS } from '../src/cluster/words/model.js';
+import { addDevices } from '../src/cluster/state/fit.js';
+import type { Level, Needs, Queued, Requirement } from '../src/cluster/state/entries.js';
+import type { PackHead } from '../src/cluster/state/pack-head.js';
+import { nextDeadline } from '../src/cluster/state/deadlines.js';
+import { idHash } from '../src/cluster/state/id-hash.js';
+import { invariant } from '../src/cluster/words/invariant.js';
+import { indexedPairs } from '../src/cluster/state/labels.js';
+import { dueAtMs, sameKind } from '../src/cluster/state/queue.js';
+import { encodeAlivePack, tasksInPack } from '../src/cluster/format/records.js';
+import { sameFields } from '../src/cluster/format/fields.js';
+import { ATTEMPTS_KEPT, type ClusterState, type NodeEntry, type TaskEntry } from '../src/cluster/state/state.js';
+import { isUntouched } from '../src/cluster/format/task-line.js';
+import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
 
-/** Checks what must hold after every block. Throws InvariantError. Reads the whole state, so it is for tests and the simulation only. */
+/** Checks what must hold after every block. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
   checkTasks(state);
   checkNodes(state);
@@ -43,7 +40,7 @@ function checkSchedules({ schedules, nowMs }: ClusterState): void {
 function checkUniques(state: ClusterState): void {
   const { uniques, nowMs } = state;
   const keys = new Map<string, number>();
-  for (const task of everyTask(state)) {
+  for (const task of state.tasks.values()) {
     const { id, unique } = task.spec;
     if (unique === null) continue;
     const { key } = unique;
@@ -60,7 +57,7 @@ function checkUniques(state: ClusterState): void {
 
 function checkDeadlines(state: ClusterState): void {
   let known = 0;
-  for (const task of everyTask(state)) {
+  for (const task of state.tasks.values()) {
     const atMs = nextDeadline(task)?.atMs ?? null;
     invariant(state.deadlines.atMsOf(task.spec.id) === atMs, 'the next deadline of every alive task is known', task.spec.id, atMs);
     if (atMs !== null) known++;
@@ -74,7 +71,7 @@ function checkTasks(state: ClusterState): void {
   const places = new Set<number>();
   for (const task of entries(state)) {
     const { id } = task.spec;
-    invariant(state.tasks.get(id) === task && task.idHash === idHash(id), 'a task is found under its id', id);
+    invariant(state.tasks.inspect().table.get(id) === task && task.idHash === idHash(id), 'a task is found under its id', id);
     invariant(
       !FINISHED.has(task.state) && task.finishedSeq === 0 && task.finishedAtMs === null && task.result === null,
       'only alive tasks are in memory',
@@ -110,8 +107,8 @@ function checkTasks(state: ClusterState): void {
       id,
     );
   }
-  for (const pack of foldedPacks(state)) {
-    for (const { queuedSeq } of tasksInPack(foldedOf(pack).record)) {
+  for (const pack of dehydratedPacks(state)) {
+    for (const { queuedSeq } of tasksInPack(dehydratedOf(pack).record)) {
       invariant(queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !places.has(queuedSeq), 'every task has a place of its own in the order', queuedSeq);
       places.add(queuedSeq);
       alive.pending++;
@@ -225,7 +222,7 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
   const devices = new Map<string, number>();
   let before = 0;
   for (const [id, task] of node.assigned) {
-    invariant(state.tasks.get(id) === task && task.nodeId === node.id, 'a node holds only its own alive tasks', node.id, id);
+    invariant(state.tasks.inspect().table.get(id) === task && task.nodeId === node.id, 'a node holds only its own alive tasks', node.id, id);
     invariant(task.epoch > before, 'tasks of a node are in order of epoch', node.id, id, task.epoch, before);
     before = task.epoch;
     invariant(task.aloneUntilMs <= state.nowMs || node.assigned.size === 1, 'nothing runs beside a suspect', node.id, id, node.assigned.size);
@@ -244,8 +241,8 @@ function checkQueues(state: ClusterState): void {
   const { requirements, active, delayed, alone } = state.queues;
   const shared = new Map<Requirement, number>();
   for (const task of entries(state)) shared.set(task.requirement, (shared.get(task.requirement) ?? 0) + 1);
-  for (const pack of foldedPacks(state))
-    for (const { requirement, count } of foldedOf(pack).folds) shared.set(requirement, (shared.get(requirement) ?? 0) + count);
+  for (const pack of dehydratedPacks(state))
+    for (const { requirement, count } of dehydratedOf(pack).ranges) shared.set(requirement, (shared.get(requirement) ?? 0) + count);
   let queued = delayed.items.length + alone.items.length;
   for (const task of entries(state)) if (task.queued === 'blocked') queued++;
   alone.items.forEach((task, i) => {
@@ -280,8 +277,8 @@ function checkRequirement(requirement: Requirement): number {
     let before: Queued | null = null;
     for (let queued = level.first; queued !== null; queued = queued.next) {
       invariant(queued.previous === before && queued.requirement === requirement, 'the list of a level is whole', key, queued.queuedSeq);
-      const seqs = queued.queued === 'folded' ? checkFold(queued, level) : [queued.queuedSeq];
-      invariant(queued.queued === 'folded' || (queued.queued === 'listed' && queued.spec.priority === level.priority), 'the list of a level has its own', key);
+      const seqs = queued.queued === 'range' ? checkRange(queued as PackRange, level) : [queued.queuedSeq];
+      invariant(queued.queued === 'range' || (queued.queued === 'listed' && queued.spec.priority === level.priority), 'the list of a level has its own', key);
       for (const seq of seqs) {
         invariant(seq > last, 'the list of a level is in order', key, seq, last);
         last = seq;
@@ -322,25 +319,25 @@ function checkWalk(requirement: Requirement): void {
 }
 
 function checkPacks(state: ClusterState): void {
-  const { packs, changes } = state;
-  const dirty = new Set(changes.packs);
-  invariant(dirty.size === changes.packs.length, 'a pack waits to be written once');
+  const { packs, dirty: dirtyPacks } = state.tasks.inspect();
+  const dirty = new Set(dirtyPacks);
+  invariant(dirty.size === dirtyPacks.length, 'a pack waits to be written once');
   let tasks = 0;
   const seen = new Set(packs.values());
-  for (const held of state.tasks.values()) seen.add(isPack(held) ? held : held.pack);
+  for (const held of state.tasks.inspect().table.values()) seen.add(isPack(held) ? held : (held.pack as TaskPack));
   for (const pack of seen) {
-    const size = pack.folded === null ? pack.tasks.length : 1;
+    const size = pack.dehydrated === null ? pack.tasks.length : 1;
     tasks += pack.tasks.length;
     invariant(pack.dirty === dirty.has(pack), 'a dirty pack waits to be written', pack.first);
     invariant(pack.dirty || (pack.stored && size > 0), 'a pack that is not waiting is written, and not empty', pack.first);
     invariant(pack.large || packs.get(pack.first) === pack, 'a pack is found by the first place it holds', pack.first);
-    if (pack.folded !== null) {
-      tasks += checkFoldedPack(state, pack);
+    if (pack.dehydrated !== null) {
+      tasks += checkDehydratedPack(state, pack);
       continue;
     }
     let before = 0;
     for (const task of pack.tasks) {
-      invariant(state.tasks.get(task.spec.id) === task && task.pack === pack, 'a pack holds its own alive tasks', pack.first, task.spec.id);
+      invariant(state.tasks.inspect().table.get(task.spec.id) === task && task.pack === pack, 'a pack holds its own alive tasks', pack.first, task.spec.id);
       invariant(task.queuedSeq > before, 'a pack is in order', pack.first, task.spec.id);
       before = task.queuedSeq;
     }
@@ -352,39 +349,50 @@ const { resources, constraints, devices, secrets } = TASK_OPTIONS;
 const NEEDS: Omit<Needs, 'run'> = { resources, constraints, devices, secrets };
 
 /** Returns the number of tasks in the pack. */
-function checkFoldedPack(state: ClusterState, pack: TaskPack): number {
-  const { record, folds } = foldedOf(pack);
+function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
+  const { record, ranges } = dehydratedOf(pack);
   const tasks = tasksInPack(record);
-  invariant(pack.tasks.length === 0 && isClosed(state, pack), 'a folded pack is closed, and its tasks are nowhere else', pack.first);
-  invariant(Buffer.compare(encodeAlivePack(tasks), record) === 0, 'a folded pack has the record that its tasks would give', pack.first);
+  invariant(
+    pack.tasks.length === 0 && (pack.large || state.queuedSeq >= pack.first + ALIVE_PACK_TASKS - 1),
+    'a dehydrated pack is closed, and its tasks are nowhere else',
+    pack.first,
+  );
+  invariant(Buffer.compare(encodeAlivePack(tasks), record) === 0, 'a dehydrated pack has the record that its tasks would give', pack.first);
   tasks.forEach((task, place) => {
     const { id } = task.spec;
-    invariant(state.tasks.get(id) === pack, 'a folded task is found under its id', pack.first, id);
-    invariant(isUntouched(task), 'only tasks that never ran are folded', pack.first, id);
-    const into = folds.filter(({ members }) => (members & (1 << place)) !== 0);
-    const { requirement, level } = into[0] as Fold;
-    invariant(into.length === 1 && level.priority === task.spec.priority, 'a folded task is in one place of its priority', pack.first, id);
+    invariant(state.tasks.inspect().table.get(id) === pack, 'a dehydrated task is found under its id', pack.first, id);
+    invariant(isUntouched(task), 'only tasks that never ran are dehydrated', pack.first, id);
+    const into = ranges.filter(({ members }) => (members & (1 << place)) !== 0);
+    const { requirement, level } = into[0] as PackRange;
+    invariant(into.length === 1 && level.priority === task.spec.priority, 'a dehydrated task is in one place of its priority', pack.first, id);
     const sameNeeds = sameFields<typeof NEEDS>(NEEDS, requirement, task.spec) && sameKind(requirement.run, task.spec.run);
-    invariant(sameNeeds && state.queues.requirements.get(requirement.key) === requirement, 'a folded task belongs to its requirement', pack.first, id);
+    invariant(sameNeeds && state.queues.requirements.get(requirement.key) === requirement, 'a dehydrated task belongs to its requirement', pack.first, id);
   });
   return tasks.length;
 }
 
 /** Returns the queuedSeqs of its tasks. */
-function checkFold(fold: Fold, level: Level): number[] {
-  const { record, folds } = foldedOf(fold.pack);
-  const seqs = tasksInPack(record).flatMap(({ queuedSeq }, place) => ((fold.members & (1 << place)) === 0 ? [] : [queuedSeq]));
-  invariant(folds.includes(fold) && fold.level === level, 'a fold belongs to its pack', fold.pack.first);
-  invariant(seqs.length === fold.count && seqs.at(-1) === fold.queuedSeq, 'a fold counts its tasks', fold.pack.first, fold.count);
+function checkRange(range: PackRange, level: Level): number[] {
+  const { record, ranges } = dehydratedOf(range.pack);
+  const seqs = tasksInPack(record).flatMap(({ queuedSeq }, place) => ((range.members & (1 << place)) === 0 ? [] : [queuedSeq]));
+  invariant(ranges.includes(range) && range.level === level, 'a range belongs to its pack', range.pack.first);
+  invariant(seqs.length === range.count && seqs.at(-1) === range.queuedSeq, 'a range counts its tasks', range.pack.first, range.count);
   return seqs;
 }
 
 function* entries({ tasks }: ClusterState): Generator<TaskEntry, void, undefined> {
-  for (const held of tasks.values()) if (!isPack(held)) yield held;
+  for (const held of tasks.inspect().table.values()) if (!isPack(held)) yield held;
 }
 
-function foldedPacks({ tasks }: ClusterState): Set<TaskPack> {
+function dehydratedPacks({ tasks }: ClusterState): Set<TaskPack> {
   const packs = new Set<TaskPack>();
-  for (const held of tasks.values()) if (isPack(held)) packs.add(held);
+  for (const held of tasks.inspect().table.values()) if (isPack(held)) packs.add(held);
   return packs;
+}
+
+const isPack = (held: TaskEntry | TaskPack): held is TaskPack => 'first' in held;
+
+function dehydratedOf({ dehydrated, first }: TaskPack) {
+  invariant(dehydrated !== null, 'a pack in the table is dehydrated', first);
+  return dehydrated;
 }

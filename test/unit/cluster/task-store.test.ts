@@ -1,12 +1,11 @@
-/** A folded backlog is kept in memory as encoded records. Folding must never change behaviour. */
+/** A dehydrated backlog is kept in memory as encoded records. Dehydrating must never change behaviour. */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
-import { taskForUpdate, everyTask, peekTask } from '../../../src/cluster/state/alive.js';
 import { hashOf } from '../../../src/cluster/state/id-hash.js';
 import { type TaskId, taskId } from '../../../src/cluster/words/ids.js';
-import { checkInvariants } from '../../../src/cluster/rules/invariants.js';
+import { checkInvariants } from '../../invariants.js';
 import type { Task } from '../../../src/cluster/words/model.js';
 import { ALIVE_PACK_TASKS } from '../../../src/cluster/words/model.js';
 import { Restore } from '../../../src/cluster/state/restore.js';
@@ -17,21 +16,21 @@ import { explain } from '../../../src/scheduler/explain.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { bare, handler, item, register, Replica, submit } from './kit.js';
 
-const foldedPacks = (state: ClusterState): number => [...state.packs.values()].filter(({ folded }) => folded !== null).length;
+const dehydratedPacks = (state: ClusterState): number => [...state.tasks.inspect().packs.values()].filter(({ dehydrated }) => dehydrated !== null).length;
 const many = (from: number, to: number, request: (n: number) => Parameters<typeof submit>[1] = () => ({})): Command[] =>
   Array.from({ length: to - from }, (_, at) => submit(`t${from + at}`, request(from + at)));
 const ids = (n: number): TaskId[] => Array.from({ length: n }, (_, at) => taskId(`t${at}`));
 const large = { type: 'handler', name: 'work', input: 'x'.repeat(3000) } as const;
 
-t.test('tasks far back in the queue are folded when their pack is full, and those near the front are not', async (t) => {
+t.test('tasks far back in the queue are dehydrated when their pack is full, and those near the front are not', async (t) => {
   const { state, apply } = bare(40);
   apply(...many(0, 40));
-  t.equal(foldedPacks(state), 0, 'no more than 40 wait');
+  t.equal(dehydratedPacks(state), 0, 'no more than 40 wait');
   apply(...many(40, 46));
-  t.equal(foldedPacks(state), 0, 'the last pack may still grow');
+  t.equal(dehydratedPacks(state), 0, 'the last pack may still grow');
   apply(...many(46, 80));
   t.same(
-    [...state.packs.values()].map(({ first, folded }) => [first, folded !== null]),
+    [...state.tasks.inspect().packs.values()].map(({ first, dehydrated }) => [first, dehydrated !== null]),
     [
       [0, false],
       [16, false],
@@ -41,75 +40,79 @@ t.test('tasks far back in the queue are folded when their pack is full, and thos
       [80, false],
     ],
   );
-  for (const { folded, tasks } of state.packs.values()) t.equal(tasks.length === 0, folded !== null);
+  for (const { dehydrated, tasks } of state.tasks.inspect().packs.values()) t.equal(tasks.length === 0, dehydrated !== null);
   checkInvariants(state);
 });
 
-t.test('reading a folded task returns it unchanged, and leaves it folded', async (t) => {
+t.test('reading a dehydrated task returns it unchanged, and leaves it dehydrated', async (t) => {
   const { state, apply } = bare(0);
   const request = { run: { type: 'handler', name: 'digest', input: { of: ['ü', 1, null] } }, priority: 3, attemptsMax: 7 } as const;
   apply(...many(0, 20), submit('u', request), ...many(20, 60));
   const plain = bare(Number.POSITIVE_INFINITY);
   plain.apply(...many(0, 20), submit('u', request), ...many(20, 60));
-  const folded = foldedPacks(state);
-  t.equal(folded, 3);
+  const dehydrated = dehydratedPacks(state);
+  t.equal(dehydrated, 3);
   const none = () => undefined;
   for (const id of [...ids(60), taskId('u')])
     t.same(taskView(findTask(state, id, none) as Task), taskView(findTask(plain.state, id, none) as Task), `${id} looks the same`);
   t.equal(findTask(state, taskId('t60'), none), null);
-  t.equal(longestWaitSinceMs(state.queues, state.paused), longestWaitSinceMs(plain.state.queues, plain.state.paused), 'the head of the queue may be folded');
-  t.same(new Set([...everyTask(state)].map(({ spec }) => spec.id)), new Set([...ids(60), taskId('u')]));
-  t.equal([...everyTask(state)].length, 61, 'each once');
-  t.equal(foldedPacks(state), folded, 'nothing was unfolded');
+  t.equal(
+    longestWaitSinceMs(state.queues, state.paused),
+    longestWaitSinceMs(plain.state.queues, plain.state.paused),
+    'the head of the queue may be dehydrated',
+  );
+  t.same(new Set([...state.tasks.values()].map(({ spec }) => spec.id)), new Set([...ids(60), taskId('u')]));
+  t.equal([...state.tasks.values()].length, 61, 'each once');
+  t.equal(dehydratedPacks(state), dehydrated, 'nothing was hydrated');
 });
 
-t.test('planning reads folded tasks without changing the state', async (t) => {
+t.test('planning reads dehydrated tasks without changing the state', async (t) => {
   const request = (n: number) => ({ priority: n % 3 });
   const { state, apply } = bare(0);
   const plain = bare(Number.POSITIVE_INFINITY);
   for (const each of [apply, plain.apply]) each(register('n', { capacity: { slots: 50 } }), ...many(0, 100, request));
-  const folded = foldedPacks(state);
-  t.ok(folded > 5);
+  const dehydrated = dehydratedPacks(state);
+  t.ok(dehydrated > 5);
   const pairs = plan(state, 1000);
   t.equal(pairs.length, 50);
   t.same(pairs, plan(plain.state, 1000));
-  t.equal(foldedPacks(state), folded);
+  t.equal(dehydratedPacks(state), dehydrated);
 });
 
-t.test('a repeated submit of a folded task finds the same task, or a conflict', async (t) => {
+t.test('a repeated submit of a dehydrated task finds the same task, or a conflict', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 32));
-  t.equal(foldedPacks(state), 2);
+  t.equal(dehydratedPacks(state), 2);
   const { outcomes } = apply(submit('t3'), submit('t3', { priority: 1 }));
   t.same(
     outcomes.map(({ code }) => code),
     ['existing', 'taskConflict'],
   );
-  t.equal(foldedPacks(state), 2);
+  t.equal(dehydratedPacks(state), 2);
   t.equal(state.tasks.size, 32);
 });
 
-t.test('a cancel unfolds one pack, and the rest of the pack is folded again when it is written', async (t) => {
+t.test('a cancel hydrates one pack, and the rest of the pack is dehydrated again when it is written', async (t) => {
   const replica = new Replica(0);
   replica.apply({ atMs: 1, commands: many(0, 64) }, 1);
-  t.equal(foldedPacks(replica.state), 4);
+  t.equal(dehydratedPacks(replica.state), 4);
   replica.apply({ atMs: 2, commands: [{ type: 'cancel', taskId: taskId('t20'), reason: '' }] }, 2);
-  t.equal(foldedPacks(replica.state), 3);
+  t.equal(dehydratedPacks(replica.state), 3);
   replica.take();
   replica.durable();
-  t.equal(foldedPacks(replica.state), 4, 'the remaining fifteen are folded again');
-  const left = replica.state.packs.get(16)?.folded?.record;
+  t.equal(dehydratedPacks(replica.state), 4, 'the remaining fifteen are dehydrated again');
+  const left = replica.state.tasks.inspect().packs.get(16)?.dehydrated?.record;
   t.equal(left?.buffer.byteLength, left?.byteLength, 'the rest of a pack retains no other memory');
   checkInvariants(replica.state);
   const stored = replica.dump();
   replica.restart();
   t.equal(replica.dump(), stored);
-  t.equal(foldedPacks(replica.state), 4);
-  t.equal(peekTask(replica.state, taskId('t20')), undefined);
+  t.equal(dehydratedPacks(replica.state), 4);
+  t.equal(replica.state.tasks.get(taskId('t20')), undefined);
   t.equal(replica.state.tasks.size, 63);
 });
 
-t.test('tasks loaded at startup are folded at once, and retain no larger buffer', async (t) => {
+t.test('tasks loaded at startup are dehydrated at once, and retain no larger buffer', async (t) => {
   const source = new Replica(0);
   source.apply({ atMs: 1, commands: many(0, 64) }, 1);
   source.take();
@@ -123,24 +126,24 @@ t.test('tasks loaded at startup are folded at once, and retain no larger buffer'
   }
   restore.finish();
   checkInvariants(state);
-  t.equal(foldedPacks(state), 4);
-  for (const { folded } of state.packs.values()) t.ok((folded?.record.buffer.byteLength ?? 0) < 8192);
+  t.equal(dehydratedPacks(state), 4);
+  for (const { dehydrated } of state.tasks.inspect().packs.values()) t.ok((dehydrated?.record.buffer.byteLength ?? 0) < 8192);
   t.equal(state.tasks.size, 64);
 });
 
-t.test('explain counts the tasks ahead of a folded task', async (t) => {
+t.test('explain counts the tasks ahead of a dehydrated task', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 100));
-  const said = explain(state, peekTask(state, taskId('t70')) as Task);
+  const said = explain(state, state.tasks.get(taskId('t70')) as Task);
   t.match(said.summary, '100 tasks wait with the same needs, 70 of its priority before it.');
-  t.match(explain(state, peekTask(state, taskId('t99')) as Task).summary, '99 of its priority before it');
+  t.match(explain(state, state.tasks.get(taskId('t99')) as Task).summary, '99 of its priority before it');
   apply(...many(100, 2000));
-  t.match(explain(state, peekTask(state, taskId('t1990')) as Task).summary, 'more than 1000 of its priority before it');
-  t.equal(foldedPacks(state), 125, 'nothing was unfolded');
+  t.match(explain(state, state.tasks.get(taskId('t1990')) as Task).summary, 'more than 1000 of its priority before it');
+  t.equal(dehydratedPacks(state), 125, 'nothing was hydrated');
   checkInvariants(state);
 });
 
-t.test('a pack with mixed priorities and requirements is folded in parts, and its tasks keep their queue positions', async (t) => {
+t.test('a pack with mixed priorities and requirements is dehydrated in parts, and its tasks keep their queue positions', async (t) => {
   const mixed = (n: number) => ({ priority: [0, 5, -3][n % 3] as number, resources: { slots: 1 + (n % 2) }, ...(n % 7 === 0 ? { run: large } : {}) });
   const states = [0, Number.POSITIVE_INFINITY].map((behind) => {
     const { state, apply } = bare(behind);
@@ -148,11 +151,11 @@ t.test('a pack with mixed priorities and requirements is folded in parts, and it
     checkInvariants(state);
     return { state, apply };
   });
-  const [folding, plain] = states as [(typeof states)[0], (typeof states)[0]];
-  t.ok(foldedPacks(folding.state) > 10);
+  const [dehydrating, plain] = states as [(typeof states)[0], (typeof states)[0]];
+  t.ok(dehydratedPacks(dehydrating.state) > 10);
   const pairs = plan(plain.state, 1000);
-  t.same(plan(folding.state, 1000), pairs, 'the same tasks go first');
-  checkInvariants(folding.state);
+  t.same(plan(dehydrating.state, 1000), pairs, 'the same tasks go first');
+  checkInvariants(dehydrating.state);
   for (const { state, apply } of states) {
     apply({ type: 'assign', pairs });
     checkInvariants(state);
@@ -172,12 +175,12 @@ t.test('two tasks with the same hash are both found, in one pack or in two', asy
   const [a, b, c, d] = alike as [TaskId, TaskId, TaskId, TaskId];
   const { state, apply } = bare(0);
   apply(submit(a, { priority: 1 }), submit(b, { priority: 2 }), submit(c, { priority: 3 }), ...many(0, 13), submit(d, { priority: 4 }), ...many(13, 40));
-  const priorities = () => alike.map((id) => peekTask(state, id)?.spec.priority);
-  t.ok(foldedPacks(state) >= 2);
+  const priorities = () => alike.map((id) => state.tasks.get(id)?.spec.priority);
+  t.ok(dehydratedPacks(state) >= 2);
   t.same(priorities(), [1, 2, 3, 4]);
   apply({ type: 'cancel', taskId: a, reason: '' });
   t.same(priorities(), [undefined, 2, 3, 4]);
-  t.equal(taskForUpdate(state, b)?.spec.id, b);
+  t.equal(state.tasks.getForUpdate(b)?.spec.id, b);
   apply({ type: 'cancel', taskId: d, reason: '' });
   t.same(priorities(), [undefined, 2, 3, undefined]);
   checkInvariants(state);
@@ -207,7 +210,7 @@ const KINDS: Parameters<typeof submit>[1][] = [
   { constraints: [{ label: 'zone', operator: 'exists' }], run: { type: 'exec', argv: ['true'] } },
 ];
 
-t.test('random backlogs: replicas with different folding thresholds behave identically', async (t) => {
+t.test('random backlogs: replicas with different dehydrating thresholds behave identically', async (t) => {
   let most = 0;
   const lengths = [Number.POSITIVE_INFINITY, 0, 5, 60];
   const run = (steps: readonly Step[]): void => {
@@ -265,15 +268,15 @@ t.test('random backlogs: replicas with different folding thresholds behave ident
         const dump = plain.dump();
         for (const replica of replicas) assert.equal(replica.dump(), dump, 'the same state');
       }
-      assert.equal(foldedPacks(plain.state), 0);
-      most = Math.max(most, foldedPacks((replicas[1] as Replica).state));
+      assert.equal(dehydratedPacks(plain.state), 0);
+      most = Math.max(most, dehydratedPacks((replicas[1] as Replica).state));
     }
   };
   fc.assert(fc.property(fc.array(step, { minLength: 10, maxLength: 40, size: 'max' }), run), { seed: 20_241_124, numRuns: 60 });
-  t.ok(most > 10, `${most} packs were folded at once`);
+  t.ok(most > 10, `${most} packs were dehydrated at once`);
 });
 
-t.test('the queue stays intact when its folded head is removed, from either end', async (t) => {
+t.test('the queue stays intact when its dehydrated head is removed, from either end', async (t) => {
   const { state, apply } = bare(0);
   apply(...many(0, 4 * ALIVE_PACK_TASKS));
   // Cancel all tasks, from last to first.

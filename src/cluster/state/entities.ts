@@ -1,0 +1,193 @@
+import { fieldsOf } from '../format/fields.js';
+import * as codec from '../format/records.js';
+import type { KeyRange, StateChange } from '../format/records.js';
+import { invariant } from '../words/invariant.js';
+import { NEW_TASK, type Task, type TaskLife } from '../words/model.js';
+import { completeSchedule } from '../words/schedule.js';
+import { entryOf, newNode } from './entries.js';
+import { restoreFinished, takeFinished } from './finished.js';
+import { addUsage } from './fit.js';
+import { addLabels } from './labels.js';
+import { joinRequirement } from './queue.js';
+import type { ClusterState, TaskEntry } from './state.js';
+import { enqueueUnlessBlocked } from './uniques.js';
+
+/** How one kind of entity is written and restored. */
+interface EntityKind {
+  /** The keys that a restart reads. */
+  readonly range: KeyRange;
+  /** The records that changed since the last call. */
+  takeDirty(state: ClusterState): StateChange[];
+  /** The records of all entities in memory. Equal states give equal records. */
+  records(state: ClusterState): StateChange[];
+  loader(state: ClusterState): Loader;
+}
+
+export interface Loader {
+  /** Called for each record of the range, in order of key. Throws CodecError. */
+  add(value: Uint8Array, key: string): void;
+  /** Called after the records of all kinds were added. */
+  finish?(): void;
+}
+
+const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
+
+/** Everything that is stored, in the order in which it is restored. A new kind of entity needs only a row here. */
+export const ENTITY_KINDS: readonly EntityKind[] = [
+  singleton(codec.ACCESS_KEY, 'access', {
+    encode: ({ access }) =>
+      access.tokens.size + access.revoked.size + access.authorities.length === 0 && access.recoveryKey === null
+        ? null
+        : codec.encodeAccess({ ...access, tokens: [...access.tokens.values()], revoked: [...access.revoked] }),
+    load({ access }, value) {
+      const { tokens, revoked, ...rest } = codec.decodeAccess(value);
+      for (const token of tokens) access.tokens.set(token.id, token);
+      for (const id of revoked) access.revoked.add(id);
+      Object.assign(access, rest);
+    },
+  }),
+  {
+    range: onlyKey(codec.HISTORY_KEY),
+    takeDirty: ({ history, changes }) => history.take(changes.mark),
+    records: () => [],
+    loader: ({ history }) => ({ add: (value) => history.restore(codec.decodeHistory(value)) }),
+  },
+  {
+    range: onlyKey(codec.META_KEY),
+    takeDirty(state) {
+      if (state.changes.takenRevision === state.revision) return [];
+      state.changes.takenRevision = state.revision;
+      return this.records(state);
+    },
+    records: (state) => [{ key: codec.META_KEY, value: codec.encodeMeta({ ...state, forgottenSeq: state.finished.forgottenSeq }) }],
+    loader: (state) => ({
+      add(value) {
+        const { forgottenSeq, ...fields } = codec.decodeMeta(value);
+        Object.assign(state, fields);
+        state.finished.forgottenSeq = forgottenSeq;
+        state.changes.takenRevision = state.revision;
+        // No event was recorded yet.
+        if (state.history.all.last === 1) state.history.all.beginAt({ revision: state.revision + 1, place: 0 });
+      },
+    }),
+  },
+  collection(codec.NODE_RANGE, codec.nodeKey, codec.encodeNode, {
+    dirty: ({ changes }) => changes.nodes,
+    entries: ({ nodes }) => nodes,
+    load({ nodes, labels }, value) {
+      const stored = codec.decodeNode(value);
+      const node = newNode(stored, stored.state);
+      nodes.set(node.id, node);
+      addLabels(labels, node);
+    },
+  }),
+  singleton(codec.PAUSED_KEY, 'paused', {
+    encode: ({ paused }) => (paused.size === 0 ? null : codec.encodePaused(paused)),
+    load({ paused }, value) {
+      for (const [name, sinceMs] of codec.decodePaused(value)) paused.set(name, sinceMs);
+    },
+  }),
+  collection({ gte: 's/', lt: 's0' }, codec.scheduleKey, codec.encodeSchedule, {
+    dirty: ({ schedules }) => schedules.changes,
+    entries: ({ schedules }) => Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
+    load: ({ schedules }, value) => schedules.put(completeSchedule(codec.decodeSchedule(value))),
+  }),
+  { range: codec.ALIVE_RANGE, takeDirty: ({ tasks }) => tasks.takeDirty(), records: ({ tasks }) => tasks.records(), loader: taskLoader },
+  {
+    range: codec.FINISHED_RANGE,
+    takeDirty: ({ changes, finished }) => [
+      ...changes.dropped.splice(0).map((first) => ({ key: codec.finishedKey(first), value: null })),
+      ...takeFinished(finished, changes.mark).map((pack) => ({ key: codec.finishedKey(pack.first), value: pack.encode() })),
+    ],
+    records: () => [],
+    loader: ({ finished }) => ({ add: (value) => restoreFinished(finished, codec.finishedHeader(value)) }),
+  },
+  collection({ gte: 'u/', lt: 'u0' }, codec.keptKey, codec.encodeKept, {
+    dirty: ({ uniques }) => uniques.changes,
+    entries: ({ uniques }) => uniques.kept.map((kept) => [kept.queuedSeq, kept]),
+    load: ({ uniques }, value) => uniques.keep(codec.decodeKept(value)),
+  }),
+];
+
+type Load = (state: ClusterState, value: Uint8Array) => void;
+
+/** A kind with one record, which is written when its flag in `state.changes` is set. `encode` returns null if there is nothing to store. */
+function singleton(key: string, flag: 'access' | 'paused', { encode, load }: { encode(state: ClusterState): Uint8Array | null; load: Load }): EntityKind {
+  return {
+    range: onlyKey(key),
+    takeDirty(state) {
+      if (!state.changes[flag]) return [];
+      state.changes[flag] = false;
+      return [{ key, value: encode(state) }];
+    },
+    records: (state) => [{ key, value: encode(state) }].filter(({ value }) => value !== null),
+    loader: (state) => ({ add: (value) => load(state, value) }),
+  };
+}
+
+interface Collection<Id, Entity> {
+  /** The entities to write or, with null, to delete. */
+  dirty(state: ClusterState): Map<Id, Entity | null>;
+  entries(state: ClusterState): Iterable<[Id, Entity]>;
+  load: Load;
+}
+
+/** A kind with one record for each entity. */
+function collection<Id, Entity>(range: KeyRange, keyOf: (id: Id) => string, encode: (entity: Entity) => Uint8Array, kind: Collection<Id, Entity>): EntityKind {
+  const toRecord = ([id, entity]: [Id, Entity | null]): StateChange => ({ key: keyOf(id), value: entity === null ? null : encode(entity) });
+  return {
+    range,
+    takeDirty(state) {
+      const records = Array.from(kind.dirty(state), toRecord);
+      kind.dirty(state).clear();
+      return records;
+    },
+    records: (state) => Array.from(kind.entries(state), toRecord),
+    loader: (state) => ({ add: (value) => kind.load(state, value), finish: () => kind.dirty(state).clear() }),
+  };
+}
+
+/** Reads one group of packs at a time, because tasks are enqueued in order of submission, and on disk the large tasks of a group come last. */
+function taskLoader(state: ClusterState): Loader {
+  let group = 0;
+  const packs: { tasks: TaskEntry[]; record: Uint8Array }[] = [];
+  const pending: TaskEntry[] = [];
+  const placed: TaskEntry[] = [];
+  const finishGroup = (): void => {
+    for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq)) enqueueUnlessBlocked(state, task);
+    for (const { tasks, record } of packs.splice(0)) state.tasks.restored(tasks, record);
+  };
+  return {
+    add(record, key) {
+      const next = codec.groupOf(codec.packFirst(key));
+      if (next !== group) finishGroup();
+      group = next;
+      const tasks = codec.tasksInPack(record).map((stored) => loadTask(state, stored));
+      for (const task of tasks) (task.state === 'pending' ? pending : placed).push(task);
+      packs.push({ tasks, record });
+    },
+    finish() {
+      finishGroup();
+      // `assigned` of a node is in order of epoch.
+      for (const task of placed.splice(0).sort((a, b) => a.epoch - b.epoch)) place(state, task);
+    },
+  };
+}
+
+function loadTask(state: ClusterState, stored: Task): TaskEntry {
+  const task = entryOf(stored, joinRequirement(state.queues, stored.spec));
+  Object.assign(task, fieldsOf<TaskLife>(NEW_TASK, stored));
+  task.revision = stored.revision;
+  state.tasks.restore(task);
+  state.deadlines.follow(task);
+  state.uniques.take(task);
+  return task;
+}
+
+function place(state: ClusterState, task: TaskEntry): void {
+  const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
+  invariant(node !== undefined, 'the node of an assigned task has a record', task.spec.id, task.nodeId);
+  task.nodeId = node.id;
+  node.assigned.set(task.spec.id, task);
+  addUsage(node, task.requirement, 1);
+}

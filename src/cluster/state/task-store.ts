@@ -1,0 +1,274 @@
+import { isLargeRun } from '../format/json.js';
+import { aliveIds, encodeAlivePack, groupOf, packKey, type StateChange, tasksInPack } from '../format/records.js';
+import { isUntouched } from '../format/task-line.js';
+import type { TaskId } from '../words/ids.js';
+import { ALIVE_PACK_TASKS, type Task } from '../words/model.js';
+import { entryOf, type Level, type Queued, type Requirement, type TaskEntry, type TaskRange } from './entries.js';
+import { levelIndex, linkBefore, unlink } from './queue.js';
+import { TaskTable } from './task-table.js';
+
+/** A small cluster starts this many tasks in half a second, so tasks behind them are not placed soon. */
+const HOT_TASKS = 10_000;
+
+/**
+ * Unfinished tasks that share one record on disk, because a record for each would cost more than the task itself takes in memory.
+ * The queuedSeq determines the pack, so every replica has the same packs. A change of one task writes the whole pack again.
+ * That costs little, because tasks that were submitted together usually run together. A large task has a pack of its own.
+ */
+export interface TaskPack {
+  /** The lowest queuedSeq it may hold. */
+  readonly first: number;
+  readonly large: boolean;
+  /** In order of queuedSeq; empty while the pack is dehydrated. */
+  tasks: TaskEntry[];
+  dehydrated: Dehydrated | null;
+  dirty: boolean;
+  /** It has a record on disk, or one that is being written. */
+  stored: boolean;
+}
+
+interface Dehydrated {
+  readonly record: Uint8Array;
+  readonly ranges: readonly PackRange[];
+}
+
+export interface PackRange extends TaskRange {
+  readonly pack: TaskPack;
+  readonly level: Level;
+  /** A bit mask of indexes in the pack. */
+  members: number;
+}
+
+/** The position of an unfinished task in its queue. */
+export interface QueuePosition {
+  readonly requirement: Requirement;
+  readonly queued: TaskEntry['queued'];
+  /** How many tasks of its level are before it. */
+  readonly ahead: number;
+}
+
+/**
+ * The unfinished tasks. To save memory, a pack far back in a long backlog is *dehydrated*: its record replaces the objects of its tasks until one of
+ * them must change (docs/decisions/0009-dehydrated-packs.md). That changes no outcome, record or plan, and replicas may differ in it.
+ */
+export class TaskStore {
+  /** An upper bound on the tasks that the next `takeDirty` encodes. */
+  dirtyCount = 0;
+  /** The id of a dehydrated task leads to its pack. */
+  readonly #table = new TaskTable<TaskEntry | TaskPack>(hasId);
+  /** By `first`, without the packs of large tasks. */
+  readonly #packs = new Map<number, TaskPack>();
+  #dirty: TaskPack[] = [];
+  /** Packs that became full since the last `compact`. */
+  readonly #closed: TaskPack[] = [];
+  readonly #lastSeq: () => number;
+  readonly #hotTasks: number;
+
+  /** `lastSeq` returns the highest queuedSeq in use. Tasks are dehydrated only while more than `hotTasks` with the same requirements are waiting. */
+  constructor(lastSeq: () => number, hotTasks = HOT_TASKS) {
+    this.#lastSeq = lastSeq;
+    this.#hotTasks = hotTasks;
+  }
+
+  get size(): number {
+    return this.#table.size;
+  }
+
+  has(id: TaskId): boolean {
+    return this.#table.get(id) !== undefined;
+  }
+
+  /** The task, possibly as a copy. The caller must not change it. `hash` is idHash(id), if the caller knows it. */
+  get(id: TaskId, hash?: number): Task | undefined {
+    const held = this.#table.get(id, hash);
+    return held !== undefined && isPack(held) ? decode(held).find(({ spec }) => spec.id === id) : held;
+  }
+
+  /** The task as the object in the state. */
+  getForUpdate(id: TaskId): TaskEntry | undefined {
+    const held = this.#table.get(id);
+    if (held === undefined || !isPack(held)) return held;
+    this.#hydrate(held);
+    return this.#table.get(id) as TaskEntry;
+  }
+
+  /** All tasks in no particular order, possibly as copies. The store must not change during the iteration. */
+  *values(): Generator<Task, void, undefined> {
+    for (const pack of this.#usedPacks()) yield* pack.dehydrated === null ? pack.tasks : decode(pack);
+  }
+
+  /** Counts the tasks ahead up to about `max`. */
+  positionOf(id: TaskId, max: number): QueuePosition | undefined {
+    const held = this.#table.get(id);
+    if (held === undefined) return undefined;
+    if (!isPack(held)) return { requirement: held.requirement, queued: held.queued, ahead: countAhead(held, max) };
+    const isWanted = ({ spec }: Task): boolean => spec.id === id;
+    const range = rangeAt(held, decode(held).findIndex(isWanted));
+    return { requirement: range.requirement, queued: 'listed', ahead: range.tasks().findIndex(isWanted) + countAhead(range, max) };
+  }
+
+  /** Adds a task with a new id and the highest queuedSeq. */
+  add(task: TaskEntry): void {
+    this.restore(task);
+    const pack = packOf(task);
+    if (pack.dirty) this.dirtyCount++;
+    else this.markDirty(task);
+    if (pack.large) this.#closed.push(pack);
+    if (task.queuedSeq % ALIVE_PACK_TASKS !== ALIVE_PACK_TASKS - 1) return;
+    const group = this.#packs.get(groupOf(task.queuedSeq));
+    if (group !== undefined) this.#closed.push(group);
+  }
+
+  /** Adds a task without marking it dirty. The tasks of a record must be added in order, and then be passed to `restored`. */
+  restore(task: TaskEntry): void {
+    const large = isLargeRun(task.spec.run);
+    const first = large ? task.queuedSeq : groupOf(task.queuedSeq);
+    let pack = large ? undefined : this.#packs.get(first);
+    if (pack === undefined) {
+      pack = { first, large, tasks: [], dehydrated: null, dirty: false, stored: false };
+      if (!large) this.#packs.set(first, pack);
+    }
+    pack.tasks.push(task);
+    task.pack = pack;
+    this.#table.add(task, task.idHash);
+  }
+
+  /** Called when the tasks that were read from `record` are in their queues. PERF: a backlog is dehydrated while it is read. */
+  restored([task]: readonly TaskEntry[], record: Uint8Array): void {
+    if (task === undefined) return;
+    const pack = packOf(task);
+    pack.stored = true;
+    // A small part of a larger buffer is copied, or the whole buffer would stay in memory.
+    if (this.#isCold(pack)) this.#dehydrate(pack, record.byteLength * 2 > record.buffer.byteLength ? record : new Uint8Array(record));
+  }
+
+  markDirty(task: TaskEntry): void {
+    const pack = packOf(task);
+    if (pack.dirty) return;
+    pack.dirty = true;
+    this.#dirty.push(pack);
+    this.dirtyCount += pack.tasks.length;
+  }
+
+  /** An empty pack stays until its record is deleted, because another task may still join it. */
+  delete(task: TaskEntry): void {
+    this.#table.delete(task.spec.id, task.idHash);
+    this.markDirty(task);
+    const { tasks } = packOf(task);
+    tasks.splice(tasks.indexOf(task), 1);
+    this.dirtyCount--;
+  }
+
+  get needsCompaction(): boolean {
+    return this.#closed.length > 0;
+  }
+
+  /** Frees the memory of new tasks that will not run soon. Call it between log entries only: it invalidates results of `getForUpdate`. */
+  compact(): void {
+    if (!this.needsCompaction) return;
+    for (const pack of this.#closed) if (this.#isCold(pack)) this.#dehydrate(pack, encode(pack));
+    this.#closed.length = 0;
+  }
+
+  /** The records that changed since the last call. Compacts their tasks too. */
+  takeDirty(): StateChange[] {
+    const changes: StateChange[] = [];
+    for (const pack of this.#dirty) {
+      const value = pack.dehydrated === null && pack.tasks.length === 0 ? null : encode(pack);
+      if (value !== null || pack.stored) changes.push({ key: packKey(pack.first, pack.large), value });
+      if (value === null && !pack.large) this.#packs.delete(pack.first);
+      if (value !== null && this.#isCold(pack)) this.#dehydrate(pack, value);
+      pack.stored = value !== null;
+      pack.dirty = false;
+    }
+    this.#dirty = [];
+    this.dirtyCount = 0;
+    return changes;
+  }
+
+  records(): StateChange[] {
+    return Array.from(this.#usedPacks(), (pack) => ({ key: packKey(pack.first, pack.large), value: encode(pack) }));
+  }
+
+  /** The internal structures, for checking invariants. */
+  inspect() {
+    return { table: this.#table, packs: this.#packs, dirty: this.#dirty };
+  }
+
+  #usedPacks(): Set<TaskPack> {
+    const packs = new Set<TaskPack>();
+    for (const held of this.#table.values()) packs.add(isPack(held) ? held : packOf(held));
+    return packs;
+  }
+
+  /** Whether no task will join the pack, all its tasks are as they were submitted, and each is in a long queue. */
+  #isCold({ first, large, tasks }: TaskPack): boolean {
+    const isOpen = !large && this.#lastSeq() < first + ALIVE_PACK_TASKS - 1;
+    if (isOpen || tasks.length === 0) return false;
+    for (const task of tasks) if (task.queued !== 'listed' || task.requirement.placeable <= this.#hotTasks || !isUntouched(task)) return false;
+    return true;
+  }
+
+  /** `record` must be that of the pack's current tasks. */
+  #dehydrate(pack: TaskPack, record: Uint8Array): void {
+    const ranges: PackRange[] = [];
+    pack.tasks.forEach((task, index) => {
+      const { requirement, spec, queuedSeq } = task;
+      const previous = task.previous as TaskEntry | PackRange | null;
+      let range = previous?.queued === 'range' && previous.pack === pack ? previous : null;
+      if (range === null) {
+        const level = requirement.levels[levelIndex(requirement.levels, spec.priority)] as Level;
+        range = { queued: 'range', pack, requirement, level, members: 0, count: 0, queuedSeq, previous: null, next: null, tasks: tasksInRange };
+        linkBefore(level, task, range);
+        ranges.push(range);
+      }
+      range.members |= 1 << index;
+      range.count++;
+      range.queuedSeq = queuedSeq;
+      unlink(range.level, task);
+      this.#table.replace(task, pack, task.idHash);
+    });
+    // PERF: the array is emptied, not replaced. V8 allocates these arrays among old objects, where an unused one would keep its tasks alive for long.
+    pack.tasks.length = 0;
+    pack.dehydrated = { record, ranges };
+  }
+
+  /** Turns the tasks back into objects, at the same positions in their queues. */
+  #hydrate(pack: TaskPack): void {
+    pack.tasks = decode(pack).map((stored, index) => {
+      const range = rangeAt(pack, index);
+      const task = entryOf(stored, range.requirement);
+      task.pack = pack;
+      task.queued = 'listed';
+      linkBefore(range.level, range, task);
+      this.#table.replace(pack, task, task.idHash);
+      return task;
+    });
+    for (const range of (pack.dehydrated as Dehydrated).ranges) unlink(range.level, range);
+    pack.dehydrated = null;
+  }
+}
+
+const packOf = (task: TaskEntry): TaskPack => task.pack as TaskPack;
+const isPack = (held: TaskEntry | TaskPack): held is TaskPack => (held as TaskPack).first !== undefined;
+const hasId = (held: TaskEntry | TaskPack, id: TaskId): boolean => (isPack(held) ? aliveIds(encode(held)).includes(id) : held.spec.id === id);
+const encode = (pack: TaskPack): Uint8Array => pack.dehydrated?.record ?? encodeAlivePack(pack.tasks);
+const rangeAt = (pack: TaskPack, index: number): PackRange => pack.dehydrated?.ranges.find(({ members }) => (members & (1 << index)) !== 0) as PackRange;
+
+/** Copies of the tasks in a dehydrated pack. PERF: caches the last pack, because callers often read its tasks one after the other. */
+function decode(pack: TaskPack): readonly Task[] {
+  const { record } = pack.dehydrated as Dehydrated;
+  if (record !== cached?.record) cached = { record, tasks: tasksInPack(record) };
+  return cached.tasks;
+}
+let cached: { readonly record: Uint8Array; readonly tasks: readonly Task[] } | undefined;
+
+function tasksInRange(this: PackRange): Task[] {
+  return decode(this.pack).filter((_, index) => (this.members & (1 << index)) !== 0);
+}
+
+function countAhead({ previous }: Queued, max: number): number {
+  let ahead = 0;
+  for (let other = previous; other !== null && ahead < max; other = other.previous) ahead += other.queued === 'range' ? other.count : 1;
+  return ahead;
+}

@@ -5,7 +5,7 @@ NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
 SOURCES := $(shell find raft storage src test bench examples -name '*.ts' -not -path 'bench/peers/*' -not -path 'src/dashboard/*' 2>/dev/null) tsconfig.json package.json
-DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) src/protocol/http.ts src/protocol/routes.ts package.json
+DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) src/protocol/http.ts src/protocol/ndjson.ts src/protocol/routes.ts package.json
 
 SEEDS ?= 1..300
 PROFILE ?=

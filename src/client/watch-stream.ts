@@ -1,7 +1,8 @@
 import type { Clock, Timer } from '../clock.js';
 import type { Unreachable, Watched } from '../protocol/call.js';
 import { broken, readProblem, messageOf, unreachable } from './answer.js';
-import { LineQueue, LineSplitter } from './lines.js';
+import { LineSplitter } from '../protocol/ndjson.js';
+import { LineQueue } from './lines.js';
 
 /** The transport's side of a stream. */
 export interface StreamControl {
@@ -84,7 +85,7 @@ export class WatchStream<Line> {
       return;
     }
     try {
-      this.splitter.push(chunk, (line) => this.lines.push(line as Line));
+      for (const { text } of this.splitter.push(chunk)) this.lines.push(JSON.parse(text ?? '') as Line);
     } catch (error) {
       this.end(messageOf(error));
     }

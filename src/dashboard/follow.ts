@@ -1,4 +1,5 @@
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
+import { LineSplitter } from '../protocol/ndjson.js';
 import { routes } from '../protocol/routes.js';
 import { queryText } from './ask.js';
 import { untilSeen } from './hooks.js';
@@ -31,19 +32,13 @@ export async function follow(filter: { readonly type?: string; readonly task?: s
       const response = await fetch(`${routes.watchEvents.path}${queryText({ ...filter, after })}`, { signal: broken.signal });
       if (response.status === 410) after = ((await response.json()) as { readonly cursor?: string }).cursor;
       else if (response.ok && response.body !== null) {
-        let text = '';
-        const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+        const splitter = new LineSplitter();
+        const reader = response.body.getReader();
         for (let { value, done } = await reader.read(); !done; { value, done } = await reader.read()) {
           clearTimeout(silence);
           silence = setTimeout(stop, SILENCE_MS);
-          text += value;
-          const end = text.lastIndexOf('\n');
-          if (end < 0) continue;
-          const lines = text
-            .slice(0, end)
-            .split('\n')
-            .map((line) => JSON.parse(line) as EventLine);
-          text = text.slice(end + 1);
+          const lines = splitter.push(value as Uint8Array).map(({ text }) => JSON.parse(text as string) as EventLine);
+          if (lines.length === 0) continue;
           after = lines.at(-1)?.cursor ?? after;
           follower.live(true);
           const events = lines.filter(isEvent);

@@ -5,7 +5,7 @@ import t, { type Test } from 'tap';
 import { createBriefCall } from '../../../src/client/brief-call.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { targetOf } from '../../../src/client/request.js';
-import { LineSplitter } from '../../../src/client/lines.js';
+import { LineSplitter } from '../../../src/protocol/ndjson.js';
 import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
 import { problem } from '../../../src/protocol/errors.js';
@@ -371,13 +371,16 @@ t.test('watch: a stalled reader causes back pressure instead of buffering', asyn
 });
 
 t.test('the line splitter joins chunks, skips empty lines and limits the line length', async (t) => {
-  const splitter = new LineSplitter(16);
-  const seen: unknown[] = [];
-  splitter.push(Buffer.from('1\n\n[2,'), (line) => seen.push(line));
-  splitter.push(Buffer.from('3]\n"4'), (line) => seen.push(line));
-  splitter.push(Buffer.from('"\n'), (line) => seen.push(line));
-  t.same(seen, [1, [2, 3], '4']);
-  t.throws(() => splitter.push(Buffer.from('x'.repeat(17)), () => {}), RangeError);
+  const bytes = Buffer.from(`\ufeff1\n\n \r\n"漢🎉"\n${'x'.repeat(17)}\n${'y'.repeat(16)}\n${'z'.repeat(40)}\nlast`);
+  for (let size = 1; size <= bytes.length; size++) {
+    const splitter = new LineSplitter(16);
+    const lines = [];
+    for (let at = 0; at < bytes.length; at += size) lines.push(...splitter.push(bytes.subarray(at, at + size)));
+    t.same(
+      [...lines, ...splitter.end()].map(({ number, text }) => `${number} ${text}`),
+      ['1 1', '4 "漢🎉"', '5 null', `6 ${'y'.repeat(16)}`, '7 null', '8 last'],
+    );
+  }
 });
 
 t.test('close ends the first contact with a silent manager, which would keep a command from exiting', async (t) => {

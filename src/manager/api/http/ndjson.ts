@@ -1,6 +1,7 @@
 import type { Clock } from '../../../clock.js';
 import { sleep } from '../../../clock.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
+import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
 import type { Validator } from './validate.js';
 
@@ -8,7 +9,6 @@ const BATCH_TASKS_MAX = 1000;
 const BATCH_BYTES_MAX = 4 << 20;
 /** How long a batch is retried while the manager is overloaded. */
 const RETRY_MS_MAX = 30_000;
-const NEWLINE = 0x0a;
 
 export interface LinesOptions {
   readonly lineBytesMax: number;
@@ -47,9 +47,9 @@ export async function* submitLines(input: AsyncIterable<Uint8Array>, options: Li
       yield turn;
     } else if (turn.done === true) {
       next = null;
-      lines.end((line, number) => batch.add(line, number, options));
+      for (const { text, number } of lines.end()) batch.add(text, number, options);
     } else {
-      lines.push(turn.value, (line, number) => batch.add(line, number, options));
+      for (const { text, number } of lines.push(turn.value)) batch.add(text, number, options);
       next = chunks.next();
       next.catch(() => {});
     }
@@ -124,54 +124,3 @@ function readTask(
 }
 
 const failed = (id: string, code: string, detail: string): SubmitResult => ({ id, state: null, existing: false, revision: 0, error: { code, detail } });
-
-/** Splits bytes into lines. Skips a line that is too long. Empty lines are counted, but not returned. */
-class LineSplitter {
-  readonly #bytesMax: number;
-  #parts: Uint8Array[] = [];
-  #bytes = 0;
-  #skipping = false;
-  #number = 0;
-
-  constructor(bytesMax: number) {
-    this.#bytesMax = bytesMax;
-  }
-
-  push(chunk: Uint8Array, take: (line: string | null, number: number) => void): void {
-    let at = 0;
-    for (;;) {
-      const end = chunk.indexOf(NEWLINE, at);
-      this.#keep(end < 0 ? chunk.subarray(at) : chunk.subarray(at, end));
-      if (end < 0) return;
-      this.#cut(take);
-      at = end + 1;
-    }
-  }
-
-  end(take: (line: string | null, number: number) => void): void {
-    if (this.#bytes > 0 || this.#skipping) this.#cut(take);
-  }
-
-  #keep(part: Uint8Array): void {
-    if (this.#skipping || part.length === 0) return;
-    this.#bytes += part.length;
-    if (this.#bytes > this.#bytesMax) {
-      this.#skipping = true;
-      this.#parts = [];
-    } else this.#parts.push(part);
-  }
-
-  #cut(take: (line: string | null, number: number) => void): void {
-    this.#number += 1;
-    if (this.#skipping) take(null, this.#number);
-    else {
-      const text = Buffer.concat(this.#parts, this.#bytes).toString('utf8');
-      // A byte order mark can be ignored (RFC 8259, section 8.1).
-      const line = this.#number === 1 && text.startsWith('\ufeff') ? text.slice(1) : text;
-      if (line.trim() !== '') take(line, this.#number);
-    }
-    this.#parts = [];
-    this.#bytes = 0;
-    this.#skipping = false;
-  }
-}

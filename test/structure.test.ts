@@ -49,7 +49,6 @@ const ONE_IMPORTER: Record<string, string> = {
   'classic-level': 'storage/',
   fastify: 'src/manager/api/http/server.ts',
   'prom-client': 'src/metrics/page.ts',
-  undici: 'src/client/http-call.ts',
   croner: 'src/manager/leadership/next-run.ts',
   'temporal-polyfill': 'src/manager/leadership/next-run.ts',
   yaml: 'src/cli/config/yaml.ts',
@@ -190,7 +189,7 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
   const broken: string[] = [];
   const doors: readonly [RegExp, string, readonly string[]][] = [
     [
-      /\bDate\.now\b|\bperformance\.now\b|\bset(?:Timeout|Interval|Immediate)\(/,
+      /\bDate\.now\b|\bperformance\.now\b|(?<!response\.)\bset(?:Timeout|Interval|Immediate)\(/,
       'src/clock.ts',
       ['src/cli/', 'src/dashboard/', 'src/worker/executors/exec.ts'],
     ],

@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { createBriefCall } from '../client/brief-call.js';
+import { createHttpCall } from '../client/http-call.js';
 import { Client } from '../client/client.js';
 import { systemClock } from '../clock.js';
 import { EXIT, ExitWith, errorLine, exitCodeOf } from './exit.js';
@@ -84,7 +84,7 @@ export function entryOf({ managers, tokenFile }: ClusterFlags): { readonly manag
 export async function withClient<T>(flags: ClusterFlags, work: (client: Client) => Promise<T>): Promise<T> {
   const { managers, pass } = entryOf(flags);
   const timeoutMs = durationMs(flags.within, '--within');
-  const call = createBriefCall({ ...pass, onDate: readDate });
+  const call = createHttpCall({ ...pass, onDate: readDate });
   const client = new Client({ managers, timeoutMs, call });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;

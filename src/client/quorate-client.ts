@@ -7,7 +7,7 @@ import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
 import { Client, type ClientOptions } from './client.js';
 import type { AnyRun, NamedTask, RequestOf, RunOf } from './job-types.js';
-import { createLazyCall } from './lazy-call.js';
+import { createHttpCall } from './http-call.js';
 import { TaskFailedError } from './outcomes.js';
 
 export interface QuorateClientOptions<Jobs extends Handlers = Handlers> extends Omit<ClientOptions, 'call'> {
@@ -42,7 +42,7 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
   #idSeq = 0;
 
   constructor(options: QuorateClientOptions<Jobs>) {
-    const ownCall = options.call === undefined ? createLazyCall(options.token === undefined ? {} : { token: options.token }) : null;
+    const ownCall = options.call === undefined ? createHttpCall(options.token === undefined ? {} : { token: options.token }) : null;
     super({ ...options, call: options.call ?? (ownCall as Calls) });
     this.#ownCall = ownCall;
     this.#clock = options.clock ?? systemClock;

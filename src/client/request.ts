@@ -1,27 +1,21 @@
 import { type Problem, problem } from '../protocol/errors.js';
 import type { CallInput } from '../protocol/http.js';
-import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../protocol/routes.js';
+import { type Route, type RouteName, routes } from '../protocol/routes.js';
 import { messageOf } from './answer.js';
 
-/** An HTTP request for any transport. */
+/** An encoded HTTP request. */
 export interface Outgoing {
   readonly kind: 'request';
   readonly method: Route['method'];
   /** Path and query. */
   readonly target: string;
-  /** Alternating names and values. */
-  readonly headers: readonly string[];
   readonly body: string | null;
   /** For error messages, such as `GET /v1/tasks/:id`. */
   readonly label: string;
 }
 
 /** Returns the request of a call, or why its input cannot be encoded. */
-export function requestOf<Name extends RouteName>(
-  name: Name,
-  input: CallInput<Name>,
-  forwarded: boolean,
-): Outgoing | { readonly kind: 'refused'; readonly problem: Problem } {
+export function requestOf<Name extends RouteName>(name: Name, input: CallInput<Name>): Outgoing | { readonly kind: 'refused'; readonly problem: Problem } {
   const { method, label } = compiled[name];
   let body: string | null = null;
   if (input.body !== null) {
@@ -32,7 +26,7 @@ export function requestOf<Name extends RouteName>(
     }
   }
   try {
-    return { kind: 'request', method, target: targetOf(name, input), headers: headersOf(body, forwarded), body, label };
+    return { kind: 'request', method, target: targetOf(name, input), body, label };
   } catch {
     // encodeURIComponent throws a URIError for half of a surrogate pair.
     return { kind: 'refused', problem: problem('invalidRequest', `${label}: an id or a value is not valid Unicode: it has half of a surrogate pair`) };
@@ -80,13 +74,3 @@ export function targetOf(name: RouteName, input: { readonly params: unknown; rea
   }
   return target;
 }
-
-const JSON_BODY = ['content-type', 'application/json'];
-const FORWARDED = [FORWARDED_HEADER, '1'];
-const NOTHING: readonly string[] = [];
-const headersOf = (body: string | null, forwarded: boolean): readonly string[] =>
-  body === null ? (forwarded ? FORWARDED : NOTHING) : forwarded ? [...JSON_BODY, ...FORWARDED] : JSON_BODY;
-
-/** `headers` has alternating names and values. */
-export const withAuthorization = (headers: readonly string[], authorization: string | null): string[] =>
-  authorization === null ? (headers as string[]) : [...headers, 'authorization', authorization];

@@ -1,24 +1,13 @@
-import type { PeerCertificate, SecureContext } from 'node:tls';
+import type { PeerCertificate } from 'node:tls';
 import { certifiedAs } from '../protocol/certified.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
+import type { TlsOptions, Trust } from './pool.js';
 
-/** Options for tls.connect of Node.js. */
-export interface TlsOptions {
-  readonly ca?: readonly string[];
-  readonly cert?: string;
-  readonly key?: string;
-  /** `ca`, `cert` and `key`, already parsed. */
-  readonly secureContext?: SecureContext;
-  readonly servername?: string;
-  readonly checkServerIdentity?: (host: string, certificate: PeerCertificate) => Error | undefined;
-}
+export type { TlsOptions, Trust };
 
 /** For this server name a manager presents its certificate from the cluster's own authority, even if it has another one for browsers. */
 export const CLUSTER_NAME = 'manager.quorate.internal';
-
-/** Called for each new connection to this base URL, so that certificates can change. Rejects if the server cannot be trusted. */
-export type Trust = (address: string) => Promise<TlsOptions>;
 
 /** The authority of a cluster issues server certificates only to its managers. So a server with such a certificate is a manager, whatever its address is. */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { freePort } from '../../src/cli/local/children.js';
 import { LocalCluster } from '../../src/cli/local/local-cluster.js';
-import { download } from '../../src/client/download.js';
+import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';

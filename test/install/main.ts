@@ -80,7 +80,11 @@ try {
   const tarball = join(directory, file?.filename as string);
   await expect('publint', start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'), /All good/);
   // npm may warn about the engines or install scripts of indirect dependencies, whose versions it chooses.
-  await expect('npm install', start(here, project, 'npm', 'install', '--no-audit', '--no-fund', '--no-update-notifier', '--loglevel=error', tarball), /added \d+ packages/);
+  await expect(
+    'npm install',
+    start(here, project, 'npm', 'install', '--no-audit', '--no-fund', '--no-update-notifier', '--loglevel=error', tarball),
+    /added \d+ packages/,
+  );
   process.stdout.write('checked with publint and installed\n');
   for (const each of NODES) {
     const bin = each === release ? here : fetchNode(each);

@@ -1,5 +1,5 @@
 import { Command, Option } from 'commander';
-import { createBriefCall } from '../../client/brief-call.js';
+import { createHttpCall } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { jsonOption } from '../command.js';
 import { UsageError } from '../exit.js';
@@ -40,7 +40,7 @@ async function enter(before: Contexts, addresses: string, { context, tokenFile, 
   const pass = tokenFrom(tokenFile);
   const given = managerAddresses(addresses, 'ADDRESSES', baseUrlFor(pass));
   const name = id(context ?? new URL(given[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''), 'context');
-  const call = createBriefCall(pass);
+  const call = createHttpCall(pass);
   const client = new Client({ managers: given, timeoutMs: durationMs(within, '--within'), call });
   try {
     const caller = await client.whoAmI();

@@ -1,5 +1,5 @@
 import { type Command, Option } from 'commander';
-import { createBriefCall } from '../../client/brief-call.js';
+import { createHttpCall } from '../../client/http-call.js';
 import { Client } from '../../client/client.js';
 import { dateMs } from '../date.js';
 import { ROLES, type Role } from '../../cluster/words/access.js';
@@ -76,7 +76,7 @@ const reset = (): Command =>
         throw new UsageError(
           `--data ${data}: the key of a running manager with --tokens is not there, or you may not read it: run this as the user of the manager`,
         );
-      const call = createBriefCall({ token: key.token });
+      const call = createHttpCall({ token: key.token });
       const client = new Client({ managers: [key.address], timeoutMs: durationMs(merged(self).within, '--within'), call });
       try {
         const own = await call.call(key.address, 'getManager', { params: {}, query: {}, body: null }, { timeoutMs: client.timeoutMs });

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { Command } from 'commander';
-import { download } from '../../client/download.js';
+import { download } from '../../client/http-call.js';
 import { openBackup, saveBackup } from '../../manager/backup/file.js';
 import type { BackupHead } from '../../manager/backup/head.js';
 import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
@@ -66,7 +66,7 @@ async function fromAnyManager(flags: ClusterFlags): Promise<AsyncIterable<Uint8A
     const answer = await download(address, 'getBackup', silenceMs, pass);
     if (answer.kind === 'ok') return answer.bytes;
     if (answer.kind === 'refused') refusal = new QuorateError(answer.problem.code, answer.problem.detail);
-    else refusal ??= new QuorateError('noLeader', `the manager at ${address} could not be reached: ${answer.reason}`);
+    else refusal ??= new QuorateError(answer.lasting?.code ?? 'noLeader', `the manager at ${address} could not be reached: ${answer.reason}`);
   }
   throw refusal ?? new QuorateError('noLeader', '--managers names none');
 }

@@ -2,7 +2,7 @@ import { generateKeyPair, X509Certificate } from 'node:crypto';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
-import { createBriefCall } from '../../client/brief-call.js';
+import { createHttpCall } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, trustOf } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Unreachable } from '../../protocol/call.js';
@@ -99,7 +99,7 @@ export class WorkerKeys {
   private async follow(): Promise<void> {
     const { kept, address } = this;
     if (kept === null) return;
-    const call = createBriefCall({ clock: this.clock, trust: async () => kept.tls });
+    const call = createHttpCall({ clock: this.clock, trust: async () => kept.tls });
     try {
       const result = await call.call(address, 'getAuthority', { params: {}, query: {}, body: null }, { timeoutMs: ASK_MS });
       if (result.kind === 'ok' && (this.due(kept) || result.answer.certificates.join() !== kept.authorities.join())) await this.renew(address);
@@ -132,7 +132,7 @@ export class WorkerKeys {
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const call = createBriefCall({
+    const call = createHttpCall({
       clock: this.clock,
       ...(kept === null ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) } : { trust: async () => kept.tls }),
     });

@@ -2,7 +2,6 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { type AddressInfo, createServer as createTcpServer, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
-import { createBriefCall } from '../../../src/client/brief-call.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { targetOf } from '../../../src/client/request.js';
 import { LineSplitter } from '../../../src/protocol/ndjson.js';
@@ -48,13 +47,6 @@ const open = (t: Test, options: Parameters<typeof createHttpCall>[0] = {}) => {
   t.teardown(() => call.close());
   return call;
 };
-/** Both transports have the same contract. */
-const TRANSPORTS = { 'kept connections': createHttpCall, 'brief calls': createBriefCall };
-const openAs = (t: Test, create: (typeof TRANSPORTS)[keyof typeof TRANSPORTS], options: Parameters<typeof createBriefCall>[0] = {}) => {
-  const call = create({ connectTimeoutMs: PATIENCE_MS, ...options });
-  t.teardown(() => call.close());
-  return call;
-};
 const json = (response: ServerResponse, status: number, value: unknown, type = 'application/json'): void => {
   response.writeHead(status, { 'content-type': type });
   response.end(JSON.stringify(value));
@@ -83,109 +75,107 @@ t.test('input that cannot be put in a URL is refused at once, and no manager is 
   t.match(await call.call('http://127.0.0.1:1', 'getTask', input, { timeoutMs: 1000 }), refused);
 });
 
-for (const [transport, create] of Object.entries(TRANSPORTS)) {
-  t.test(`${transport}: method, headers and body reach the server, and its answer is returned`, async (t) => {
-    const seen: unknown[] = [];
-    const { address } = await listen(t, (request, response, body) => {
-      seen.push([request.method, request.url, request.headers['content-type'], request.headers['x-quorate-forwarded'], body]);
-      json(response, 200, { ok: request.url });
-    });
-    const call = openAs(t, create);
-    const task = { id: 'a', run: { type: 'exec' as const, argv: ['true', 'ü'] } };
-    t.match(await call.call(address, 'submitTasks', { params: {}, query: {}, body: [task] }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
-      kind: 'ok',
-      answer: { ok: '/v1/tasks' },
-    });
-    t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
-    t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
-    t.match(await call.call(address, 'removeNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
-      kind: 'ok',
-    });
-    t.same(seen, [
-      ['POST', '/v1/tasks', 'application/json', '1', JSON.stringify([task])],
-      ['GET', '/v1/leader', undefined, undefined, ''],
-      ['POST', '/v1/nodes/n/drain', undefined, undefined, ''],
-      ['DELETE', '/v1/nodes/n', undefined, '1', ''],
-    ]);
+t.test('method, headers and body reach the server, and its answer is returned', async (t) => {
+  const seen: unknown[] = [];
+  const { address } = await listen(t, (request, response, body) => {
+    seen.push([request.method, request.url, request.headers['content-type'], request.headers['x-quorate-forwarded'], body]);
+    json(response, 200, { ok: request.url });
   });
-
-  t.test(`${transport}: a refusal is returned as a problem, and any other answer is described`, async (t) => {
-    const answers: [number, string, string][] = [
-      [429, 'application/problem+json; charset=utf-8', JSON.stringify(problem('overloaded', 'full', 70))],
-      [502, 'text/html', '<html>bad gateway</html>'],
-      [404, 'application/json', '{"message":"nothing here"}'],
-      [500, 'application/problem+json', '{"code":"toString","detail":"x"}'],
-      [200, 'text/html', '<html>hello</html>'],
-      [200, 'application/json', ''],
-    ];
-    const { address } = await listen(t, (_request, response) => {
-      const [status, type, body] = answers.shift() as [number, string, string];
-      response.writeHead(status, { 'content-type': type });
-      response.end(body);
-    });
-    const call = openAs(t, create);
-    const ask = () => call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
-    t.same(await ask(), { kind: 'refused', problem: problem('overloaded', 'full', 70) });
-    for (const expected of [/status 502.*bad gateway/, /status 404.*nothing here/, /status 500/, /not JSON.*hello/, /not JSON/]) {
-      t.match(await ask(), { kind: 'refused', problem: { code: 'internal', detail: expected } });
-    }
-    const circle: Record<string, unknown> = {};
-    circle['self'] = circle;
-    const bad = await call.call(
-      address,
-      'submitTasks',
-      { params: {}, query: {}, body: { run: { type: 'handler', name: 'h', input: circle } } },
-      { timeoutMs: PATIENCE_MS },
-    );
-    t.match(bad, { kind: 'refused', problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ } });
+  const call = open(t);
+  const task = { id: 'a', run: { type: 'exec' as const, argv: ['true', 'ü'] } };
+  t.match(await call.call(address, 'submitTasks', { params: {}, query: {}, body: [task] }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
+    kind: 'ok',
+    answer: { ok: '/v1/tasks' },
   });
-
-  t.test(`${transport}: an unreachable result says whether the request may have arrived`, async (t) => {
-    const call = openAs(t, create);
-    t.match(await call.call(`http://127.0.0.1:${await freePort()}`, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
-      kind: 'unreachable',
-      sent: false,
-      reason: /ECONNREFUSED/,
-    });
-    t.match(await call.call('not a url', 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false });
-
-    let received = 0;
-    const { address, server } = await listen(t, (request, _response) => {
-      received++;
-      if (request.method === 'POST') request.socket.resetAndDestroy();
-    });
-    t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), {
-      kind: 'unreachable',
-      sent: true,
-    });
-    const clock = new ManualClock();
-    const late = openAs(t, create, { clock }).call(address, 'getLeader', leaderInput, { timeoutMs: 200 });
-    await condition('received', () => received === 2);
-    await clock.advance(200);
-    t.match(await late, { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ }, 'each call has its own deadline');
-
-    const aborter = new AbortController();
-    const aborted = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal });
-    await condition('received', () => received === 3);
-    aborter.abort();
-    t.match(await aborted, { kind: 'unreachable', sent: true, reason: 'aborted' });
-    t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal }), { kind: 'unreachable', sent: false });
-
-    // kill -9 resets a manager's sockets, so waiting callers notice at once.
-    const waiting = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
-    await condition('received', () => received === 4);
-    server.closeAllConnections();
-    t.match(await waiting, { kind: 'unreachable', sent: true });
-    await call.close();
-    t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false, reason: 'closed' });
+  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
+  t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
+  t.match(await call.call(address, 'removeNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
+    kind: 'ok',
   });
-}
+  t.same(seen, [
+    ['POST', '/v1/tasks', 'application/json', '1', JSON.stringify([task])],
+    ['GET', '/v1/leader', undefined, undefined, ''],
+    ['POST', '/v1/nodes/n/drain', undefined, undefined, ''],
+    ['DELETE', '/v1/nodes/n', undefined, '1', ''],
+  ]);
+});
 
-t.test('brief calls: connections are reused, and connecting ends on a timeout or an abort', async (t) => {
+t.test('a refusal is returned as a problem, and any other answer is described', async (t) => {
+  const answers: [number, string, string][] = [
+    [429, 'application/problem+json; charset=utf-8', JSON.stringify(problem('overloaded', 'full', 70))],
+    [502, 'text/html', '<html>bad gateway</html>'],
+    [404, 'application/json', '{"message":"nothing here"}'],
+    [500, 'application/problem+json', '{"code":"toString","detail":"x"}'],
+    [200, 'text/html', '<html>hello</html>'],
+    [200, 'application/json', ''],
+  ];
+  const { address } = await listen(t, (_request, response) => {
+    const [status, type, body] = answers.shift() as [number, string, string];
+    response.writeHead(status, { 'content-type': type });
+    response.end(body);
+  });
+  const call = open(t);
+  const ask = () => call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
+  t.same(await ask(), { kind: 'refused', problem: problem('overloaded', 'full', 70) });
+  for (const expected of [/status 502.*bad gateway/, /status 404.*nothing here/, /status 500/, /not JSON.*hello/, /not JSON/]) {
+    t.match(await ask(), { kind: 'refused', problem: { code: 'internal', detail: expected } });
+  }
+  const circle: Record<string, unknown> = {};
+  circle['self'] = circle;
+  const bad = await call.call(
+    address,
+    'submitTasks',
+    { params: {}, query: {}, body: { run: { type: 'handler', name: 'h', input: circle } } },
+    { timeoutMs: PATIENCE_MS },
+  );
+  t.match(bad, { kind: 'refused', problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ } });
+});
+
+t.test('an unreachable result says whether the request may have arrived', async (t) => {
+  const call = open(t);
+  t.match(await call.call(`http://127.0.0.1:${await freePort()}`, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
+    kind: 'unreachable',
+    sent: false,
+    reason: /ECONNREFUSED/,
+  });
+  t.match(await call.call('not a url', 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false });
+
+  let received = 0;
+  const { address, server } = await listen(t, (request, _response) => {
+    received++;
+    if (request.method === 'POST') request.socket.resetAndDestroy();
+  });
+  t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), {
+    kind: 'unreachable',
+    sent: true,
+  });
+  const clock = new ManualClock();
+  const late = open(t, { clock }).call(address, 'getLeader', leaderInput, { timeoutMs: 200 });
+  await condition('received', () => received === 2);
+  await clock.advance(200);
+  t.match(await late, { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ }, 'each call has its own deadline');
+
+  const aborter = new AbortController();
+  const aborted = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal });
+  await condition('received', () => received === 3);
+  aborter.abort();
+  t.match(await aborted, { kind: 'unreachable', sent: true, reason: 'aborted' });
+  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal }), { kind: 'unreachable', sent: false });
+
+  // kill -9 resets a manager's sockets, so waiting callers notice at once.
+  const waiting = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
+  await condition('received', () => received === 4);
+  server.closeAllConnections();
+  t.match(await waiting, { kind: 'unreachable', sent: true });
+  await call.close();
+  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false, reason: 'closed' });
+});
+
+t.test('connections are reused, and connecting ends on a timeout or an abort', async (t) => {
   let connections = 0;
   const { address, server } = await listen(t, (_request, response) => json(response, 200, {}));
   server.on('connection', () => connections++);
-  const call = openAs(t, createBriefCall);
+  const call = open(t);
   for (let at = 0; at < 3; at++) t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
   t.equal(connections, 1);
 
@@ -195,7 +185,7 @@ t.test('brief calls: connections are reused, and connecting ends on a timeout or
   await new Promise<void>((resolve) => mute.listen(0, '127.0.0.1', resolve));
   t.teardown(() => mute.close());
   const deaf = `https://127.0.0.1:${(mute.address() as AddressInfo).port}`;
-  const late = openAs(t, createBriefCall, { clock, connectTimeoutMs: 100 });
+  const late = open(t, { clock, connectTimeoutMs: 100 });
   const asked = late.call(deaf, 'getLeader', leaderInput, { timeoutMs: 1000 });
   const left = late.call(deaf, 'getLeader', leaderInput, { timeoutMs: 50 });
   await condition('both wait for their connection', () => clock.pending === 4);
@@ -304,7 +294,7 @@ t.test('watch: handles refusal, an unreachable server, silence, abort, early exi
   const unheard = watch(2);
   await condition('the request arrives', () => came.includes('2'));
   await clock.advance(300);
-  t.match(await unheard, { kind: 'unreachable', sent: true, reason: /nothing received for 300 ms/ });
+  t.match(await unheard, { kind: 'unreachable', sent: true, reason: /no answer within 300 ms/ });
   t.match(await watch(3, undefined, `http://127.0.0.1:${await freePort()}`), { kind: 'unreachable', sent: false });
   let count = 0;
   const read = async (opened: Awaited<ReturnType<typeof watch>>): Promise<number> => {
@@ -392,9 +382,26 @@ t.test('close ends the first contact with a silent manager, which would keep a c
   const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(0, '127.0.0.1');
   t.teardown(() => void server.close());
   await once(server, 'listening');
-  const call = createBriefCall({ token, clock: new ManualClock() });
+  const call = createHttpCall({ token, clock: new ManualClock() });
   const result = call.call(`https://127.0.0.1:${(server.address() as AddressInfo).port}`, 'getLeader', { params: {}, query: {}, body: null }, { timeoutMs: 1 });
   await once(server, 'connection');
   await call.close();
   t.match(await result, { kind: 'unreachable', sent: false, reason: /abort/i });
+});
+
+t.test('a failed request frees its connection, however it fails', async (t) => {
+  const { address } = await listen(t, (request, response) => {
+    if (request.url?.endsWith('large')) json(response, 200, 'x'.repeat(1000));
+    else if (request.url?.endsWith('cut')) response.write('{', () => response.destroy());
+    else json(response, 200, {});
+  });
+  const call = open(t, { connections: 1, answerBytesMax: 100 });
+  const get = (id: string, options = {}, at = address) =>
+    call.call(at, 'getTask', { params: { id }, query: {}, body: null }, { timeoutMs: PATIENCE_MS, ...options });
+  const aborter = new AbortController();
+  const results = Promise.all([get('a', { signal: aborter.signal }), get('large'), get('cut'), get('a', { authorization: 'a\nb' }), get('a')]);
+  aborter.abort();
+  t.match(await results, [{ sent: false }, { problem: { detail: /larger than 100 bytes/ } }, { sent: true }, { sent: false }, { kind: 'ok' }]);
+  const nobody = `http://127.0.0.1:${await freePort()}`;
+  for (const result of await Promise.all([get('a', {}, nobody), get('a', {}, nobody)])) t.match(result, { sent: false, reason: /ECONNREFUSED/ });
 });

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import t, { type Test } from 'tap';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
-import { download } from '../../../src/client/download.js';
+import { download } from '../../../src/client/http-call.js';
 import { openBackup, packBackup, saveBackup } from '../../../src/manager/backup/file.js';
 import { BACKUP_FORMAT, type BackupHead } from '../../../src/manager/backup/head.js';
 import { HELD_MS_MAX, makeBackup } from '../../../src/manager/backup/make.js';

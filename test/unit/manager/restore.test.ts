@@ -6,8 +6,7 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import t, { type Test } from 'tap';
 import { readIdentity } from '../../../storage/peek.js';
-import { download } from '../../../src/client/download.js';
-import { createBriefCall } from '../../../src/client/brief-call.js';
+import { createHttpCall, download } from '../../../src/client/http-call.js';
 import { Client } from '../../../src/client/client.js';
 import { silentLogger } from '../../../src/logger.js';
 import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup/file.js';
@@ -58,7 +57,7 @@ async function open(t: Test): Promise<House> {
   keepFirstRecoveryKey(directory, recovery.publicKey);
   const [api, peer] = [await freePort(), await freePort()];
   const address = `https://127.0.0.1:${api}`;
-  const call = createBriefCall({ token });
+  const call = createHttpCall({ token });
   const client = new Client({ managers: [address], call, timeoutMs: 60_000 });
   t.teardown(async () => {
     await client.close();

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { connect } from 'node:tls';
 import t, { type Test } from 'tap';
 import { Doorway } from '../../../src/cli/watch/doorway.js';
-import { createBriefCall } from '../../../src/client/brief-call.js';
+import { createHttpCall } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
@@ -76,7 +76,7 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
     t.teardown(() => call.close());
     return call;
   };
-  const withToken = (token: string): Calls => closed(createBriefCall({ token }));
+  const withToken = (token: string): Calls => closed(createHttpCall({ token }));
   const boss = withToken(admin);
   return {
     manager,
@@ -93,7 +93,7 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
       const whole = { clusterId, kind: 'worker', name: 'n1', token: '', ...holder } as const;
       const cert = certify(systemRandom, by, { holder: whole, publicKey: pair.publicKey, hosts: [], nowMs: atMs }) + (by.crossed ?? '');
       const tls = { ca: [authority.certificate], cert, key: pair.privateKey, servername: CLUSTER_NAME, checkServerIdentity: isManager };
-      return closed(createBriefCall({ trust: async () => tls }));
+      return closed(createHttpCall({ trust: async () => tls }));
     },
     async make(role, name = `a-${role}`) {
       const made = await boss.call(manager.apiAddress, 'makeToken', { params: {}, query: {}, body: { name, role } }, { timeoutMs: 20_000 });
@@ -234,7 +234,7 @@ t.test("browsers trust a custom API certificate, and clients that use the cluste
   writeFileSync(files.tlsCert, certify(systemRandom, elsewhere, { holder, publicKey: pair.publicKey, hosts: ['127.0.0.1'], nowMs: Date.now() }));
   writeFileSync(files.tlsKey, pair.privateKey);
   const { ask, certified, make, withToken } = await open(t, files);
-  const browser = createBriefCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
+  const browser = createHttpCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
   t.teardown(() => browser.close());
   t.equal(await ask(browser, 'getManager', NO), 'in');
   t.match(await ask(browser, 'listTasks', NO), /^tokenMissing/);
@@ -252,7 +252,7 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
   const flags = { data: directory, name, tls: true, listen: `127.0.0.1:${listen.api.port}`, listenPeer: `127.0.0.1:${listen.peer.port}` };
   const again = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) })) as RunningManager;
   t.teardown(() => again.stop());
-  const client = createBriefCall({ trust: async () => ({ ca: [authority.certificate], servername: CLUSTER_NAME, checkServerIdentity: isManager }) });
+  const client = createHttpCall({ trust: async () => ({ ca: [authority.certificate], servername: CLUSTER_NAME, checkServerIdentity: isManager }) });
   t.teardown(() => client.close());
   t.match(await client.call(again.apiAddress, 'getManager', NO, { timeoutMs: 20_000 }), { kind: 'ok', answer: { clusterId } });
 });

@@ -1,0 +1,202 @@
+import { type ClientRequest, type IncomingMessage, request as httpRequest } from 'node:http';
+import { type Clock, systemClock } from '../clock.js';
+import type { CallOptions, CallPort, CallResult, Watched, WatchOptions } from '../protocol/call.js';
+import { problem } from '../protocol/errors.js';
+import type { EventLine } from '../protocol/events.js';
+import type { CallInput } from '../protocol/http.js';
+import { LineSplitter } from '../protocol/ndjson.js';
+import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
+import { bearer } from '../protocol/token.js';
+import type { AssignmentLine } from '../protocol/worker-schemas.js';
+import { broken, readAnswer, unreachable } from './answer.js';
+import { LineQueue } from './lines.js';
+import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
+import { type Outgoing, requestOf } from './request.js';
+
+export interface HttpCallOptions {
+  /** The most connections to each manager for short calls (default 128). Further calls wait. */
+  readonly connections?: number;
+  /** The most connections to each manager for long polls (`waitMs`), which must not block short calls (default 256). */
+  readonly waitingConnections?: number;
+  readonly connectTimeoutMs?: number;
+  readonly answerBytesMax?: number;
+  readonly lineBytesMax?: number;
+  readonly clock?: Clock;
+  /** The token, if the managers require one: `quorate tokens make`. */
+  readonly token?: string;
+  /** Which authorities to trust at an https address. Default: the one that the token names, else those of Node.js. */
+  readonly trust?: Trust;
+  /** Receives the `date` header of each response. */
+  readonly onDate?: (date: string | undefined) => void;
+}
+
+type Failure = Exclude<CallResult<RouteName>, { readonly kind: 'ok' }>;
+/** `bytes` rejects if the response is incomplete. */
+export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
+
+/** A CallPort on node:http (decision 0033). Each request has its own timeout, because a socket does not always notice that its peer is gone. */
+export class HttpTransport implements CallPort {
+  readonly #options: HttpCallOptions & PoolOptions;
+  readonly #pools = new Map<string, ConnectionPool>();
+  readonly #closing = new AbortController();
+
+  /** The signal that `createTrust` receives is aborted by close(). */
+  constructor(options: Omit<HttpCallOptions, 'trust'>, createTrust: (signal: AbortSignal) => Trust) {
+    const { connectTimeoutMs = 2000, clock = systemClock } = options;
+    this.#options = { ...options, connectTimeoutMs, clock, trust: createTrust(this.#closing.signal) };
+  }
+
+  call<Name extends RouteName>(address: string, name: Name, input: CallInput<Name>, options: CallOptions): Promise<CallResult<Name>> {
+    return this.#request<Name, CallResult<Name>>(address, name, input, options, null);
+  }
+
+  watch(address: string, input: CallInput<'watchAssignments'>, options: WatchOptions): Promise<Watched<AssignmentLine>> {
+    return this.#stream(address, 'watchAssignments', input, options);
+  }
+
+  follow(address: string, input: CallInput<'watchEvents'>, options: WatchOptions): Promise<Watched<EventLine>> {
+    return this.#stream(address, 'watchEvents', input, options);
+  }
+
+  download<Name extends RouteName>(address: string, name: Name, input: CallInput<Name>, silenceMs: number): Promise<Download> {
+    return this.#request<Name, Download>(address, name, input, { timeoutMs: silenceMs }, (response) => ({
+      kind: 'ok',
+      bytes: response.setTimeout(silenceMs, () => response.destroy(new Error(`nothing received for ${silenceMs} ms`))),
+    }));
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort();
+    for (const pool of this.#pools.values()) pool.close();
+  }
+
+  #stream<Name extends RouteName, Line>(address: string, name: Name, input: CallInput<Name>, options: WatchOptions): Promise<Watched<Line>> {
+    const { clock, lineBytesMax = 64 << 20 } = this.#options;
+    return this.#request<Name, Watched<Line>>(address, name, input, { ...options, timeoutMs: options.silenceMs }, (response) => ({
+      kind: 'ok',
+      lines: readLines(response, clock, options.silenceMs, lineBytesMax),
+    }));
+  }
+
+  /** Resolves with the first of: the response, an error, the timeout, an abort. `stream` takes over a successful response; if it is null, the body is parsed as JSON. */
+  #request<Name extends RouteName, Result>(
+    address: string,
+    name: Name,
+    input: CallInput<Name>,
+    options: CallOptions,
+    stream: ((response: IncomingMessage) => Result) | null,
+  ): Promise<Result | Failure> {
+    const { clock, onDate, answerBytesMax = 256 << 20 } = this.#options;
+    const { signal, timeoutMs } = options;
+    const outgoing = requestOf(name, input);
+    if (outgoing.kind === 'refused') return Promise.resolve(outgoing);
+    if (this.#closing.signal.aborted) return Promise.resolve(unreachable(false, 'closed'));
+    if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
+    let pool: ConnectionPool;
+    try {
+      pool = this.#pool(address, stream !== null ? 'stream' : (input.query as { readonly waitMs?: number }).waitMs === undefined ? 'short' : 'poll');
+    } catch (error) {
+      return Promise.resolve(broken(false, error, address));
+    }
+    return new Promise((resolve) => {
+      let request: ClientRequest | null = null;
+      const cleanUp = (): void => {
+        timer.cancel();
+        signal?.removeEventListener('abort', onAbort);
+      };
+      const fail = (error: unknown): void => {
+        resolve(broken(request?.socket != null, error, address));
+        cleanUp();
+        pool.cancel(start);
+        request?.destroy();
+      };
+      const onAbort = (): void => fail('aborted');
+      const onResponse = (response: IncomingMessage): void => {
+        const { statusCode = 0 } = response;
+        onDate?.(response.headers.date);
+        response.on('error', fail).on('close', cleanUp);
+        if (stream !== null && statusCode < 300) {
+          timer.cancel();
+          resolve(stream(response));
+          return;
+        }
+        const label = `${outgoing.label} at ${address}`;
+        const chunks: Buffer[] = [];
+        let bytes = 0;
+        response.on('data', (chunk: Buffer) => {
+          chunks.push(chunk);
+          bytes += chunk.length;
+          if (bytes <= answerBytesMax) return;
+          resolve({ kind: 'refused', problem: problem('internal', `${label}: the response is larger than ${answerBytesMax} bytes`) });
+          response.destroy();
+        });
+        response.on('end', () => resolve(readAnswer(label, statusCode, chunks, bytes) as Result | Failure));
+      };
+      const start = (): void => {
+        try {
+          request = this.#send(pool, outgoing, options).on('response', onResponse).on('error', fail).once('close', pool.release);
+        } catch (error) {
+          pool.release();
+          fail(error);
+        }
+      };
+      const timer = clock.after(timeoutMs, () => fail(`no answer within ${Math.round(timeoutMs)} ms`));
+      signal?.addEventListener('abort', onAbort);
+      pool.acquire(start);
+    });
+  }
+
+  /** Throws if a header has an invalid character. */
+  #send({ agent, url }: ConnectionPool, { method, target, body }: Outgoing, options: CallOptions): ClientRequest {
+    const { token } = this.#options;
+    const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
+    // PERF: Node.js writes an array of names and values without building a map first.
+    const headers = ['host', url.host];
+    if (method !== 'GET') headers.push('content-length', String(Buffer.byteLength(body ?? '')));
+    if (body !== null) headers.push('content-type', 'application/json');
+    if (authorization !== null) headers.push('authorization', authorization);
+    if (options.forwarded === true) headers.push(FORWARDED_HEADER, '1');
+    return httpRequest({ agent, method, path: target, headers }).end(body);
+  }
+
+  #pool(address: string, kind: 'short' | 'poll' | 'stream'): ConnectionPool {
+    const key = `${kind} ${address}`;
+    let pool = this.#pools.get(key);
+    if (pool === undefined) {
+      const { connections = 128, waitingConnections = 256 } = this.#options;
+      pool = new ConnectionPool(address, { short: connections, poll: waitingConnections, stream: null }[kind], this.#options);
+      this.#pools.set(key, pool);
+    }
+    return pool;
+  }
+}
+
+/** Parses NDJSON with back-pressure. Ends with the response, at an invalid line, or after `silenceMs` without a byte. */
+function readLines<Line>(response: IncomingMessage, clock: Clock, silenceMs: number, maxLineBytes: number): AsyncIterable<Line> {
+  const splitter = new LineSplitter(maxLineBytes);
+  const lines = new LineQueue<Line>({ onFull: () => response.pause(), onDrained: () => response.resume(), onLeft: () => response.destroy() });
+  let activeAt = clock.nowMs();
+  const checkSilence = (): void => {
+    // While a slow reader has paused the stream, silence is normal.
+    const silentMs = response.isPaused() ? 0 : clock.nowMs() - activeAt;
+    if (silentMs >= silenceMs) response.destroy();
+    else timer = clock.after(silenceMs - silentMs, checkSilence);
+  };
+  let timer = clock.after(silenceMs, checkSilence);
+  response.on('resume', () => {
+    activeAt = clock.nowMs();
+  });
+  response.on('data', (chunk: Buffer) => {
+    activeAt = clock.nowMs();
+    try {
+      for (const { text } of splitter.push(chunk)) lines.push(JSON.parse(text ?? '') as Line);
+    } catch {
+      // At once, so that no buffered line follows the gap.
+      lines.end();
+      response.destroy();
+    }
+  });
+  response.socket.on('close', () => timer.cancel());
+  response.on('close', () => lines.end());
+  return lines;
+}

@@ -1,6 +1,6 @@
+import Denque from 'denque';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import { Fifo } from '../shared/fifo.js';
 
 interface Mark {
   readonly index: LogIndex;
@@ -19,7 +19,7 @@ const STREAMING_FACTOR = 4;
 /** Decides up to which index the log may be compacted. Sets a mark after every `bytesKept / MARKS` of applied entries, and compacts from mark to mark. */
 export class LogCompaction {
   private readonly bytesKept: number;
-  private marks = new Fifo<Mark>();
+  private marks = new Denque<Mark>();
   private bytes = 0;
   private markedBytes = 0;
 
@@ -29,7 +29,7 @@ export class LogCompaction {
 
   /** Starts with a state at `applied`. Log entries before it, of unknown size, are removed with the first compaction. */
   begin(applied: SnapshotMeta): void {
-    this.marks = new Fifo();
+    this.marks = new Denque();
     this.bytes = 0;
     this.markedBytes = 0;
     this.marks.push({ ...applied, bytes: 0 });
@@ -46,7 +46,7 @@ export class LogCompaction {
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const kept = streaming ? this.bytesKept * STREAMING_FACTOR : this.bytesKept;
     let found: Mark | null = null;
-    for (let head = this.marks.peek(); head !== undefined; head = this.marks.peek()) {
+    for (let head = this.marks.peekFront(); head !== undefined; head = this.marks.peekFront()) {
       if (this.bytes - head.bytes < kept || head.index > durable.index) break;
       found = head;
       this.marks.shift();

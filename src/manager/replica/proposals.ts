@@ -1,7 +1,7 @@
+import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Block, Command, Outcome } from '../../cluster/words/command.js';
 import { QuorateError } from '../../protocol/errors.js';
-import { Fifo } from '../shared/fifo.js';
 
 /** One call of propose(). Its commands are always in the same block. */
 interface Proposal {
@@ -61,8 +61,8 @@ export class Proposals {
   pendingCommands = 0;
   pendingBytes = 0;
   private readonly limits: ProposalLimits;
-  private readonly queue = new Fifo<Proposal>();
-  private readonly inFlight = new Fifo<InFlight>();
+  private readonly queue = new Denque<Proposal>();
+  private readonly inFlight = new Denque<InFlight>();
   /** A block that the log was too busy for. It must be proposed before all others. */
   private deferred: { block: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
 
@@ -142,7 +142,7 @@ export class Proposals {
     const proposals: Proposal[] = [];
     let bytes = 0;
     let count = 0;
-    for (let head = this.queue.peek(); head !== undefined; head = this.queue.peek()) {
+    for (let head = this.queue.peekFront(); head !== undefined; head = this.queue.peekFront()) {
       if (head.settled) {
         this.queue.shift();
         continue;
@@ -175,7 +175,7 @@ export class Proposals {
 
   /** Removes and returns the block of an entry that is being applied, or null if this manager did not propose it. Abandons older blocks. */
   take(index: LogIndex, term: Term): InFlight | null {
-    for (let head = this.inFlight.peek(); head !== undefined && head.index <= index; head = this.inFlight.peek()) {
+    for (let head = this.inFlight.peekFront(); head !== undefined && head.index <= index; head = this.inFlight.peekFront()) {
       this.inFlight.shift();
       if (head.index === index && head.term === term && !head.dead) return head;
       this.abandon(head);
@@ -201,16 +201,16 @@ export class Proposals {
   /** The entry will never be committed. */
   rejected(index: LogIndex, term: Term): void {
     for (let at = 0; at < this.inFlight.length; at += 1) {
-      const candidate = this.inFlight.at(at) as InFlight;
+      const candidate = this.inFlight.peekAt(at) as InFlight;
       if (candidate.index > index) break;
       if (candidate.index === index && candidate.term === term) this.abandon(candidate);
     }
-    while (this.inFlight.peek()?.dead === true) this.inFlight.shift();
+    while (this.inFlight.peekFront()?.dead === true) this.inFlight.shift();
   }
 
   /** A snapshot replaced the state up to `index`. The outcomes of blocks up to there are unknown. */
   skippedTo(index: LogIndex): void {
-    for (let head = this.inFlight.peek(); head !== undefined && head.index <= index; head = this.inFlight.peek()) {
+    for (let head = this.inFlight.peekFront(); head !== undefined && head.index <= index; head = this.inFlight.peekFront()) {
       this.inFlight.shift();
       this.abandon(head);
     }
@@ -231,14 +231,14 @@ export class Proposals {
 
   /** Answers callers whose deadline has passed. Deadlines are in the order of proposals, so each loop ends at the first that has not passed. */
   expire(nowMs: number): void {
-    for (let head = this.queue.peek(); head !== undefined && head.deadlineMs <= nowMs; head = this.queue.peek()) {
+    for (let head = this.queue.peekFront(); head !== undefined && head.deadlineMs <= nowMs; head = this.queue.peekFront()) {
       this.queue.shift();
       if (!head.settled) this.stats.timedOut += 1;
       this.refuse(head, notProposed());
     }
     // The deferred block will still be proposed with all its commands, so their outcome is unknown.
     if (this.deferred !== null) this.expireIn(this.deferred.proposals, nowMs);
-    for (let at = 0; at < this.inFlight.length; at += 1) if (!this.expireIn((this.inFlight.at(at) as InFlight).proposals, nowMs)) break;
+    for (let at = 0; at < this.inFlight.length; at += 1) if (!this.expireIn((this.inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
   }
 
   /** Returns false if the deadline of the first has not passed. */
@@ -254,7 +254,7 @@ export class Proposals {
 
   /** A new block was written at `index`, so older blocks from there on were truncated from the log. */
   private abandonFrom(index: LogIndex): void {
-    for (let last = this.inFlight.last(); last !== undefined && last.index >= index; last = this.inFlight.last()) {
+    for (let last = this.inFlight.peekBack(); last !== undefined && last.index >= index; last = this.inFlight.peekBack()) {
       this.inFlight.pop();
       this.abandon(last);
     }

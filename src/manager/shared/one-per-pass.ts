@@ -1,10 +1,10 @@
+import Denque from 'denque';
 import type { Clock } from '../../clock.js';
-import { Fifo } from './fifo.js';
 
 /** Lets one caller proceed in each pass of the event loop, in order, so that a burst of expensive requests does not delay Raft's heartbeats. */
 export class OnePerPass {
   private readonly clock: Clock;
-  private readonly queue = new Fifo<() => void>();
+  private readonly queue = new Denque<() => void>();
 
   constructor(clock: Clock) {
     this.clock = clock;

@@ -6,7 +6,6 @@ import type { Assignment, AssignmentLine, StopOrder } from '../../../src/protoco
 import { logIndex, term } from '../../../raft/ids.js';
 import { newState } from '../../../src/cluster/state/state.js';
 import { ClusterClock } from '../../../src/manager/leadership/cluster-clock.js';
-import { Fifo } from '../../../src/manager/shared/fifo.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../../src/manager/shared/json-size.js';
 import { LogCompaction } from '../../../src/manager/replica/log-compaction.js';
 import { TaskIds } from '../../../src/manager/api/handlers/task-ids.js';
@@ -238,21 +237,7 @@ t.test('the cluster clock is monotonic and converges on the date, and the ticker
   );
 });
 
-t.test('the queue, JSON size estimates, id generation and log size tracking work', async (t) => {
-  const fifo = new Fifo<number>();
-  const model: number[] = [];
-  const random = new SimRandom(5);
-  for (let step = 0; step < 20_000; step += 1) {
-    if (random.chance(0.05)) {
-      if (fifo.pop() !== model.pop()) t.fail(`step ${step}`);
-    } else if (random.chance(0.6) && step < 12_000) {
-      fifo.push(step);
-      model.push(step);
-    } else if (fifo.shift() !== model.shift()) t.fail(`step ${step}`);
-    if (fifo.length !== model.length || fifo.peek() !== model[0] || fifo.last() !== model.at(-1) || fifo.at(1) !== model[1]) t.fail(`step ${step}`);
-  }
-  t.equal(fifo.length, 0);
-
+t.test('JSON size estimates, id generation and log size tracking work', async (t) => {
   let deep: unknown = 'x';
   for (let at = 0; at < 64; at += 1) deep = at % 2 === 0 ? [deep] : { a: deep };
   t.ok(measureJson(deep, 64) > 0);

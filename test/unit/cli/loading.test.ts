@@ -78,7 +78,8 @@ for (const [[verb, ...more], packages] of ASKING)
   });
 
 t.test('showing the flags of manager, worker or dev does not load their implementation', async (t) => {
-  for (const verb of ['manager', 'worker', 'dev']) t.strictSame((await loadedBy(t, [verb, '--help'])).packages, ['commander'], verb);
+  for (const verb of ['manager', 'worker', 'dev'])
+    t.strictSame((await loadedBy(t, [verb, '--help'])).packages, verb === 'dev' ? ['commander'] : ['commander', 'fastest-levenshtein'], verb);
 });
 
 t.test('the text of --help matches what commander would print', async (t) => {

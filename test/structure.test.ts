@@ -227,7 +227,6 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/dashboard/main.tsx',
     'src/worker/executors/handler-thread.ts',
     'src/worker/line/line-thread.ts',
-    'src/ws.d.ts',
     'examples/counter.ts',
   ];
   const read = new Set(

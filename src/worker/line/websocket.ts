@@ -61,7 +61,8 @@ export const dialWith =
 /** Opens a WebSocket (RFC 6455). Without compression, because messages are small, and compression costs some 100 KiB per connection. */
 function open(address: string, url: string, { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions }, events: WireEvents): Wire {
   const socket = new WebSocket(url, {
-    ...tls,
+    // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
+    ...(tls as object),
     perMessageDeflate: false,
     maxPayload: TEXT_BYTES_MAX,
     ...(token === null ? {} : { headers: { authorization: bearer(token) } }),

@@ -1,3 +1,4 @@
+import { createRequire } from 'node:module';
 import { columns, paint } from './output.js';
 
 export interface Column {
@@ -53,30 +54,27 @@ export function fields(entries: readonly (readonly [string, string])[]): string 
 const COLOUR = /\u001b\[[0-9;]*m/g;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not reach the terminal
 const CONTROL = /[\u0000-\u001a\u001c-\u001f\u007f-\u009f]|\u001b(?!\[[0-9;]*m)/g;
-/** Characters that are two cells wide: CJK, Hangul, full-width forms, emoji. */
-const WIDE = /[\u1100-\u115f\u2e80-\ua4cf\uac00-\ud7a3\uf900-\ufaff\ufe30-\ufe6f\uff00-\uff60\uffe0-\uffe6\u{1f300}-\u{1faff}\u{20000}-\u{3fffd}]/u;
-const NARROW = /^[ -~]*$/;
-
-const cellsOfCharacter = (character: string): number => (WIDE.test(character) ? 2 : /\p{Mark}|\u200d/u.test(character) ? 0 : 1);
+const ASCII = /^[ -~…]*$/;
+/** Splitting text into graphemes is slow, so only this many code units of a cell are measured. */
+const MAX_MEASURED_LENGTH = 2048;
+/** The Unicode libraries slow down the start of a command, so they are loaded only for text beyond ASCII. */
+const load = createRequire(import.meta.url);
 
 /** The width of `text` in terminal cells, without colours. */
 function cellsOf(text: string): number {
   const bare = text.replace(COLOUR, '');
-  if (NARROW.test(bare)) return bare.length;
-  let cells = 0;
-  for (const character of bare) cells += cellsOfCharacter(character);
-  return cells;
+  if (ASCII.test(bare)) return bare.length;
+  const stringWidth = (load('string-width') as typeof import('string-width')).default;
+  return stringWidth(bare.slice(0, MAX_MEASURED_LENGTH)) + Math.max(0, bare.length - MAX_MEASURED_LENGTH);
 }
 
 /** Removes the colours if the text must be cut. */
 function cut(text: string, width: number): string {
-  if (cellsOf(text) <= width) return text;
-  let left = width - 1;
-  let kept = '';
-  for (const character of text.replace(COLOUR, '')) {
-    left -= cellsOfCharacter(character);
-    if (left < 0) break;
-    kept += character;
-  }
-  return `${kept}…`;
+  if (width === Number.POSITIVE_INFINITY || cellsOf(text) <= width) return text;
+  const bare = text.replace(COLOUR, '').slice(0, MAX_MEASURED_LENGTH);
+  if (ASCII.test(bare)) return `${bare.slice(0, width - 1)}…`;
+  const truncate = (load('cli-truncate') as typeof import('cli-truncate')).default;
+  const kept = truncate(bare, width);
+  // cli-truncate keeps a wide character that fits only by half.
+  return cellsOf(kept) > width ? truncate(bare, width - 1) : kept;
 }

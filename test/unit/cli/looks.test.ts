@@ -119,6 +119,10 @@ t.test('a long cell does not lengthen other rows, even in a table of 200,000 row
   );
   t.equal(table(heads, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
   t.equal(table(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
+  for (const emoji of ['👩‍💻', '👍🏽', '✅']) {
+    t.equal(table(heads, [[emoji, 'x']]), table(heads, [['ab', 'x']]).replace('ab', emoji), `${emoji} is two cells wide`);
+    t.equal(table(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1], `a   ${emoji.repeat(4)}…`);
+  }
 });
 
 t.test("control sequences in a task's fields never reach the terminal", async (t) => {

@@ -47,7 +47,7 @@ const ONE_IMPORTER: Record<string, string> = {
   // The storage, and the lock of a folder.
   level: 'storage/',
   'classic-level': 'storage/',
-  fastify: 'src/manager/api/http/server.ts',
+  fastify: 'src/manager/',
   'prom-client': 'src/metrics/page.ts',
   croner: 'src/manager/leadership/next-run.ts',
   'temporal-polyfill': 'src/manager/leadership/next-run.ts',

@@ -1,7 +1,7 @@
-import { createServer, type ServerResponse } from 'node:http';
-import type { Problem } from '../../protocol/errors.js';
+import fastify, { type FastifyReply } from 'fastify';
 import { LINE_PATH } from '../../protocol/line.js';
 import { routes } from '../../protocol/routes.js';
+import { sendProblem } from '../api/http/errors.js';
 import type { Endpoint } from '../shared/config.js';
 import type { Bootstrapper } from './bootstrapper.js';
 
@@ -10,33 +10,27 @@ import type { Bootstrapper } from './bootstrapper.js';
  * Rejects with the socket's error. The returned function closes the port.
  */
 export async function serveBootstrap(bootstrapper: Bootstrapper, listen: Endpoint): Promise<() => Promise<void>> {
-  const server = createServer({ requestTimeout: 10_000, headersTimeout: 5000 }, (request, response) => {
-    request.resume();
-    const [path, query] = (request.url ?? '').split('?');
+  const reject = (reply: FastifyReply): void => sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.refusal);
+  const app = fastify({
+    requestTimeout: 10_000,
+    http: { headersTimeout: 5000 },
+    forceCloseConnections: true,
+    return503OnClosing: false,
+    frameworkErrors: (_error, _request, reply) => reject(reply),
+  });
+  // A hook runs before the body is parsed, so every body gets the same error.
+  app.addHook('onRequest', (request, reply, done) => {
+    const [path, query] = request.url.split('?');
     // Clients and workers that know a cluster name it when they look for its leader.
     const clusterId = new URLSearchParams(query).get('cluster');
     if ((path === routes.getLeader.path || path === LINE_PATH) && clusterId) bootstrapper.clusterRequested(clusterId.slice(0, 128));
-    if (path === routes.getManager.path) json(response, 200, bootstrapper.identity);
-    else if (path === '/healthz') json(response, 200, { status: 'ok' });
-    else refuse(response, bootstrapper.refusal);
+    // The real server takes over this port soon.
+    reply.header('connection', 'close');
+    if (request.is404) reject(reply);
+    else done();
   });
-  await new Promise<void>((resolve, reject) => {
-    server.once('error', reject);
-    server.listen({ host: listen.host, port: listen.port }, resolve);
-  });
-  return () =>
-    new Promise((resolve) => {
-      server.close(() => resolve());
-      server.closeAllConnections();
-    });
-}
-
-function json(response: ServerResponse, status: number, value: unknown, type = 'application/json'): void {
-  response.writeHead(status, { 'content-type': type, connection: 'close' });
-  response.end(JSON.stringify(value));
-}
-
-function refuse(response: ServerResponse, problem: Problem): void {
-  response.setHeader('retry-after', '1');
-  json(response, problem.status, problem, 'application/problem+json');
+  app.get(routes.getManager.path, async () => bootstrapper.identity);
+  app.get('/healthz', async () => ({ status: 'ok' }));
+  await app.listen({ host: listen.host, port: listen.port });
+  return () => app.close();
 }

@@ -1,4 +1,5 @@
 import type { Writable } from 'node:stream';
+import { pino } from 'pino';
 
 /** Logs go to stderr only through this file. Each record is a line of JSON. */
 export type LogLevel = 'debug' | 'info' | 'warn' | 'error';
@@ -7,40 +8,29 @@ export interface Logger {
   child(fields: Record<string, unknown>): Logger;
 }
 
-const ORDER: Record<LogLevel, number> = { debug: 0, info: 1, warn: 2, error: 3 };
-
-export function stderrLogger(minimum: LogLevel, fields: Record<string, unknown> = {}, write: (line: string) => void = lineWriter(process.stderr)): Logger {
-  return {
-    log(level, message, more) {
-      if (ORDER[level] < ORDER[minimum]) return;
-      write(record(level, message, { ...fields, ...more }));
-    },
-    child: (more) => stderrLogger(minimum, { ...fields, ...more }, write),
-  };
-}
-
-const record = (level: LogLevel, message: string, fields: Record<string, unknown>): string =>
-  JSON.stringify({ time: new Date().toISOString(), level, message, ...fields });
-
 /**
- * Writes lines to `stream`. A line that cannot be written (a full disk, a closed pipe) is dropped and counted, and the process continues. When writing works again, a line
- * reports how many were dropped.
+ * Logs with pino, as `{ level, time, ...fields, message }`. A line that cannot be written (a full disk, a closed pipe) is dropped and counted, and the process
+ * continues. When writing works again, a line reports how many were dropped.
  */
-export function lineWriter(stream: Writable): (line: string) => void {
+export function stderrLogger(minimum: LogLevel, fields: Record<string, unknown> = {}, stream: Writable = process.stderr): Logger {
   let dropped = 0;
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
-  const put = (line: string, counts: number): void => {
-    stream.write(`${line}\n`, (error) => {
-      if (error != null) dropped += counts;
-      else if (dropped > 0) {
-        const missing = dropped;
-        dropped = 0;
-        put(record('warn', 'log lines were dropped: they could not be written', { dropped: missing }), missing);
-      }
-    });
+  /** `weight` is the number of lines that are lost if a write fails. */
+  const create = (level: LogLevel, weight: number): ForeignLogger =>
+    pino(
+      { level, base: null, messageKey: 'message', timestamp: pino.stdTimeFunctions.isoTime, formatters: { level: (label) => ({ level: label }) } },
+      { write: (line) => stream.write(line, (error) => onWritten(error, weight)) },
+    );
+  const onWritten = (error: unknown, weight: number): void => {
+    if (error != null) dropped += weight;
+    else if (dropped > 0) {
+      create('warn', dropped).warn({ ...fields, dropped }, 'log lines were dropped: they could not be written');
+      dropped = 0;
+    }
   };
-  return (line) => put(line, 1);
+  // Not pino's child loggers, which write a field twice if a call repeats it.
+  return foreignLogger(create(minimum, 1), fields);
 }
 
 const ignore = (): void => {};

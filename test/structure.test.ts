@@ -49,6 +49,8 @@ const ONE_IMPORTER: Record<string, string> = {
   'classic-level': 'storage/',
   fastify: 'src/manager/',
   'prom-client': 'src/metrics/page.ts',
+  pino: 'src/logger.ts',
+  dockerode: 'src/worker/containers/engine.ts',
   croner: 'src/manager/leadership/next-run.ts',
   'temporal-polyfill': 'src/manager/leadership/next-run.ts',
   yaml: 'src/cli/config/yaml.ts',

@@ -1,5 +1,4 @@
 import { Command, Option } from 'commander';
-import { stderrLogger } from '../logger.js';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../manager/shared/config.js';
 import type { ManagerOptions } from '../manager/options.js';
 import { collect } from './command.js';
@@ -109,6 +108,7 @@ async function serve(flags: Flags): Promise<void> {
   const { openManager } = await import('../manager/open.js');
   const json = flags.json === true;
   const service = serviceManager();
+  const { stderrLogger } = await import('../logger.js');
   const manager = await openManager(flags, {
     logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
     stop: stopped,

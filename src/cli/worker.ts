@@ -4,7 +4,6 @@ import { isAbsolute, resolve } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { Command, Option } from 'commander';
 import { nodeId } from '../cluster/words/ids.js';
-import { stderrLogger } from '../logger.js';
 import { isLoopback } from '../client/loopback.js';
 import type { ContainerRules } from '../worker/containers/rules.js';
 import { type Containment, CONTAINMENTS } from '../worker/executors/host.js';
@@ -204,6 +203,7 @@ async function serve(flags: Flags): Promise<void> {
     throw new UsageError(`--handlers ${flags.handlers ?? ''}: ${error.message}`, 'invalidHandlers');
   };
   const handlers = file === null || flags.threads !== undefined ? file : await loadHandlers(file).catch(notHandlers);
+  const { stderrLogger } = await import('../logger.js');
   const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger: stderrLogger(flags.logLevel, { node }) });
   const containment = await worker.containment.catch(async (error: Error) => {
     await worker.stop();

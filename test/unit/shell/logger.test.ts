@@ -1,6 +1,6 @@
 import { Writable } from 'node:stream';
 import t from 'tap';
-import { lineWriter, stderrLogger } from '../../../src/logger.js';
+import { stderrLogger } from '../../../src/logger.js';
 
 /** A stream that fails while `state.full` is set. */
 function disk() {
@@ -25,7 +25,7 @@ t.test('a failed log write is counted, is not fatal, and is reported when writin
   stream.on('error', () => {
     (stream as unknown as { _undestroy(): void })._undestroy();
   });
-  const logger = stderrLogger('info', { manager: 1 }, lineWriter(stream));
+  const logger = stderrLogger('info', { manager: 1 }, stream);
   logger.log('info', 'one');
   state.full = true;
   for (const word of ['two', 'three', 'four']) {
@@ -41,4 +41,17 @@ t.test('a failed log write is counted, is not fatal, and is reported when writin
   logger.log('info', 'six');
   await settled();
   t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'it is reported only once');
+});
+
+t.test('a record is one line of JSON with each field once, whatever the values are', async (t) => {
+  const { lines, stream } = disk();
+  const logger = stderrLogger('info', { node: 'a' }, stream);
+  const cycle: Record<string, unknown> = {};
+  cycle['self'] = cycle;
+  logger.log('debug', 'hidden');
+  logger.log('warn', '100%s\n', { node: 'b', big: 1n, cycle });
+  t.same(
+    lines.map((line) => line.replace(/\d{4}-[\d-]+T[\d:.]+Z/, 'TIME')),
+    ['{"level":"warn","time":"TIME","node":"b","big":1,"cycle":{"self":"[Circular]"},"message":"100%s\\n"}\n'],
+  );
 });

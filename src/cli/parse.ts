@@ -1,6 +1,7 @@
 import { type Endpoint, parseEndpoint } from '../endpoint.js';
 import { DEVICE_ID_PATTERN, DEVICE_KIND_PATTERN, isId, SECRET_NAME_PATTERN } from '../cluster/words/ids.js';
 import { millisecondsOf } from '../protocol/durations.js';
+import { parseBytes } from '../protocol/sizes.js';
 import type { TaskRequest } from '../protocol/schemas.js';
 import { UsageError } from './exit.js';
 
@@ -13,13 +14,11 @@ export function durationMs(text: string, flag: string): number {
   return ms;
 }
 
-const UNIT_MIB: Record<string, number> = { '': 1, MiB: 1, GiB: 1024, TiB: 1024 * 1024, MB: 1e6 / 1048576, GB: 1e9 / 1048576, TB: 1e12 / 1048576 };
-
-/** Parses 512MiB, 2GiB, 512MB or a number of MiB into MiB, rounded up. */
+/** Parses 512Mi, 2GiB, 2G or a number of MiB into MiB, rounded up. */
 export function memoryMiB(text: string, flag: string): number {
-  const match = /^(\d+(?:\.\d+)?)(MiB|GiB|TiB|MB|GB|TB|)$/.exec(text);
-  if (match === null) throw new UsageError(`${flag} ${text}: not an amount of memory; write 512MiB, 2GiB, or a number of MiB`);
-  return Math.ceil(Number(match[1]) * (UNIT_MIB[match[2] as string] as number));
+  const bytes = parseBytes(/\d$/.test(text) ? `${text}Mi` : text);
+  if (Number.isNaN(bytes)) throw new UsageError(`${flag} ${text}: not a size; write 512MiB, 512Mi, 2G, or a number of MiB`);
+  return Math.ceil(bytes / 2 ** 20);
 }
 
 /** Parses cores as in Docker and Kubernetes (2, 0.5 or 500m), and also 2cores, into millicores. */

@@ -5,6 +5,7 @@ import { CHANGES_KEPT } from '../cluster/state/history.js';
 import { isId } from '../cluster/words/ids.js';
 import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING, type Endpoint, type Limits, type ManagerSettings, type Timing } from './shared/config.js';
 import { millisecondsOf } from '../protocol/durations.js';
+import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/guard.js';
 import { readPem } from './keys/pem-files.js';
 import { parseEndpoint } from '../endpoint.js';
@@ -251,15 +252,13 @@ function backupsOf(options: ManagerOptions, data: string): Pick<ManagerSettings,
   return { backups: { everyMs, directory, keep: numbers(options, { backupKeep: BACKUPS_KEPT }, { backupKeep: [1, 100_000] }).backupKeep } };
 }
 
-const SIZE_UNIT: Readonly<Record<string, number>> = { MiB: MEBI, GiB: 1024 * MEBI };
-
 function keptOf(text: string): Retention {
   let kept = CHANGES_KEPT;
   for (const part of text.split(',')) {
-    const [, amount, unit = ''] = /^(\d{1,6})([MG]iB)$/.exec(part.trim()) ?? [];
-    const bytesMax = Number(amount) * (SIZE_UNIT[unit] ?? 0);
+    const bytesMax = parseBytes(part.trim());
     const ageMs = millisecondsOf(part.trim());
-    if (!(ageMs > 0 || bytesMax > 0)) throw new ConfigError(`--changes-kept ${show(text)}: expected an age, a size, or both, such as 7d,1GiB`);
+    if (!(ageMs > 0 || bytesMax >= MEBI))
+      throw new ConfigError(`--changes-kept ${show(text)}: expected an age, a size of at least 1MiB, or both, such as 7d,1GiB`);
     kept = ageMs > 0 ? { ...kept, ageMs } : { ...kept, bytesMax };
   }
   return kept;
@@ -278,7 +277,7 @@ function numbers<Of extends object>(options: { readonly [name: string]: unknown 
     const text = options[name];
     if (text === undefined) continue;
     const [minimum, maximum] = bounds[name];
-    const value = typeof text === 'string' && /^\d{1,15}$/.test(text) ? Number(text) : Number.NaN;
+    const value = typeof text === 'string' && /^\d{1,15}$/.test(text) ? Number(text) : name.includes('Bytes') ? parseBytes(String(text)) : Number.NaN;
     if (!(value >= minimum && value <= maximum)) {
       const flag = name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
       throw new ConfigError(`--${flag}: expected a whole number from ${minimum} to ${maximum}, got ${show(text)}`);

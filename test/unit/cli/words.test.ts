@@ -15,9 +15,21 @@ t.test('durations need a unit, and units can be combined', async (t) => {
 });
 
 t.test('memory is given in MiB, and CPU in cores', async (t) => {
-  for (const [text, miB] of Object.entries({ '512': 512, '512MiB': 512, '2GiB': 2048, '0.5GiB': 512, '1TiB': 1_048_576, '1MB': 1, '512MB': 489 }))
+  for (const [text, miB] of Object.entries({
+    '512': 512,
+    '512MiB': 512,
+    '2GiB': 2048,
+    '0.5GiB': 512,
+    '1TiB': 1_048_576,
+    '1MB': 1,
+    '512MB': 489,
+    '512Mi': 512,
+    '2Gi': 2048,
+    '2G': 1908,
+    '1025Ki': 2,
+  }))
     t.equal(memoryMiB(text, '--memory'), miB, text);
-  for (const text of ['', '-1', '5KB', '1 GiB', 'GiB', '1gib']) t.throws(() => memoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
+  for (const text of ['', '-1', '512m', '2iB', '1 GiB', 'GiB', '1gib']) t.throws(() => memoryMiB(text, '--memory'), usage(/512MiB/), JSON.stringify(text));
   for (const [text, millis] of Object.entries({ '2': 2000, '0.5': 500, '1.005': 1005, '500m': 500, '2cores': 2000, '1core': 1000 }))
     t.equal(cpuMillis(text, '--cpu'), millis, text);
   for (const text of ['', '-3', '1.5m', '0.0001', 'two']) t.throws(() => cpuMillis(text, '--cpu'), usage(/2 or 0\.5, .*500m/), JSON.stringify(text));

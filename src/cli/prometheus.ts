@@ -37,7 +37,7 @@ async function write(client: Client, folder: string): Promise<string[]> {
   if (role !== null && !existsSync(path(TOKEN))) {
     const file = newTokenFile(path(TOKEN));
     try {
-      file.write((await client.makeToken({ name: `prometheus-${wordOf(systemRandom, 4)}`, role: 'read', endsAtMs: null })).token);
+      file.write((await client.makeToken({ name: `prometheus-${wordOf(systemRandom, 4)}`, role: 'metrics', endsAtMs: null })).token);
     } catch (error) {
       file.drop();
       throw error;

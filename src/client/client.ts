@@ -342,6 +342,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('makeToken', { params: {}, query: {}, body: wanted });
   }
 
+  /** Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep running. Rejects with `tokenNotFound` or `lastAdmin`. */
   revokeToken(id: string): Promise<AnswerOf<'revokeToken'>> {
     return this.operate('revokeToken', { params: { id }, query: {}, body: null });
   }

@@ -98,8 +98,13 @@ function Leave({ name }: { readonly name: string }) {
     <button
       type="button"
       class="plain"
-      title="Remove the token from this browser"
-      onClick={() => void request('DELETE', '/session').then(() => location.reload())}
+      title="End this login"
+      onClick={() =>
+        void request('DELETE', '/session').then(
+          () => location.reload(),
+          (error: Error) => alert(`You are still logged in: ${error.message}`),
+        )
+      }
     >
       {name}: log out
     </button>

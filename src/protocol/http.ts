@@ -201,6 +201,8 @@ export const contracts = {
     body: null,
     answer: null,
   },
+  createLogin: { params: none, query: none, body: null, answer: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }) },
+  deleteLogin: { params: none, query: none, body: null, answer: Type.Object({}) },
   getCaller: { params: none, query: none, body: null, answer: CallerSchema },
   getAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   certify: { params: none, query: none, body: CertifyBodySchema, answer: CertifyAnswerSchema },
@@ -208,7 +210,7 @@ export const contracts = {
   dropAuthorities: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   listTokens: { params: none, query: none, body: null, answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }) },
   makeToken: { params: none, query: none, body: MakeTokenBodySchema, answer: MadeTokenSchema },
-  revokeToken: { params: byId, query: none, body: null, answer: Type.Object({ revision: Type.Integer() }) },
+  revokeToken: { params: byId, query: none, body: null, answer: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }) },
 } as const satisfies Record<RouteName, Contract>;
 
 type Contracts = typeof contracts;

@@ -318,7 +318,7 @@ export const routes = {
     method: 'GET',
     path: '/v1/prometheus/targets',
     where: 'leader',
-    role: 'read',
+    role: 'metrics',
     summary: 'The targets for http_sd_configs of Prometheus. 503 while there is no leader, so that Prometheus keeps its targets',
   },
   getBackup: {
@@ -348,6 +348,20 @@ export const routes = {
     where: 'any',
     role: 'read',
     summary: 'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
+  },
+  createLogin: {
+    method: 'POST',
+    path: '/v1/login',
+    where: 'leader',
+    role: 'read',
+    summary: "Exchange the request's token for a credential that expires after a day, for the dashboard's cookie",
+  },
+  deleteLogin: {
+    method: 'DELETE',
+    path: '/v1/login',
+    where: 'leader',
+    role: 'read',
+    summary: 'End the login in the header `authorization: Login CREDENTIAL`',
   },
   getCaller: {
     method: 'GET',
@@ -403,7 +417,7 @@ export const routes = {
     path: '/v1/tokens/:id',
     where: 'leader',
     role: 'admin',
-    summary: 'Revoke a token',
+    summary: 'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
   },
 } as const satisfies Record<string, Route>;
 

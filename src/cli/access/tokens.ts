@@ -42,7 +42,7 @@ function rowOf({ id: tokenId, name, role, madeAtMs, endsAtMs }: Awaited<ReturnTy
 const make = (): Command =>
   clusterVerb('make', 'Make a token. It is shown only once.')
     .argument('<name>', 'who or what uses the token')
-    .addOption(new Option('--role <role>', 'what it allows; each of the first five includes those before it').choices(ROLES).makeOptionMandatory())
+    .addOption(new Option('--role <role>', 'what it allows; each one up to admin includes those before it').choices(ROLES).makeOptionMandatory())
     .option('--ends-in <duration>', 'the token expires after this time (default: never)')
     .addOption(outOption())
     .action(async (name: string, { role, endsIn, out }: MakeFlags, self: Command) => {
@@ -52,7 +52,7 @@ const make = (): Command =>
     });
 
 const revoke = (): Command =>
-  clusterVerb('revoke', 'Revoke a token. It stops working at once.')
+  clusterVerb('revoke', 'Revoke a token. It stops working at once. Its schedules keep running, and are listed.')
     .argument('<token>', 'its name or id')
     .action(async (which: string, _flags: ClusterFlags, self: Command) => {
       const flags = merged(self);
@@ -61,7 +61,8 @@ const revoke = (): Command =>
         const found = tokens.find((token) => token.name === which || token.id === which);
         const answer = await client.revokeToken(found?.id ?? id(which, 'token'));
         if (flags.json === true) printJson(answer);
-        else print(`${which} is revoked`);
+        else if (answer.schedules.length === 0) print(`${which} is revoked`);
+        else print([`${which} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`, ...answer.schedules].join('\n  '));
       });
     });
 

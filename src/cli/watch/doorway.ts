@@ -1,6 +1,7 @@
 import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server, type ServerResponse, request as plainRequest } from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
+import { parseCookie, stringifySetCookie } from 'cookie';
 import { type Trust, trustOf } from '../../client/trust.js';
 import { systemClock } from '../../clock.js';
 import { type ErrorCode, problem } from '../../protocol/errors.js';
@@ -26,7 +27,7 @@ export class Doorway {
   readonly #trust: Trust;
   readonly #server: Server;
   /** The value of the cookie that a browser must send. */
-  readonly #secret = wordOf(systemRandom, KEY_LETTERS);
+  #secret = wordOf(systemRandom, KEY_LETTERS);
   /** The keys in addresses that set this cookie. Some work only once. */
   readonly #keys = new Map<string, 'lasting' | 'once'>();
   #at = 0;
@@ -71,8 +72,10 @@ export class Doorway {
   async #serve(asked: IncomingMessage, answer: ServerResponse): Promise<void> {
     const { url = '/', headers } = asked;
     if (headers.host !== this.#host) return refuse(answer, 'invalidRequest', `header host: this is http://${this.#host}`);
+    if (!ORIGIN_FORM.test(url)) return refuse(answer, 'invalidRequest', 'the request target must be a path, such as /v1/tasks');
     if (url.startsWith(ENTER)) return this.#enter(url.slice(ENTER.length), answer);
     if (!this.#isAllowed(headers)) return refuse(answer, 'tokenMissing', 'open the address that quorate dashboard has printed, which contains a key');
+    if (asked.method === 'DELETE' && url === '/session') return this.#logOut(answer);
     const body = await bodyOf(asked);
     if (body === null) return refuse(answer, 'bodyTooLarge', `the body is larger than ${BODY_BYTES_MAX} bytes`);
     let why = '';
@@ -95,15 +98,20 @@ export class Doorway {
       return;
     }
     if (good === 'once') this.#keys.delete(key);
-    answer
-      .writeHead(303, { location: '/', 'set-cookie': `${this.#cookie}=${this.#secret}; Path=/; HttpOnly; SameSite=Strict`, 'cache-control': 'no-store' })
-      .end();
+    const cookie = stringifySetCookie({ name: this.#cookie, value: this.#secret, path: '/', httpOnly: true, sameSite: 'strict' });
+    answer.writeHead(303, { location: '/', 'set-cookie': cookie, 'cache-control': 'no-store' }).end();
+  }
+
+  /** Invalidates the cookie, and ends the streams that were opened with it. */
+  #logOut(answer: ServerResponse): void {
+    this.#secret = wordOf(systemRandom, KEY_LETTERS);
+    answer.writeHead(200, { 'content-type': 'application/json', connection: 'close' }).end('{}', () => this.#server.closeAllConnections());
   }
 
   /** SameSite=Strict does not protect against pages on other ports of this machine, so the origin headers are checked, too. */
   #isAllowed({ cookie = '', origin, 'sec-fetch-site': site = 'same-origin' }: IncomingHttpHeaders): boolean {
     const own = (origin === undefined || origin === `http://${this.#host}`) && (site === 'same-origin' || site === 'none');
-    return own && cookie.split(/; */).includes(`${this.#cookie}=${this.#secret}`);
+    return own && parseCookie(cookie)[this.#cookie] === this.#secret;
   }
 
   /** Returns null if the manager has answered. Otherwise `sent` says whether it may have received the request. */
@@ -113,7 +121,8 @@ export class Doorway {
     body: Buffer,
     answer: ServerResponse,
   ): Promise<{ readonly sent: boolean; readonly reason: string } | null> {
-    const target = new URL(asked.url ?? '/', manager);
+    // The request supplies only the path, so it cannot choose the host that receives the token.
+    const target = new URL(manager);
     const secure = target.protocol === 'https:';
     const headers = Object.fromEntries(FORWARDED.filter((name) => asked.headers[name] !== undefined).map((name) => [name, asked.headers[name]]));
     if (this.#authorization !== null) headers['authorization'] = this.#authorization;
@@ -125,7 +134,7 @@ export class Doorway {
       return { sent: false, reason: (error as Error).message };
     }
     return new Promise((resolve) => {
-      const sent = (secure ? secureRequest : plainRequest)(target, { ...tls, method: asked.method, headers });
+      const sent = (secure ? secureRequest : plainRequest)(target, { ...tls, method: asked.method, path: asked.url, headers });
       let connected = false;
       const late = systemClock.after(HEADERS_MS, () => sent.destroy(new Error(`no answer within ${HEADERS_MS} ms`)));
       sent.on('socket', (socket) => {
@@ -152,6 +161,8 @@ export class Doorway {
 }
 
 const ENTER = '/enter/';
+/** RFC 9112, section 3.2.1, without the paths that a URL parser reads as a host. */
+const ORIGIN_FORM = /^\/(?![/\\])/;
 
 function refuse(answer: ServerResponse, code: ErrorCode, detail: string): void {
   if (answer.headersSent) return void answer.destroy();

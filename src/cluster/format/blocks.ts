@@ -101,6 +101,8 @@ const OBJECTS: ReadonlySet<unknown> = new Set<Exclude<Command['type'], 'submit' 
   'runSchedule',
   'putToken',
   'removeToken',
+  'login',
+  'logout',
   'putAuthority',
   'dropAuthorities',
   'setRecoveryKey',

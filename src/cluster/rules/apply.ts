@@ -10,6 +10,8 @@ import { report } from './reports.js';
 import { pauseSchedule, putSchedule, removeSchedule, resumeSchedule, runSchedule } from './schedules.js';
 import { retryTask } from './retry.js';
 import { pause } from './paused.js';
+import { addLogin, removeLogin } from './logins.js';
+import { rejectUnlessHandler } from './permissions.js';
 import type { Applied, ClusterState, FinishedLookup, Turn } from '../state/state.js';
 import { submit } from './submit.js';
 import { assign, cancel, forgetTasks, timeoutAttempt } from './tasks.js';
@@ -48,6 +50,8 @@ const KEYS_PER_BLOCK_MAX = 2000;
 
 function applyCommand(turn: Turn, command: Command): Outcome {
   const { state, index } = turn;
+  const rejection = command.handlersOnly === true ? rejectUnlessHandler(turn, command) : null;
+  if (rejection !== null) return rejection;
   switch (command.type) {
     case 'submit':
       return submit(turn, command.task);
@@ -84,6 +88,10 @@ function applyCommand(turn: Turn, command: Command): Outcome {
       return resumeSchedule(turn, command);
     case 'runSchedule':
       return runSchedule(turn, command);
+    case 'login':
+      return addLogin(turn, command.tokenId, command.login);
+    case 'logout':
+      return removeLogin(turn, command.tokenId, command.hash);
     case 'putToken':
       return putToken(turn, command.token);
     case 'removeToken':

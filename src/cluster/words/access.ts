@@ -1,5 +1,5 @@
-/** Roles of tokens. Each of the first five includes those before it. `worker` and `manager` only allow a machine to join. */
-export const ROLES = ['read', 'submit', 'execute', 'operate', 'admin', 'worker', 'manager'] as const;
+/** Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only allow a machine to join. */
+export const ROLES = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin', 'worker', 'manager'] as const;
 export type Role = (typeof ROLES)[number];
 
 /** A token as the cluster stores it, with a hash instead of the secret. */
@@ -13,7 +13,20 @@ export interface Token {
   readonly madeAtMs: number;
   /** null if it never expires. */
   readonly endsAtMs: number | null;
+  /** The browsers that are logged in with this token, oldest first. */
+  readonly logins?: readonly Login[];
 }
+
+/** A browser's login. It has the rights of its token, and ends with it at the latest. */
+export interface Login {
+  /** SHA-256 of the secret in the cookie, as base64url. */
+  readonly hash: string;
+  /** Milliseconds since 1970. */
+  readonly expiresAt: number;
+}
+
+/** One more login ends the oldest. */
+export const MAX_LOGINS_PER_TOKEN = 20;
 
 /** Limited, because one record holds all tokens. */
 export const TOKENS_MAX = 1000;

@@ -51,6 +51,8 @@ const VERBS: Readonly<Record<ChangeVerb, true>> = {
   runSchedule: true,
   putToken: true,
   removeToken: true,
+  login: true,
+  logout: true,
   putAuthority: true,
   dropAuthorities: true,
   setRecoveryKey: true,

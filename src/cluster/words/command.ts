@@ -1,4 +1,4 @@
-import type { Authority, Token } from './access.js';
+import type { Authority, Login, Token } from './access.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
@@ -10,8 +10,10 @@ import type { ClusterVersion } from './versions.js';
  *
  * `by` is the caller, for the record of changes (change.ts), or absent if the managers decided
  * it. A submit has the caller in its task, and a report comes from the worker of its node.
+ *
+ * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
  */
-export type Command = Order & { readonly by?: string };
+export type Command = Order & { readonly by?: string; readonly handlersOnly?: true };
 
 type Order =
   | { readonly type: 'submit'; readonly task: TaskSpec }
@@ -56,6 +58,8 @@ type Order =
     }
   | { readonly type: 'putToken'; readonly token: Token }
   | { readonly type: 'removeToken'; readonly id: string }
+  | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
+  | { readonly type: 'logout'; readonly tokenId: string; readonly hash: string }
   /** Adds an authority, which signs from now on. `after` is the certificate of the current one, or null for the first. */
   | { readonly type: 'putAuthority'; readonly authority: Authority; readonly after: string | null }
   /** Removes all authorities but the newest. */
@@ -116,6 +120,8 @@ export type Outcome =
   | { readonly code: 'taskNotFound'; readonly taskId: TaskId }
   | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
   | { readonly code: 'tooManyPauses' }
+  /** The command is marked `handlersOnly`, and this task or schedule runs a program or a container. */
+  | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
   | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
   | { readonly code: 'scheduleNotFound'; readonly id: ScheduleId }
   | { readonly code: 'scheduleRun'; readonly submitted: readonly TaskSpec[]; readonly revision: Revision }

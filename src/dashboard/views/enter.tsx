@@ -3,7 +3,7 @@ import { type Refused, request } from '../ask.js';
 import { useAction } from '../hooks.js';
 import { Failed } from '../parts/parts.js';
 
-/** Asks for a token. The browser keeps it in a cookie that scripts cannot read. */
+/** Asks for a token. The manager exchanges it for a cookie that scripts cannot read. */
 export function Enter({ why, done }: { readonly why: Refused; readonly done: () => void }) {
   const [token, setToken] = useState('');
   const enter = useAction(done);

@@ -4,7 +4,7 @@ import { type TokenText, tokenText } from '../../protocol/token.js';
 import { type Random, wordOf } from '../../random.js';
 
 /** 40 characters out of 31 are 198 random bits. */
-const SECRET_LENGTH = 40;
+export const SECRET_LENGTH = 40;
 const ID_LENGTH = 8;
 
 export interface NewToken {
@@ -25,7 +25,7 @@ export function newToken(
 }
 
 /** A plain hash is enough, because the secret is random and too long to guess. */
-const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('base64url');
+export const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('base64url');
 
 /** Compares in constant time. */
 export function hasSecret({ hash }: Token, { secret }: TokenText): boolean {

@@ -5,7 +5,7 @@ import { createHttpCall } from '../../../src/client/http-call.js';
 import { Doorway } from '../../../src/cli/watch/doorway.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
-import { ask, isProblem } from '../manager/shell-http-kit.js';
+import { ask, isProblem, serve } from '../manager/shell-http-kit.js';
 import { until } from '../manager/shell-kit.js';
 import { NO, Trio } from '../manager/trio.js';
 
@@ -46,11 +46,18 @@ t.test('the dashboard proxy admits only the browser that opened its link, and su
   );
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   t.match(await ask(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), { status: 200 });
+  const other = await serve();
+  t.teardown(() => other.server.close());
+  for (const prefix of ['http://', '//', '/\\'])
+    isProblem(t, await ask(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers), 'invalidRequest', /must be a path/, prefix);
+  t.equal(other.calls.length, 0, 'no other host receives the token');
   await trio.stop(1);
   await trio.leads();
   // During an election, no manager can answer.
   await until(async () => (await ask(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200, 'the task, from another manager');
   isProblem(t, await ask(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers), 'taskNotFound', /./);
+  t.match(await ask(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), { status: 200 });
+  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, headers), 'tokenMissing', /open the address/, 'after a logout');
 });
 
 t.test('top shows problems first, then as many of the fullest nodes as fit', async (t) => {

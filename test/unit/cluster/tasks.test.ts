@@ -644,6 +644,12 @@ t.test('a taken unique key and too many pauses have their own outcomes', async (
   t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');
 });
 
+t.test('a caller limited to handlers cannot cancel a program, even one submitted in the same log entry', async (t) => {
+  const program = submit('a', { run: { type: 'exec', argv: ['true'] } });
+  const outcomes = new Cluster().apply(program, { type: 'cancel', taskId: taskId('a'), reason: '', handlersOnly: true });
+  t.match(outcomes, [{ code: 'submitted' }, { code: 'permissionDenied' }]);
+});
+
 t.test('schedule commands have their own outcomes', async (t) => {
   const c = new Cluster();
   const id = scheduleId('nightly');
@@ -662,6 +668,7 @@ t.test('the tests have covered every outcome code', async (t) => {
     deadlinePassed: true,
     uniqueTaken: true,
     tooManyPauses: true,
+    permissionDenied: true,
     registered: true,
     reported: true,
     sessionSuperseded: true,

@@ -11,7 +11,7 @@ import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 /** Routes that are called by processes, not by people. */
 type Machine = 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'joinCluster' | 'certify';
 type Change = { [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name }[AnsweringRoute];
-type ByPeople = Exclude<Change, Machine>;
+type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
 
 interface Step {
   readonly input: { readonly params?: unknown; readonly body?: unknown };

@@ -3,6 +3,7 @@ import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
 import t from 'tap';
 import { createHttpCall } from '../../../src/client/http-call.js';
+import { MAX_LOGINS_PER_TOKEN } from '../../../src/cluster/words/access.js';
 import { sessionOf } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import { ask, isProblem, serve } from './shell-http-kit.js';
@@ -64,6 +65,8 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const [set = ''] = entered.headers['set-cookie'] ?? [];
   t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
   const cookie = set.split(';')[0] as string;
+  t.notMatch(cookie, token.slice(-40), "the cookie does not contain the token's secret");
+  isProblem(t, await ask(base, 'POST', '/v1/login', '{}', { cookie, origin: base }), 'invalidRequest', /use a token/, 'a login cannot extend itself');
   t.match(await ask(base, 'GET', '/v1/overview', undefined, { cookie: `other=1; ${cookie}`, 'sec-fetch-site': 'same-origin' }), { status: 200 });
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   isProblem(t, await ask(base, 'POST', '/v1/tasks', task, { cookie }), 'tokenMissing', /./, 'no word of which page asks');
@@ -79,13 +82,23 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   t.match((await ask(base, 'GET', '/v1/tasks/a', undefined, { cookie })).text, /"submittedBy":"ann"/);
   const left = await ask(base, 'DELETE', '/session', undefined, { cookie, origin: base });
   t.match(left.headers['set-cookie'], [/=; .*Max-Age=0/]);
-  await call.call(key.address, 'revokeToken', { params: { id: made.answer.id }, query: {}, body: null }, { timeoutMs: 60_000 });
-  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { cookie }), 'tokenUnknown', /./, 'it was revoked');
+  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { cookie }), 'tokenUnknown', /login has ended/, 'a copy of the cookie');
+  t.match(await ask(base, 'DELETE', '/session', undefined, { cookie }), { status: 200 }, 'a second logout');
+
+  const cookies: string[] = [];
+  while (cookies.length <= MAX_LOGINS_PER_TOKEN)
+    cookies.push(String((await ask(base, 'POST', '/session', JSON.stringify({ token }))).headers['set-cookie']).split(';')[0] as string);
+  await ask(base, 'DELETE', '/session', undefined, { cookie: cookies[1] as string });
+  await trio.stop(1);
+  await trio.start(1);
+  await trio.leads();
+  const responses = await Promise.all(cookies.slice(0, 3).map((each) => ask(base, 'GET', '/v1/tasks', undefined, { cookie: each })));
+  t.match(responses, [{ status: 401 }, { status: 401 }, { status: 200 }], 'after a restart: evicted, logged out, logged in');
 });
 
 t.test('the cookie of another cluster on the same host is ignored', async (t) => {
   const request = { method: 'GET', headers: { cookie: 'quorate-11111111=theirs; quorate-22222222=ours' } };
-  t.equal(sessionOf(request, '22222222'), 'Bearer ours');
+  t.equal(sessionOf(request, '22222222'), 'Login ours');
   t.equal(sessionOf(request, '33333333'), undefined);
   t.equal(sessionOf({ method: 'GET', headers: {} }, '22222222'), undefined);
 });

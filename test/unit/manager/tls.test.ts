@@ -324,7 +324,7 @@ t.test("a browser's cookie is sent only over TLS, and quorate dashboard proxies 
     });
     asked.on('error', reject).end(JSON.stringify({ token }));
   });
-  t.match(entered, [/; HttpOnly; SameSite=Strict; Secure$/]);
+  t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
   const doorway = new Doorway([manager.apiAddress], { token });
   await doorway.listen(0);
   t.teardown(() => doorway.close());

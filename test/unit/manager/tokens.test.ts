@@ -72,7 +72,9 @@ const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
   getCluster: SEE,
   getOverview: SEE,
   listFailures: SEE,
-  listTargets: SEE,
+  listTargets: ['metrics', ...SEE],
+  createLogin: SEE,
+  deleteLogin: SEE,
   getBackup: ['admin'],
   setRecoveryKey: ['admin'],
   listChanges: SEE,
@@ -234,4 +236,32 @@ t.test('a task records its submitter, and env values are shown only to the submi
     t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
   }
   t.notMatch((await ask(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
+});
+
+t.test('the submit role cannot change programs, containers or their schedules, and revoking a token lists its schedules', async (t) => {
+  const { leader, admin, make } = await open(t);
+  const [submit, execute] = [await make('submit'), await make('execute')];
+  const send = async (token: string, method: string, path: string, body?: object) =>
+    JSON.parse((await ask(leader, method, `/v1/${path}`, body && JSON.stringify(body), { authorization: `Bearer ${token}` })).text);
+  const handler = { type: 'handler', name: 'x' };
+  for (const run of [{ type: 'exec', argv: ['true'] }, { type: 'container', image: 'debian' }, handler]) {
+    const id = run.type;
+    await send(execute.token, 'POST', 'tasks', { id, run, unique: { key: id } });
+    await send(execute.token, 'POST', 'schedules', { id, every: '1h', task: { run } });
+    const snapshot = async () => [await send(admin, 'GET', `tasks/${id}`), await send(admin, 'GET', `schedules/${id}`)];
+    const before = await snapshot();
+    for (const [code, method, path, body] of [
+      ['roleMissing', 'POST', `tasks/${id}/cancel`],
+      ['roleMissing', 'POST', `tasks/${id}/retry`],
+      ['uniqueTaken', 'POST', 'tasks', { run: handler, unique: { key: id, onConflict: 'replace' } }],
+      ['roleMissing', 'POST', `schedules/${id}/pause`],
+      ['roleMissing', 'POST', `schedules/${id}/resume`],
+      ['roleMissing', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
+      ['roleMissing', 'DELETE', `schedules/${id}`],
+    ] as const)
+      t.equal((await send(submit.token, method, path, body)).code, run === handler ? undefined : code, `${id}: ${method} ${path}`);
+    if (run !== handler) t.strictSame(await snapshot(), before, `${id}: nothing changed`);
+  }
+  await send(submit.token, 'POST', 'schedules', { id: 'other', every: '1h', task: { run: handler } });
+  t.strictSame((await send(admin, 'DELETE', `tokens/${execute.id}`)).schedules, ['container', 'exec']);
 });

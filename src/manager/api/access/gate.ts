@@ -8,6 +8,7 @@ import type { Need } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
 import { hasJoined, wasRemoved } from '../../members/book.js';
+import { parseLogin } from '../../keys/login.js';
 import { clusterDigest, hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Certified, callerPassedOn, certifiedOn, passedOn } from './certified.js';
@@ -116,7 +117,7 @@ export class Gate {
     if (!allows(caller.role, need)) throw roleMissing(caller, need);
     const { clock, replica } = this.options;
     // Workers can do nothing without a leader, but their lines must stay open for the next one.
-    if (need !== 'read' && need !== 'worker' && replica.leaderId === 0 && clock.nowMs() - this.leaderSeenMs > LEADERLESS_MS)
+    if (need !== 'metrics' && need !== 'read' && need !== 'worker' && replica.leaderId === 0 && clock.nowMs() - this.leaderSeenMs > LEADERLESS_MS)
       throw new QuorateError('noLeader', 'this manager has known no leader for more than 10 s, and allows only reads until it does', 1000);
     return caller;
   }
@@ -127,11 +128,22 @@ export class Gate {
       if (this.counts(found)) return found.caller;
       this.seen.delete(authorization);
     }
+    const login = parseLogin(authorization);
+    if (login !== null) return this.#loggedIn(login.tokenId, login.hash, authorization);
     const given = this.parse(authorization);
     const { console } = this.options;
     const token = given.id === console.id ? console : this.options.replica.state.access.tokens.get(given.id);
     if (token === undefined || !hasSecret(token, given)) return null;
     return this.remember(authorization, token, null);
+  }
+
+  /** Returns null if the login or its token has ended. */
+  #loggedIn(tokenId: string, hash: string, authorization: string): Caller | null {
+    const { replica } = this.options;
+    const token = replica.state.access.tokens.get(tokenId);
+    const login = token?.logins?.find((each) => each.hash === hash);
+    if (token === undefined || login === undefined || Math.min(login.expiresAt, token.endsAtMs ?? login.expiresAt) <= replica.dateMs()) return null;
+    return { ...ANYBODY, name: token.name, role: token.role, token: token.id, authorization };
   }
 
   private counts({ token, untilMs }: Seen): boolean {
@@ -167,6 +179,7 @@ export class Gate {
     await replica.read();
     const caller = this.remembered(authorization);
     if (caller !== null) return caller;
+    if (parseLogin(authorization) !== null) throw new QuorateError('tokenUnknown', 'this login has ended: log in again with a valid token');
     const { id, role } = this.parse(authorization);
     if (this.options.isComing(id)) throw new QuorateError('noLeader', 'this cluster has just been founded, and its first token will work in a moment', 100);
     throw unknown(id, role);
@@ -181,9 +194,9 @@ export class Gate {
       throw new QuorateError('noLeader', `manager ${leader.name} leads, but did not answer whether this token is valid (${result.reason})`, 200);
     if (result.kind === 'refused') throw new QuorateError(result.problem.code, result.problem.detail, result.problem.retryAfterMs ?? null);
     const { name, role } = result.answer;
-    const given = this.parse(authorization);
-    if (role === null) throw unknown(given.id, given.role);
-    const token: Token = { id: given.id, name, role, hash: '', madeAtMs: 0, endsAtMs: null };
+    const id = parseLogin(authorization)?.tokenId ?? this.parse(authorization).id;
+    if (role === null) throw new QuorateError('tokenUnknown', `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`);
+    const token: Token = { id, name, role, hash: '', madeAtMs: 0, endsAtMs: null };
     return this.remember(authorization, token, clock.nowMs() + CACHED_MS) ?? ANYBODY;
   }
 }

@@ -21,7 +21,7 @@ export interface Caller {
 export const ANYBODY: Caller = { name: 'anybody', role: null, boundTo: null, token: '', authorization: null };
 
 /** The roles of people. Each includes all roles before it. */
-const PEOPLE: readonly Role[] = ['read', 'submit', 'execute', 'operate', 'admin'];
+const PEOPLE: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
 
 export function allows(role: Role | null, need: Need): boolean {
   if (need === 'anybody') return true;

@@ -20,7 +20,7 @@ import { pauseHandlers } from './pauses.js';
 import { prometheusHandlers } from './prometheus.js';
 import { scheduleHandlers } from './schedules.js';
 import { taskHandlers } from './tasks.js';
-import { tokenHandlers } from './tokens.js';
+import { loginHandlers, tokenHandlers } from './tokens.js';
 import { workerHandlers } from './workers.js';
 
 /** Creates the functions of the API. */
@@ -40,6 +40,7 @@ export function createHandlers(options: HandlersOptions): Handlers {
     ...forgetHandlers(options),
     ...prometheusHandlers(options),
     ...tokenHandlers(options),
+    ...loginHandlers(options),
     ...changeHandlers(options),
     ...eventHandlers(options),
     ...certificateHandlers(options),

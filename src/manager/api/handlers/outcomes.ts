@@ -7,10 +7,16 @@ import type { Caller } from '../access/roles.js';
 /** The name of the caller in the record of changes. */
 export const nameOf = (caller: Caller | null | undefined): string => caller?.name ?? ANYBODY_NAME;
 
-/** Proposes a small command, and returns its outcome. */
-export async function proposeOne(replica: Replica, command: Command, caller: Caller | null | undefined): Promise<Outcome> {
-  const [outcome] = await replica.propose([{ ...command, by: nameOf(caller) }], 256);
+/** Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not cover the command's target. */
+export async function proposeOne(replica: Replica, command: Command, caller: Caller | null | undefined, bytes = 256): Promise<Outcome> {
+  const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
+  const [outcome] = await replica.propose([{ ...command, ...restriction, by: nameOf(caller) }], bytes);
   if (outcome === undefined) throw unexpected(outcome);
+  if (outcome.code === 'permissionDenied')
+    throw new QuorateError(
+      'roleMissing',
+      `${outcome.kind} ${outcome.id} runs a program or a container, and token ${nameOf(caller)} has the role submit: use a token with the role execute`,
+    );
   return outcome;
 }
 

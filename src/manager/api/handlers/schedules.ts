@@ -10,12 +10,12 @@ import type { TaskRequest } from '../../../protocol/schemas.js';
 import { TimetableError } from '../../leadership/next-run.js';
 import { nextDue, upcoming } from '../../leadership/timetable.js';
 import type { Replica } from '../../replica/replica.js';
-import { type Caller, refusalOf, shownTo } from '../access/roles.js';
+import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import { cursorAt, madeUp, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { DURATION_TEXT, durationMs, TIME_TEXT, timeMs } from './options-given.js';
-import { nameOf, unexpected } from './outcomes.js';
+import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
 import { scheduleNotFound } from './refusals.js';
 import { checked, specOf } from './submit.js';
@@ -39,10 +39,10 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
   /** Calls `command` before each try, because it depends on the current state. */
   const change = async (id: string, caller: Caller | null | undefined, bytes: number, command: () => Command): Promise<Ok> => {
     for (let tries = 1; ; tries++) {
-      const [outcome] = await replica.propose([{ ...command(), by: nameOf(caller) }], bytes);
-      if (outcome?.code === 'ok') return outcome;
-      if (outcome?.code === 'scheduleNotFound') throw scheduleNotFound(id);
-      if (outcome?.code !== 'stale' || tries === TRIES) throw unexpected(outcome);
+      const outcome = await proposeOne(replica, command(), caller, bytes);
+      if (outcome.code === 'ok') return outcome;
+      if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
+      if (outcome.code !== 'stale' || tries === TRIES) throw unexpected(outcome);
     }
   };
   const SMALL = 256;
@@ -92,8 +92,6 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
     },
 
     resumeSchedule: async ({ params }, { caller = null }) => {
-      const refusal = refusalOf(scheduleOf(params.id).task.run, caller);
-      if (refusal !== null) throw new QuorateError('roleMissing', `schedule ${params.id}: ${refusal}`);
       await change(params.id, caller, SMALL, () => {
         const { id, revision, timetable, dueAtMs, lastDueMs } = scheduleOf(params.id);
         // The clock may have been set back, but the last due time must not repeat.

@@ -6,7 +6,7 @@ import { type TaskView as View, taskView } from '../../../cluster/rules/views.js
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
-import { type Caller, refusalOf, shownTo } from '../access/roles.js';
+import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import { cursorAt, placeOf } from './cursors.js';
 import { listSourceOf, pageOfTasks } from './list-tasks.js';
@@ -72,9 +72,6 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     },
 
     retryTask: async ({ params }, { caller = null }) => {
-      await replica.read();
-      const refusal = refusalOf(taskOf(replica, params.id).spec.run, caller);
-      if (refusal !== null) throw new QuorateError('roleMissing', `task ${params.id}: ${refusal}`);
       const outcome = await proposeOne(replica, { type: 'retry', taskId: toTaskId(params.id) }, caller);
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished')

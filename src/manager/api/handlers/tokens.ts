@@ -2,6 +2,7 @@ import type { Token } from '../../../cluster/words/access.js';
 import type { Command, Outcome } from '../../../cluster/words/command.js';
 import type { TokenView } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
+import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
@@ -52,10 +53,41 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
     },
 
     revokeToken: async ({ params }, { caller }) => {
+      await replica.read();
+      const name = replica.state.access.tokens.get(params.id)?.name;
       const outcome = await ordered({ type: 'removeToken', id: params.id }, caller);
-      return { revision: outcome.code === 'ok' ? outcome.revision : 0 };
+      const schedules = [...replica.state.schedules.values()].filter(({ task }) => task.submittedBy === name).map(({ id }) => id);
+      return { revision: outcome.code === 'ok' ? outcome.revision : 0, schedules: schedules.sort() };
     },
   };
 }
 
 const viewOf = ({ id, name, role, madeAtMs, endsAtMs }: Token): TokenView => ({ id, name, role, madeAtMs, endsAtMs });
+
+const LOGIN_TTL_MS = 86_400_000;
+const COMMAND_BYTES = 256;
+
+/** The events name the token but no actor, so that a read-only caller cannot fill the long-lived part of the audit log. */
+export function loginHandlers({ replica, random }: HandlersOptions): Pick<Handlers, 'createLogin' | 'deleteLogin'> {
+  return {
+    createLogin: async (_input, { caller = null }) => {
+      // A login that could create another one would outlive its logout.
+      if (caller === null || parseLogin(caller.authorization ?? '') !== null) throw tokenRequired();
+      const { credential, hash } = newLogin(random, caller.token);
+      const expiresAt = Math.round(replica.dateMs()) + LOGIN_TTL_MS;
+      const [outcome] = await replica.propose([{ type: 'login', tokenId: caller.token, login: { hash, expiresAt } }], COMMAND_BYTES);
+      if (outcome?.code !== 'ok') throw tokenRequired();
+      return { credential, expiresAt };
+    },
+
+    deleteLogin: async (_input, { caller }) => {
+      const login = parseLogin(caller?.authorization ?? '');
+      if (login === null) throw new QuorateError('invalidRequest', 'this request carries no login to end; to end a token, use quorate tokens revoke');
+      await replica.propose([{ type: 'logout', ...login }], COMMAND_BYTES);
+      return {};
+    },
+  };
+}
+
+const tokenRequired = (): QuorateError =>
+  new QuorateError('invalidRequest', 'a login cannot be created from this credential: use a token that quorate tokens lists');

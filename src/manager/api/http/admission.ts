@@ -1,34 +1,50 @@
-import type { FastifyInstance, FastifyRequest } from 'fastify';
+import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
 import { type Need, type Route, type RouteName, routes } from '../../../protocol/routes.js';
 import type { Gate } from '../access/gate.js';
 import type { Caller } from '../access/roles.js';
 import { sessionOf } from './session.js';
 
-type Admitted = FastifyRequest & { caller: Caller | null };
+type Admitted = FastifyRequest & { caller: Caller | null; authorize: (() => Caller | Promise<Caller>) | null };
 
 /** The caller of a request, or null if the manager requires no tokens. */
 export const callerOf = (request: FastifyRequest): Caller | null => (request as Admitted).caller;
 
-/** Checks the caller of each request before the body is read. */
+/** Checks the credentials of an open request again. Rejects with the error that a new request would get. */
+export async function reauthorize(request: FastifyRequest): Promise<void> {
+  await (request as Admitted).authorize?.();
+}
+
+/** Checks the caller of each request before the body is read, and again afterwards, because a client can delay its body for minutes. */
 export function admitRequests(app: FastifyInstance, gate: Gate | null): void {
   app.decorateRequest('caller', null);
+  app.decorateRequest('authorize', null);
   if (gate === null) return;
   app.addHook('onRequest', (request, _reply, done) => {
-    try {
-      const caller = gate.admit(needOf(request), request.headers.authorization ?? sessionOf(request, gate.cluster), request.raw.socket);
-      if (!(caller instanceof Promise)) {
-        (request as Admitted).caller = caller;
-        done();
-        return;
-      }
-      caller.then((known) => {
-        (request as Admitted).caller = known;
-        done();
-      }, done);
-    } catch (error) {
-      done(error as Error);
-    }
+    const need = needOf(request);
+    const authorization = request.headers.authorization ?? sessionOf(request, gate.cluster);
+    const { socket } = request.raw;
+    (request as Admitted).authorize = () => gate.admit(need, authorization, socket);
+    admit(request as Admitted, done);
   });
+  app.addHook('preHandler', (request, _reply, done) => {
+    if (request.method === 'GET') done();
+    else admit(request as Admitted, done);
+  });
+}
+
+/** PERF: a known caller costs no promise. */
+function admit(request: Admitted, done: HookHandlerDoneFunction): void {
+  const accept = (caller: Caller | null): void => {
+    request.caller = caller;
+    done();
+  };
+  try {
+    const caller = request.authorize?.() ?? null;
+    if (caller instanceof Promise) caller.then(accept, done);
+    else accept(caller);
+  } catch (error) {
+    done(error as Error);
+  }
 }
 
 /** The role that a request needs. Routes outside of the table define it themselves, and the default is admin. Unknown paths are no secret. */

@@ -1,4 +1,5 @@
 import type { ServerResponse } from 'node:http';
+import type { FastifyReply } from 'fastify';
 import type { Caller } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 
@@ -6,24 +7,29 @@ import type { CallContext } from '../api.js';
 export class RequestContext implements CallContext {
   readonly forwarded: boolean;
   readonly caller: Caller | null;
-  readonly #response: ServerResponse;
+  readonly reply: FastifyReply;
   readonly #open: Set<RequestContext>;
   #controller: AbortController | null = null;
 
-  /** `open` has all contexts that must be aborted when the server closes. */
-  constructor(forwarded: boolean, caller: Caller | null, response: ServerResponse, open: Set<RequestContext>) {
+  /** `open` has the long-lived requests, which are aborted when the server closes or their credentials become invalid. */
+  constructor(forwarded: boolean, caller: Caller | null, reply: FastifyReply, open: Set<RequestContext>) {
     this.forwarded = forwarded;
     this.caller = caller;
-    this.#response = response;
+    this.reply = reply;
     this.#open = open;
   }
 
   get signal(): AbortSignal {
+    return this.track();
+  }
+
+  /** Counts the request as long-lived, and returns its signal. */
+  track(): AbortSignal {
     if (this.#controller === null) {
       this.#controller = new AbortController();
       this.#open.add(this);
-      if (this.#response.destroyed) this.abort();
-      else this.#response.once('close', () => this.abort());
+      if (this.reply.raw.destroyed) this.abort();
+      else this.reply.raw.once('close', () => this.abort());
     }
     return this.#controller.signal;
   }

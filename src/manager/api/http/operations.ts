@@ -43,7 +43,7 @@ export function registerOperations(app: FastifyInstance, { health, metrics }: Op
     method: ['GET', 'HEAD'],
     url: '/metrics',
     ...hidden,
-    config: { name: 'other', need: 'read' } as object,
+    config: { name: 'other', need: 'metrics' } as object,
     handler: async (_request, reply: FastifyReply) => {
       reply.header('content-type', metrics.contentType);
       const text = await metrics.scrape();

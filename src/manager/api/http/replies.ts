@@ -51,11 +51,14 @@ export class Replies {
   send(name: string, startedMs: number, result: Promise<unknown>, request: FastifyRequest, reply: FastifyReply): void {
     result
       .then((value) => {
+        // A long poll whose credentials became invalid has its response already.
+        if (reply.sent) return;
         this.count(name, 200);
         reply.code(200).header('content-type', JSON_TYPE).send(textOf(name, value));
         this.#took(name, startedMs);
       })
       .catch((error: unknown) => {
+        if (reply.sent) return;
         this.fail(error, request, reply);
         this.#took(name, startedMs);
       });

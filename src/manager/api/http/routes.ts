@@ -9,7 +9,7 @@ import type { CallContext, Handlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
 import { Lines } from './bodies.js';
 import type { EventStreams } from './events.js';
-import { callerOf } from './admission.js';
+import { callerOf, reauthorize } from './admission.js';
 import { drained, RequestContext } from './context.js';
 import { submitLines } from './ndjson.js';
 import type { Replies } from './replies.js';
@@ -41,7 +41,7 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       validatorCompiler: ({ httpPart }) => validatorOf(contract, httpPart),
       // PERF: does not return the reply, because fastify would then watch it with `finished` (3 us of 45).
       handler: (request, reply) => {
-        const context = new RequestContext(request.headers[FORWARDED_HEADER] === '1', callerOf(request), reply.raw, inFlight);
+        const context = new RequestContext(request.headers[FORWARDED_HEADER] === '1', callerOf(request), reply, inFlight);
         if (request.body instanceof Lines) {
           void submitStream(request, reply, request.body, context, options);
           return;
@@ -66,12 +66,15 @@ async function submitStream(
   context: RequestContext,
   { handlers, replies, taskBytesMax, clock }: RoutesOptions,
 ): Promise<void> {
+  context.track();
   const results = submitLines(body.payload, {
     lineBytesMax: taskBytesMax,
     validate: validTask,
     clock,
-    submit: async (tasks: TaskRequest[]) =>
-      ((await handlers.submitTasks({ params: {}, query: {}, body: tasks }, context)) as { results: SubmitResult[] }).results,
+    submit: async (tasks: TaskRequest[]) => {
+      await reauthorize(request);
+      return ((await handlers.submitTasks({ params: {}, query: {}, body: tasks }, context)) as { results: SubmitResult[] }).results;
+    },
     explain: (error) => replies.known(error) ?? problem('internal', 'something unexpected happened'),
   });
   try {

@@ -6,9 +6,10 @@ import type { Logger } from '../../../logger.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Endpoint, Limits } from '../../shared/config.js';
 import type { Gate } from '../access/gate.js';
+import { reauthorizePeriodically } from '../access/reauthorize.js';
 import type { Histogram } from 'prom-client';
 import type { Handlers } from '../api.js';
-import { admitRequests } from './admission.js';
+import { admitRequests, reauthorize } from './admission.js';
 import { answerPlain, followTls, type ServerTls, tlsOptions } from './tls.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
@@ -117,8 +118,16 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   registerRoutes(app, { handlers, replies, assignments, events, inFlight, taskBytesMax: limits.taskBytesMax, clock });
   registerOperations(app, options, count);
   registerDashboard(app, count);
-  registerSession(app, gate, tls !== null, count);
+  registerSession(app, handlers, gate, tls !== null, count);
   refuseTheRest(app, replies);
+  const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
+    reauthorize(context.reply.request).catch((error: unknown) => {
+      if (!inFlight.has(context)) return;
+      // A long poll gets the error. A stream is cut off, and its reader gets the error when it reconnects.
+      replies.fail(error, context.reply.request, context.reply);
+      context.abort();
+    }),
+  );
 
   return {
     app,
@@ -147,6 +156,7 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     },
     async close(graceMs = 5000): Promise<void> {
       closing = true;
+      reauthorization.cancel();
       followed?.close();
       endSilent();
       assignments.end();

@@ -1,7 +1,11 @@
+import { parseCookie, stringifySetCookie } from 'cookie';
 import type { FastifyInstance, FastifyRequest } from 'fastify';
-import { QuorateError } from '../../../protocol/errors.js';
+import { ERROR_STATUS, QuorateError } from '../../../protocol/errors.js';
 import { bearer, parseToken } from '../../../protocol/token.js';
+import { loginHeader } from '../../keys/login.js';
 import type { Gate } from '../access/gate.js';
+import type { Caller } from '../access/roles.js';
+import type { CallContext, Handlers } from '../api.js';
 
 /** A browser logs in with POST and `{"token": ...}`, and out with DELETE. */
 export const SESSION_PATH = '/session';
@@ -17,19 +21,27 @@ export function sessionOf({ method, headers }: Pick<FastifyRequest, 'method' | '
   const { cookie, origin, 'sec-fetch-site': site } = headers;
   if (cookie === undefined || (site !== undefined && site !== 'same-origin' && site !== 'none')) return undefined;
   if (method !== 'GET' && method !== 'HEAD' && origin === undefined) return undefined;
-  const name = `${cookieName(cluster)}=`;
-  const token = cookie
-    .split(';')
-    .map((each) => each.trim())
-    .find((each) => each.startsWith(name))
-    ?.slice(name.length);
-  return token === undefined || token === '' ? undefined : bearer(token);
+  return loginIn(cookie, cluster);
 }
 
-export function registerSession(app: FastifyInstance, gate: Gate | null, tls: boolean, count: (name: string, status: number) => void): void {
+function loginIn(cookie: string, cluster: string): string | undefined {
+  const credential = parseCookie(cookie)[cookieName(cluster)];
+  return credential === undefined || credential === '' ? undefined : loginHeader(credential);
+}
+
+const NO_INPUT = { params: {}, query: {}, body: null } as const;
+const contextOf = (caller: Caller): CallContext => ({ forwarded: false, signal: new AbortController().signal, caller });
+
+export function registerSession(
+  app: FastifyInstance,
+  handlers: Handlers,
+  gate: Gate | null,
+  tls: boolean,
+  count: (name: string, status: number) => void,
+): void {
   const open = { schema: { hide: true } as object, config: { name: 'other', need: 'anybody' } as object };
-  const cookie = (value: string, more: string): string =>
-    `${cookieName(gate?.cluster ?? '')}=${value}; Path=/; HttpOnly; SameSite=Strict${tls ? '; Secure' : ''}${more}`;
+  const cookie = (value: string, lifetime: { readonly maxAge?: number } = {}): string =>
+    stringifySetCookie({ name: cookieName(gate?.cluster ?? ''), value, path: '/', httpOnly: true, sameSite: 'strict', secure: tls, ...lifetime });
   app.route({
     method: 'POST',
     url: SESSION_PATH,
@@ -39,21 +51,35 @@ export function registerSession(app: FastifyInstance, gate: Gate | null, tls: bo
       if (typeof token !== 'string' || parseToken(token.trim()) === null)
         throw new QuorateError('invalidRequest', 'this is not a valid token: a token is a line that begins with quorate_');
       if (gate === null) return { name: 'anybody', role: null };
-      const { name, role } = await gate.admit('read', bearer(token.trim()), request.raw.socket);
+      const caller = await gate.admit('read', bearer(token.trim()), request.raw.socket);
+      const { credential } = await handlers.createLogin(NO_INPUT, contextOf(caller));
       count('other', 200);
       // Without a lifetime, so the cookie ends with the browser session.
-      reply.header('set-cookie', cookie(token.trim(), ''));
-      return { name, role };
+      reply.header('set-cookie', cookie(credential));
+      return { name: caller.name, role: caller.role };
     },
   });
   app.route({
     method: 'DELETE',
     url: SESSION_PATH,
     ...open,
-    handler: async (_request, reply) => {
+    handler: async (request, reply) => {
+      if (gate !== null) await logOut(request, handlers, gate);
       count('other', 200);
-      reply.header('set-cookie', cookie('', '; Max-Age=0'));
+      reply.header('set-cookie', cookie('', { maxAge: 0 }));
       return {};
     },
   });
+}
+
+/** Resolves only when the request's cookie is no longer valid. The guard has rejected requests of other pages, so no `origin` is required. */
+async function logOut({ headers, raw }: FastifyRequest, handlers: Handlers, gate: Gate): Promise<void> {
+  const authorization = loginIn(headers.cookie ?? '', gate.cluster);
+  if (authorization === undefined) return;
+  try {
+    await handlers.deleteLogin(NO_INPUT, contextOf(await gate.admit('read', authorization, raw.socket)));
+  } catch (error) {
+    const hasEnded = error instanceof QuorateError && ERROR_STATUS[error.code] === 401;
+    if (!hasEnded) throw error;
+  }
 }

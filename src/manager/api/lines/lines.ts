@@ -8,6 +8,7 @@ import { type Beat, LINE_ROUTES, type LeaderWord, type LineRoute, type Wire } fr
 import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
 import { lineText } from '../../leadership/assignment-line.js';
 import { LimitedLog } from '../../shared/log-limit.js';
+import { reauthorizePeriodically } from '../access/reauthorize.js';
 import { type Caller, refuseOtherNode } from '../access/roles.js';
 import type { CallContext, Handlers } from '../api.js';
 import { problemOf } from '../http/errors.js';
@@ -98,12 +99,14 @@ export class LineServer {
   private telling = false;
   private looking: Timer;
   private over = false;
+  readonly #reauthorization: Timer;
 
   constructor(options: LinesOptions) {
     this.options = options;
     this.clock = options.clock;
     this.log = new LimitedLog(options.logger, options.clock);
     for (const name of LINE_ROUTES) this.validators.set(name, inputValidator(contracts[name]));
+    this.#reauthorization = reauthorizePeriodically(this.clock, this.lines, (line) => this.recheck(line));
     this.looking = this.clock.after(LOOK_MS, () => this.look());
   }
 
@@ -124,6 +127,7 @@ export class LineServer {
   close(): void {
     this.over = true;
     this.looking.cancel();
+    this.#reauthorization.cancel();
     for (const { wire } of this.lines) wire.close();
   }
 
@@ -235,7 +239,12 @@ export class LineServer {
       return;
     }
     if (typeof got === 'number') confirm(line, got);
-    if (line.visitor.admit !== null) void this.recheck(line, nodeId);
+    try {
+      refuseOtherNode(line.visitor.caller, nodeId);
+    } catch (error) {
+      this.refuseLine(line, (error as Error).message);
+      return;
+    }
     if (this.beats.push({ nodeId, session: session as number, stillMs: Math.max(0, Math.round(stillMs)) }) > 1) return;
     this.clock.after(BEATS_MS, () => {
       const { beats } = this;
@@ -273,16 +282,15 @@ export class LineServer {
       line.wire.send(`{"id":${id},"answer":${JSON.stringify(answer)}}`);
     } catch (error) {
       line.wire.send(`{"id":${id},"problem":${JSON.stringify(this.problem(String(name), error))}}`);
-      if (error instanceof QuorateError && isLasting(error.code)) void this.recheck(line, null);
+      if (error instanceof QuorateError && isLasting(error.code)) void this.recheck(line);
     } finally {
       if (registers && this.registering.delete(line)) this.tellSome();
     }
   }
 
   /** Closes the line if the worker's token was revoked or its certificate authority removed. The worker learns the reason when it reconnects. */
-  private async recheck(line: Line, nodeId: string | null): Promise<void> {
+  private async recheck(line: Line): Promise<void> {
     try {
-      if (nodeId !== null) refuseOtherNode(line.visitor.caller, nodeId);
       await line.visitor.admit?.();
     } catch (error) {
       if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500) this.refuseLine(line, error.message);

@@ -107,6 +107,7 @@ class Demo {
     const startedMs = systemClock.nowMs();
     const cluster = await LocalCluster.start({
       managers: 3,
+      plainText: 'the demo shows the cluster of quorate dev',
       workers: ['node-1', 'node-2', 'node-3', 'node-4'],
       directory: this.#directory,
       workerArgs: ['--handlers', join(import.meta.dirname, 'handlers.js'), '--slots', '32'],

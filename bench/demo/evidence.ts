@@ -27,7 +27,7 @@ export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
 
 /** Lists each manager's tasks from its own state. A follower gets only the read index from the leader. */
 export async function everyView(cluster: LocalCluster): Promise<Evidence['managers']> {
-  const call = createHttpCall();
+  const call = createHttpCall(cluster.credentials);
   try {
     return await Promise.all(
       cluster.places.map(async ({ serverId, address }) => {

@@ -40,6 +40,7 @@ t.test('every view of a busy cluster', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
   const cluster = await TestCluster.start(t, {
+    plainText: 'the browser does not trust the CA',
     workers: BUILDERS,
     workerArgs: ['--handlers', join(import.meta.dirname, 'jobs.js'), '--slots', '4', '--cpu', '8', '--memory', '16GiB'],
   });
@@ -126,7 +127,7 @@ t.test('every view of a busy cluster', async (t) => {
 t.test('when the leader dies, an open page reports it, continues with another manager, and misses nothing', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const cluster = await TestCluster.start(t, { workers: ['w1'] });
+  const cluster = await TestCluster.start(t, { plainText: 'the browser does not trust the CA', workers: ['w1'] });
   const { local, client } = cluster;
   const doorway = cluster.startCli('dashboard', '--no-open', '--json');
   const { address } = JSON.parse(await waitFor('the address', () => (doorway.stdout().includes('\n') ? doorway.stdout() : null), doorway.stderr)) as {
@@ -183,7 +184,12 @@ const FRAME_MS = 100;
 t.test(`${NODES} nodes and ${PENDING} pending tasks: no frame takes longer than ${FRAME_MS} ms`, async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const cluster = await TestCluster.start(t, { managers: 1, workers: [], managerArgs: ['--lease-ms', '600000'] });
+  const cluster = await TestCluster.start(t, {
+    plainText: 'the browser does not trust the CA',
+    managers: 1,
+    workers: [],
+    managerArgs: ['--lease-ms', '600000'],
+  });
   const address = cluster.local.addresses[0] as string;
   const call = createHttpCall();
   t.teardown(() => call.close());

@@ -42,7 +42,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-backups-'));
   const cluster = await LocalCluster.start({ managers: 3, workers: ['w1'], directory, workerArgs: ['--handlers', HANDLERS] });
-  const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: WAIT_MS });
+  const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
   const acknowledged = new Set<string>();
   const finished = new Map<string, string>();
   const faults: string[] = [];
@@ -78,7 +78,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
       await waitFor(
         'a backup',
         async () => {
-          const answer = await download(address, 'getBackup', WAIT_MS);
+          const answer = await download(address, 'getBackup', WAIT_MS, cluster.credentials);
           // A backup fails while there is no leader.
           if (answer.kind === 'ok') return saveBackup(file, answer.bytes);
           said = JSON.stringify(answer);
@@ -114,7 +114,7 @@ async function compare(file: string, data: string, acknowledged: readonly string
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
   await restore(await openBackup(file), { directory: data, name: 'restored', authorities: null, random: systemRandom, wallMs: systemClock.wallMs() });
-  const flags = { data, name: 'restored', listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
+  const flags = { data, name: 'restored', insecure: true, listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
   const manager = await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) });
   if (manager === null) throw new Error('nobody stopped it');
   const client = new QuorateClient({ managers: [manager.apiAddress], timeoutMs: WAIT_MS });

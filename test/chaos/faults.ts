@@ -96,7 +96,7 @@ async function sleep(stage: Stage, serverId: number, others: readonly number[], 
   const { cluster, links } = stage;
   const child = cluster.managers.get(serverId);
   if (child === undefined) throw new Error(`manager ${serverId} was never started`);
-  const pipeline = new Pipeline(cluster.addressOf(serverId));
+  const pipeline = await Pipeline.open(cluster.addressOf(serverId), cluster.credentials.token as string);
   const late: Promise<Observed>[] = [];
   await stage.read(serverId, pipeline, null);
   if (cutOff) links.cut(serverId);

@@ -95,7 +95,7 @@ class Run implements Stage {
   readsOfSleepers = 0;
   readonly #options: HistoryRunOptions;
   readonly #random: Random;
-  readonly #call: CallPort = createHttpCall();
+  readonly #call: CallPort;
   readonly #startedUs = nowUs();
   /** Operations that each manager has answered. */
   readonly #answered = new Map<number, number>();
@@ -108,6 +108,7 @@ class Run implements Stage {
 
   constructor(cluster: LocalCluster, links: Links, options: HistoryRunOptions) {
     this.cluster = cluster;
+    this.#call = createHttpCall(cluster.credentials);
     this.links = links;
     this.#options = options;
     this.#random = seededRandom(options.seed);

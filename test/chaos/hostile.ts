@@ -43,6 +43,7 @@ export async function runHostile(count: number, seed: number, log: (line: string
   };
   const cluster = await LocalCluster.start({
     managers: 1,
+    plainText: 'the malformed bytes must reach the parsers behind TLS and the token check',
     workers: [],
     directory,
     onLog,

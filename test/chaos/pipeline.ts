@@ -1,4 +1,7 @@
-import { connect, type Socket } from 'node:net';
+import type { Socket } from 'node:net';
+import { type ConnectionOptions, connect } from 'node:tls';
+import { trustOf } from '../../src/client/trust.js';
+import { bearer } from '../../src/protocol/token.js';
 
 /**
  * GET requests over one connection with HTTP/1.1 pipelining. A frozen process reads a socket's whole backlog at once when it wakes. If the first request is
@@ -6,14 +9,20 @@ import { connect, type Socket } from 'node:net';
  */
 export class Pipeline {
   readonly #socket: Socket;
-  readonly #host: string;
+  readonly #headers: string;
   #waiting: ((answer: { readonly status: number; readonly body: unknown } | null) => void)[] = [];
   #bytes: Buffer = Buffer.alloc(0);
 
-  constructor(address: string) {
+  /** Connects with TLS. The manager must not be frozen before its first response. */
+  static async open(address: string, token: string): Promise<Pipeline> {
     const { hostname, port, host } = new URL(address);
-    this.#host = host;
-    this.#socket = connect({ host: hostname, port: Number(port), noDelay: true });
+    const tls = (await trustOf(token)(address)) as ConnectionOptions;
+    return new Pipeline(connect({ ...tls, host: hostname, port: Number(port) }).setNoDelay(), `host: ${host}\r\nauthorization: ${bearer(token)}`);
+  }
+
+  private constructor(socket: Socket, headers: string) {
+    this.#headers = headers;
+    this.#socket = socket;
     this.#socket.on('data', (data: Buffer) => {
       this.#bytes = Buffer.concat([this.#bytes, data]);
       this.#take();
@@ -36,7 +45,7 @@ export class Pipeline {
         clearTimeout(timer);
         resolve(answer);
       });
-      this.#socket.write(`GET ${path} HTTP/1.1\r\nhost: ${this.#host}\r\n\r\n`);
+      this.#socket.write(`GET ${path} HTTP/1.1\r\n${this.#headers}\r\n\r\n`);
     });
   }
 

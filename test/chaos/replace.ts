@@ -34,7 +34,7 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-replace-'));
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, managerArgs: ['--replace-after-ms', '500'] });
-  const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: WAIT_MS });
+  const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
   const acknowledged = new Set<string>();
   let over = false;
   let leaderKills = 0;
@@ -115,7 +115,7 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
     if (fault !== null) throw fault;
     const missing: string[] = [];
     for (const address of cluster.addresses) {
-      const one = new QuorateClient({ managers: [address], timeoutMs: WAIT_MS });
+      const one = new QuorateClient({ managers: [address], ...cluster.credentials, timeoutMs: WAIT_MS });
       const held = new Set<string>();
       let cursor: string | null = null;
       do {

@@ -6,6 +6,7 @@ import { parseArgs, promisify } from 'node:util';
 import { QuorateClient } from '../../src/client/index.js';
 import { packageRoot } from '../package-root.js';
 import { waitFor } from '../e2e/cluster.js';
+import { fetchWith } from '../e2e/http.js';
 import type { Stage } from './faults.js';
 import { type HistoryRun, runHistory, type Step } from './history.js';
 import { makeNextBuild } from './next-build.js';
@@ -70,7 +71,7 @@ class Fleet {
 
   /** Lets a manager of each build lead in turn, and checks that clients of both builds can run tasks on workers of both. */
   async everybodyWorks(stage: Stage): Promise<void> {
-    const client = new QuorateClient({ managers: stage.cluster.addresses, timeoutMs: 90_000 });
+    const client = new QuorateClient({ managers: stage.cluster.addresses, ...stage.cluster.credentials, timeoutMs: 90_000 });
     try {
       for (const build of new Set(MANAGERS.map((id) => this.of(id)))) {
         const serverId = MANAGERS.find((id) => this.of(id) === build) as number;
@@ -90,7 +91,7 @@ class Fleet {
 
   async #run({ cluster }: Stage, caller: Build, worker: string): Promise<void> {
     const word = `task-${++this.#tasks}`;
-    const said = await quorate(caller, cluster.addresses, ['run', '--constraint', `build=${worker}`, '--', 'echo', word]);
+    const said = await quorate(caller, cluster, ['run', '--constraint', `build=${worker}`, '--', 'echo', word]);
     if (said.code !== 0 || said.stdout.trim() !== word) throw new Error(`run by ${caller.name}, on the worker ${worker}: ${JSON.stringify(said)}`);
   }
 }
@@ -101,8 +102,14 @@ interface CliResult {
   readonly stderr: string;
 }
 
-async function quorate({ main }: Build, managers: readonly string[], args: readonly string[]): Promise<CliResult> {
-  const env = { ...process.env, NO_COLOR: '1', QUORATE_CONFIG: devNull, QUORATE_MANAGERS: managers.join(',') };
+async function quorate({ main }: Build, cluster: Stage['cluster'], args: readonly string[]): Promise<CliResult> {
+  const env = {
+    ...process.env,
+    NO_COLOR: '1',
+    QUORATE_CONFIG: devNull,
+    QUORATE_MANAGERS: cluster.addresses.join(','),
+    QUORATE_TOKEN: cluster.credentials.token,
+  };
   try {
     return { code: 0, ...(await promisify(execFile)(process.execPath, [main, ...args], { env })) };
   } catch (error) {
@@ -139,14 +146,14 @@ const finishing = (fleet: Fleet): Step => {
     const body = JSON.stringify({ id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } });
     const submit = async (): Promise<string> => {
       const address = cluster.addressOf(await stage.leaderAmong(MANAGERS));
-      const answer = await fetch(`${address}/v1/tasks`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+      const answer = await fetchWith(cluster.credentials, `${address}/v1/tasks`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
       const said = (await answer.json()) as { readonly code?: string };
       return said.code ?? 'taken';
     };
     expect('the new field before the upgrade is finished', await submit(), 'upgradeUnfinished');
-    const status = await quorate(fleet.after, cluster.addresses, ['status']);
+    const status = await quorate(fleet.after, cluster, ['status']);
     expect('the output of status', /^upgrade .* can come back until /m.test(status.stdout), true, status.stdout);
-    const finished = await quorate(fleet.after, cluster.addresses, ['upgrade', 'finish']);
+    const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
     await waitFor('the new field to be accepted', async () => (await submit()) === 'taken');
     await fleet.everybodyWorks(stage);

@@ -133,7 +133,7 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('run: a pending task is cancelled without an error message', async (t) => {
-    const door = await openDoor(t, cluster.local.addresses[0] as string);
+    const door = await openDoor(t, cluster.local.addresses[0] as string, cluster.local.credentials);
     door.holdAnswers(/cancel$/);
     const call = startCli(t, ['run', '--id', 'waiting', '--constraint', 'zone=nope', '--', 'true'], { managers: [door.address] });
     await waitFor('the task to wait', () => /waiting pending/.test(call.stderr()), call.stderr);
@@ -144,7 +144,7 @@ t.test('the CLI commands', async (t) => {
   });
 
   await t.test('run: Ctrl-C during the submit cancels the resulting task; a second Ctrl-C prints its id', async (t) => {
-    const door = await openDoor(t, cluster.local.addresses[0] as string);
+    const door = await openDoor(t, cluster.local.addresses[0] as string, cluster.local.credentials);
     door.hold(/^POST \/v1\/tasks$/);
     const submitting = (): boolean => door.came.includes('POST /v1/tasks');
     const first = startCli(t, ['run', '--', 'sleep', '600'], { managers: [door.address] });
@@ -352,7 +352,7 @@ t.test('the CLI commands', async (t) => {
     const status = await cluster.cli('status');
     t.equal(status.code, 0);
     t.match(status.stdout, /leader +m1\n/);
-    t.match(status.stdout, /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +BEHIND +DISK FREE\nm1 +http:/);
+    t.match(status.stdout, /MANAGER +ADDRESS +ROLE +TERM +COMMIT +REVISION +BEHIND +DISK FREE\nm1 +https:/);
   });
 });
 

@@ -10,6 +10,7 @@ import { LocalCluster, type LocalClusterOptions } from '../../src/cli/local/loca
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { packageRoot } from '../package-root.js';
+import { type FetchOptions, fetchWith } from './http.js';
 
 /** Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are all real. */
 
@@ -73,6 +74,15 @@ export interface CliOptions {
   readonly stderr?: string;
 }
 
+/** The running test clusters, by the addresses of their managers. */
+const clusters = new Map<string, LocalCluster>();
+
+/** The environment of a process that calls these managers. If they belong to a TestCluster, it includes the admin token. */
+export function environmentFor(managers: readonly string[]): Record<string, string> {
+  const token = clusters.get(managers[0] ?? '')?.credentials.token;
+  return { QUORATE_MANAGERS: managers.join(','), ...(token === undefined ? {} : { QUORATE_TOKEN: token }) };
+}
+
 /** Starts `quorate ...`. It is killed with the test. */
 export function startCli(t: Test, args: readonly string[], options: CliOptions = {}): CliCall {
   const files = [options.stdout, options.stderr].map((path) => (path === undefined ? null : openSync(path, 'w')));
@@ -83,7 +93,7 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
       NO_COLOR: '1',
       // Ignore any configuration file on this machine.
       QUORATE_CONFIG: devNull,
-      ...(options.managers === undefined ? {} : { QUORATE_MANAGERS: options.managers.join(',') }),
+      ...(options.managers === undefined ? {} : environmentFor(options.managers)),
       // Otherwise the worker would store its identity in the user's home directory.
       ...(args[0] === 'worker' ? { QUORATE_STATE: temporary(t) } : {}),
       ...options.env,
@@ -120,7 +130,7 @@ export function isAlive(pid: number): boolean {
   }
 }
 
-/** A cluster that always shuts down with its test. Tracks the tasks acknowledged to its clients. */
+/** A cluster that always shuts down with its test. It has TLS and tokens, unless `plainText` says why not. Tracks the tasks acknowledged to its clients. */
 export class TestCluster {
   readonly local: LocalCluster;
   readonly client: QuorateClient;
@@ -133,12 +143,12 @@ export class TestCluster {
     this.#t = t;
     this.local = local;
     this.#journal = journal;
-    this.client = new QuorateClient({ managers: local.addresses, timeoutMs: WAIT_MS });
+    this.client = new QuorateClient({ managers: local.addresses, ...local.credentials, timeoutMs: WAIT_MS });
   }
 
   static async start(
     t: Test,
-    options: Partial<Pick<LocalClusterOptions, 'managers' | 'witnesses' | 'managerArgs' | 'workers' | 'workerArgs' | 'onLog' | 'wire'>> = {},
+    options: Partial<Pick<LocalClusterOptions, 'managers' | 'witnesses' | 'managerArgs' | 'workers' | 'workerArgs' | 'onLog' | 'wire' | 'plainText'>> = {},
   ): Promise<TestCluster> {
     const directory = temporary(t);
     const journal = join(directory, 'journal');
@@ -149,17 +159,25 @@ export class TestCluster {
       ...(options.managerArgs === undefined ? {} : { managerArgs: options.managerArgs }),
       ...(options.onLog === undefined ? {} : { onLog: options.onLog }),
       ...(options.wire === undefined ? {} : { wire: options.wire }),
+      ...(options.plainText === undefined ? {} : { plainText: options.plainText }),
       workers: options.workers ?? ['w1', 'w2'],
       directory,
       workerArgs: ['--handlers', HANDLERS, ...(options.workerArgs ?? [])],
       env: { QUORATE_TEST_JOURNAL: journal },
     });
     const cluster = new TestCluster(t, local, journal);
+    for (const address of local.addresses) clusters.set(address, local);
     t.teardown(async () => {
+      for (const address of local.addresses) clusters.delete(address);
       await cluster.client.close();
       await local.close();
     });
     return cluster;
+  }
+
+  /** Sends an HTTP request to a manager as the admin. */
+  fetch(url: string, options?: FetchOptions): Promise<Response> {
+    return fetchWith(this.local.credentials, url, options);
   }
 
   cli(...args: string[]): Promise<CliResult> {

@@ -8,7 +8,7 @@ t.setTimeout(300_000);
 t.test('a user finds a failed task and retries it', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'], workerArgs: ['--allow', 'exec'] });
+  const cluster = await TestCluster.start(t, { plainText: 'the browser does not trust the CA', managers: 1, workers: ['w1'], workerArgs: ['--allow', 'exec'] });
   await cluster.client.submit({ id: 'broken', attemptsMax: 1, run: { type: 'exec', argv: ['sh', '-c', 'echo no disk 7; exit 3'] } });
   await cluster.client.waitFor('broken');
   const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);

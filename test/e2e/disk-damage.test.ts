@@ -38,8 +38,8 @@ t.test('a manager whose database was damaged while it was down comes back by its
   await cluster.restart(serverId);
   t.ok(existsSync(join(directory, 'db.damaged')), 'the damaged database was moved aside');
   const address = cluster.local.addressOf(serverId);
-  await waitFor(`manager ${serverId} to be ready`, async () => (await fetch(`${address}/readyz`)).ok);
-  t.match(await (await fetch(`${address}/metrics`)).text(), /^quorate_raft_repairing 0$/m);
+  await waitFor(`manager ${serverId} to be ready`, async () => (await cluster.fetch(`${address}/readyz`)).ok);
+  t.match(await (await cluster.fetch(`${address}/metrics`)).text(), /^quorate_raft_repairing 0$/m);
   await cluster.settle();
   // With one of the others gone its vote is needed.
   const other = await cluster.killLeader();

@@ -1,8 +1,9 @@
-import { createServer, type IncomingMessage, request } from 'node:http';
+import { createServer, type IncomingMessage } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import type { Test } from 'tap';
+import { type Credentials, fetchWith } from './http.js';
 
-/** A proxy to one manager that can hold back requests or responses. Its clients learn no other address. */
+/** A proxy to one manager that can hold back requests or responses. Its clients learn no other address, and need no token or TLS: the proxy adds both. */
 export interface Door {
   readonly address: string;
   /** The requests received so far, such as `POST /v1/tasks`. */
@@ -14,7 +15,7 @@ export interface Door {
   release(): void;
 }
 
-export async function openDoor(t: Test, manager: string): Promise<Door> {
+export async function openDoor(t: Test, manager: string, credentials: Credentials = {}): Promise<Door> {
   const came: string[] = [];
   let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = { call: null, answer: null };
   let open: () => void = () => {};
@@ -32,13 +33,14 @@ export async function openDoor(t: Test, manager: string): Promise<Door> {
     came.push(call);
     if (now.call?.test(call) === true) await until;
     const { host: _, 'content-length': __, ...headers } = incoming.headers;
-    const onward = request(manager + incoming.url, { method: incoming.method, headers, agent: false }, async (answer) => {
-      const text = (await textOf(answer)).replaceAll(manager, door.address);
+    try {
+      const response = await fetchWith(credentials, manager + incoming.url, { method: incoming.method, headers, body });
+      const text = (await response.text()).replaceAll(manager, door.address);
       if (now.answer?.test(call) === true) await until;
-      outgoing.writeHead(answer.statusCode ?? 500, { 'content-type': answer.headers['content-type'] ?? 'application/json' }).end(text);
-    });
-    onward.on('error', () => outgoing.destroy());
-    onward.end(body);
+      outgoing.writeHead(response.status, { 'content-type': response.headers.get('content-type') ?? 'application/json' }).end(text);
+    } catch {
+      outgoing.destroy();
+    }
   });
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   t.teardown(() => {

@@ -1,6 +1,6 @@
 /** Reads events while real leaders are killed, and compares them with the record of changes. */
 import t from 'tap';
-import { type ChangeView, type EventView, QuorateClient } from '../../src/client/index.js';
+import { type ChangeView, type EventView, QuorateClient, type QuorateClientOptions } from '../../src/client/index.js';
 import { TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);
@@ -11,19 +11,19 @@ const TASKS = 150;
 class Reader {
   readonly events: EventView[] = [];
   succeeded = 0;
-  readonly #managers: readonly string[];
+  readonly #options: QuorateClientOptions;
   readonly #stop = new AbortController();
   readonly done: Promise<void>;
 
-  constructor(managers: readonly string[], everyEvents: number) {
-    this.#managers = managers;
+  constructor(options: QuorateClientOptions, everyEvents: number) {
+    this.#options = options;
     this.done = this.#read(everyEvents);
     this.done.catch(() => {});
   }
 
   async #read(everyEvents: number): Promise<void> {
     while (!this.#stop.signal.aborted) {
-      const client = new QuorateClient({ managers: this.#managers, timeoutMs: 90_000 });
+      const client = new QuorateClient({ ...this.#options, timeoutMs: 90_000 });
       const last = this.events.at(-1);
       try {
         let left = everyEvents;
@@ -50,7 +50,11 @@ const placeOf = ({ revision, place }: ChangeView): string => `${revision}.${plac
 
 t.test('readers on every manager miss no event and get none twice while leaders are killed', async (t) => {
   const cluster = await TestCluster.start(t);
-  const readers = cluster.local.addresses.map((address, at, all) => (at === 0 ? new Reader(all, 97) : new Reader([address], Number.POSITIVE_INFINITY)));
+  const readers = cluster.local.addresses.map((address, at, all) =>
+    at === 0
+      ? new Reader({ managers: all, ...cluster.local.credentials }, 97)
+      : new Reader({ managers: [address], ...cluster.local.credentials }, Number.POSITIVE_INFINITY),
+  );
   const submit = async (tag: string): Promise<void> => {
     const tasks = Array.from({ length: TASKS }, (_, at) => ({
       id: `${tag}-${at}`,

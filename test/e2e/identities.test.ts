@@ -2,7 +2,8 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { temporary, TestCluster, waitFor } from './cluster.js';
+import { environmentFor, temporary, TestCluster, waitFor } from './cluster.js';
+import { fetchWith } from './http.js';
 
 t.setTimeout(0);
 
@@ -15,7 +16,7 @@ interface Program {
 function start(t: Test, managers: readonly string[], state: string): Program {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'sdk-worker.js')], {
     stdio: ['ignore', 'ignore', 'pipe'],
-    env: { ...process.env, QUORATE_MANAGERS: managers.join(','), QUORATE_STATE: state },
+    env: { ...process.env, ...environmentFor(managers), QUORATE_STATE: state },
   });
   let said = '';
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
@@ -55,9 +56,15 @@ t.test('copies of a worker get separate nodes; a restarted worker keeps its node
   await waitFor('images-1 to come back', async () => (await client.getNode('images-1')).session > session);
 
   const file = join(temporary(t), 'end');
-  const ids = ['a', 'b', 'c'];
-  await client.submitMany(ids.map((id) => ({ id, run: { type: 'handler', name: 'untilThere', input: { file } }, attemptsMax: 1 })));
-  await waitFor('all to run', async () => (await Promise.all(ids.map((id) => client.getTask(id)))).every((task) => task.state === 'running'));
+  const ids: string[] = [];
+  // A worker without a task would stop at once.
+  await waitFor('a running task on both nodes', async () => {
+    const tasks = await Promise.all(ids.map((id) => client.getTask(id)));
+    if (tasks.some(({ state }) => state !== 'running')) return false;
+    if (new Set(tasks.map(({ nodeId }) => nodeId)).size === 2) return true;
+    ids.push((await client.submit({ run: { type: 'handler', name: 'untilThere', input: { file } }, attemptsMax: 1 })).id);
+    return false;
+  });
   for (const { child } of [again, second]) child.kill('SIGTERM');
   await waitFor('both to stop accepting tasks', async () =>
     (await Promise.all(['images-1', 'images-1-2'].map((id) => client.getNode(id)))).every((node) => node.capacity.slots === 0),
@@ -85,7 +92,11 @@ t.test('a worker whose node is taken over reports it, and its program exits with
   await waitFor('its node', async () => (await client.listNodes()).length === 1, program.said);
   // Register without an identity, as a worker in another language would.
   const body = JSON.stringify({ id: 'images-1', capacity: { cpuMillis: 0, memoryMiB: 0, slots: 1 }, incarnation: 'another', held: [] });
-  const answer = await fetch(`${local.addresses[0]}/v1/nodes`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+  const answer = await fetchWith(local.credentials, `${local.addresses[0]}/v1/nodes`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body,
+  });
   t.equal(answer.status, 200);
   t.same(await program.ended, { code: 1, signal: null });
   t.match(program.said(), /node images-1 was taken over by another worker/);

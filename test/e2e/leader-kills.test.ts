@@ -29,8 +29,8 @@ class Load {
 
   constructor(cluster: TestCluster) {
     this.#cluster = cluster;
-    this.#client = new QuorateClient({ managers: cluster.local.addresses, timeoutMs: 90_000 });
-    this.#probe = new QuorateClient({ managers: cluster.local.addresses, timeoutMs: 90_000 });
+    this.#client = new QuorateClient({ managers: cluster.local.addresses, ...cluster.local.credentials, timeoutMs: 90_000 });
+    this.#probe = new QuorateClient({ managers: cluster.local.addresses, ...cluster.local.credentials, timeoutMs: 90_000 });
   }
 
   start(): Promise<never> {

@@ -59,7 +59,7 @@ t.test('logs of tasks', async (t) => {
 
     // The same from every manager, now that it is over.
     for (const address of local.addresses) {
-      const page = (await (await fetch(`${address}/v1/tasks/live/log`)).json()) as object;
+      const page = (await (await cluster.fetch(`${address}/v1/tasks/live/log`)).json()) as object;
       t.match(page, { state: 'succeeded', attempt: 1, nodeId: 'w1', output: 'one\ntwo\nthree\n', outputTurns: [8, 6], next: null });
     }
   });

@@ -1,5 +1,6 @@
 /** Manager membership as an operator sees it: found, join, check before a stop, transfer leadership, remove, rejoin. */
 import type { ChildProcess } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
@@ -16,14 +17,23 @@ class Operator {
   readonly #directory: string;
   readonly #ports = new Map<string, readonly [api: number, peer: number]>();
   readonly #running = new Map<string, CliCall>();
-  readonly client: QuorateClient;
+  #client: QuorateClient | null = null;
 
   private constructor(t: Test, ports: Map<string, readonly [number, number]>) {
     this.#t = t;
     this.#directory = temporary(t);
     this.#ports = ports;
-    this.client = new QuorateClient({ managers: this.addresses, timeoutMs: 60_000 });
-    t.teardown(() => this.client.close());
+    t.teardown(() => this.#client?.close());
+  }
+
+  /** Where `init` must write the admin token. */
+  get tokenFile(): string {
+    return join(this.#directory, 'token');
+  }
+
+  get client(): QuorateClient {
+    this.#client ??= new QuorateClient({ managers: this.addresses, token: readFileSync(this.tokenFile, 'utf8').trim(), timeoutMs: 60_000 });
+    return this.#client;
   }
 
   static async of(t: Test, names: readonly string[]): Promise<Operator> {
@@ -33,13 +43,13 @@ class Operator {
   }
 
   get addresses(): string[] {
-    return [...this.#ports.values()].map(([api]) => `http://127.0.0.1:${api}`);
+    return [...this.#ports.values()].map(([api]) => `https://127.0.0.1:${api}`);
   }
   dataOf(name: string): string {
     return join(this.#directory, name);
   }
   run(...args: string[]): Promise<CliResult> {
-    return cli(this.#t, args, { managers: this.addresses });
+    return cli(this.#t, args, { managers: this.addresses, env: { QUORATE_TOKEN_FILE: this.tokenFile } });
   }
 
   /** Starts manager `name` on the data directory of manager `of`. */
@@ -47,6 +57,7 @@ class Operator {
     const [api, peer] = this.#ports.get(of) as readonly [number, number];
     const call = startCli(this.#t, [
       'manager',
+      '--tls',
       '--name',
       name,
       '--data',
@@ -77,13 +88,16 @@ class Operator {
 t.test('managers join, vote in odd numbers, hand over, leave and come back', async (t) => {
   const operator = await Operator.of(t, ['m1', 'm2', 'm3', 'm4']);
   const { addresses } = operator;
-  const first = (addresses[0] as string).replace('http://', '');
-  t.match(await operator.run('init', '--data', operator.dataOf('m1')), { code: 0, stdout: /founds cluster/ });
+  const first = (addresses[0] as string).replace('https://', '');
+  t.match(await operator.run('init', '--data', operator.dataOf('m1'), '--out', operator.tokenFile), { code: 0, stdout: /founds cluster/ });
   t.match(await operator.run('init', '--data', operator.dataOf('m1')), { code: 2, stderr: /was prepared before/ });
   operator.start('m1');
   await operator.roles({ m1: 'leader' });
 
-  t.match(await operator.run('managers', 'add', 'm2'), { code: 0, stdout: new RegExp(`^quorate join ${first} --data DIRECTORY\nquorate manager .*--name m2`) });
+  t.match(await operator.run('managers', 'add', 'm2'), {
+    code: 0,
+    stdout: new RegExp(`^quorate join ${first} --data DIRECTORY.*\nquorate manager .*--name m2`),
+  });
   t.match(await operator.run('managers', 'add', 'm1'), { code: 5, stderr: /nameTaken.*m1 is alive/ });
   await operator.run('join', first, '--data', operator.dataOf('m2'));
   operator.start('m2');
@@ -95,7 +109,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   await operator.run('join', first, '--data', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
   await waitFor('a second m2 to be refused', () => /"code":"nameTaken"/.test(another.stderr()), another.stderr);
-  t.match(another.stderr(), /m2 is alive: server 2 at http:\S+, connected for \d+ s\. Give this manager another --name/);
+  t.match(another.stderr(), /m2 is alive: server 2 at https:\S+, connected for \d+ s\. Give this manager another --name/);
   another.process.kill('SIGTERM');
   t.equal((await another.done).code, 0, 'it can be stopped while it waits');
 
@@ -126,7 +140,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.equal(out, OUT, 'a code that systemd does not restart');
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
   t.match(await operator.start('m1').done, { code: OUT, stderr: /managerOut.*server 1 has no place in the cluster any more: it was removed/ });
-  const second = (addresses[1] as string).replace('http://', '');
+  const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), { code: 2, stderr: /join ADDRESS --again/ });
   t.match(await operator.run('join', second, '--data', operator.dataOf('m1'), '--again'), { code: 0, stdout: /retired\.1\)/ });
   operator.start('m1');

@@ -40,7 +40,7 @@ for (let round = 0; round < ROUNDS; round += 1) {
     const worker = local.workers.get('w1') as Child;
     worker.signal('SIGSTOP');
     const old = others.map((id) => local.startManager(id));
-    const unaware = new QuorateClient({ managers: others.map((id) => local.addressOf(id)), timeoutMs: 60_000 });
+    const unaware = new QuorateClient({ managers: others.map((id) => local.addressOf(id)), ...local.credentials, timeoutMs: 60_000 });
     t.teardown(() => unaware.close());
     await unaware.submit(digest('old'));
     worker.signal('SIGCONT');

@@ -46,7 +46,7 @@ t.test('every block is in a language that a test checks, or is plain text', asyn
 });
 
 t.test('the fragments run against a cluster, and the JSON examples have the fields of real responses', async (t) => {
-  const cluster = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
+  const cluster = await TestCluster.start(t, { plainText: 'the fragments are written for quorate dev', managers: 1, workers: ['w1'] });
   const [address] = cluster.local.addresses;
   await cluster.cli('run', '--id', 'example', '--', 'echo', 'output');
   const terminal = new Terminal(t);

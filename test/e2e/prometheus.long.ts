@@ -16,7 +16,10 @@ t.test(
   'an alert fires when the leader is killed, and clears when it is back',
   { skip: installed ? false : "NOT CHECKED: Debian's package prometheus is not installed" },
   async (t) => {
-    const cluster = await TestCluster.start(t, { workerArgs: ['--listen-metrics', '127.0.0.1:0'] });
+    const cluster = await TestCluster.start(t, {
+      plainText: 'page-commands.test.ts covers monitoring with TLS',
+      workerArgs: ['--listen-metrics', '127.0.0.1:0'],
+    });
     const folder = temporary(t);
     // The same rules, with shorter delays.
     writeFileSync(join(folder, 'rules.yml'), readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'));

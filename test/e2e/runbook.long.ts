@@ -12,7 +12,7 @@ const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
 /** A wall clock that is eight days ahead, for a whole process. */
 const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${8 * 86_400_000};`;
 
-/** The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are dropped, because these clusters have no tokens. */
+/** The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are dropped, because the token comes from the environment. */
 function commandsOf(section: string, names: Readonly<Record<string, string>>): string[][] {
   const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
   const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) => (block as string).trim().split('\n'));
@@ -37,7 +37,7 @@ async function type(t: Test, cluster: TestCluster, place: ManagerPlace, commands
   const said: CliResult[] = [];
   for (const words of commands) {
     if (words[0] === 'manager') {
-      const manager = startCli(t, [...words, '--listen-peer', `127.0.0.1:${place.peerPort}`, '--reserve-bytes-max', '0']);
+      const manager = startCli(t, [...words, '--listen-peer', `127.0.0.1:${place.peerPort}`, '--reserve-bytes-max', '0', '--tls']);
       byHand.set(place.name, manager);
       await waitFor(
         'the manager to serve',
@@ -52,7 +52,7 @@ async function type(t: Test, cluster: TestCluster, place: ManagerPlace, commands
 const namesOf = (place: ManagerPlace, other: ManagerPlace): Record<string, string> => ({
   DIRECTORY: place.directory,
   NAME: place.name,
-  'HOST:PORT': other.address.replace('http://', ''),
+  'HOST:PORT': other.address.replace('https://', ''),
 });
 
 t.test('a machine is gone; then two are gone', async (t) => {
@@ -70,7 +70,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: ManagerPlace, by: ManagerPlace): Promise<void> => {
     const [join, manager] = commandsOf('QuorateManagerDown', namesOf(place, by)) as [string[], string[]];
-    const own = manager.map((word, at) => (manager[at - 1] === '--listen' ? place.address.replace('http://', '') : word));
+    const own = manager.map((word, at) => (manager[at - 1] === '--listen' ? place.address.replace('https://', '') : word));
     const [joined] = await type(t, cluster, place, [join, own]);
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
@@ -100,8 +100,8 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   const { local, client } = cluster;
   const place = local.places.find(({ serverId }) => serverId === 3) as ManagerPlace;
   await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
-  const expect = local.places.map(({ name, address }) => `${name}=${address.replace('http://', '')}`).join(',');
-  startCli(t, ['manager', '--name', place.name, '--data', place.directory, '--expect', expect, '--listen-peer', `127.0.0.1:${place.peerPort}`], {
+  const expect = local.places.map(({ name, address }) => `${name}=${address.replace('https://', '')}`).join(',');
+  startCli(t, ['manager', '--name', place.name, '--data', place.directory, '--tls', '--expect', expect, '--listen-peer', `127.0.0.1:${place.peerPort}`], {
     env: { NODE_OPTIONS: `--import ${encodeURI(AHEAD)}` },
   });
   const seen = await waitFor('status to name the clock', async () => {

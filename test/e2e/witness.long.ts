@@ -28,7 +28,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   const cluster = await TestCluster.start(t, { witnesses: [WITNESS], managerArgs: ['--log-bytes-kept', String(1 << 20)] });
   const { local } = cluster;
   const witness = local.addressOf(WITNESS);
-  const throughWitness = new QuorateClient({ managers: [witness], timeoutMs: 90_000 });
+  const throughWitness = new QuorateClient({ managers: [witness], ...local.credentials, timeoutMs: 90_000 });
   t.teardown(() => throughWitness.close());
   const directoryOf = (serverId: number): string => local.places.find((place) => place.serverId === serverId)?.directory as string;
   const child = (serverId: number) => {
@@ -37,7 +37,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
     return found;
   };
   const metric = async (serverId: number, name: string): Promise<number> => {
-    const text = await (await fetch(`${local.addressOf(serverId)}/metrics`)).text();
+    const text = await (await cluster.fetch(`${local.addressOf(serverId)}/metrics`)).text();
     const value = text.match(new RegExp(`^quorate_${name} (\\d+)$`, 'm'));
     if (value === null) throw new Error(`manager ${serverId} has no metric ${name}`);
     return Number(value[1]);
@@ -78,15 +78,15 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
     t.ok(found.length > 0 && found.every((id) => known.includes(id)), `${consistency}: a list`);
   }
   const cli = await cluster.cli('status');
-  t.match(cli.stdout, new RegExp(`${WITNESS} +http://127[.0-9:]+ +witness`), 'status names it');
+  t.match(cli.stdout, new RegExp(`${WITNESS} +https://127[.0-9:]+ +witness`), 'status names it');
   let named: unknown = null;
   const agreed = async (): Promise<boolean> => {
-    named = ((await (await fetch(`${witness}/v1/leader`)).json()) as { leader: { serverId: number } | null }).leader?.serverId;
+    named = ((await (await cluster.fetch(`${witness}/v1/leader`)).json()) as { leader: { serverId: number } | null }).leader?.serverId;
     return named === (await local.leader());
   };
   await waitFor('it to name the leader', agreed, () => `it named ${named}`);
-  await waitFor('it to be ready', async () => (await fetch(`${witness}/readyz`)).status === 200);
-  const metrics = await (await fetch(`${witness}/metrics`)).text();
+  await waitFor('it to be ready', async () => (await cluster.fetch(`${witness}/readyz`)).status === 200);
+  const metrics = await (await cluster.fetch(`${witness}/metrics`)).text();
   t.match(metrics, /^quorate_raft_is_witness 1$/m);
   t.notMatch(metrics, /^quorate_tasks\{/m, 'it reports no task count, not even zero');
 
@@ -121,7 +121,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   // This may happen more than once if the leader changes meanwhile.
   let told = '';
   const installed = async (): Promise<boolean> => {
-    const text = await (await fetch(`${witness}/metrics`)).text();
+    const text = await (await cluster.fetch(`${witness}/metrics`)).text();
     told = (text.match(/^quorate_(snapshots_total|raft_(first|last|commit|applied)\w*)\b.*$/gm) ?? []).join('; ');
     return /^quorate_snapshots_total\{outcome="received"\} [1-9]/m.test(text);
   };

@@ -9,7 +9,7 @@ import { packageRoot } from '../../package.js';
 
 /** Runs managers and workers as child processes, for `quorate dev`, the demo and the end-to-end tests. */
 
-const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
+export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const LINES_KEPT = 40;
 
 export interface Exit {

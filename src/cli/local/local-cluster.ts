@@ -1,14 +1,20 @@
+import { execFile } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { QuorateClient } from '../../client/index.js';
 import { sleep, systemClock } from '../../clock.js';
 import type { ClusterView } from '../../protocol/schemas.js';
-import { asChild, Child, type Exit, exitText, type ManagerPlace, managerArgs, placeManagers } from './children.js';
+import { asChild, Child, type Exit, exitText, MAIN, type ManagerPlace, managerArgs, placeManagers } from './children.js';
 
 export interface LocalClusterOptions {
   readonly managers: number;
   /** The node ids of the workers. */
   readonly workers: readonly string[];
-  /** An existing directory. It is empty, or has the data of an earlier cluster of this size. */
+  /** An existing directory without the data of a cluster. */
   readonly directory: string;
+  /** The reason why this cluster has no TLS and no tokens. By default it has both, as a cluster in production does. */
+  readonly plainText?: string;
   /** The server ids of the witnesses. */
   readonly witnesses?: readonly number[];
   /** More flags for each manager. */
@@ -31,6 +37,8 @@ export class LocalCluster {
   readonly places: readonly ManagerPlace[];
   readonly managers = new Map<number, Child>();
   readonly workers = new Map<string, Child>();
+  /** The first admin token, as options for a client. Empty without TLS. */
+  readonly credentials: { readonly token?: string };
   readonly #options: LocalClusterOptions;
   readonly #portOf: ((from: number, to: number) => number) | null;
   /** For reading the state of the cluster. Clients with work should use their own. */
@@ -46,15 +54,23 @@ export class LocalCluster {
     this.#options = options;
     this.#portOf = portOf;
     this.places = places;
-    this.client = new QuorateClient({ managers: this.addresses });
+    this.credentials = options.plainText === undefined ? { token: readFileSync(this.tokenFile('admin'), 'utf8').trim() } : {};
+    this.client = new QuorateClient({ managers: this.addresses, ...this.credentials });
   }
 
   static async start(options: LocalClusterOptions): Promise<LocalCluster> {
-    const places = await placeManagers(options.managers, options.directory, null);
+    const { directory, mainOf } = options;
+    const tls = options.plainText === undefined;
+    let places = await placeManagers(options.managers, directory, null);
+    if (tls) {
+      places = places.map((place) => ({ ...place, address: place.address.replace('http:', 'https:') }));
+      const files = ['--out', join(directory, 'admin-token'), '--recovery-key-file', join(directory, 'recovery-key')];
+      await promisify(execFile)(process.execPath, [mainOf?.('manager 1') ?? MAIN, 'init', '--data', (places[0] as ManagerPlace).directory, ...files]);
+    }
     const cluster = new LocalCluster(options, places, (await options.wire?.(places)) ?? null);
     try {
-      for (const place of cluster.places) cluster.startManager(place.serverId);
-      await Promise.all([...cluster.managers.values()].map((child) => child.ready));
+      if (tls) await cluster.#bootstrapWithTls();
+      else await Promise.all(places.map(({ serverId }) => cluster.startManager(serverId).ready));
       await cluster.#opened();
       for (const node of options.workers) cluster.startWorker(node);
       await Promise.all([...cluster.workers.values()].map((child) => child.ready));
@@ -63,6 +79,33 @@ export class LocalCluster {
       await cluster.close();
       throw error;
     }
+  }
+
+  async #bootstrapWithTls(): Promise<void> {
+    await this.startManager(1).ready;
+    await this.leader();
+    for (const role of ['manager', 'worker'] as const) {
+      const { token } = await this.client.makeToken({ name: `${role}s`, role });
+      writeFileSync(this.tokenFile(role), token, { mode: 0o600 });
+    }
+    // One at a time, because server ids are assigned in the order of joining.
+    for (const { serverId } of this.places.slice(1)) await this.startManager(serverId).ready;
+  }
+
+  /** The path of the file with the token of this role. It exists only with TLS. */
+  tokenFile(role: 'admin' | 'manager' | 'worker'): string {
+    return join(this.#options.directory, `${role}-token`);
+  }
+
+  /** The path of the file with the recovery key. It exists only with TLS. */
+  get recoveryKeyFile(): string {
+    return join(this.#options.directory, 'recovery-key');
+  }
+
+  /** The flags that a manager or worker needs for this cluster's TLS. */
+  tlsArgs(role: 'manager' | 'worker'): string[] {
+    if (this.#options.plainText !== undefined) return [];
+    return [...(role === 'manager' ? ['--tls'] : []), '--token-file', this.tokenFile(role)];
   }
 
   get addresses(): string[] {
@@ -80,7 +123,7 @@ export class LocalCluster {
     const { witnesses = [], managerArgs: more = [] } = this.#options;
     const portOf = this.#portOf;
     const portTo = portOf === null ? undefined : (to: number): number => portOf(serverId, to);
-    const args = [...managerArgs(this.places, serverId, portTo), ...(witnesses.includes(serverId) ? ['--witness'] : []), ...more];
+    const args = [...managerArgs(this.places, serverId, portTo), ...(witnesses.includes(serverId) ? ['--witness'] : []), ...this.tlsArgs('manager'), ...more];
     const child = this.#start(`manager ${serverId}`, args, main);
     this.managers.set(serverId, child);
     return child;
@@ -95,6 +138,7 @@ export class LocalCluster {
       this.addresses.join(','),
       '--state',
       this.#options.directory,
+      ...this.tlsArgs('worker'),
       ...(this.#options.workerArgs ?? []),
       ...args,
     ]);
@@ -158,13 +202,13 @@ export class LocalCluster {
     }
   }
 
-  /** Resolves when the cluster is founded and accepts tasks. */
+  /** Resolves when the cluster accepts tasks, and all managers vote. */
   async #opened(): Promise<void> {
     const untilMs = systemClock.nowMs() + READY_MS;
     for (;;) {
       await this.leader();
       const { open, managers } = await this.client.listManagers();
-      if (open) return;
+      if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role))) return;
       this.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
         throw new Error(

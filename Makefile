@@ -4,7 +4,8 @@ SHELL := /bin/bash
 NODE_MODULES := node_modules/.package-lock.json
 DIST := dist/.built
 DASHBOARD := dist/src/dashboard/index.html
-SOURCES := $(shell find raft storage src test bench examples -name '*.ts' -not -path 'bench/peers/*' -not -path 'src/dashboard/*' 2>/dev/null) tsconfig.json package.json
+PERL_SOURCES := $(shell find src -name '*.pl')
+SOURCES := $(PERL_SOURCES) $(shell find raft storage src test bench examples -name '*.ts' -not -path 'bench/peers/*' -not -path 'src/dashboard/*' 2>/dev/null) tsconfig.json package.json
 DASHBOARD_SOURCES := $(shell find src/dashboard -type f 2>/dev/null) src/protocol/http.ts src/protocol/ndjson.ts src/protocol/routes.ts package.json
 
 SEEDS ?= 1..300
@@ -68,12 +69,16 @@ test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raf
 campaign: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/campaign/main.js $(ONLY)
 
+test-systemd: build ## follow docs/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
+	GUEST_TREE=$(GUEST_TREE) node dist/test/deploy/systemd-guest.js
+
 test-node: build ## run the quick tests on another Node.js release, fetched from npm (NODE=26)
 	@node dist/test/install/fetch-node.js $(NODE) >/dev/null
 	PATH="$$(node dist/test/install/fetch-node.js $(NODE)):$$PATH" $(MAKE) --no-print-directory test
 
 verify: build ## compile, lint, and check imports, cycles, pure folders and links; changes no source
 	npx --no-install biome ci --error-on-warnings
+	for file in $(PERL_SOURCES); do perl -c $$file || exit; done
 	$(RUN_TESTS) dist/test/structure.test.js dist/test/links.test.js
 
 fix: $(NODE_MODULES) ## format the code and apply the linter's fixes
@@ -162,7 +167,7 @@ bench-programs: build ## program starts per second on a worker, against BASE=rev
 	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-programs BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
-	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npx --no-install tsc
+	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npm run --silent build
 	node dist/bench/programs.js --base .out/base
 	rm -rf .out/base
 

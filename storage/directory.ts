@@ -143,7 +143,8 @@ export async function createDirectory(path: string): Promise<void> {
   const missing: string[] = [];
   for (let level = path; !(await isThere(level)); level = dirname(level)) missing.push(level);
   for (const level of missing.reverse()) {
-    await fsp.mkdir(level).catch((error: NodeJS.ErrnoException) => {
+    // Programs on this machine must not read the data, which includes the variables of other tasks.
+    await fsp.mkdir(level, level === path ? 0o700 : 0o777).catch((error: NodeJS.ErrnoException) => {
       // Another process created it meanwhile.
       if (error.code !== 'EEXIST') throw error;
     });

@@ -6,8 +6,10 @@ FROM ${BASE}
 RUN apt-get update && apt-get install --yes --no-install-recommends tini && rm -rf /var/lib/apt/lists/*
 COPY quorate-*.tgz /tmp/
 RUN npm install --global --ignore-scripts --no-audit --no-fund /tmp/quorate-*.tgz && rm -r /tmp/quorate-*.tgz /root/.npm
+# A worker that is started as root runs programs as this user, who cannot enter the directories below.
+RUN useradd --uid 7101 --user-group --home-dir /nonexistent --shell /usr/sbin/nologin quorate-task
 # A new volume inherits the owner of its mount point.
-RUN install --directory --owner=node --mode=700 /data
+RUN install --directory --owner=node --mode=700 /data /run/secrets
 VOLUME /data
 # Use subdirectories, created on demand, because a volume may hold other files such as lost+found.
 ENV QUORATE_DATA=/data/manager QUORATE_STATE=/data/worker QUORATE_LISTEN=0.0.0.0:7101

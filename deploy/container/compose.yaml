@@ -24,7 +24,18 @@ services:
     volumes: ['m3:/data']
   worker:
     image: quorate
-    command: worker --insecure --allow exec
+    command: worker --insecure --allow exec --exec-user quorate-task
+    # Root, with only the capabilities to run programs as another user and to clean up after them.
+    user: root
+    cap_drop: [ALL]
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER, KILL, SETGID, SETUID]
+    security_opt: ['no-new-privileges:true']
+    # For a worker and all its programs. Keep the sum over all workers below the machine's memory.
+    mem_limit: 1g
+    memswap_limit: 1g
+    # nproc does not apply to root, so programs cannot use up the worker's own processes.
+    pids_limit: 4096
+    ulimits: { nproc: 2048 }
     environment:
       QUORATE_MANAGERS: http://m1:7101,http://m2:7101,http://m3:7101
     restart: unless-stopped

@@ -6,6 +6,7 @@ import { Command, Option } from 'commander';
 import { nodeId } from '../cluster/words/ids.js';
 import { isLoopback } from '../client/loopback.js';
 import type { ContainerRules } from '../worker/containers/rules.js';
+import { chooseExecUser, warnIfReadable } from '../worker/executors/exec-user.js';
 import { type Containment, CONTAINMENTS } from '../worker/executors/host.js';
 import { collect, managersOption } from './command.js';
 import { configurable } from './config/configuration.js';
@@ -33,6 +34,8 @@ interface Flags {
   allowMount?: string[];
   allowUser?: string[];
   allowNetwork?: string[];
+  execUser?: string;
+  maxProcesses?: string;
   engine?: string;
   contain?: Containment;
   insecure?: boolean;
@@ -60,7 +63,9 @@ const worker = (): Command =>
     .addOption(new Option('--node <id>', 'the node it serves (default: the host name)'))
     .option('--label <name=value>', 'a label of the node, for constraints; may be repeated', collect)
     .option('--cpu <amount>', 'how many cores it offers: 4, 0.5 or 500m (default: all)')
-    .option('--memory <amount>', 'how much memory it offers: 8192MiB, 8GiB (default: all)')
+    .option('--memory <amount>', 'how much memory it offers, and its programs may use together: 8192MiB, 8GiB (default: all but a reserve)')
+    .option('--max-processes <n>', 'the most processes and threads of one task (default: 4096)')
+    .option('--exec-user <user>', 'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/worker.md)')
     .addOption(new Option('--state <directory>', 'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)'))
     .option(
       '--log-space <size>',
@@ -107,6 +112,15 @@ function readable(directory: string, flag: string): string {
   }
 }
 
+function checkExecUser(user: string): string {
+  try {
+    chooseExecUser(user, false);
+    return user;
+  } catch (error) {
+    throw new UsageError(`--exec-user ${user}: ${(error as Error).message}`, 'invalidConfig');
+  }
+}
+
 /** Checks the flags without starting anything. Throws UsageError. */
 function settingsFrom(flags: Flags) {
   const node = id(flags.node ?? hostname(), '--node');
@@ -141,6 +155,8 @@ function settingsFrom(flags: Flags) {
       ...(flags.secrets === undefined ? {} : { secrets: readable(flags.secrets, '--secrets') }),
       ...(threads === null ? {} : { threads }),
       ...allowedHere(flags, beyond === undefined),
+      ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
+      ...(flags.maxProcesses === undefined ? {} : { maxProcesses: integer(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
       ...(flags.engine === undefined ? {} : { engine: flags.engine }),
       maxBlockMs: durationMs(flags.maxBlock, '--max-block'),
       ...pass,
@@ -204,7 +220,9 @@ async function serve(flags: Flags): Promise<void> {
   };
   const handlers = file === null || flags.threads !== undefined ? file : await loadHandlers(file).catch(notHandlers);
   const { stderrLogger } = await import('../logger.js');
-  const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger: stderrLogger(flags.logLevel, { node }) });
+  const logger = stderrLogger(flags.logLevel, { node });
+  const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger });
+  if (worker.execUser !== null && flags.tokenFile !== undefined) warnIfReadable(worker.execUser, flags.tokenFile, logger);
   const containment = await worker.containment.catch(async (error: Error) => {
     await worker.stop();
     throw new UsageError(`--contain ${flags.contain ?? ''}: ${error.message}`, 'invalidConfig');

@@ -4,7 +4,7 @@ import { dirname, join, relative } from 'node:path';
 
 /** Finds the control groups of this process on Linux (cgroups(7), versions 1 and 2) and their limits. */
 
-export type Controller = 'memory' | 'cpu';
+export type Controller = 'memory' | 'cpu' | 'pids';
 
 /** The group of this process under one controller. */
 export interface Place {
@@ -43,17 +43,19 @@ export function ownPlace(controller: Controller): Place | null {
   return groups === null || mounts === null ? null : placeOf(controller, groups, mounts);
 }
 
-/** The smallest limit of a group and its ancestors, in bytes or millicores. Infinity if there is none. */
+/** The smallest limit of a group and its ancestors, in bytes, millicores or processes. Infinity if there is none. */
 export function limitAt(controller: Controller, { version, mount, directory }: Place): number {
   let least = Number.POSITIVE_INFINITY;
   for (let group = directory; group.startsWith(mount); group = dirname(group)) least = Math.min(least, limitOf(controller, version, group));
   return least;
 }
 
-function limitOf(controller: Controller, version: 1 | 2, group: string): number {
+/** The limit of one group, without its ancestors. */
+export function limitOf(controller: Controller, version: 1 | 2, group: string): number {
   const words = (name: string): string[] => (textOf(join(group, name)) ?? '').trim().split(' ');
   const amount = (text: string | undefined): number => (text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY);
   if (controller === 'memory') return amount(words(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
+  if (controller === 'pids') return amount(words('pids.max')[0]);
   const [quota, period] = version === 1 ? [words('cpu.cfs_quota_us')[0], words('cpu.cfs_period_us')[0]] : words('cpu.max');
   return (1000 * amount(quota)) / Number(period || Number.NaN) || Number.POSITIVE_INFINITY;
 }
@@ -70,7 +72,30 @@ export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: n
   };
 }
 
-function textOf(path: string): string | null {
+/** The default limit on the processes and threads of one attempt. */
+export const DEFAULT_MAX_PROCESSES = 4096;
+
+/** How much of `totalMiB` tasks may use together. The rest is reserved for the kernel, the worker and a manager beside it. */
+export const allocatableMiB = (totalMiB: number): number => Math.floor(Math.max(totalMiB / 2, totalMiB * 0.95 - 384));
+
+/** The memory that tasks may use here. A configured capacity can only lower it. */
+export const maxTaskMemoryMiB = (capacityMiB = 0): number => Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
+
+/**
+ * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers tasks without a request, then other tasks, then the worker.
+ * Kubernetes gives the worker a high score already, so only the maximum is above it.
+ */
+export function oomScoreAdjFor(memoryMiB: number): number {
+  return memoryMiB === 0 || Number(textOf('/proc/self/oom_score_adj')) > 0 ? 1000 : 500;
+}
+
+/** How many processes of a group the kernel has killed for lack of memory. */
+export function countOomKills(version: 1 | 2, group: string): number {
+  return Number(/^oom_kill (\d+)/m.exec(textOf(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '')?.[1] ?? 0);
+}
+
+/** Returns null if the file cannot be read. */
+export function textOf(path: string): string | null {
   try {
     return readFileSync(path, 'utf8');
   } catch {

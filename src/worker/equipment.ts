@@ -6,12 +6,15 @@ import type { Executors } from './attempts.js';
 import { engineSocket } from './containers/engine.js';
 import { ContainerExecutor, type ContainerOptions } from './containers/executor.js';
 import { ANYTHING } from './containers/rules.js';
+import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from './control-groups.js';
 import type { Devices } from './devices.js';
 import { createExecExecutor } from './executors/exec.js';
+import { chooseExecUser, type ExecUser, warnIfReadable } from './executors/exec-user.js';
 import type { Executor } from './executors/executor.js';
 import { createHandlerExecutor } from './executors/handler.js';
 import type { Containment } from './executors/host.js';
 import { openLimits } from './executors/limits.js';
+import { SharedMemoryLimit } from './executors/shared-memory-limit.js';
 import { createHandlerThreads } from './executors/threads.js';
 import type { WorkerOptions } from './options.js';
 
@@ -23,6 +26,9 @@ export interface Equipment {
   readonly containment: Promise<Containment | null>;
   /** Programs are held to the memory and processor time that they asked for. */
   readonly limits: boolean;
+  /** The memory limit of all programs together, or null if there is none. */
+  readonly maxMemoryMiB: number | null;
+  readonly execUser: ExecUser | null;
   readonly handlers: Promise<readonly string[]>;
   readonly close: () => void;
 }
@@ -31,12 +37,17 @@ export interface Equipment {
 const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean => handlers === undefined && managers.every(isLoopback);
 
 export function executorsOf(options: WorkerOptions, devices: Devices, nodeId: () => string, clock: Clock, logger: Logger): Equipment {
+  const { maxProcesses } = options;
+  if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
+    throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
+  const runsPrograms = options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
+  const execUser = runsPrograms ? execUserOf(options, logger) : null;
   const { handler, handlers, close } = handlersOf(options, clock, logger);
-  const noPrograms = { containment: Promise.resolve(null), limits: false, handlers, close };
+  const noPrograms = { containment: Promise.resolve(null), limits: false, maxMemoryMiB: null, execUser, handlers, close };
   if (options.executors !== undefined) return { executors: options.executors, ...noPrograms };
-  if (!(options.exec ?? runsProgramsByDefault(options))) return { executors: { handler }, ...noPrograms };
+  if (!runsPrograms) return { executors: { handler }, ...noPrograms };
   // Before the executor starts processes: they inherit the control group that this may change.
-  const limits = openLimits(clock, logger);
+  const limits = openLimits(clock, logger, { maxMemoryMiB: options.capacity?.memoryMiB, maxProcesses });
   const exec = createExecExecutor({
     get nodeId() {
       return nodeId();
@@ -44,14 +55,40 @@ export function executorsOf(options: WorkerOptions, devices: Devices, nodeId: ()
     clock,
     logger,
     containment: options.containment ?? null,
-    limits,
+    limits: limits ?? SharedMemoryLimit.open(),
+    user: execUser,
     hasGpus: () => devices.has('gpu'),
   });
   const closeBoth = (): void => {
     exec.close();
+    limits?.close();
     close();
   };
-  return { executors: { exec, handler }, limits: limits !== null, containment: exec.containment, handlers, close: closeBoth };
+  return {
+    executors: { exec, handler },
+    limits: limits !== null,
+    maxMemoryMiB: limits?.maxMemoryMiB ?? null,
+    execUser,
+    containment: exec.containment,
+    handlers,
+    close: closeBoth,
+  };
+}
+
+function execUserOf({ execUser, token, managers, secrets }: WorkerOptions, logger: Logger): ExecUser | null {
+  const development = token === undefined && managers.every(isLoopback);
+  const user = chooseExecUser(execUser, development);
+  if (user !== null) {
+    logger.log('info', `programs run as the user ${user.name}`);
+    if (secrets !== undefined) warnIfReadable(user, secrets, logger);
+  } else if (!development || secrets !== undefined) {
+    logger.log(
+      // An operator who names the worker's own user has accepted this.
+      execUser === undefined ? 'warn' : 'info',
+      "programs run as the worker's own user, so they can read its key, its token and its secrets: to prevent that, start the worker as root with --exec-user USER",
+    );
+  }
+  return user;
 }
 
 function handlersOf(options: WorkerOptions, clock: Clock, logger: Logger): { readonly handler: Executor } & Pick<Equipment, 'handlers' | 'close'> {
@@ -73,9 +110,10 @@ export function threadsOf({ threads = availableParallelism() }: WorkerOptions): 
 }
 
 /** Returns null if tasks may not run containers here. */
-export function containersOf(options: WorkerOptions, rest: Omit<ContainerOptions, 'socket' | 'rules'>): ContainerExecutor | null {
+export function containersOf(options: WorkerOptions, rest: Omit<ContainerOptions, 'socket' | 'rules' | 'limits'>): ContainerExecutor | null {
   const { containers = options.exec !== false && runsProgramsByDefault(options), executors } = options;
   const socket = options.engine ?? engineSocket();
   if (containers === false || executors !== undefined || socket === null) return null;
-  return new ContainerExecutor({ ...rest, socket, rules: containers === true ? ANYTHING : containers });
+  const limits = { maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB), maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES };
+  return new ContainerExecutor({ ...rest, socket, limits, rules: containers === true ? ANYTHING : containers });
 }

@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
+import { chmodSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { homedir } from 'node:os';
 import { join } from 'node:path';
 import { stringify } from 'uuid';
@@ -63,6 +63,8 @@ export async function openIdentity(folder: string, name: string, managers: reado
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
     const place = join(places, nodeId.replaceAll(':', '_'));
     mkdirSync(place, { recursive: true });
+    // Only this directory: its parents may also hold the data of a manager that runs as another user.
+    chmodSync(place, 0o700);
     const lock = await lockFolder(join(place, 'lock'));
     if (lock !== null) {
       if (copy > 1) logger.log('warn', `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`, { nodeId });

@@ -18,7 +18,7 @@ export interface WorkerOptions {
   /** The worker's token, if the managers require one: `quorate tokens make NAME --role worker`. */
   readonly token?: string | undefined;
   readonly labels?: { readonly [label: string]: string };
-  /** Default: the cores and memory of the machine, and 10 slots, or one slot for each of `threads`. */
+  /** Default: the cores and memory of the machine (less a reserve if it limits programs), and 10 slots, or one slot for each of `threads`. */
   readonly capacity?: Partial<Resources>;
   /**
    * The ids of the devices that the worker offers, by kind: `{ gpu: ['0', '1'] }`. Each serves one attempt at a time. Default: the GPUs that `nvidia-smi` lists.
@@ -38,6 +38,13 @@ export interface WorkerOptions {
   readonly maxBlockMs?: number;
   /** Whether tasks may run programs here. Default: only if no handlers are given and all managers are on this machine. */
   readonly exec?: boolean;
+  /**
+   * The name or id of the user that programs run as. The constructor throws an error with the code `invalidConfig` if the worker cannot switch to it.
+   * Default for root: `quorate-task` if it exists, else `nobody`, except in a local cluster without tokens. Otherwise the worker's own user.
+   */
+  readonly execUser?: string;
+  /** The most processes and threads of one program or container. Programs need control groups for this. Default: 4096. */
+  readonly maxProcesses?: number;
   /** Whether tasks may run containers here, and what the containers may use. Default: as for `exec`, with any mounts, users and networks. */
   readonly containers?: boolean | ContainerRules;
   /** The unix socket of the container engine. Default: the one in DOCKER_HOST, else that of Docker or Podman. */

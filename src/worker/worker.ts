@@ -7,6 +7,7 @@ import { QuorateError } from '../protocol/errors.js';
 import { type Random, systemRandom } from '../random.js';
 import { Attempts, type AttemptStats, type Executors } from './attempts.js';
 import type { ContainerExecutor } from './containers/executor.js';
+import type { ExecUser } from './executors/exec-user.js';
 import type { Containment } from './executors/host.js';
 import { describeThrown } from './executors/thrown.js';
 import type { CodeOwner } from './executors/responsible.js';
@@ -46,6 +47,8 @@ export class Worker {
   readonly failed: Promise<Error>;
   /** How the worker finds all processes of a program, or null if it runs no programs. Rejects if the requested way does not work here. */
   readonly containment: Promise<Containment | null>;
+  /** The user that programs run as, or null if that is the worker's own user or it runs no programs. */
+  readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
   private handlerNames: readonly string[] = [];
@@ -88,7 +91,15 @@ export class Worker {
     const worker = this;
     this.devices = new Devices(options.devices);
     this.claims = new Claims({ devices: this.devices, clock: this.clock, logger: this.logger, onOffer: () => this.session.registerAgain() });
-    const { executors: others, containment, limits, handlers, close } = executorsOf(options, this.devices, () => this.nodeId, this.clock, this.logger);
+    const {
+      executors: others,
+      containment,
+      limits,
+      maxMemoryMiB,
+      execUser,
+      handlers,
+      close,
+    } = executorsOf(options, this.devices, () => this.nodeId, this.clock, this.logger);
     this.containers = containersOf(options, {
       worker: {
         get key() {
@@ -110,6 +121,7 @@ export class Worker {
     });
     const executors: Executors = this.containers === null ? others : { ...others, container: this.containers };
     this.containment = containment;
+    this.execUser = execUser;
     this.handlers = handlers;
     this.closeExecutors = close;
     this.events = new Events(this.logger);
@@ -132,7 +144,10 @@ export class Worker {
     this.failed = new Promise((resolve) => {
       this.fail = resolve;
     });
-    const capacity = capacityOf(options.capacity, options.handlers instanceof URL ? threadsOf(options) : SLOTS);
+    const capacity = capacityOf(
+      { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
+      options.handlers instanceof URL ? threadsOf(options) : SLOTS,
+    );
     this.slots = capacity.slots;
     this.session = new Session({
       get nodeId() {

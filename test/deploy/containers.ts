@@ -6,6 +6,7 @@ import { CANNOT_RUN } from '../campaign/run.js';
 import { packageRoot } from '../package-root.js';
 import { Engine, must } from './engine.js';
 import { commandsUnder } from './page.js';
+import { allocate, forkUntilRejected } from './workloads.js';
 
 /**
  * Campaign parts that run the commands of docs/deploy.md for containers, or for Kubernetes (`containers.js kubernetes`), and then restart all managers.
@@ -86,10 +87,29 @@ esac`,
 const voters = (said: string): number => said.match(/"role":"(?:leader|voter)"/g)?.length ?? 0;
 const ready = (said: string): number => said.match(/"state":"ready"/g)?.length ?? 0;
 
+/** Programs are unprivileged, and cannot take their worker down. */
+function checkIsolation(terminal: Terminal): void {
+  const cases: readonly (readonly [flags: string, script: string, expected: RegExp])[] = [
+    ['', 'touch file && echo $(id -un) $HOME', /^quorate-task \/tmp\/quorate-/m],
+    ['', 'ls /data /run/secrets', /(Permission denied.*){2}/s],
+    ['', `${allocate(1500)} | cat`, /outOfMemory/],
+    ['', forkUntilRejected(2500), /^20[0-4]\d/m],
+    ['--timeout 5s', '(trap "sleep 1; echo saved; exit" TERM; sleep 500 & wait) | cat', /^saved$/m],
+    ['', 'echo others: $(ls -d /tmp/quorate-* | grep -vc $PWD)', /others: 0/],
+  ];
+  for (const [flags, script, expected] of cases) {
+    const output = terminal.type(`docker compose exec m1 quorate run --attempts 1 ${flags} -- sh -c '${script.replaceAll("'", "'\\''")}' 2>&1 || true`);
+    if (!expected.test(output)) throw new Error(`expected ${expected}, got: ${output}`);
+  }
+  const restarts = terminal.type("docker inspect --format '{{.RestartCount}}' $(docker compose ps --quiet worker)");
+  if (restarts !== '0\n0\n') throw new Error(`workers were restarted: ${restarts}`);
+}
+
 async function compose(terminal: Terminal): Promise<void> {
   const said = commandsUnder('Containers').map((line) => terminal.type(line));
   if (!said.at(-1)?.endsWith('hello\n')) throw new Error(`the last command of the page said ${said.at(-1)}`);
   await terminal.until('two workers', 'docker compose exec m2 quorate nodes --json', (said) => ready(said) === 2);
+  checkIsolation(terminal);
   for (const off of ['stop', 'kill']) {
     const before = terminal.type('docker compose exec m2 quorate tasks --json').trim();
     terminal.type(`docker compose ${off} m1 m2 m3`);

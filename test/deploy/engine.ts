@@ -65,18 +65,23 @@ export class Engine {
   }
 }
 
+/** Replaces `root` with a minimal Debian from this machine's mirror. `packages` are separated by commas. */
+export function debootstrap(root: string, packages: string): void {
+  rmSync(root, { recursive: true, force: true });
+  mkdirSync(root, { recursive: true });
+  const [mirror = ''] = must('apt-get', ['indextargets', '--format', '$(REPO_URI)', 'Origin: Debian', 'Codename: bookworm', 'Identifier: Packages']).split(
+    '\n',
+  );
+  must('debootstrap', ['--variant=minbase', `--include=${packages}`, 'bookworm', root, mirror]);
+}
+
 /**
  * Builds the Node.js image that the Dockerfile expects: Debian, node and npm under /usr/local, and the user `node`. Includes tini, which a container cannot
  * download here.
  */
 function makeBase(file: string): void {
   const root = `${file}.root`;
-  rmSync(root, { recursive: true, force: true });
-  mkdirSync(root, { recursive: true });
-  const [mirror = ''] = must('apt-get', ['indextargets', '--format', '$(REPO_URI)', 'Origin: Debian', 'Codename: bookworm', 'Identifier: Packages']).split(
-    '\n',
-  );
-  must('debootstrap', ['--variant=minbase', '--include=tini', 'bookworm', root, mirror]);
+  debootstrap(root, 'tini');
   const local = join(root, 'usr/local');
   cpSync(realpathSync(process.execPath), join(local, 'bin/node'));
   cpSync(join(must('npm', ['root', '--global']).trim(), 'npm'), join(local, 'lib/node_modules/npm'), { recursive: true });

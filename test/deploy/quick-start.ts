@@ -35,6 +35,8 @@ async function main(): Promise<void> {
     await until('three managers that vote', 'quorate managers --json', (said) => count(said, /"role":"(?:leader|voter)"/g) === 3);
     await until('a task that ran', 'quorate run --quiet -- echo hello', (said) => /(?:^|\n)hello\n/.test(`${said}\n`));
     await until('two workers', 'quorate nodes --json', (said) => count(said, /"state":"ready"/g) === 2);
+    const probe = `quorate run --quiet -- sh -c 'cd /var/lib/quorate && echo "$(id -un) reads $(find . -type f -readable 2>/dev/null | wc -l) files"'`;
+    await until('a program that can read no key and no data', probe, (said) => /(nobody|quorate-task) reads 0 files/.test(said));
     const query = `node -e "fetch('http://127.0.0.1:9090/api/v1/query?query=up').then((answer) => answer.text()).then(console.log, console.log)"`;
     await until(
       'five processes whose metrics Prometheus reads',

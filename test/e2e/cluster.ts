@@ -96,6 +96,8 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
       ...(options.managers === undefined ? {} : environmentFor(options.managers)),
       // Otherwise the worker would store its identity in the user's home directory.
       ...(args[0] === 'worker' ? { QUORATE_STATE: temporary(t) } : {}),
+      // Programs write to the test's private directories.
+      QUORATE_EXEC_USER: String(process.getuid?.()),
       ...options.env,
     },
   });

@@ -72,6 +72,12 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
         ({ state, result }) => [state, result?.thrown[0]?.code, /^outOfMemory: it took more than the 64 MiB/.test(result?.error ?? '')],
         ['failed', 'outOfMemory', true],
       ],
+      [sh('pipeline', 'tail /dev/zero | cat', { resources: { memoryMiB: 64 } }), ({ result }) => result?.thrown[0]?.code, 'outOfMemory'],
+      [
+        sh('unlimited', 'cd /sys/fs/cgroup; cat /proc/self/oom_score_adj pids.max pids/pids.max memory.max memory/memory.limit_in_bytes 2>/dev/null'),
+        ({ result }) => /^1000\n4096\n\d{9,14}\n$/.test(result?.output ?? ''),
+        true,
+      ],
       [
         sh('given', 'echo $QUORATE_DEVICE_FPGA; [ "$TOKEN" = a-value ] && echo knows it', { devices: { fpga: 1 }, secrets: ['TOKEN'] }),
         ({ result }) => result?.output,

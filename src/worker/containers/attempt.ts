@@ -4,6 +4,7 @@ import type { Clock, Timer } from '../../clock.js';
 import type { ContainerRun } from '../../cluster/words/model.js';
 import type { Logger } from '../../logger.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
+import { oomScoreAdjFor } from '../control-groups.js';
 import {
   type AttemptEnding,
   ending,
@@ -33,6 +34,8 @@ export interface AttemptContext {
   nodeId(): string;
   /** Environment variables that the task can override. */
   readonly defaults: { readonly [name: string]: string };
+  /** The limits of each container. `maxMemoryMiB` applies if its task requests no memory. */
+  readonly limits: { readonly maxMemoryMiB: number; readonly maxProcesses: number };
   /** Environment variables for its devices and secrets. */
   readonly variables: { readonly [name: string]: string };
   /** Resolves when the engine answers again. */
@@ -211,7 +214,7 @@ export class ContainerAttempt implements RunningAttempt {
     const { taskId, epoch, attempt, resources } = this.assignment;
     const own = { ...this.context.variables, QUORATE_TASK_ID: taskId, QUORATE_EPOCH: epoch, QUORATE_ATTEMPT: attempt, QUORATE_NODE_ID: this.context.nodeId() };
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
-    const memory = memoryMiB === 0 ? 0 : Math.max(memoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
+    const memory = Math.max(memoryMiB || this.context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
     return {
       Image: run.image,
       ...(run.command === undefined ? {} : { Cmd: run.command }),
@@ -226,6 +229,8 @@ export class ContainerAttempt implements RunningAttempt {
         // The limit for memory and swap together. By default the container could use the same amount of swap in addition.
         Memory: memory,
         MemorySwap: memory,
+        OomScoreAdj: oomScoreAdjFor(memoryMiB),
+        PidsLimit: this.context.limits.maxProcesses,
         // Docker refuses more processors than the machine has.
         NanoCpus: cpuMillis === 0 ? 0 : Math.min(Math.max(cpuMillis, CPU_MILLIS_MIN), cpus().length * 1000) * 1_000_000,
         Mounts: (run.mounts ?? []).map(({ source, target, readOnly }) => ({ Type: 'bind', Source: source, Target: target, ReadOnly: readOnly })),
@@ -257,13 +262,12 @@ export class ContainerAttempt implements RunningAttempt {
     if (this.stopped !== null) return ending(stoppedState(this.stopped), { ...what, error: stoppedText(this.stopped, this.assignment.timeoutMs) });
     const { memoryMiB = 0 } = this.assignment.resources ?? {};
     const events =
-      this.endedUnseen || (exitCode === KILLED && memoryMiB > 0 && !OOMKilled)
-        ? await this.context.engine.events(this.id as string, this.context.clock.wallMs())
-        : [];
+      this.endedUnseen || (exitCode === KILLED && !OOMKilled) ? await this.context.engine.events(this.id as string, this.context.clock.wallMs()) : [];
     // An engine that restarts stops its containers, and many programs then exit with 0. If the engine has events from the start on and no kill, the program ended by itself.
     if (this.endedUnseen && (!events.includes('start') || events.includes('kill')))
       return ending('returned', { ...what, error: 'the container was stopped from outside: its engine was stopped or restarted' });
-    if (exitCode === 0) return ending('succeeded', what);
+    // A pipeline exits with 0 if only its first part was killed.
+    if (exitCode === 0 && !OOMKilled) return ending('succeeded', what);
     if (!OOMKilled && !events.includes('oom')) return ending('failed', { ...what, error: `exited with code ${exitCode}` });
     const why = memoryMiB > 0 ? `it took more than the ${memoryMiB} MiB of memory that it asked for` : 'the machine had no memory left for it';
     return refusal('outOfMemory', `${why} (exited with code ${exitCode})`, what);

@@ -14,6 +14,7 @@ export interface ContainerOptions {
   /** The engine's unix socket. */
   readonly socket: string;
   readonly rules: ContainerRules;
+  readonly limits: AttemptContext['limits'];
   /** Whether this node offers GPUs. If it does, a container sees only the GPUs that its task has. */
   readonly hasGpus: () => boolean;
   /** `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal). `cluster` is null before the first registration. */
@@ -71,6 +72,7 @@ export class ContainerExecutor implements Executor {
     this.context = {
       engine: this.engine,
       rules,
+      limits: options.limits,
       clock,
       logger,
       nodeId: () => worker.nodeId,

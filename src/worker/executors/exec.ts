@@ -1,3 +1,4 @@
+import { userInfo } from 'node:os';
 import type { Clock, Timer } from '../../clock.js';
 import { PROGRAM_OPTIONS, type ProgramOptions } from '../../cluster/words/model.js';
 import type { Logger } from '../../logger.js';
@@ -16,15 +17,18 @@ import {
 } from './executor.js';
 import { type Given, NOTHING_GIVEN, variablesOf } from '../given.js';
 import type { Containment, Program, ProgramEvents, ProgramExit, ProgramHost, StartStep } from './host.js';
+import { oomScoreAdjFor } from '../control-groups.js';
+import type { ExecUser } from './exec-user.js';
 import { startingFilesMax } from './files-max.js';
 import { Hosts } from './hosts.js';
 import type { Group, Limits } from './limits.js';
 import { notStarted } from './not-started.js';
 import type { AttemptOutput } from './output.js';
+import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from './signals.js';
 
 /** The only variables that a program inherits from the worker. Secrets in the worker's environment stay there. */
-export const INHERITED = ['PATH', 'HOME', 'USER', 'LOGNAME', 'SHELL', 'LANG', 'LANGUAGE', 'LC_ALL', 'LC_CTYPE', 'TZ', 'TMPDIR'] as const;
+export const INHERITED = ['PATH', 'HOME', 'USER', 'LOGNAME', 'SHELL', 'LANG', 'LANGUAGE', 'LC_ALL', 'LC_CTYPE', 'TZ'] as const;
 
 export const NO_GPUS = { CUDA_VISIBLE_DEVICES: '' };
 
@@ -42,7 +46,9 @@ export interface ExecOptions {
   /** Whether this node offers GPUs. If it does, a program sees only the GPUs that its task has. */
   readonly hasGpus?: () => boolean;
   /** Without it, programs can use more than they asked for. */
-  readonly limits?: Limits | null;
+  readonly limits?: Pick<Limits, 'make'> | null;
+  /** Default: the worker's own user. */
+  readonly user?: ExecUser | null;
 }
 
 export interface ExecExecutor extends Executor {
@@ -56,7 +62,9 @@ export interface ExecExecutor extends Executor {
 export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const running = new Set<ExecAttempt>();
   const hosts = new Hosts({ containment: options.containment ?? null, filesMax: startingFilesMax(), clock: options.clock, logger: options.logger });
-  const base: Record<string, string> = {};
+  const { user = null } = options;
+  const scratches = new ScratchDirectories(options.nodeId, user, options.logger);
+  const base = ownLoginVariables();
   const environment = options.environment ?? process.env;
   for (const name of INHERITED) {
     const value = environment[name];
@@ -68,33 +76,47 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       const { run } = assignment;
       if (run.type !== 'exec') return over(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
-      const program: Program = {
-        argv: run.argv,
-        environment: {
-          ...base,
-          ...(options.hasGpus?.() === true ? NO_GPUS : null),
-          ...run.env,
-          ...(given === NOTHING_GIVEN ? null : variablesOf(given)),
-          QUORATE_TASK_ID: assignment.taskId,
-          QUORATE_EPOCH: String(assignment.epoch),
-          QUORATE_ATTEMPT: String(assignment.attempt),
-          QUORATE_NODE_ID: options.nodeId,
-        },
-        cwd: run.cwd,
-        mergeOutput: settings.mergeOutput,
-        groups: [],
+      const variables = {
+        ...(options.hasGpus?.() === true ? NO_GPUS : null),
+        ...run.env,
+        ...(given === NOTHING_GIVEN ? null : variablesOf(given)),
+        QUORATE_TASK_ID: assignment.taskId,
+        QUORATE_EPOCH: String(assignment.epoch),
+        QUORATE_ATTEMPT: String(assignment.attempt),
+        QUORATE_NODE_ID: options.nodeId,
       };
-      if ([...program.argv, ...Object.entries(program.environment).flat(), program.cwd ?? ''].some((text) => text.includes('\0')))
+      if ([...run.argv, ...Object.entries(variables).flat(), run.cwd ?? ''].some((text) => text.includes('\0')))
         return over(failure(`cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`));
-      const { resources } = assignment;
-      let group: Group | null = null;
+      const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
+      let group: Group | null;
+      let scratch: string;
       try {
-        if (resources !== undefined) group = options.limits?.make(assignment.epoch, resources) ?? null;
+        group = options.limits?.make(assignment.epoch, resources) ?? null;
       } catch (error) {
         return over(failure(`cannot start ${run.argv[0]}: its control group cannot be made (${(error as Error).message})`));
       }
-      const held = group === null ? program : { ...program, groups: group.directories };
-      const attempt = new ExecAttempt(assignment, held, settings, { output, group }, options, hosts, () => running.delete(attempt));
+      try {
+        scratch = scratches.create();
+      } catch (error) {
+        group?.remove();
+        return over(failure(`cannot start ${run.argv[0]}: its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`));
+      }
+      const login = user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
+      const program: Program = {
+        argv: run.argv,
+        environment: { HOME: scratch, ...base, ...login, TMPDIR: scratch, ...variables },
+        // Another user has no business in the worker's directory.
+        cwd: user === null ? run.cwd : run.cwd || scratch,
+        scratch,
+        user,
+        oomScoreAdj: oomScoreAdjFor(resources.memoryMiB),
+        mergeOutput: settings.mergeOutput,
+        groups: group?.directories ?? [],
+      };
+      const attempt = new ExecAttempt(assignment, program, settings, { output, group }, options, hosts, () => {
+        running.delete(attempt);
+        void scratches.remove(scratch);
+      });
       running.add(attempt);
       return attempt;
     },
@@ -103,6 +125,19 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
       hosts.close();
     },
   };
+}
+
+const loginVariables = (name: string): Record<string, string> => ({ USER: name, LOGNAME: name, SHELL: '/bin/sh' });
+
+/** Defaults for a worker that was started without these variables, as by systemd or in a container. */
+function ownLoginVariables(): Record<string, string> {
+  try {
+    const { username, homedir } = userInfo();
+    return { ...loginVariables(username), HOME: homedir };
+  } catch {
+    // The user id has no account.
+    return loginVariables(String(process.getuid?.()));
+  }
 }
 
 const over = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
@@ -267,11 +302,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     };
     if (this.stopped !== null) return ending(stoppedState(this.stopped), { ...what, error: stoppedText(this.stopped, this.assignment.timeoutMs) });
     if (this.refusal !== null) return ending('failed', this.refusal);
-    if (code === 0) return ending('succeeded', what);
     const how = signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
-    if (this.group?.ranOutOfMemory() === true)
+    // Checked before the exit code, because a pipeline exits with 0 if only its first part was killed.
+    const exhausted = this.group?.outOfMemory(signal === 9 || code === 137) ?? null;
+    if (exhausted === 'task')
       return refusal('outOfMemory', `it took more than the ${this.assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`, what);
-    return ending('failed', { ...what, error: how });
+    if (exhausted === 'node') return refusal('outOfMemory', `the node ran out of memory for tasks, and the kernel killed a process of this one (${how})`, what);
+    return code === 0 ? ending('succeeded', what) : ending('failed', { ...what, error: how });
   }
 
   private end(end: AttemptEnding): void {

@@ -1,3 +1,5 @@
+import type { ExecUser } from './exec-user.js';
+
 /** How to start the program of an attempt. */
 export interface Program {
   readonly argv: readonly string[];
@@ -5,6 +7,12 @@ export interface Program {
   readonly environment: Readonly<Record<string, string>>;
   /** null for the directory of the worker. */
   readonly cwd: string | null;
+  /** The attempt's temporary directory. */
+  readonly scratch: string;
+  /** null for the worker's own user. */
+  readonly user: ExecUser | null;
+  /** See proc_pid_oom_score_adj(5). */
+  readonly oomScoreAdj: number;
   /** stdout and stderr share one pipe, which keeps the exact order of writes. */
   readonly mergeOutput: boolean;
   /** Directories of the control groups that the program joins before it starts. */
@@ -20,7 +28,7 @@ export interface ProgramExit {
 }
 
 /** The steps of a start, in their order. group: join the control groups. */
-export type StartStep = 'fork' | 'group' | 'chdir' | 'exec';
+export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 
 export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;

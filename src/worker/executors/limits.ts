@@ -1,8 +1,8 @@
-import { accessSync, constants, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { accessSync, constants, existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import { ownPlace, type Place } from '../control-groups.js';
+import { type Controller, countOomKills, DEFAULT_MAX_PROCESSES, limitAt, maxTaskMemoryMiB, ownPlace, type Place, textOf } from '../control-groups.js';
 import { isAlive, OWN_MARK } from './living.js';
 
 /** What a task asked for. 0 means no limit. */
@@ -15,8 +15,11 @@ export interface Wanted {
 export interface Group {
   /** The program joins each of these before it starts. */
   readonly directories: readonly string[];
-  /** Whether the kernel has killed a process of the group because memory ran out. Must be called before `remove`. */
-  ranOutOfMemory(): boolean;
+  /**
+   * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else null. `killed` says whether the program ended by SIGKILL. Must
+   * be called before `remove`.
+   */
+  outOfMemory(killed: boolean): 'task' | 'node' | null;
   /** Call it when the last process is gone, or soon will be. */
   remove(): void;
 }
@@ -29,48 +32,120 @@ const PREFIX = 'quorate-';
 const REMOVE_MS = 200;
 const REMOVE_TRIES = 100;
 
-/** Limits each program, with all processes that it starts, to the memory and processor time that its task asked for. */
+export interface LimitsOptions {
+  /** Lowers the memory limit of all programs together. */
+  readonly maxMemoryMiB?: number | undefined;
+  /** The most processes and threads of one attempt. */
+  readonly maxProcesses?: number | undefined;
+  /** Default: the control groups of this process. */
+  readonly cgroups?: Readonly<Record<Controller, Place | null>>;
+}
+
+/** Makes group names unique, also among several workers in one process. */
+let sequence = 0;
+
+/**
+ * Limits programs with two levels of control groups. The pool holds all programs, and keeps memory and process ids free for the rest of the machine. In it,
+ * each attempt has a group with the limits of its task.
+ */
 export class Limits {
+  /** The memory limit of all programs together. */
+  readonly maxMemoryMiB: number;
+  readonly #maxPoolProcesses: number;
+  readonly #maxProcesses: number;
   readonly #version: 1 | 2;
-  /** The parent directory of the groups, for each controller. With version 2 it is the same. */
-  readonly #memory: string;
-  readonly #cpu: string;
+  /** The pool's directory for each controller. With version 2 they are the same. `pids` is null if that controller is unavailable. */
+  readonly #pool: { readonly memory: string; readonly cpu: string; readonly pids: string | null };
   readonly #clock: Clock;
+  #closed = false;
 
   /** Throws an Error with the reason if limits do not work here. */
-  constructor(clock: Clock, places: { readonly memory: Place | null; readonly cpu: Place | null } = { memory: ownPlace('memory'), cpu: ownPlace('cpu') }) {
-    const { memory, cpu } = places;
+  constructor(clock: Clock, options: LimitsOptions = {}) {
+    const { memory, cpu, pids } = options.cgroups ?? { memory: ownPlace('memory'), cpu: ownPlace('cpu'), pids: ownPlace('pids') };
     if (memory === null || cpu === null) throw new Error('this system has no control groups for memory and processor time');
     if (memory.version !== cpu.version) throw new Error('the control groups for memory and processor time have different versions');
     for (const { directory } of [memory, cpu]) accessSync(directory, constants.W_OK);
-    if (memory.version === 2) enableChildLimits(memory.directory);
+    const hasPids = pids?.version === memory.version && (pids.version === 1 || /\bpids\b/.test(textOf(join(pids.directory, 'cgroup.controllers')) ?? ''));
+    const name = `${PREFIX}${OWN_MARK}-${++sequence}`;
+    this.#pool = { memory: join(memory.directory, name), cpu: join(cpu.directory, name), pids: hasPids ? join(pids.directory, name) : null };
     this.#version = memory.version;
-    this.#memory = memory.directory;
-    this.#cpu = cpu.directory;
     this.#clock = clock;
+    this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
+    const kernelLimits = ['pid_max', 'threads-max'].map((file) => Number(textOf(`/proc/sys/kernel/${file}`) ?? 32_768));
+    this.#maxPoolProcesses = Math.ceil(Math.min(...kernelLimits, hasPids ? limitAt('pids', pids) : Number.POSITIVE_INFINITY) / 2);
+    this.#maxProcesses = Math.min(options.maxProcesses ?? DEFAULT_MAX_PROCESSES, Math.ceil(this.#maxPoolProcesses / 2));
+    if (memory.version === 2) enableChildLimits(memory.directory, this.#controllers);
     this.#removeOrphans();
+    // Every program needs a group, so find out now whether that works.
+    try {
+      this.make(0, { cpuMillis: 0, memoryMiB: 0 }).remove();
+    } finally {
+      this.#remove(this.#poolDirectories, 1);
+    }
   }
 
   /** Throws the error of the system if a group cannot be made. */
   make(epoch: number, { cpuMillis, memoryMiB }: Wanted): Group {
-    const name = `${PREFIX}${OWN_MARK}-${epoch}`;
-    const memory = join(this.#memory, name);
-    const cpu = join(this.#cpu, name);
-    const directories = [...new Set([...(memoryMiB > 0 ? [memory] : []), ...(cpuMillis > 0 ? [cpu] : [])])];
+    const name = `attempt-${epoch}-${++sequence}`;
+    const memory = join(this.#pool.memory, name);
+    const cpu = cpuMillis > 0 ? join(this.#pool.cpu, name) : null;
+    const pids = this.#pool.pids === null ? null : join(this.#pool.pids, name);
+    const directories = distinct([memory, cpu, pids]);
     const group: Group = {
       directories,
-      ranOutOfMemory: () => memoryMiB > 0 && /^oom_kill [1-9]/m.test(textOf(join(memory, this.#version === 1 ? 'memory.oom_control' : 'memory.events'))),
+      outOfMemory: () => {
+        if (countOomKills(this.#version, memory) === 0) return null;
+        return memoryMiB > 0 && this.#reachedLimit(memory, memoryMiB * 2 ** 20) ? 'task' : 'node';
+      },
       remove: () => this.#remove(directories),
     };
     try {
+      this.#ensurePool();
       for (const directory of directories) mkdirSync(directory);
+      // Kill the whole attempt, not one of its processes. Linux has this file since 4.19.
+      if (this.#version === 2 && existsSync(join(memory, 'memory.oom.group'))) writeFileSync(join(memory, 'memory.oom.group'), '1');
       if (memoryMiB > 0) this.#limitMemory(memory, memoryMiB * 2 ** 20);
-      if (cpuMillis > 0) this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
+      if (cpu !== null) this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
+      if (pids !== null) writeFileSync(join(pids, 'pids.max'), String(this.#maxProcesses));
     } catch (error) {
-      group.remove();
+      this.#remove([...directories, ...this.#poolDirectories], 1);
       throw error;
     }
     return group;
+  }
+
+  /** Removes the pool as soon as its last group is gone. */
+  close(): void {
+    this.#closed = true;
+    this.#remove([]);
+  }
+
+  get #poolDirectories(): string[] {
+    return distinct(Object.values(this.#pool));
+  }
+
+  get #controllers(): string {
+    return this.#pool.pids === null ? '+memory +cpu' : '+memory +cpu +pids';
+  }
+
+  /** Checked for each attempt, because a worker in another PID namespace takes an empty pool for an orphan. */
+  #ensurePool(): void {
+    const { memory, pids } = this.#pool;
+    for (const directory of this.#poolDirectories) {
+      if (existsSync(directory)) continue;
+      mkdirSync(directory);
+      if (directory === pids) writeFileSync(join(pids, 'pids.max'), String(this.#maxPoolProcesses));
+      if (directory !== memory) continue;
+      this.#limitMemory(memory, this.maxMemoryMiB * 2 ** 20);
+      if (this.#version === 2) writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
+      else writeFileSync(join(memory, 'memory.use_hierarchy'), '1');
+    }
+  }
+
+  /** Version 1 does not record whose limit caused a kill, so the peak usage decides. */
+  #reachedLimit(group: string, bytes: number): boolean {
+    if (this.#version === 2) return /^oom [1-9]/m.test(textOf(join(group, 'memory.events')) ?? '');
+    return Number(textOf(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
   }
 
   /** Limits the swap space, too. A system without swap accounting has no such file. */
@@ -99,25 +174,19 @@ export class Limits {
 
   /** Removes the groups of workers that were killed. */
   #removeOrphans(): void {
-    for (const parent of new Set([this.#memory, this.#cpu])) {
+    for (const parent of this.#poolDirectories.map((pool) => dirname(pool))) {
       const left = readdirSync(parent).filter((name) => {
         const [, mark] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
         return mark !== undefined && !isAlive(mark);
       });
-      if (left.length > 0) this.#remove(left.map((name) => join(parent, name)));
+      if (left.length > 0) this.#remove(left.flatMap((name) => withChildren(join(parent, name))));
     }
   }
 
   /** The kernel refuses to remove a group that has processes, so this tries again. */
   #remove(directories: readonly string[], tries = REMOVE_TRIES): void {
-    const left = directories.filter((directory) => {
-      try {
-        rmdirSync(directory);
-        return false;
-      } catch (error) {
-        return (error as NodeJS.ErrnoException).code === 'EBUSY';
-      }
-    });
+    const left = directories.filter((directory) => !removeGroup(directory));
+    if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
     if (left.length > 0 && tries > 1) this.#clock.after(REMOVE_MS, () => this.#remove(left, tries - 1));
   }
 }
@@ -126,12 +195,12 @@ export class Limits {
  * With version 2, a group can limit its children only if it has no processes itself. So this process moves into a child group. If the group has other processes,
  * the kernel refuses, and this process moves back.
  */
-function enableChildLimits(directory: string): void {
+function enableChildLimits(directory: string, controllers: string): void {
   const own = join(directory, `${PREFIX}worker`);
   mkdirSync(own, { recursive: true });
   writeFileSync(join(own, 'cgroup.procs'), String(process.pid));
   try {
-    writeFileSync(join(directory, 'cgroup.subtree_control'), '+memory +cpu');
+    writeFileSync(join(directory, 'cgroup.subtree_control'), controllers);
   } catch (error) {
     writeFileSync(join(directory, 'cgroup.procs'), String(process.pid));
     rmdirSync(own);
@@ -141,21 +210,34 @@ function enableChildLimits(directory: string): void {
   }
 }
 
-function textOf(path: string): string {
+const distinct = (paths: readonly (string | null)[]): string[] => [...new Set(paths)].filter((path) => path !== null);
+
+/** Returns false if the group is still in use. */
+function removeGroup(directory: string): boolean {
   try {
-    return readFileSync(path, 'utf8');
+    rmdirSync(directory);
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'EBUSY';
+  }
+}
+
+/** The groups of a pool, and then the pool itself. Empty if another worker has just removed it. */
+function withChildren(pool: string): string[] {
+  try {
+    return [...readdirSync(pool).flatMap((name) => (name.startsWith('attempt-') ? [join(pool, name)] : [])), pool];
   } catch {
-    return '';
+    return [];
   }
 }
 
 /** Returns null if limits do not work here, and logs the reason. */
-export function openLimits(clock: Clock, logger: Logger): Limits | null {
+export function openLimits(clock: Clock, logger: Logger, options: LimitsOptions): Limits | null {
   try {
-    return new Limits(clock);
+    return new Limits(clock, options);
   } catch (error) {
     const { message } = error as Error;
-    logger.log('info', 'programs can use more memory and processor time than they asked for: control groups do not work here', { reason: message });
+    logger.log('info', 'programs have no limits of their own on memory, processor time and processes: control groups do not work here', { reason: message });
     return null;
   }
 }

@@ -23,6 +23,7 @@ export function notStarted(program: Program, step: StartStep, errno: number): No
   const because = (exitCode: number, why: string): NotStarted => ({ exitCode, error: `cannot start ${name}: ${why}` });
   if (step === 'fork') return because(NOT_RUNNABLE, `this node could not create a process (${nameOf(errno)})`);
   if (step === 'group') return because(NOT_RUNNABLE, `its memory and processor time could not be limited (${nameOf(errno)})`);
+  if (step === 'user') return because(NOT_RUNNABLE, `the worker could not switch to the user ${program.user?.name} (${nameOf(errno)})`);
   if (cwd !== null) {
     const problem = directoryProblem(cwd) ?? (step === 'chdir' ? `cannot be used (${nameOf(errno)})` : null);
     if (problem !== null) return because(NOT_RUNNABLE, `the working directory ${cwd} ${problem}`);
@@ -41,8 +42,10 @@ export function notStarted(program: Program, step: StartStep, errno: number): No
       return because(NOT_RUNNABLE, `${file} is there, but its interpreter ${written} is not found (ENOENT)${hint}`);
     }
     case EACCES:
+      // execvp(3) reports EACCES for a missing program if PATH has a directory that the user cannot search.
+      if (file === null && !name.includes('/')) return notStarted(program, step, ENOENT);
       if (file !== null && directoryProblem(file) === null) return because(NOT_RUNNABLE, `${file} is a directory (EACCES)`);
-      return because(NOT_RUNNABLE, 'not allowed, or not executable (EACCES)');
+      return because(NOT_RUNNABLE, `not allowed${program.user === null ? '' : ` for the user ${program.user.name}`}, or not executable (EACCES)`);
     case ENOTDIR:
       return because(NOT_FOUND, 'a part of its path is not a directory (ENOTDIR)');
     case E2BIG:

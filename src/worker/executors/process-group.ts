@@ -1,5 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process';
-import { closeSync } from 'node:fs';
+import { closeSync, writeFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import type { Clock, Timer } from '../../clock.js';
 import type { Guard } from './guard.js';
@@ -11,7 +11,8 @@ const CHECK_MS = 20;
 /** How long to check after SIGKILL. In a container without an init, killed processes can stay as zombies. */
 const KILL_WAIT_MS = 1000;
 
-const JOIN_GROUPS = 'left=$0; while [ "$left" -gt 0 ]; do echo 0 > "$1/cgroup.procs" || exit 126; shift; left=$((left - 1)); done; exec "$@"';
+/** Waits until the worker has moved the shell into its control groups, which the program's user may not do. */
+const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
 
 /** Runs one program in its own process group, for machines where the supervisor does not work. Does not find processes that leave the group. Serves one attempt. */
 export class ProcessGroup implements ProgramHost {
@@ -37,9 +38,9 @@ export class ProcessGroup implements ProgramHost {
   }
 
   run(program: Program, events: ProgramEvents): void {
-    const { environment, cwd, mergeOutput, groups } = program;
-    // A shell joins the control groups first. If the program does not start, the error is that of the shell.
-    const argv = groups.length === 0 ? program.argv : ['/bin/sh', '-c', JOIN_GROUPS, String(groups.length), ...groups, ...program.argv];
+    const { environment, cwd, user, mergeOutput, groups } = program;
+    // With control groups, a shell runs first. If the program does not start, the error is that of the shell.
+    const argv = groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
     const ends = this.ends as WriteEnds;
     this.pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
@@ -53,7 +54,9 @@ export class ProcessGroup implements ProgramHost {
         env: environment,
         ...(cwd === null ? {} : { cwd }),
         detached: true,
-        stdio: ['ignore', ends.stdout, mergeOutput ? ends.stdout : ends.stderr],
+        uid: user?.uid,
+        gid: user?.gid,
+        stdio: [groups.length === 0 ? 'ignore' : 'pipe', ends.stdout, mergeOutput ? ends.stdout : ends.stderr],
       });
       this.child = child;
       child.on('error', (error) => {
@@ -62,6 +65,7 @@ export class ProcessGroup implements ProgramHost {
       });
       if (child.pid === undefined) return;
       this.guard.add(child.pid);
+      confine(child, program, events);
       child.on('exit', (code, signal) => {
         events.exited({ code: signal === null ? code : null, signal: signal === null ? null : constants.signals[signal] });
         this.checkGroup(events);
@@ -125,5 +129,22 @@ export class ProcessGroup implements ProgramHost {
     closeSync(this.ends.stdout);
     closeSync(this.ends.stderr);
     this.ends = null;
+  }
+}
+
+/** Applies the limits to a new process, and lets it continue. */
+function confine({ pid, stdin }: ChildProcess, { oomScoreAdj, groups }: Program, events: ProgramEvents): void {
+  try {
+    writeFileSync(`/proc/${pid}/oom_score_adj`, String(oomScoreAdj));
+  } catch {
+    // This is not Linux, or the program has already exited.
+  }
+  stdin?.on('error', () => {});
+  try {
+    for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));
+    stdin?.end('\n');
+  } catch (error) {
+    events.notStarted('group', -((error as NodeJS.ErrnoException).errno ?? 0));
+    stdin?.end();
   }
 }

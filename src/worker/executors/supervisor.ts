@@ -1,9 +1,10 @@
 import { type ChildProcess, spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
 import type { Writable } from 'node:stream';
 import type { Clock } from '../../clock.js';
 import type { OutputStream, Program, ProgramEvents, ProgramHost, StartStep } from './host.js';
 import { OWN_MARK, SUPERVISOR } from './living.js';
-import { SUPERVISOR_SCRIPT } from './supervisor-script.js';
+import { REMOVE_SCRATCH } from './scratch.js';
 
 /** The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of their tasks are not known there. */
 const ORPHANS_GRACE_S = 5;
@@ -28,7 +29,13 @@ export interface SupervisorOptions {
 
 const NEWLINE = 0x0a;
 
-/** Starts a supervisor process and speaks its protocol, which supervisor-script.ts describes. */
+/**
+ * The source of supervisor.pl. It is read once, because an upgrade replaces the file under a running worker. It is passed in the environment, which `ps` does
+ * not show, and whose memory Perl reuses for a long process name.
+ */
+let script: string | undefined;
+
+/** Starts a supervisor process and speaks its protocol, which supervisor.pl describes. */
 export class Supervisor implements ProgramHost {
   private readonly child: ChildProcess;
   private readonly orders: Writable;
@@ -50,11 +57,12 @@ export class Supervisor implements ProgramHost {
 
   private constructor(options: SupervisorOptions, resolve: (supervisor: Supervisor) => void, reject: (error: Error) => void) {
     const [command, ...args] = commandOf(options) as [string, ...string[]];
+    script ??= readFileSync(new URL('./supervisor.pl', import.meta.url), 'utf8');
     // In its own session: Ctrl-C in the worker's terminal must not reach programs.
     const child = spawn(command, args, {
       detached: true,
       stdio: ['pipe', 'pipe', 'pipe'],
-      env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C' },
+      env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C', SUPERVISOR: script, REMOVE_SCRATCH },
     });
     const fail = (reason: string): void => {
       timer.cancel();
@@ -99,9 +107,10 @@ export class Supervisor implements ProgramHost {
     this.events = events;
     this.notStarted = false;
     this.hold(true);
-    const { argv, environment, cwd, mergeOutput, groups } = program;
+    const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
+    const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
-    const body = `${[cwd ?? '', mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
+    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
     this.orders.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 
@@ -195,6 +204,6 @@ function commandOf({ namespace, filesMax }: SupervisorOptions): string[] {
   const prctl = namespace || !linux ? 0 : PRCTL[process.arch];
   if (prctl === undefined) throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
   const around = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
-  const command = [...around, 'perl', '-e', SUPERVISOR_SCRIPT, String(prctl), String(ORPHANS_GRACE_S), `${SUPERVISOR} ${OWN_MARK}`];
+  const command = [...around, 'perl', '-e', 'eval $ENV{SUPERVISOR}; die $@', String(prctl), String(ORPHANS_GRACE_S), `${SUPERVISOR} ${OWN_MARK}`];
   return filesMax === null ? command : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(filesMax), ...command];
 }

@@ -10,12 +10,17 @@ import { Limits } from '../../../src/worker/executors/limits.js';
 
 const [memory, cpu] = process.argv.slice(2).map((directory) => ({ version: 1, mount: directory, directory }) as const);
 if (memory === undefined || cpu === undefined) throw new Error('two directories are needed');
-const executor = createExecExecutor({ nodeId: 'n', clock: systemClock, logger: silentLogger, limits: new Limits(systemClock, { memory, cpu }) });
+const executor = createExecExecutor({
+  nodeId: 'n',
+  clock: systemClock,
+  logger: silentLogger,
+  limits: new Limits(systemClock, { cgroups: { memory, cpu, pids: null } }),
+});
 const run = { type: 'exec', argv: ['sh', '-c', 'trap "" TERM; sleep 1 & wait; sleep 1'], env: {}, cwd: null } as const;
 const resources = { cpuMillis: 500, memoryMiB: 32, slots: 1 };
 executor.start({ taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, graceMs: 1000, resources }, { progress() {}, output: new AttemptOutput() });
 const look = setInterval(() => {
-  const group = readdirSync(memory.directory).find((name) => name.startsWith('quorate-'));
+  const group = readdirSync(memory.directory, { recursive: true, encoding: 'utf8' }).find((name) => /attempt-[\d-]+$/.test(name));
   if (group === undefined || readFileSync(join(memory.directory, group, 'cgroup.procs'), 'utf8') === '') return;
   console.log('runs');
   clearInterval(look);

@@ -54,7 +54,7 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
 t.test('cgroup v2: the worker moves into its own group, and creates sibling groups', async (t) => {
   const mount = folder(t);
   const place = { version: 2, mount, directory: mount } as const;
-  const limits = new Limits(systemClock, { memory: place, cpu: place });
+  const limits = new Limits(systemClock, { cgroups: { memory: place, cpu: place, pids: null } });
   t.ok(existsSync(join(mount, 'quorate-worker', 'cgroup.procs')));
   const group = limits.make(7, { cpuMillis: 500, memoryMiB: 64 });
   t.equal(group.directories.length, 1);
@@ -63,9 +63,9 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
     ['memory.max', 'cpu.max'].map((name) => readFileSync(join(directory, name), 'utf8')),
     [String(64 << 20), '50000 100000'],
   );
-  t.equal(group.ranOutOfMemory(), false);
+  t.equal(group.outOfMemory(false), null);
   writeFileSync(join(directory, 'memory.events'), 'low 0\nmax 12\noom 1\noom_kill 2\n');
-  t.equal(group.ranOutOfMemory(), true);
+  t.equal(group.outOfMemory(false), 'task');
 });
 
 /** Creates a control group as systemd or a container engine would. Returns null if this machine does not allow it. */
@@ -103,11 +103,12 @@ t.test('real control groups limit programs to the resources that they requested'
   const places = {
     memory: { version: 1, mount: service.memory, directory: service.memory },
     cpu: { version: 1, mount: service.cpu, directory: service.cpu },
+    pids: null,
   } as const;
   const groups = () => Object.values(service).flatMap((directory) => readdirSync(directory).filter((name) => name.startsWith('quorate-')));
-  const limits = new Limits(systemClock, places);
 
   for (const containment of ['namespace', 'tree', 'group'] as const) {
+    const limits = new Limits(systemClock, { cgroups: places });
     const executor = createExecExecutor({ nodeId: 'n', clock: systemClock, logger: silentLogger, containment, limits });
     let epoch = 0;
     const run = (script: string, memoryMiB: number, cpuMillis = 0) =>
@@ -147,6 +148,7 @@ t.test('real control groups limit programs to the resources that they requested'
       ).done,
       { state: 'succeeded' },
     );
+    limits.close();
     await waitUntil('their groups are removed', () => groups().length === 0);
     executor.close();
   }
@@ -157,10 +159,12 @@ t.test('real control groups limit programs to the resources that they requested'
   const inside = ['-c', 'echo 0 > "$0/cgroup.procs"; echo 0 > "$1/cgroup.procs"; exec "$2" --input-type=module -e "$3"', service.memory, service.cpu];
   const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/control-groups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
   t.same(JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })), { cpuMillis: 500, memoryMiB: 768 });
+  const limits = new Limits(systemClock, { cgroups: places });
   t.doesNotThrow(
     () => limits.make(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
     'a task that requests more than is available is limited to what is available',
   );
+  limits.close();
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '-1');
 
   // The next worker cleans up after a killed one when it starts.
@@ -171,6 +175,6 @@ t.test('real control groups limit programs to the resources that they requested'
   t.equal(groups().length, 2);
   host.kill('SIGKILL');
   await waitUntil('it is gone', () => !isRunning(host.pid as number));
-  new Limits(systemClock, places);
+  new Limits(systemClock, { cgroups: places });
   await waitUntil('its groups are removed', () => groups().length === 0);
 });

@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process';
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import t, { type Test } from 'tap';
 import type { Containment } from '../../../src/worker/executors/host.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
@@ -72,6 +72,7 @@ for (const containment of ['namespace', 'tree', 'group'] as const satisfies read
   t.test(`${containment}: no program outlives a killed worker`, async (t) => {
     const at = folder(t);
     const mark = uniqueSleep();
+    const TMPDIR = folder(t);
     const out = containment === 'group' ? '' : 'setsid ';
     const host = spawn(
       process.execPath,
@@ -79,13 +80,13 @@ for (const containment of ['namespace', 'tree', 'group'] as const satisfies read
         join(import.meta.dirname, 'exec-host.js'),
         containment,
         'echo one that ends',
-        `echo > ${at}/1; exec sleep ${mark}`,
+        `touch $TMPDIR/file; echo > ${at}/1; exec sleep ${mark}`,
         `trap '' TERM; echo > ${at}/2; while :; do ${out}sleep ${mark}; done`,
         // Its stderr has no reader any more, and bash would report there that sleep was terminated.
         `exec 2> /dev/null; trap 'echo asked > ${at}/asked; exit' TERM; echo > ${at}/3; while :; do sleep 0.05; done`,
         `(${out}sleep ${mark} > /dev/null 2>&1 &); echo > ${at}/4; kill -STOP $$`,
       ],
-      { stdio: ['ignore', 'pipe', 'inherit'] },
+      { stdio: ['ignore', 'pipe', 'inherit'], env: { ...process.env, TMPDIR } },
     );
     t.teardown(() => host.kill('SIGKILL'));
     let said = '';
@@ -97,6 +98,8 @@ for (const containment of ['namespace', 'tree', 'group'] as const satisfies read
     host.kill('SIGKILL');
     await waitUntil('all have ended', () => processes(mark).length === 0 && processes(at).length === 0);
     t.equal(written(`${at}/asked`), 'asked\n', 'they got the stop signal first');
+    // Without a supervisor, that is left to the next worker.
+    if (containment !== 'group') await waitUntil('their scratch directories are removed', () => readdirSync(TMPDIR).length === 0);
   });
 }
 

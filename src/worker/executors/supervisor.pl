@@ -1,0 +1,282 @@
+# The supervisor stands between the worker and the programs of its tasks. It runs one program at a
+# time, and adopts the processes that lose their parent (as process 1 of a PID namespace, or as a
+# child subreaper, prctl(2)). So it knows when the last process of an attempt is gone.
+#
+# It is not a shell script, because a shell reports exit code 137 and SIGKILL alike, drops
+# environment names with dots, and reaps only its own children. perl-base is enough to run it.
+#
+# Arguments: the number of the system call prctl (0 for none), the seconds between SIGTERM and
+# SIGKILL for programs whose worker has died, and the process name.
+# Environment: REMOVE_SCRATCH, the shell script of scratch.ts.
+# File descriptors: 0 commands, 1 responses, 2 errors before `ready`.
+#
+# A command is a line:
+#   run LENGTH    LENGTH bytes of fields follow, each ended by NUL: the working directory or empty;
+#                 the scratch directory; "UID GID GROUPS..." or empty; oom_score_adj; 1 if stderr
+#                 goes to stdout; the number of control groups; their directories; the number of
+#                 variables; NAME=VALUE...; the program; its arguments
+#   stop NUMBER   sends this signal to every process of the attempt, but later to those that read
+#                 from another one (tee, gzip)
+#   hurry         sends it to the remaining ones now
+#   kill          sends SIGKILL to every process, until none is left
+# A response is a line:
+#   ready               the first response
+#   failed STEP ERRNO   the program was not started; STEP is fork, group, user, chdir or exec
+#   stdout LENGTH       LENGTH bytes of output follow; likewise stderr
+#   exit STATUS         the program has exited, with this wait status
+#   empty               no process of the attempt is left, and all output was sent
+#
+# The supervisor reads the output, because it is never busy like the worker: stdout and stderr keep
+# their order if they were written some milliseconds apart. It uses pipes, not sockets, because
+# programs can open /dev/stdout by name (tee, curl -o). Every user can write to them.
+use strict;
+
+my ($prctl, $grace, $name) = @ARGV;
+$0 = $name;
+syscall $prctl + 0, 36, 1, 0, 0, 0 if $prctl;
+my ($program, $group, $busy, $killing, $orphaned, $deadline, $pause, $commands) = (0, 0, 0, 0, 0, 0, 0, '');
+# While an attempt is being stopped: the signal, the processes that got it, those that get it later, and when.
+my ($stop_signal, $later_at, @signalled, @later) = (0, 0);
+# The current attempt's scratch directory and user. $uid is undefined for the worker's own user.
+my ($scratch, $uid, $gid, @gids);
+# The read end of each open pipe, by name.
+my %output;
+my @streams = ('stdout', 'stderr');
+$SIG{CHLD} = sub {};
+$SIG{PIPE} = 'IGNORE';
+
+sub respond {
+  my ($line, $bytes) = @_;
+  my $text = "$line\n" . ($bytes // '');
+  my $sent = 0;
+  while ($sent < length $text) {
+    my $length = syswrite STDOUT, $text, length($text) - $sent, $sent;
+    if (defined $length) { $sent += $length }
+    elsif ($! != 4) { return }
+  }
+}
+
+# Sends what one pipe holds now. Returns false at its end.
+sub relay {
+  my ($name) = @_;
+  my $length = sysread $output{$name}, my $bytes, 65536;
+  respond("$name $length", $bytes) if $length;
+  delete $output{$name} if defined $length && !$length;
+  return $length;
+}
+
+sub readable {
+  my ($handle) = @_;
+  my $wanted = '';
+  vec($wanted, fileno $handle, 1) = 1;
+  return select($wanted, undef, undef, 0) > 0;
+}
+
+sub descendants {
+  opendir my $proc, '/proc' or return ();
+  my %children;
+  for my $pid (grep { /^\d+$/ } readdir $proc) {
+    open my $file, '<', "/proc/$pid/stat" or next;
+    local $/;
+    push @{$children{$1}}, $pid if (<$file> // '') =~ /.*\) \S (\d+)/s;
+  }
+  my @found = @{$children{$_[0] // $$} || []};
+  for (my $at = 0; $at < @found; $at++) { push @found, @{$children{$found[$at]} || []} }
+  return @found;
+}
+
+# Sends a signal. A stopped process must continue to receive it.
+sub send_signal {
+  my ($signal, @processes) = @_;
+  kill $signal, @processes;
+  kill 'CONT', @processes;
+}
+
+sub stop {
+  ($stop_signal, @signalled) = @_;
+  signal_next();
+}
+
+# In a container, root lacks CAP_SYS_PTRACE, so only a process's own user can see its descriptors.
+sub pipe_readers {
+  local $) = $gid if defined $uid;
+  local $> = $uid if defined $uid;
+  return grep { (readlink("/proc/$_/fd/0") // '') =~ /^pipe:/ } @_;
+}
+
+# Signals the processes that did not get the signal yet: at first all, later the new ones (a shell
+# can start one more process before it gets the signal). A process that reads from a pipe comes
+# later, because it sees the end of its input when the writer has ended. Signalled at the same time,
+# tee would end before the last output of the program in front of it, and that program would die of
+# a broken pipe while it saves its work.
+sub signal_next {
+  my %signalled = map { $_ => 1 } @signalled;
+  my @all = grep { !$signalled{$_} } descendants();
+  return $group && kill $stop_signal, -$group unless @all || @signalled;
+  my %reads = map { $_ => 1 } pipe_readers(@all);
+  my @writers = grep { !$reads{$_} } @all;
+  @later = @writers ? keys %reads : ();
+  signal_now(@writers ? @writers : @all);
+}
+
+sub hurry {
+  my %signalled = map { $_ => 1 } @signalled;
+  signal_now(grep { !$signalled{$_}++ } map { ($_, descendants($_)) } @later);
+  @later = ();
+}
+
+sub signal_now {
+  send_signal($stop_signal, @_);
+  push @signalled, @_;
+  $later_at = 0;
+}
+
+sub kill_everyone {
+  return kill 'KILL', -1 if $$ == 1;
+  # Stop them all first, so that none can start another process meanwhile.
+  my %stopped;
+  for (1 .. 50) {
+    my @new = grep { !$stopped{$_}++ } descendants() or last;
+    kill 'STOP', @new;
+  }
+  kill 'KILL', keys %stopped;
+  kill 'KILL', -$group if $group;
+}
+
+sub reap {
+  my $pid;
+  while (($pid = waitpid -1, 1) > 0) {
+    next if $pid != $program;
+    respond("exit $?");
+    $program = 0;
+  }
+  return unless $busy && $pid == -1;
+  return if !$prctl && $$ != 1 && kill 0, -$group;
+  for my $name (@streams) {
+    # At most what a large pipe holds: without a namespace a process can have escaped, and could
+    # write for ever.
+    for (1 .. 64) { last unless $output{$name} && readable($output{$name}) && relay($name) }
+  }
+  %output = ();
+  ($busy, $killing, $group, $later_at) = (0, 0, 0, 0);
+  @signalled = @later = ();
+  respond('empty');
+}
+
+sub fork_failed {
+  respond('failed fork ' . ($! + 0));
+  respond('empty');
+  %output = ();
+}
+
+sub write_file {
+  my ($path, $text) = @_;
+  open my $file, '>', $path or return 0;
+  return syswrite $file, $text;
+}
+
+# Moves this process into a control group. Version 1 can move a single thread, which is faster.
+sub join_group {
+  my ($directory) = @_;
+  return write_file(-e "$directory/tasks" ? "$directory/tasks" : "$directory/cgroup.procs", '0');
+}
+
+# Switches to the attempt's user. The next exec also replaces the saved ids. Returns success.
+sub switch_user {
+  return 1 unless defined $uid;
+  $) = "$gid @gids";
+  $( = $gid;
+  ($<, $>) = ($uid, $uid);
+  return $< == $uid && $> == $uid && $( == $gid && $) == $gid;
+}
+
+# Replaces this process with the program. Returns the step that failed, with its error in $!.
+sub exec_program {
+  my ($groups, $oom_score_adj, $directory, @argv) = @_;
+  write_file('/proc/self/oom_score_adj', $oom_score_adj);
+  for (@$groups) { join_group($_) or return 'group' }
+  switch_user() or return 'user';
+  $directory eq '' or chdir $directory or return 'chdir';
+  exec { $argv[0] } @argv or return 'exec';
+}
+
+# The worker is gone, so it cannot remove the last scratch directory.
+sub clean_up_and_exit {
+  exit if !defined $scratch || rmdir $scratch || !-e $scratch;
+  $SIG{CHLD} = 'DEFAULT';
+  exec '/bin/sh', '-c', $ENV{REMOVE_SCRATCH}, $scratch if chdir('/') && switch_user();
+  exit 1;
+}
+
+sub run {
+  (my $directory, $scratch, my ($user, $oom_score_adj, $merge, $groups, @rest)) =
+    split /\0/, $_[0], -1;
+  ($uid, $gid, @gids) = split ' ', $user;
+  pop @rest;
+  my @groups = splice @rest, 0, $groups;
+  my $count = shift @rest;
+  my @environment = splice @rest, 0, $count;
+  # The next worker on this machine reads from the process name which devices are still in use.
+  my $own_name = join ' ', $name, grep { /^QUORATE_DEVICE_/ } @environment;
+  $0 = $own_name if $0 ne $own_name;
+  pipe $output{stdout}, my $stdout or return fork_failed();
+  pipe $output{stderr}, my $stderr or return fork_failed();
+  chmod 0666, $stdout, $stderr;
+  my $pid = fork // return fork_failed();
+  if (!$pid) {
+    setpgrp 0, 0;
+    %ENV = ();
+    for (@environment) { my ($name, $value) = split /=/, $_, 2; $ENV{$name} = $value }
+    open STDIN, '<', '/dev/null';
+    open my $responses, '>&', \*STDOUT;
+    open STDOUT, '>&', $stdout;
+    open STDERR, '>&', $merge ? $stdout : $stderr;
+    # Perl ignores SIGFPE.
+    $SIG{$_} = 'DEFAULT' for 'PIPE', 'CHLD', 'FPE';
+    my $step = exec_program(\@groups, $oom_score_adj, $directory, @rest);
+    syswrite $responses, "failed $step " . ($! + 0) . "\n";
+    kill 'KILL', $$;
+  }
+  setpgrp $pid, $pid;
+  ($program, $group, $busy, $pause) = ($pid, $pid, 1, 0.002);
+}
+
+respond('ready');
+for (;;) {
+  reap();
+  clean_up_and_exit() if $orphaned && !$busy;
+  kill_everyone() if $killing ||= $orphaned && time > $deadline;
+  if (@signalled && !grep { kill 0, $_ } @signalled) {
+    # The readers get some time to process the rest of their input.
+    $later_at ||= time + 5;
+    signal_next() if time > $later_at;
+  }
+  my $wanted = '';
+  vec($wanted, 0, 1) = 1 unless $orphaned;
+  vec($wanted, fileno $_, 1) = 1 for values %output;
+  # A process that ends just before select begins does not interrupt it, so the first waits are
+  # short.
+  $pause *= 2 if $pause < 0.5;
+  next if select($wanted, undef, undef, $killing || $orphaned ? 0.02 : $busy ? $pause : undef) <= 0;
+  for (@streams) { relay($_) if $output{$_} && vec($wanted, fileno $output{$_}, 1) }
+  next unless vec($wanted, 0, 1);
+  my $length = sysread STDIN, $commands, 65536, length $commands;
+  next unless defined $length;
+  if ($length == 0) {
+    ($orphaned, $deadline) = (1, time + $grace);
+    stop(15);
+    next;
+  }
+  while ($commands =~ /^(\w+) ?(\d*)\n/) {
+    my ($command, $number, $head) = ($1, $2, $+[0]);
+    if ($command eq 'run') {
+      last if length($commands) < $head + $number;
+      run(substr $commands, $head, $number);
+      $head += $number;
+    }
+    elsif ($command eq 'stop') { stop($number) }
+    elsif ($command eq 'hurry') { hurry() }
+    elsif ($command eq 'kill') { $killing = $busy }
+    substr $commands, 0, $head, '';
+  }
+}

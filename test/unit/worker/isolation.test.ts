@@ -1,0 +1,176 @@
+/** The user, scratch directory and common limits of programs. `make test-systemd` covers cgroup v2. */
+import { execFileSync } from 'node:child_process';
+import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
+import { userInfo } from 'node:os';
+import { join } from 'node:path';
+import t, { type Test } from 'tap';
+import { systemClock } from '../../../src/clock.js';
+import { RUN_OPTIONS } from '../../../src/cluster/words/model.js';
+import { type Logger, silentLogger } from '../../../src/logger.js';
+import { allocatableMiB, ownPlace } from '../../../src/worker/control-groups.js';
+import { Devices } from '../../../src/worker/devices.js';
+import { executorsOf } from '../../../src/worker/equipment.js';
+import { createExecExecutor, type ExecOptions } from '../../../src/worker/executors/exec.js';
+import { chooseExecUser } from '../../../src/worker/executors/exec-user.js';
+import { CONTAINMENTS } from '../../../src/worker/executors/host.js';
+import { openLimits } from '../../../src/worker/executors/limits.js';
+import { OWN_MARK } from '../../../src/worker/executors/living.js';
+import { AttemptOutput } from '../../../src/worker/executors/output.js';
+import { ScratchDirectories } from '../../../src/worker/executors/scratch.js';
+import { SharedMemoryLimit } from '../../../src/worker/executors/shared-memory-limit.js';
+import type { WorkerOptions } from '../../../src/worker/options.js';
+import { allocate, forkUntilRejected } from '../../deploy/workloads.js';
+import { folder, waitUntil } from './programs.js';
+
+const isRoot = process.getuid?.() === 0;
+const needsRoot = { skip: isRoot ? false : 'needs root' };
+
+/** Returns null, and reports a skip, if the containment does not work here. */
+async function shell(t: Test, options: Partial<ExecOptions>) {
+  const executor = createExecExecutor({ nodeId: 'n', clock: systemClock, logger: silentLogger, ...options });
+  t.teardown(() => executor.close());
+  try {
+    await executor.containment;
+  } catch (error) {
+    if (options.containment !== 'namespace') throw error;
+    t.pass('namespace', { skip: (error as Error).message });
+    return null;
+  }
+  return (script: string, memoryMiB = 0) =>
+    executor.start(
+      {
+        taskId: 't',
+        epoch: 1,
+        attempt: 1,
+        run: { type: 'exec', argv: ['sh', '-c', script], env: {}, cwd: null },
+        ...RUN_OPTIONS,
+        ...(memoryMiB === 0 ? null : { resources: { cpuMillis: 0, memoryMiB, slots: 1 } }),
+      },
+      { progress() {}, output: new AttemptOutput() },
+    );
+}
+
+for (const containment of CONTAINMENTS) {
+  t.test(`${containment}: programs run as another user, in a scratch directory`, needsRoot, async (t) => {
+    const start = await shell(t, { containment, user: chooseExecUser('54321', false) });
+    if (start === null) return;
+    const output = async (script: string) => (await start(script).done).result.output.trim();
+    const shared = folder(t);
+    chmodSync(shared, 0o777);
+    writeFileSync(join(shared, 'key'), 'secret', { mode: 0o660 });
+    t.match(await output(`cat ${shared}/key`), /Permission denied/);
+    t.match(await output('cat /proc/$PPID/environ'), /Permission denied/);
+    t.match(await output('cat /proc/self/status'), /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s);
+    const [user, scratch = '', ...rest] = (await output(`mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`)).split(
+      ' ',
+    );
+    t.strictSame([user, ...rest], ['54321', scratch, scratch]);
+    await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
+    t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
+    const cancelled = start(`touch file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`);
+    await waitUntil('it runs', () => existsSync(join(shared, 'started')));
+    cancelled.stop('superseded', 60_000);
+    const path = (await cancelled.done).result.output.trim();
+    t.match(path, /quorate-/, 'the stop signal reaches it');
+    await waitUntil('its scratch directory is removed too', () => !existsSync(path));
+  });
+
+  t.test(`${containment}: programs share a memory limit, and their processes are limited`, needsRoot, async (t) => {
+    const limits = ownPlace('pids')?.version === 1 ? openLimits(systemClock, silentLogger, { maxMemoryMiB: 64, maxProcesses: 20 }) : null;
+    if (limits === null) return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
+    t.teardown(() => limits.close());
+    const start = await shell(t, { containment, limits, user: chooseExecUser('54321', false) });
+    if (start === null) return;
+    t.match(await start(`${allocate(40)} | cat`, 16).done, { state: 'failed', result: { error: /^outOfMemory: it took more than the 16 MiB/ } });
+    for (const memoryMiB of [0, 200])
+      t.match(await start(`${allocate(100)} | cat`, memoryMiB).done, { state: 'failed', result: { error: /^outOfMemory: the node ran out/ } });
+    const requested = start(allocate(40, 500), 50);
+    t.match(await start(allocate(30, 500)).done, { result: { error: /^outOfMemory/ } }, 'the task without a request is killed, although it is smaller');
+    requested.stop('superseded', 60_000);
+    t.equal((await requested.done).result.signal, 'SIGTERM');
+    t.equal((await start(`exec ${forkUntilRejected(50)}`).done).result.output, '19');
+  });
+}
+
+t.test('a worker that was started without HOME and USER still sets them', async (t) => {
+  const start = await shell(t, { environment: { PATH: process.env['PATH'] } });
+  const [home, user, scratch = ''] = (await start?.('touch $TMPDIR/file && echo $HOME $USER $TMPDIR').done)?.result.output.trim().split(' ') ?? [];
+  t.strictSame([home, user], [userInfo().homedir, userInfo().username]);
+  await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
+});
+
+t.test('a new worker removes the scratch directories of a dead one only', async (t) => {
+  const live = new ScratchDirectories('orphans', null, silentLogger).create();
+  t.teardown(() => rmSync(live, { recursive: true }));
+  const orphan = live.replace(OWN_MARK, '99999999.1');
+  mkdirSync(join(orphan, 'a'), { recursive: true });
+  new ScratchDirectories('orphans', null, silentLogger);
+  await waitUntil('the orphan is removed', () => !existsSync(orphan));
+  t.ok(existsSync(live));
+});
+
+t.test('data that is mounted in a scratch directory is not deleted', needsRoot, async (t) => {
+  const data = folder(t);
+  writeFileSync(join(data, 'file'), '');
+  const scratches = new ScratchDirectories('mounts', null, silentLogger);
+  const scratch = scratches.create();
+  t.teardown(() => scratches.remove(scratch));
+  const target = join(scratch, 'data');
+  mkdirSync(target);
+  try {
+    execFileSync('mount', ['--bind', data, target], { stdio: 'ignore' });
+  } catch {
+    return void t.pass('mount', { skip: 'mounting is not allowed here' });
+  }
+  await scratches.remove(scratch);
+  execFileSync('umount', [target]);
+  t.strictSame(readdirSync(data), ['file']);
+});
+
+t.test('a worker switches users by default, or warns that it cannot', async (t) => {
+  const open = async (options: Partial<WorkerOptions>) => {
+    const warnings: string[] = [];
+    const logger: Logger = { ...silentLogger, log: (level, message) => void (level === 'warn' && warnings.push(message)) };
+    const all = { nodeId: 'n', managers: ['https://127.0.0.1:1'], token: 'token', ...options };
+    const { execUser, containment, close } = executorsOf(all, new Devices({}), () => 'n', systemClock, logger);
+    await containment;
+    close();
+    return { user: execUser?.name ?? null, warnings: warnings.join('\n') };
+  };
+  await t.rejects(open({ execUser: 'no-such-user' }), { code: 'invalidConfig', message: /no user "no-such-user"/ });
+  await t.rejects(open({ maxProcesses: 0 }), /maxProcesses/);
+  t.equal((await open({ execUser: userInfo().username })).user, null);
+  if (isRoot) {
+    const secrets = folder(t);
+    t.match(await open({ secrets }), { user: /^(nobody|quorate-task)$/, warnings: /^$/ });
+    t.not((await open({ token: undefined, managers: ['http://10.0.0.1:1'], exec: true })).user, null);
+    chmodSync(secrets, 0o711);
+    t.match((await open({ secrets })).warnings, `can read ${secrets}`);
+    t.capture(process as { getuid(): number }, 'getuid', () => 1000);
+  }
+  t.match(await open({}), { user: null, warnings: /can read its key/ });
+  t.equal((await open({ token: undefined })).warnings, '', 'a development cluster has no key');
+  await t.rejects(open({ execUser: '54321' }), { code: 'invalidConfig', message: /start it as root/ });
+});
+
+t.test("a kill at a container's limit is attributed only on evidence", async (t) => {
+  const directory = folder(t);
+  const cgroup = { version: 2, mount: directory, directory } as const;
+  const setKills = (count: number) => writeFileSync(join(directory, 'memory.events'), `oom_kill ${count}\n`);
+  t.equal(SharedMemoryLimit.open(cgroup), null);
+  writeFileSync(join(directory, 'memory.max'), '1000000');
+  setKills(1);
+  const limit = SharedMemoryLimit.open(cgroup) as SharedMemoryLimit;
+  const [victim, bystander] = [limit.make(), limit.make()];
+  t.equal(victim.outOfMemory(true), null, 'an earlier kill');
+  setKills(2);
+  t.equal(victim.outOfMemory(true), 'node');
+  victim.remove();
+  t.equal(bystander.outOfMemory(false), null);
+  setKills(3);
+  t.equal(bystander.outOfMemory(false), 'node', 'it was running alone');
+});
+
+t.test('the reserve is 384 MiB plus 5 %, and at most half', async (t) => {
+  t.strictSame([512, 2000, 100_000].map(allocatableMiB), [256, 1516, 94_616]);
+});

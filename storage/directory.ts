@@ -68,6 +68,8 @@ export async function openDirectory(given: string): Promise<Directory> {
         `${path} ${what} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
       );
     }
+    // An operator may have created it with a wider mode. A volume that belongs to another user keeps its mode.
+    await fsp.chmod(path, 0o700).catch(() => {});
     await writeFileDurably(join(path, CREATING), 'First boot is not finished. Nothing in this directory was acknowledged.\n');
     return { ...directory, isNew: true };
   } catch (error) {

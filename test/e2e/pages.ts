@@ -47,6 +47,7 @@ export class Terminal {
       HOME: this.home,
       NO_COLOR: '1',
       QUORATE_CONFIG: devNull,
+      QUORATE_EXEC_USER: String(process.getuid?.()),
       QUORATE_STATE: join(this.home, 'state'),
       QUORATE_RESERVE_BYTES_MAX: '0',
       // Keeps workers away from the machine's own container engine.

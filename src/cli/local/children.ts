@@ -47,7 +47,8 @@ export class Child {
     this.#process = spawn(process.execPath, [options.main ?? MAIN, ...args], {
       stdio: ['pipe', 'pipe', 'pipe'],
       detached: true,
-      env: { ...environment(), ...options.env },
+      // The programs of a local cluster work on the files of the user who started it.
+      env: { ...environment(), QUORATE_EXEC_USER: process.getuid?.().toString(), ...options.env },
     });
     if (this.#process.pid === undefined) throw new Error(`${name}: ${process.execPath} could not be started; is the machine out of processes?`);
     this.pid = this.#process.pid;

@@ -151,6 +151,7 @@ t.test('a worker logs once that the container engine does not answer', async (t)
   const executor = new ContainerExecutor({
     socket,
     rules: ANYTHING,
+    limits: { maxMemoryMiB: 1024, maxProcesses: 100 },
     hasGpus: () => false,
     worker: { key: 'k', start: '1', nodeId: 'n', cluster: null },
     wanted: () => false,

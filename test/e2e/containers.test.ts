@@ -1,4 +1,5 @@
 /** Tasks in containers of a real engine, on a real worker of a real cluster. */
+import { spawnSync } from 'node:child_process';
 import { mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -18,6 +19,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-containers-'));
   mkdirSync(join(folder, 'secrets'));
   writeFileSync(join(folder, 'secrets', 'TOKEN'), 'a-value\n', { mode: 0o600 });
+  // For `docker login` and the worker.
+  process.env['DOCKER_CONFIG'] = join(folder, 'docker');
   const engine = await PrivateEngine.start();
   const cluster = await LocalCluster.start({
     managers: 1,
@@ -121,6 +124,31 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await noneLeft();
   });
 
+  const noRegistry = spawnSync('docker-registry', ['--version']).error !== undefined && 'docker-registry is not installed';
+  await t.test('images are pulled with the credentials of `docker login`', { skip: noRegistry }, async (t) => {
+    // Each length of base64 padding, and the characters in which its two alphabets differ.
+    const passwords = { a: 'secret', b: 'secret1', c: 'secret12', d: 'ü:???>>>~~~"' };
+    const registry = await engine.startRegistry(passwords);
+    const image = `${registry}/team/app`;
+    const pull = async (id: string, name = image): Promise<TaskView> => {
+      await client.submit(task(id, { image: name, pull: 'always' }));
+      return client.waitFor(id, WAIT);
+    };
+    engine.docker('login', '-u', 'a', '-p', passwords.a, registry);
+    engine.docker('tag', IMAGE, image);
+    const digest = /sha256:\w{64}/.exec(engine.docker('push', image));
+    engine.docker('rmi', image);
+    for (const [user, password] of Object.entries(passwords)) {
+      engine.docker('login', '-u', user, '-p', password, registry);
+      t.match(await pull(`login-${user}`), { state: 'succeeded', result: { error: null } }, password);
+    }
+    t.match(await pull('digest', `${image}:latest@${digest}`), { state: 'succeeded' });
+    t.match(await pull('unknown-tag', `${image}:none`), { state: 'failed', result: { error: /^imageNotFound/ } });
+    engine.docker('logout', registry);
+    t.match(await pull('logged-out'), { state: 'failed', result: { error: /no basic auth credentials/ } });
+    await noneLeft();
+  });
+
   await t.test('a worker that is killed and restarted adopts its containers', async (t) => {
     await client.submitMany([
       sh('goes-on', 'echo first; while [ ! -e /in/go ]; do sleep 0.1; done; echo last', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }),
@@ -160,6 +188,15 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       ['returned', 'succeeded'],
     );
     t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
+  });
+
+  await t.test('a task survives a crash of the engine', async (t) => {
+    await client.submit(sh('crash', '[ -e /in/third ] || sleep 1000', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }));
+    await until('it runs', () => runs('crash'));
+    await engine.end('SIGKILL');
+    writeFileSync(join(folder, 'data', 'third'), '');
+    await engine.begin();
+    t.match(await client.waitFor('crash', WAIT), { state: 'succeeded', attempt: 1 });
   });
 
   await t.test('a stopped worker returns its attempts and leaves no container', async (t) => {

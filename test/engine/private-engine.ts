@@ -77,6 +77,24 @@ export class PrivateEngine {
     ]);
   }
 
+  /** Starts a registry that only this engine reaches, with these passwords by user. Resolves to its address. Needs Debian's package docker-registry. */
+  async startRegistry(passwords: { readonly [user: string]: string }): Promise<string> {
+    const at = (name: string): string => join(this.folder, name);
+    const address = '127.0.0.1:5000';
+    const bcrypt = (password: string): Buffer => execFileSync('perl', ['-e', 'print crypt($ARGV[0], $ARGV[1])', password, `$2b$04$${'.'.repeat(22)}`]);
+    writeFileSync(
+      at('htpasswd'),
+      Object.entries(passwords)
+        .map(([user, password]) => `${user}:${bcrypt(password)}\n`)
+        .join(''),
+    );
+    const config = { version: '0.1', storage: { inmemory: {} }, http: { addr: address }, auth: { htpasswd: { realm: 'test', path: at('htpasswd') } } };
+    writeFileSync(at('registry.yml'), JSON.stringify(config));
+    const listens = `until ss -ltn | grep -q ${address}; do kill -0 $! || exit 1; sleep 0.05; done`;
+    await this.#inside(['sh', '-c', `docker-registry serve ${at('registry.yml')} > ${at('registry.log')} 2>&1 & ${listens}`]);
+    return address;
+  }
+
   /** The environment that points programs at this engine. */
   get env(): NodeJS.ProcessEnv {
     return { ...process.env, DOCKER_HOST: `unix://${this.socket}` };

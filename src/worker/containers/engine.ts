@@ -1,11 +1,13 @@
-import { existsSync } from 'node:fs';
-import { type IncomingMessage, request } from 'node:http';
+import { accessSync, constants, existsSync } from 'node:fs';
+import { Agent } from 'node:http';
 import { join } from 'node:path';
-
-/**
- * A client for the part of Docker's API that a worker needs (https://docs.docker.com/reference/api/engine/), over a unix socket. Podman has the same API. Paths
- * without a version select the engine's own version, and the calls here are the same in all versions.
- */
+import type { Readable } from 'node:stream';
+import { text } from 'node:stream/consumers';
+import { promisify } from 'node:util';
+import type Docker from 'dockerode';
+import { systemClock, type Timer } from '../../clock.js';
+import { LineSplitter } from '../../protocol/ndjson.js';
+import type { RegistryLogin } from './registry-login.js';
 
 /** The engine refused a call, with this HTTP status and message. */
 export class EngineError extends Error {
@@ -36,75 +38,76 @@ export interface Listed {
   readonly Labels: { readonly [name: string]: string };
 }
 
-interface Call {
-  readonly query?: { readonly [name: string]: string };
-  readonly headers?: { readonly [name: string]: string };
-  readonly body?: unknown;
-  /** The timeout of the call, or null for calls that wait for a container. */
-  readonly answerMs?: number | null;
-  readonly signal?: AbortSignal;
+interface Inspected {
+  readonly Id: string;
+  readonly State: ContainerState;
+  readonly Config: { readonly Labels: Listed['Labels'] };
 }
 
 /** The default timeout. To remove a large container takes seconds on a slow disk. */
-const ANSWER_MS = 60_000;
-const ANSWER_BYTES_MAX = 64 << 20;
+const TIMEOUT_MS = 60_000;
+const MAX_LINE_BYTES = 16 << 20;
 
+/** The requests of a worker to Docker or Podman, through dockerode. Each method rejects with EngineError or EngineGone. */
 export class Engine {
   readonly socket: string;
+  #docker: Docker | null = null;
 
   constructor(socket: string) {
     this.socket = socket;
   }
 
-  /** Lists the containers with this label, in any state. Rejects with EngineGone after `answerMs`. */
-  list(label: string, answerMs: number): Promise<Listed[]> {
-    return this.ask('GET', '/containers/json', { query: { all: '1', filters: JSON.stringify({ label: [label] }) }, answerMs });
-  }
-
-  async processors(): Promise<number> {
-    return (await this.ask<{ readonly NCPU: number }>('GET', '/info', {})).NCPU;
+  /** Lists the containers with this label, in any state. */
+  list(label: string, timeoutMs: number): Promise<Listed[]> {
+    return this.#request((docker, abortSignal) => docker.listContainers({ all: true, filters: { label: [label] }, abortSignal }), timeoutMs) as Promise<
+      Listed[]
+    >;
   }
 
   async create(name: string, body: object): Promise<string> {
-    return (await this.ask<{ readonly Id: string }>('POST', '/containers/create', { query: { name }, body })).Id;
+    // Without `_query` and `_body`, dockerode repeats the body in the URL, secrets included.
+    const options = { _query: { name }, _body: body };
+    return (await this.#request((docker, abortSignal) => docker.createContainer({ ...options, abortSignal }))).id;
   }
 
   /** Does nothing if the container runs already. */
   async start(id: string): Promise<void> {
-    await this.send('POST', `/containers/${id}/start`, {}, 304);
+    await this.#request((docker, abortSignal) => docker.getContainer(id).start({ abortSignal })).catch(ignoreStatus(304));
   }
 
-  async inspect(id: string): Promise<{ readonly Id: string; readonly State: ContainerState; readonly Config: { readonly Labels: Listed['Labels'] } }> {
-    return this.ask('GET', `/containers/${id}/json`, {});
+  inspect(id: string): Promise<Inspected> {
+    return this.#request((docker, abortSignal) => docker.getContainer(id).inspect({ abortSignal })) as Promise<Inspected>;
   }
 
   async rename(id: string, name: string): Promise<void> {
-    await this.send('POST', `/containers/${id}/rename`, { query: { name } });
+    await this.#request((docker, abortSignal) => docker.getContainer(id).rename({ name, abortSignal }));
   }
 
   /** Resolves when the container has ended. Must be called after start(), because a container that was not started counts as ended. */
   async ended(id: string): Promise<void> {
-    await this.ask('POST', `/containers/${id}/wait`, { answerMs: null });
+    // Read as a stream, which reports a lost connection. Container.wait() does not.
+    const options = { method: 'POST', path: `/containers/${id}/wait`, isStream: true, statusCodes: { 200: true } };
+    await this.#request(async ({ modem }) => text((await promisify(modem.dial.bind(modem))(options)) as Readable), null);
   }
 
   /** Sends the stop signal of the container, and SIGKILL after `graceS` seconds. Does nothing if the container has ended or does not exist. */
   async stop(id: string, graceS: number): Promise<void> {
-    await this.send('POST', `/containers/${id}/stop`, { query: { t: String(graceS) }, answerMs: null }, 304, 404);
+    await this.#request((docker) => docker.getContainer(id).stop({ t: graceS }), null).catch(ignoreStatus(304, 404));
   }
 
   async kill(id: string): Promise<void> {
-    await this.send('POST', `/containers/${id}/kill`, { query: { signal: 'SIGKILL' } }, 404, 409);
+    await this.#request((docker, abortSignal) => docker.getContainer(id).kill({ abortSignal })).catch(ignoreStatus(404, 409));
   }
 
   /** Removes a container in any state, with its anonymous volumes. */
   async remove(id: string): Promise<void> {
     // 409: another client is removing it.
-    await this.send('DELETE', `/containers/${id}`, { query: { force: '1', v: '1' } }, 404, 409);
+    await this.#request((docker, abortSignal) => docker.getContainer(id).remove({ force: true, v: true, abortSignal } as object)).catch(ignoreStatus(404, 409));
   }
 
   /** The whole log, until the container has ended. log-frames.ts decodes it. */
-  logs(id: string): Promise<IncomingMessage> {
-    return this.open('GET', `/containers/${id}/logs`, { query: { follow: '1', stdout: '1', stderr: '1', timestamps: '1' }, answerMs: null });
+  logs(id: string): Promise<NodeJS.ReadableStream> {
+    return this.#request((docker) => docker.getContainer(id).logs({ follow: true, stdout: true, stderr: true, timestamps: true }), null);
   }
 
   /**
@@ -112,85 +115,60 @@ export class Engine {
    * and none from before its own start.
    */
   async events(id: string, wallMs: number): Promise<string[]> {
-    const query = { since: '0', until: String(Math.ceil(wallMs / 1000) + 1), filters: JSON.stringify({ container: [id] }) };
-    const text = await textOf(await this.open('GET', '/events', { query }));
-    const events = text.split('\n').filter((line) => line !== '');
-    return events.map((line) => (JSON.parse(line) as { readonly Action?: string; readonly status?: string }).Action ?? '');
+    const query = { since: 0, until: Math.ceil(wallMs / 1000) + 1, filters: { container: [id] } };
+    return this.#request(async (docker, abortSignal) => readField(await docker.getEvents({ ...query, abortSignal }), 'Action'));
   }
 
-  /** Pulls an image. Rejects with the error of the registry. `credentials` is the X-Registry-Auth header for it, or null. */
-  async pull(image: string, credentials: string | null, signal: AbortSignal): Promise<void> {
-    const at = image.indexOf('@');
-    const colon = at < 0 ? image.indexOf(':', image.lastIndexOf('/') + 1) : at;
-    // Without a tag the engine would pull all tags.
-    const [fromImage, tag] = colon < 0 ? [image, 'latest'] : [image.slice(0, colon), image.slice(colon + 1)];
-    const headers = credentials === null ? {} : { 'x-registry-auth': credentials };
-    const text = await textOf(await this.open('POST', '/images/create', { query: { fromImage, tag }, headers, answerMs: null, signal }));
-    // The status is always 200. The last line says whether it worked.
-    const lines = text.trim().split('\n');
-    const last = lines[lines.length - 1] ?? '';
-    const { error } = (last === '' ? {} : JSON.parse(last)) as { readonly error?: string };
+  /** Pulls an image. Rejects with the error of the registry. */
+  async pull(image: string, authconfig: RegistryLogin | null, abortSignal: AbortSignal): Promise<void> {
+    // A pull that fails after it has begun has the status 200.
+    const [error] = await this.#request(async (docker) => readField(await docker.pull(image, { authconfig, abortSignal }), 'error'), null);
     if (error !== undefined) throw new EngineError(/not found|unknown|denied|does not exist/i.test(error) ? 404 : 500, error);
   }
 
-  private async ask<Answer>(method: string, path: string, call: Call): Promise<Answer> {
-    return JSON.parse(await textOf(await this.open(method, path, call))) as Answer;
-  }
-
-  private async send(method: string, path: string, call: Call, ...fine: readonly number[]): Promise<void> {
+  /** `timeoutMs` is null for requests that wait for a container or a registry. */
+  async #request<Result>(send: (docker: Docker, signal: AbortSignal) => Promise<Result>, timeoutMs: number | null = TIMEOUT_MS): Promise<Result> {
+    const aborter = new AbortController();
+    let timer: Timer | undefined;
     try {
-      (await this.open(method, path, call)).resume();
+      this.#docker ??= await connect(this.socket);
+      const response = send(this.#docker, aborter.signal);
+      return await new Promise((resolve, reject) => {
+        response.then(resolve, reject);
+        if (timeoutMs !== null) timer = systemClock.after(timeoutMs, () => reject(new Error(`no response within ${timeoutMs} ms`)));
+      });
     } catch (error) {
-      if (!(error instanceof EngineError && fine.includes(error.status))) throw error;
+      const { statusCode, message } = error as Error & { readonly statusCode?: number };
+      // dockerode's prefix guesses the reason from the status, such as "no such container" for a missing network.
+      if (statusCode !== undefined) throw new EngineError(statusCode, message.replace(/^\(HTTP code \d+\) .*? - /, '').trim());
+      aborter.abort();
+      throw new EngineGone(`the container engine at ${this.socket} does not answer: ${message}`);
+    } finally {
+      timer?.cancel();
     }
-  }
-
-  /** Resolves with a successful response whose body is not read yet. */
-  private open(method: string, path: string, { query, headers, body, answerMs = ANSWER_MS, signal }: Call): Promise<IncomingMessage> {
-    return new Promise((resolve, reject) => {
-      const text = body === undefined ? '' : JSON.stringify(body);
-      const call = request({
-        socketPath: this.socket,
-        method,
-        path: query === undefined ? path : `${path}?${new URLSearchParams(query)}`,
-        headers: { host: 'engine', 'content-type': 'application/json', 'content-length': Buffer.byteLength(text), ...headers },
-        agent: false,
-        ...(answerMs === null ? {} : { timeout: answerMs }),
-        ...(signal === undefined ? {} : { signal }),
-      });
-      call.on('timeout', () => call.destroy(new Error(`no answer within ${answerMs} ms`)));
-      call.on('error', (error) => reject(new EngineGone(`the container engine at ${this.socket} does not answer: ${error.message}`)));
-      call.on('response', (answer) => {
-        const { statusCode = 500 } = answer;
-        if (statusCode >= 200 && statusCode < 300) resolve(answer);
-        else textOf(answer).then((text) => reject(new EngineError(statusCode, messageOf(text))), reject);
-      });
-      call.end(text);
-    });
   }
 }
 
-async function textOf(answer: IncomingMessage): Promise<string> {
-  const parts: Buffer[] = [];
-  let bytes = 0;
-  try {
-    for await (const part of answer as AsyncIterable<Buffer>) {
-      bytes += part.length;
-      if (bytes > ANSWER_BYTES_MAX) throw new Error(`its answer is longer than ${ANSWER_BYTES_MAX} bytes`);
-      parts.push(part);
-    }
-  } catch (error) {
-    throw new EngineGone(`the answer of the container engine ended early: ${(error as Error).message}`);
-  }
-  return Buffer.concat(parts).toString();
+/** Loads dockerode, which is large, only if there is a socket that this user may use. */
+async function connect(socketPath: string): Promise<Docker> {
+  accessSync(socketPath, constants.W_OK);
+  const { default: Dockerode } = await import('dockerode');
+  // Each option overrides a default from the DOCKER_* variables or the application's global agent.
+  return new Dockerode({ socketPath, host: '', protocol: 'http', timeout: 0, agent: new Agent() } as Docker.DockerOptions);
 }
 
-function messageOf(text: string): string {
-  try {
-    return (JSON.parse(text) as { readonly message?: string }).message ?? text;
-  } catch {
-    return text;
-  }
+function ignoreStatus(...statuses: number[]): (error: unknown) => void {
+  return (error) => {
+    if (!(error instanceof EngineError && statuses.includes(error.status))) throw error;
+  };
+}
+
+/** Returns the values of one field in a stream of JSON lines. */
+async function readField(stream: NodeJS.ReadableStream, field: string): Promise<string[]> {
+  const splitter = new LineSplitter(MAX_LINE_BYTES);
+  const values: string[] = [];
+  for await (const chunk of stream) values.push(...splitter.push(chunk as Buffer).flatMap((line) => JSON.parse(line.text ?? '{}')[field] ?? []));
+  return values;
 }
 
 /** Finds the socket of the engine: the one in DOCKER_HOST, else the first usual one that exists, else Docker's. Returns null if DOCKER_HOST is not a unix socket. */

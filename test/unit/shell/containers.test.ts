@@ -1,12 +1,14 @@
 /** Container code that needs no engine. test/e2e/containers.test.ts covers the rest. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
 import type { ContainerRun } from '../../../src/cluster/words/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { imageNameFlaw } from '../../../src/protocol/image-name.js';
-import { engineSocket } from '../../../src/worker/containers/engine.js';
+import { Engine, engineSocket } from '../../../src/worker/containers/engine.js';
 import { ContainerExecutor } from '../../../src/worker/containers/executor.js';
 import { LogFrames } from '../../../src/worker/containers/log-frames.js';
 import { credentialsFor } from '../../../src/worker/containers/registry-login.js';
@@ -130,9 +132,9 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   t.equal(credentialsFor('alpine', environment), null, 'no credentials are stored');
   const auth = (text: string) => ({ auth: Buffer.from(text).toString('base64') });
   writeFileSync(join(folder, 'config.json'), JSON.stringify({ auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') } }));
-  const told = (image: string) => JSON.parse(Buffer.from(credentialsFor(image, environment) ?? 'bnVsbA', 'base64url').toString()) as unknown;
+  const told = (image: string) => credentialsFor(image, environment);
   t.same(told('ghcr.io/team/app:1'), { username: 'ann', password: 'a:b', serveraddress: 'ghcr.io' });
-  t.match(told('team/app'), { username: 'bob' });
+  for (const image of ['team/app', 'docker.io/team/app']) t.match(told(image), { username: 'bob' }, image);
   t.equal(told('other.example/app'), null);
 
   t.equal(engineSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
@@ -166,4 +168,20 @@ t.test('a worker logs once that the container engine does not answer', async (t)
   await clock.step();
   await sweepScheduled();
   t.equal(lines.length, 1);
+});
+
+t.test('requests go to the given socket despite DOCKER_HOST, keep secrets out of the URL, and time out', async (t) => {
+  const folder = mkdtempSync(join(tmpdir(), 'quorate-socket-'));
+  const server = createServer((request, response) => {
+    if (request.method === 'POST') response.end(JSON.stringify({ Id: request.url }));
+  }).listen(join(folder, 'socket'));
+  await once(server, 'listening');
+  t.teardown(() => {
+    server.close();
+    rmSync(folder, { recursive: true });
+  });
+  t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
+  const engine = new Engine(join(folder, 'socket'));
+  t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
+  await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
 });

@@ -148,6 +148,7 @@ const devicesText = ({ devices, usedDevices }: NodeView): string =>
 
 export function nodeTable(nodes: readonly NodeView[], wallMs: number): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
+  const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
   return table(
     [
       { title: 'NODE' },
@@ -158,6 +159,7 @@ export function nodeTable(nodes: readonly NodeView[], wallMs: number): string {
       { title: 'MEMORY', align: 'right' },
       ...(anyDevices ? [{ title: 'DEVICES' }] : []),
       { title: 'SINCE', align: 'right' },
+      ...(anyTokens ? [{ title: 'TOKEN' }] : []),
       { title: 'LABELS', shrinks: true },
     ],
     nodes.map((node) => [
@@ -169,6 +171,7 @@ export function nodeTable(nodes: readonly NodeView[], wallMs: number): string {
       `${memory(node.used.memoryMiB)}/${memory(node.capacity.memoryMiB)}`,
       ...(anyDevices ? [devicesText(node)] : []),
       duration(wallMs - node.changedAtMs),
+      ...(anyTokens ? [node.joinToken?.name ?? '-'] : []),
       labelText(node.labels),
     ]),
   );

@@ -22,7 +22,7 @@ export function command(): Command {
   nodes.addCommand(
     change(
       'remove',
-      'Remove the node from the registry. Its attempts are lost at once, and their tasks run elsewhere.',
+      'Remove the node, revoke its certificate and free its name. Its attempts are lost at once, and their tasks run elsewhere.',
       (client, nodeId) => client.removeNode(nodeId),
       'is removed',
     ),

@@ -28,7 +28,7 @@ const UNKNOWN_AUTHORITY: ReadonlySet<string> = new Set([
 /** Returns the problem if another try cannot succeed, such as an untrusted certificate. Otherwise returns null. */
 export function lastingProblem(error: unknown, address: string): Problem | null {
   if (!(error instanceof Error)) return null;
-  if (error instanceof QuorateError) return problem(error.code, error.message);
+  if (error instanceof QuorateError) return problem(error.code, error.message, error.retryAfterMs ?? undefined);
   const code = 'code' in error ? String(error.code) : '';
   if (PLAIN_ANSWER.test(error.message)) return problem('wrongScheme', `${address}: this manager does not use TLS; use ${address.replace(/^https/, 'http')}`);
   if (UNKNOWN_AUTHORITY.has(code))

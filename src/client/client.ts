@@ -285,7 +285,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('undrainNode', { params: { id }, query: {}, body: null });
   }
 
-  /** Removes the node from the registry. */
+  /** Removes the node, revokes its certificate and frees its name. Also works for a node whose worker has stopped. */
   removeNode(id: string): Promise<void> {
     return this.remove('removeNode', id, 'nodeNotFound');
   }

@@ -7,7 +7,7 @@ export type { HttpCallOptions };
 const createTransport = (options: HttpCallOptions): HttpTransport => new HttpTransport(options, (signal) => options.trust ?? trustOf(options.token, signal));
 
 /** Creates a CallPort over HTTP/1.1 with keep-alive connections. Idle connections do not keep the process running. */
-export function createHttpCall(options: HttpCallOptions = {}): Required<CallPort> {
+export function createHttpCall(options: HttpCallOptions = {}): Required<CallPort> & Pick<HttpTransport, 'reconnect'> {
   return createTransport(options);
 }
 

@@ -39,6 +39,7 @@ export class HttpTransport implements CallPort {
   readonly #options: HttpCallOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
   readonly #closing = new AbortController();
+  #generation = 0;
 
   /** The signal that `createTrust` receives is aborted by close(). */
   constructor(options: Omit<HttpCallOptions, 'trust'>, createTrust: (signal: AbortSignal) => Trust) {
@@ -63,6 +64,11 @@ export class HttpTransport implements CallPort {
       kind: 'ok',
       bytes: response.setTimeout(silenceMs, () => response.destroy(new Error(`nothing received for ${silenceMs} ms`))),
     }));
+  }
+
+  /** Later calls use new connections. Calls in progress finish on the old ones, which then time out. */
+  reconnect(): void {
+    this.#generation++;
   }
 
   async close(): Promise<void> {
@@ -160,7 +166,7 @@ export class HttpTransport implements CallPort {
   }
 
   #pool(address: string, kind: 'short' | 'poll' | 'stream'): ConnectionPool {
-    const key = `${kind} ${address}`;
+    const key = `${this.#generation} ${kind} ${address}`;
     let pool = this.#pools.get(key);
     if (pool === undefined) {
       const { connections = 128, waitingConnections = 256 } = this.#options;

@@ -11,7 +11,6 @@ import { type Clock, systemClock } from '../clock.js';
 import { type Logger, stderrLogger } from '../logger.js';
 import { type Random, systemRandom, uuidBytes, wordOf } from '../random.js';
 import type { ManagerConfig } from './shared/config.js';
-import type { Authority } from '../cluster/words/access.js';
 import { scheduleBackups } from './backup/schedule.js';
 import { Gate } from './api/access/gate.js';
 import { ANYBODY } from './api/access/roles.js';
@@ -187,9 +186,8 @@ export async function startManager(
     closers.push(() => coming.close());
     if (ring !== null) {
       closers.push(() => ring.close());
-      const publish = async (authority: Authority): Promise<void> => void (await replica.propose([{ type: 'putAuthority', authority, after: null }], 4096));
-      const source = () => ({ authorities: replica.state.access.authorities, publish: replica.leadership === null ? null : publish });
-      closers.push(syncAuthorities(ring, source, clock, logger));
+      // An open connection keeps the certificate of its handshake, which will expire or lose its CA.
+      ring.onChange(() => call.reconnect());
     }
     const console = newConsoleKey(random, config.clusterId);
     const gate = config.tokens === true ? new Gate({ replica, call, clock, console: console.token, isComing: coming.isPending, ring }) : null;
@@ -200,6 +198,12 @@ export async function startManager(
     const metrics = createMetrics({ replica, transport, backups, http: () => http?.stats ?? null, writeSeconds, disk, version, clock });
     const questions = new Questions(clock);
     const handlers = createHandlers({ replica, config, call, questions, clock, random, logger, version, over: retire, ring });
+    if (ring !== null) {
+      const caller = { ...ANYBODY, name: `manager ${config.serverId}`, role: 'manager', boundTo: String(config.serverId) } as const;
+      const context = { forwarded: false, signal: new AbortController().signal, caller };
+      const record = (serial: string) => handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
+      closers.push(syncAuthorities(ring, { replica, call, record, clock, logger }));
+    }
     const guard = new HttpGuard(directory, config.allowHosts);
     const server = await createHttpServer({
       handlers,

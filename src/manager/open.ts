@@ -1,7 +1,7 @@
 import { type Clock, systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
 import { PeerBook } from '../../storage/peer-book.js';
-import { enterCluster, removeIntent, readJoinToken } from './founding/enter.js';
+import { enterCluster, readIntent, removeIntent, readJoinToken } from './founding/enter.js';
 import { openKeyring } from './founding/keyring.js';
 import { systemRandom } from '../random.js';
 import { bookOf, hasJoined } from './members/book.js';
@@ -45,6 +45,7 @@ export async function openManager(flags: ManagerOptions, { logger, clock = syste
   };
   const ring = await openKeyring(config, {
     token: () => token?.() ?? readJoinToken(config.directory),
+    joinSecret: () => readIntent(config.directory)?.key,
     addresses: others,
     clock,
     random: systemRandom,

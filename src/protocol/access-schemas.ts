@@ -1,16 +1,24 @@
 import { type Static, Type } from 'typebox';
 import { ROLES } from '../cluster/words/access.js';
-import { Id } from './schemas.js';
+import { Id, Labels } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const RoleSchema = Type.Enum([...ROLES]);
 const TimeOrNull = Type.Union([Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }), Type.Null()]);
 
 /** Times are milliseconds since 1970. A token with `endsAtMs` null does not expire. */
-export const TokenViewSchema = Type.Object({ id: Type.String(), name: Type.String(), role: RoleSchema, madeAtMs: Type.Number(), endsAtMs: TimeOrNull });
+export const TokenViewSchema = Type.Object({
+  id: Type.String(),
+  name: Type.String(),
+  role: RoleSchema,
+  madeAtMs: Type.Number(),
+  endsAtMs: TimeOrNull,
+  labels: Type.Optional(Labels),
+});
 export type TokenView = Static<typeof TokenViewSchema>;
 
-export const MakeTokenBodySchema = Type.Object({ name: Id, role: RoleSchema, endsAtMs: Type.Optional(TimeOrNull) }, closed);
+/** With `labels`, nodes that join with this worker token have exactly these labels. */
+export const MakeTokenBodySchema = Type.Object({ name: Id, role: RoleSchema, endsAtMs: Type.Optional(TimeOrNull), labels: Type.Optional(Labels) }, closed);
 export type MakeTokenBody = Static<typeof MakeTokenBodySchema>;
 
 /** `token` is the secret text of the token. */
@@ -28,12 +36,15 @@ export const CertifyBodySchema = Type.Object(
     kind: Type.Enum(['manager', 'worker']),
     name: Id,
     publicKey: Pem,
+    joinSecret: Type.Optional(Type.String({ maxLength: 128, description: "For a manager's first certificate: the secret whose hash it joined with" })),
     hosts: Type.Optional(Type.Array(Type.String({ minLength: 1, maxLength: 253, pattern: '^[A-Za-z0-9.:_-]+$' }), { maxItems: 16 })),
   },
   closed,
 );
 
 export type CertifyBody = Static<typeof CertifyBodySchema>;
+
+export const RecordCertificateBodySchema = Type.Object({ serial: Type.String({ pattern: '^[0-9A-F]{32}$' }) }, closed);
 
 /** `chain` has cross-signed certificates of newer authorities, which must be sent after the certificate. */
 export const CertifyAnswerSchema = Type.Object({ certificate: Type.String(), chain: Type.Array(Type.String()), authorities: Type.Array(Type.String()) });

@@ -11,6 +11,8 @@ export const ERROR_STATUS = {
   tokenForeign: 401,
   /** The certificate is not from the authority of this cluster, or belongs to another node or manager. */
   certificateForeign: 401,
+  /** The worker's join token was revoked, or its node was removed or has a new worker. */
+  certificateRevoked: 401,
   /** The certificate has expired, or is not valid yet. */
   certificateTime: 401,
   /** The token does not allow this. */
@@ -34,7 +36,7 @@ export const ERROR_STATUS = {
   nodeNotFound: 404,
   /** The node has a newer registration. The worker must stop, or register again if the incarnation is its own. */
   sessionSuperseded: 409,
-  /** Another connected worker serves this node. The worker must register under another id. */
+  /** The node belongs to another worker or join token. The worker must use another id, or wait if there is a `Retry-After`. */
   nodeTaken: 409,
   managerNotFound: 404,
   /** Another manager has this name or address. */
@@ -74,7 +76,15 @@ export type ErrorCode = keyof typeof ERROR_STATUS;
 export const GIVE_TOKEN = "the option 'token' of QuorateClient and Worker; on the command line --token-file FILE, or quorate login";
 
 /** Refusals that depend on the caller's token or address, not on its request. Another try cannot succeed until a person changes these. */
-const LASTING: ReadonlySet<string> = new Set<ErrorCode>(['tokenMissing', 'tokenUnknown', 'tokenForeign', 'certificateForeign', 'roleMissing', 'wrongScheme']);
+const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
+  'tokenMissing',
+  'tokenUnknown',
+  'tokenForeign',
+  'certificateForeign',
+  'certificateRevoked',
+  'roleMissing',
+  'wrongScheme',
+]);
 export const isLasting = (code: string): code is ErrorCode => LASTING.has(code);
 
 /** The body of every error answer. */
@@ -104,6 +114,7 @@ const TITLE: Record<ErrorCode, string> = {
   tokenUnknown: 'The token is not valid',
   tokenForeign: 'The token belongs to another cluster',
   certificateForeign: 'The certificate does not belong to this cluster',
+  certificateRevoked: 'The certificate was revoked',
   certificateTime: 'The certificate has expired or is not valid yet',
   roleMissing: 'The token does not allow this',
   wrongScheme: 'The address begins with the wrong scheme',

@@ -28,6 +28,7 @@ import {
 } from './manager-schemas.js';
 import {
   AuthorityAnswerSchema,
+  RecordCertificateBodySchema,
   CallerSchema,
   CertifyAnswerSchema,
   CertifyBodySchema,
@@ -206,6 +207,7 @@ export const contracts = {
   getCaller: { params: none, query: none, body: null, answer: CallerSchema },
   getAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   certify: { params: none, query: none, body: CertifyBodySchema, answer: CertifyAnswerSchema },
+  recordCertificate: { params: none, query: none, body: RecordCertificateBodySchema, answer: Type.Object({ revision: Type.Integer() }) },
   changeAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   dropAuthorities: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   listTokens: { params: none, query: none, body: null, answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }) },

@@ -34,7 +34,7 @@ export const JoinBodySchema = Type.Object(
   {
     clusterId: Id,
     name: Id,
-    /** A random key that the joining disk chooses once. */
+    /** The first 32 hexadecimal digits of the SHA-256 of a secret that the joining disk chooses once. */
     key: Id,
     peer: PeerAddress,
     api: ApiAddress,

@@ -185,7 +185,7 @@ export const routes = {
     path: '/v1/nodes/:id',
     where: 'leader',
     role: 'operate',
-    summary: 'Remove the node; its attempts are lost at once',
+    summary: 'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
   },
   reportNode: {
     method: 'POST',
@@ -383,6 +383,13 @@ export const routes = {
     where: 'leader',
     role: 'certificate',
     summary: 'Issue or renew the certificate of a worker or manager',
+  },
+  recordCertificate: {
+    method: 'POST',
+    path: '/v1/certificates/self-issued',
+    where: 'leader',
+    role: 'manager',
+    summary: 'A manager reports a certificate that it issued to itself, for the audit log',
   },
   changeAuthority: {
     method: 'POST',

@@ -277,6 +277,8 @@ export const NodeViewSchema = Type.Object({
   tasks: Type.Integer(),
   /** How long a handler has blocked the worker's main loop, or 0. null if not known (a stale read of a follower). */
   busyMs: Nullable(Type.Integer()),
+  /** The token with which it joined, even if that has expired. null if it needed none, or if the token was revoked. */
+  joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   incarnation: Type.String(),
   session: Type.Integer(),
   registeredAtMs: Type.Number(),

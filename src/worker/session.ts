@@ -40,7 +40,7 @@ export interface SessionOptions {
   readonly logger: Logger;
   readonly onRegistered: () => void;
   /** Another worker serves this node. The callee must choose another `nodeId`. */
-  readonly onTaken: () => void;
+  readonly onTaken: (reason: string) => void;
   /** The worker cannot continue. Called at most once. */
   readonly onFatal: (error: Error) => void;
 }
@@ -192,10 +192,21 @@ export class Session {
       const leader = await this.line.find(waitMs);
       if (leader !== null || this.closing.signal.aborted) return leader;
       const refusal = this.line.refusal();
+      if (refusal?.code === 'nodeTaken' && this.session === null) {
+        this.#rename(refusal.detail);
+        continue;
+      }
       if (refusal !== null) throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
       this.logger.log('warn', 'no leader is found: running tasks continue, and no new ones arrive', { managers: this.line.summary() });
     }
     return null;
+  }
+
+  /** Throws if the worker has no other name left. */
+  #rename(reason: string): void {
+    const { nodeId } = this.options;
+    this.options.onTaken(reason);
+    if (this.options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
   }
 
   private pause(ms: number): Promise<void> {
@@ -238,9 +249,9 @@ export class Session {
       const { code, detail, retryAfterMs } = result.problem;
       this.logger.log('info', 'a manager refused the registration', { leader, code, detail });
       if (code === 'invalidRequest' || code === 'bodyTooLarge') this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
-      else if (code === 'nodeTaken') this.options.onTaken();
+      else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
       else if (code === 'sessionSuperseded') await this.checkTakeover();
-      else if (code === 'overloaded') await this.pause(2 * (retryAfterMs ?? RETRY_MS));
+      else if (code === 'overloaded' || code === 'nodeTaken') await this.pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
         this.line.failed(leader, `${code} (${detail})`);
         if (code === 'internal') await this.pause(5 * RETRY_MS);

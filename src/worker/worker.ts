@@ -180,7 +180,7 @@ export class Worker {
       clock: this.clock,
       random: this.random,
       logger: this.logger,
-      onTaken: () => this.renameNode(),
+      onTaken: (reason) => this.renameNode(reason),
       onRegistered: () => this.settleRegistered.resolve(),
       onFatal: (error) => this.fatal(error),
     });
@@ -297,7 +297,7 @@ export class Worker {
   }
 
   /** Chooses a node of its own, because another worker serves the one that this worker wanted. */
-  private renameNode(): void {
+  private renameNode(reason: string): void {
     const { nodeId, key } = this.identity;
     const own = `${this.options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
     if (nodeId === own) return;
@@ -307,7 +307,7 @@ export class Worker {
       void this.line?.close();
       this.line = this.openLines(this.options.managers);
     }
-    this.logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`);
+    this.logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, { reason });
   }
 
   /**

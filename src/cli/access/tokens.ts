@@ -6,14 +6,16 @@ import { ROLES, type Role } from '../../cluster/words/access.js';
 import type { MadeToken } from '../../protocol/access-schemas.js';
 import { systemRandom, wordOf } from '../../random.js';
 import { newTokenFile, outOption } from './token-file.js';
-import { type ClusterFlags, clusterVerb, merged, withClient } from '../command.js';
+import { type ClusterFlags, clusterVerb, collect, merged, withClient } from '../command.js';
+import { labelText } from '../describe.js';
 import { UsageError } from '../exit.js';
 import { duration, note, print, printJson } from '../output.js';
-import { durationMs, id } from '../parse.js';
+import { durationMs, id, pairs } from '../parse.js';
 import { table } from '../table.js';
 
 interface MakeFlags {
   readonly role: Role;
+  readonly label?: string[];
   readonly endsIn?: string;
   readonly out?: string;
 }
@@ -24,7 +26,7 @@ export function command(): Command {
       const { tokens: found } = await client.listTokens();
       if (flags.json === true) for (const token of found) printJson(token);
       else if (found.length === 0) note('no tokens yet; make one with quorate tokens make NAME --role ROLE');
-      else print(table([{ title: 'ID' }, { title: 'NAME' }, { title: 'ROLE' }, { title: 'MADE' }, { title: 'ENDS' }], found.map(rowOf)));
+      else print(table([{ title: 'ID' }, { title: 'NAME' }, { title: 'ROLE' }, { title: 'MADE' }, { title: 'ENDS' }, { title: 'LABELS' }], found.map(rowOf)));
     });
   });
   tokens.addCommand(make());
@@ -33,10 +35,10 @@ export function command(): Command {
   return tokens;
 }
 
-function rowOf({ id: tokenId, name, role, madeAtMs, endsAtMs }: Awaited<ReturnType<Client['listTokens']>>['tokens'][number]): string[] {
+function rowOf({ id: tokenId, name, role, madeAtMs, endsAtMs, labels = {} }: Awaited<ReturnType<Client['listTokens']>>['tokens'][number]): string[] {
   const nowMs = dateMs();
   const ends = endsAtMs === null ? 'never' : endsAtMs <= nowMs ? 'over' : `in ${duration(endsAtMs - nowMs)}`;
-  return [tokenId, name, role, `${duration(nowMs - madeAtMs)} ago`, ends];
+  return [tokenId, name, role, `${duration(nowMs - madeAtMs)} ago`, ends, labelText(labels)];
 }
 
 const make = (): Command =>
@@ -44,11 +46,13 @@ const make = (): Command =>
     .argument('<name>', 'who or what uses the token')
     .addOption(new Option('--role <role>', 'what it allows; each one up to admin includes those before it').choices(ROLES).makeOptionMandatory())
     .option('--ends-in <duration>', 'the token expires after this time (default: never)')
+    .option('--label <name=value>', 'nodes that join with this worker token have exactly these labels; may be repeated', collect)
     .addOption(outOption())
-    .action(async (name: string, { role, endsIn, out }: MakeFlags, self: Command) => {
+    .action(async (name: string, { role, endsIn, label, out }: MakeFlags, self: Command) => {
       const flags = merged(self);
       const endsAtMs = endsIn === undefined ? null : Math.round(dateMs() + durationMs(endsIn, '--ends-in'));
-      await withClient(flags, async (client) => show(flags.json === true, out, () => client.makeToken({ name: id(name, 'token'), role, endsAtMs })));
+      const fixed = label === undefined ? {} : { labels: pairs(label, '--label') };
+      await withClient(flags, async (client) => show(flags.json === true, out, () => client.makeToken({ name: id(name, 'token'), role, endsAtMs, ...fixed })));
     });
 
 const revoke = (): Command =>
@@ -58,7 +62,11 @@ const revoke = (): Command =>
       const flags = merged(self);
       await withClient(flags, async (client) => {
         const { tokens } = await client.listTokens();
-        const found = tokens.find((token) => token.name === which || token.id === which);
+        const [found, ...others] = tokens.filter((token) => token.name === which || token.id === which);
+        if (others.length > 0)
+          throw new UsageError(
+            `several tokens are named ${which}, because nodes joined with one that has expired: revoke by id (${[found, ...others].map((token) => token?.id).join(', ')})`,
+          );
         const answer = await client.revokeToken(found?.id ?? id(which, 'token'));
         if (flags.json === true) printJson(answer);
         else if (answer.schedules.length === 0) print(`${which} is revoked`);

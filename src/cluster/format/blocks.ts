@@ -103,6 +103,7 @@ const OBJECTS: ReadonlySet<unknown> = new Set<Exclude<Command['type'], 'submit' 
   'removeToken',
   'login',
   'logout',
+  'issueCertificate',
   'putAuthority',
   'dropAuthorities',
   'setRecoveryKey',

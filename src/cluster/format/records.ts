@@ -1,4 +1,4 @@
-import type { Authority, Token } from '../words/access.js';
+import type { Authority, NodeOwner, Token } from '../words/access.js';
 import type { Stretch } from '../words/dates.js';
 import { parseVersioned } from './bytes.js';
 import { idsInUntouchedPack, isUntouchedPack, tasksInUntouchedPack, writeUntouchedPack } from './untouched-pack.js';
@@ -26,6 +26,7 @@ export const PAUSED_KEY = 'p';
 export const keptKey = (queuedSeq: number): string => `u/${seqText(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
+export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
 /** The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one more for each large task. */
 export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % ALIVE_PACK_TASKS);
 /** The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack that it would otherwise be in. */
@@ -49,6 +50,7 @@ export interface KeyRange {
 }
 export const ALIVE_RANGE: KeyRange = { gte: 't/', lt: 't0' };
 export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
+export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
 export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
 
 /** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
@@ -174,6 +176,10 @@ export function encodeNode(node: Node): Uint8Array {
 
 export const decodeNode = (value: Uint8Array): Node => parseVersioned(value, RECORD_VERSION, 'node record') as Node;
 
+/** The value of `o/<id>`. */
+export const encodeNodeOwner = (owner: NodeOwner): Uint8Array => encodeRecord(owner);
+export const decodeNodeOwner = (value: Uint8Array): NodeOwner => parseVersioned(value, RECORD_VERSION, 'record of a node owner') as NodeOwner;
+
 /** The value of `m`: counters and other single values. */
 export interface Meta {
   readonly revision: Revision;
@@ -214,14 +220,12 @@ export const decodeSchedule = (value: Uint8Array): Schedule => parseVersioned(va
 /** The value of `a`. */
 export interface AccessRecord {
   readonly tokens: readonly Token[];
-  /** Ids of revoked tokens. */
-  readonly revoked: readonly string[];
   readonly authorities: readonly Authority[];
   readonly recoveryKey: string | null;
 }
 
-export const encodeAccess = ({ tokens, revoked, authorities, recoveryKey }: AccessRecord): Uint8Array =>
-  encodeRecord({ tokens, revoked, authorities, recoveryKey } satisfies AccessRecord);
+export const encodeAccess = ({ tokens, authorities, recoveryKey }: AccessRecord): Uint8Array =>
+  encodeRecord({ tokens, authorities, recoveryKey } satisfies AccessRecord);
 
 export const decodeAccess = (value: Uint8Array): AccessRecord => ({
   recoveryKey: null,

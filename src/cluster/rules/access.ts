@@ -1,7 +1,8 @@
-import { type Authority, REVOKED_MAX, type Token, TOKENS_MAX } from '../words/access.js';
+import { type Authority, type JoinToken, type Token, TOKENS_MAX } from '../words/access.js';
 import type { Outcome } from '../words/command.js';
 import { dateOf } from '../words/dates.js';
 import type { Turn } from '../state/state.js';
+import { releaseName, revocableTokens } from './node-owners.js';
 
 /** Adds a token, unless it exists already. Deletes expired ones. */
 export function putToken({ state, index }: Turn, token: Token): Outcome {
@@ -23,24 +24,22 @@ const ADMIN_MARGIN_MS = 86_400_000;
 
 /** Refuses to remove the last admin token, because nobody could create new tokens without it. */
 export function removeToken({ state, index }: Turn, id: string): Outcome {
-  const { tokens, revoked } = state.access;
-  const token = tokens.get(id);
+  const { tokens, nodeOwners } = state.access;
+  const token = revocableTokens(state).get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
   if (isLastAdmin(token, tokens.values(), dateOf(state.stretches, state.nowMs))) return { code: 'lastAdmin', name: token.name };
   tokens.delete(id);
   state.history.other('token', token.name, token.role, null);
-  // Workers that joined with this token have certificates that name it.
-  if (token.role === 'worker') revoked.add(id);
-  if (revoked.size > REVOKED_MAX) revoked.delete(revoked.values().next().value as string);
+  for (const owner of nodeOwners.values()) if (owner.token.id === id) releaseName(state, owner.nodeId);
   state.changes.access = true;
   return { code: 'ok', revision: index };
 }
 
-function isLastAdmin(token: Token, tokens: Iterable<Token>, date: number): boolean {
-  const endOf = ({ endsAtMs }: Token): number => endsAtMs ?? Number.POSITIVE_INFINITY;
+function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: number): boolean {
+  const endOf = ({ endsAtMs }: JoinToken): number => endsAtMs ?? Number.POSITIVE_INFINITY;
   if (token.role !== 'admin' || endOf(token) <= date) return false;
   const wanted = Math.min(endOf(token), date + ADMIN_MARGIN_MS);
-  for (const other of tokens) if (other !== token && other.role === 'admin' && endOf(other) >= wanted) return false;
+  for (const other of tokens) if (other.id !== token.id && other.role === 'admin' && endOf(other) >= wanted) return false;
   return true;
 }
 

@@ -4,6 +4,7 @@ import type { Block, Command, Outcome } from '../words/command.js';
 import { epoch, type Revision, session } from '../words/ids.js';
 import { invariant, unreachable } from '../words/invariant.js';
 import { setClock } from './clock.js';
+import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
@@ -96,6 +97,8 @@ function applyCommand(turn: Turn, command: Command): Outcome {
       return putToken(turn, command.token);
     case 'removeToken':
       return removeToken(turn, command.id);
+    case 'issueCertificate':
+      return issueCertificate(turn, command);
     case 'putAuthority':
       return putAuthority(turn, command.authority, command.after);
     case 'dropAuthorities':

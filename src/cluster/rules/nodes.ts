@@ -7,6 +7,7 @@ import { newNode } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
 import { NODE_OFFER } from '../words/model.js';
 import type { NodeEntry, Turn } from '../state/state.js';
+import { admitWorker, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './suspects.js';
 import { endAttempt } from './tasks.js';
 
@@ -22,12 +23,14 @@ export function registerNode(turn: Turn, command: Register): Outcome {
   const known = state.nodes.get(command.nodeId);
   if (command.session !== undefined && known !== undefined && known.incarnation !== command.incarnation)
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
+  const rejection = command.credential === undefined ? null : admitWorker(state, command.nodeId, command.credential);
+  if (rejection !== null) return rejection;
   state.session = session(state.session + 1);
   const keep = known === undefined ? [] : endMissingAttempts(turn, known, command);
   const node = known ?? addNode(turn, command);
   removeLabels(state.labels, node);
   Object.assign(node, fieldsOf(NODE_OFFER, command));
-  node.labels = sortedStrings(node.labels);
+  node.labels = sortedStrings(state.access.nodeOwners.get(node.id)?.token.labels ?? node.labels);
   if (node.runs !== null) node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
   // Duplicates count once.
   node.devices = sortedKeys(Object.fromEntries(Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]])));
@@ -102,11 +105,12 @@ export function loseNode(turn: Turn, id: NodeId, ofSession: Session, reason: str
   return { code: 'ok', revision: turn.index };
 }
 
-/** Removes a node. If `lostUnder` is not null, only if the node is still lost under that session. */
+/** Removes a node. If `lostUnder` is not null, only if the node is still lost under that session; its name then keeps its owner. */
 export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): Outcome {
   const { state } = turn;
   const node = state.nodes.get(id);
-  if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
+  const wasReleased = lostUnder === null && releaseName(state, id);
+  if (node === undefined) return wasReleased ? { code: 'ok', revision: turn.index } : { code: 'nodeNotFound', nodeId: id };
   if (lostUnder !== null && (node.session !== lostUnder || node.state !== 'lost'))
     return { code: 'stale', reason: `node ${id} is not lost under session ${lostUnder} any more` };
   for (const task of [...node.assigned.values()]) endAttempt(turn, task, 'lost', `node ${id} was removed`, null);

@@ -36,13 +36,12 @@ const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton(codec.ACCESS_KEY, 'access', {
     encode: ({ access }) =>
-      access.tokens.size + access.revoked.size + access.authorities.length === 0 && access.recoveryKey === null
+      access.tokens.size + access.authorities.length === 0 && access.recoveryKey === null
         ? null
-        : codec.encodeAccess({ ...access, tokens: [...access.tokens.values()], revoked: [...access.revoked] }),
+        : codec.encodeAccess({ ...access, tokens: [...access.tokens.values()] }),
     load({ access }, value) {
-      const { tokens, revoked, ...rest } = codec.decodeAccess(value);
+      const { tokens, ...rest } = codec.decodeAccess(value);
       for (const token of tokens) access.tokens.set(token.id, token);
-      for (const id of revoked) access.revoked.add(id);
       Object.assign(access, rest);
     },
   }),
@@ -79,6 +78,14 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       const node = newNode(stored, stored.state);
       nodes.set(node.id, node);
       addLabels(labels, node);
+    },
+  }),
+  collection(codec.NODE_OWNER_RANGE, codec.nodeOwnerKey, codec.encodeNodeOwner, {
+    dirty: ({ changes }) => changes.nodeOwners,
+    entries: ({ access }) => access.nodeOwners,
+    load({ access }, value) {
+      const owner = codec.decodeNodeOwner(value);
+      access.nodeOwners.set(owner.nodeId, owner);
     },
   }),
   singleton(codec.PAUSED_KEY, 'paused', {

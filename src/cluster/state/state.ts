@@ -1,4 +1,4 @@
-import type { Authority, Token } from '../words/access.js';
+import type { Authority, NodeOwner, Token } from '../words/access.js';
 import type { Outcome } from '../words/command.js';
 import type { Retention } from './change-log.js';
 import { Deadlines } from './deadlines.js';
@@ -54,8 +54,8 @@ export interface ClusterState {
 /** Tokens and authorities. */
 export interface Access {
   readonly tokens: Map<string, Token>;
-  /** Ids of revoked tokens by which workers had joined, oldest first. */
-  readonly revoked: Set<string>;
+  /** A worker's certificate is valid only while its key is here. */
+  readonly nodeOwners: Map<NodeId, NodeOwner>;
   /** Authorities whose certificates are trusted. The last one signs new certificates. Empty if the cluster does not manage its own TLS. */
   readonly authorities: Authority[];
   /** The public key with which backups encrypt the certificate authorities (src/manager/keys/recovery-key.ts), or null if backups omit them. */
@@ -68,6 +68,7 @@ export type Counts = { [State in TaskState]: number };
 export interface Changes {
   /** null deletes the record. */
   readonly nodes: Map<NodeId, NodeEntry | null>;
+  readonly nodeOwners: Map<NodeId, NodeOwner | null>;
   access: boolean;
   paused: boolean;
   /** Packs of finished tasks whose records must be deleted. */
@@ -126,7 +127,7 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     tasks: new TaskStore(() => state.queuedSeq, hotTasks),
     nodes: new Map(),
     labels: new Map(),
-    access: { tokens: new Map(), revoked: new Set(), authorities: [], recoveryKey: null },
+    access: { tokens: new Map(), nodeOwners: new Map(), authorities: [], recoveryKey: null },
     counts: { pending: 0, assigned: 0, running: 0, succeeded: 0, failed: 0, cancelled: 0 },
     queues: newQueues(),
     deadlines: new Deadlines(),
@@ -134,7 +135,7 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     schedules: new Schedules(),
     paused: new Map(),
     finished: newFinished(),
-    changes: { nodes: new Map(), access: false, paused: false, dropped: [], mark: 0, takenRevision: revision(0) },
+    changes: { nodes: new Map(), nodeOwners: new Map(), access: false, paused: false, dropped: [], mark: 0, takenRevision: revision(0) },
     history: new History(kept),
   };
   return state;

@@ -1,3 +1,5 @@
+import type { NodeId } from './ids.js';
+
 /** Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only allow a machine to join. */
 export const ROLES = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin', 'worker', 'manager'] as const;
 export type Role = (typeof ROLES)[number];
@@ -15,6 +17,8 @@ export interface Token {
   readonly endsAtMs: number | null;
   /** The browsers that are logged in with this token, oldest first. */
   readonly logins?: readonly Login[];
+  /** If present, nodes that join with this token have exactly these labels. */
+  readonly labels?: { readonly [label: string]: string };
 }
 
 /** A browser's login. It has the rights of its token, and ends with it at the latest. */
@@ -40,8 +44,28 @@ export interface Authority {
   readonly key: string;
 }
 
-/** How many revoked tokens of workers are remembered. */
-export const REVOKED_MAX = 10_000;
+/** A copy of the token with which a node joined. It outlives the token's expiry. */
+export type JoinToken = Omit<Token, 'hash' | 'logins'>;
+
+/** What a worker has authenticated with. */
+export interface WorkerCredential {
+  readonly tokenId: string;
+  /** The fingerprint of its public key, or null in a cluster without TLS. */
+  readonly key: string | null;
+}
+
+/** The owner of a node's name. It outlives the node, so that a stopped worker can return with its certificate. */
+export interface NodeOwner {
+  readonly nodeId: NodeId;
+  readonly key: WorkerCredential['key'];
+  readonly token: JoinToken;
+  /** The cluster's time. */
+  readonly claimedAtMs: number;
+  readonly hasRegistered: boolean;
+}
+
+/** Beyond this, each new name replaces one that has no node. */
+export const MAX_NODE_OWNERS = 20_000;
 
 /** Replaces a value of `env` that the reader may not see. */
 export const HIDDEN = '(hidden)';

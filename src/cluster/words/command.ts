@@ -1,4 +1,4 @@
-import type { Authority, Login, Token } from './access.js';
+import type { Authority, Login, Token, WorkerCredential } from './access.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
 import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
@@ -29,13 +29,15 @@ type Order =
       readonly held: readonly HeldAttempt[];
       /** The session of this worker's last registration; absent when it starts. With it, the worker does not take the node from a newer one. */
       readonly session?: Session;
+      /** Must own the node. Absent if the caller may act for any node. */
+      readonly credential?: WorkerCredential;
     })
   | { readonly type: 'report'; readonly nodeId: NodeId; readonly session: Session; readonly items: readonly ReportItem[] }
   /** Assigns tasks to nodes. Each pair may fail on its own. */
   | { readonly type: 'assign'; readonly pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[] }
   | { readonly type: 'setDraining'; readonly nodeId: NodeId; readonly draining: boolean }
   | { readonly type: 'loseNode'; readonly nodeId: NodeId; readonly session: Session; readonly reason: string }
-  /** With a session, only if the node is still lost under it. */
+  /** With a session, only if the node is still lost under it. Without one, also frees its name and revokes its certificates. */
   | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
   | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
   /** Forgets tasks that finished up to this finishedSeq. */
@@ -60,6 +62,12 @@ type Order =
   | { readonly type: 'removeToken'; readonly id: string }
   | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
   | { readonly type: 'logout'; readonly tokenId: string; readonly hash: string }
+  /** `id` is KIND/NAME/SERIAL. `renewsKey` is the key with which the worker asked, or null if it asked with a token. */
+  | {
+      readonly type: 'issueCertificate';
+      readonly id: string;
+      readonly worker?: WorkerCredential & { readonly nodeId: NodeId; readonly renewsKey: string | null };
+    }
   /** Adds an authority, which signs from now on. `after` is the certificate of the current one, or null for the first. */
   | { readonly type: 'putAuthority'; readonly authority: Authority; readonly after: string | null }
   /** Removes all authorities but the newest. */
@@ -123,6 +131,8 @@ export type Outcome =
   /** The command is marked `handlersOnly`, and this task or schedule runs a program or a container. */
   | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
   | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
+  | { readonly code: 'nodeOwned'; readonly nodeId: NodeId; readonly reason: 'otherToken' | 'inUse' }
+  | { readonly code: 'credentialRevoked'; readonly nodeId: NodeId }
   | { readonly code: 'scheduleNotFound'; readonly id: ScheduleId }
   | { readonly code: 'scheduleRun'; readonly submitted: readonly TaskSpec[]; readonly revision: Revision }
   | { readonly code: 'tokenNotFound'; readonly id: string }

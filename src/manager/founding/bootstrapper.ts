@@ -7,6 +7,7 @@ import type { CallPort } from '../../protocol/call.js';
 import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/manager-schemas.js';
 import { jitter, type Random, wordOf } from '../../random.js';
+import { joinKeyOf } from '../keys/token.js';
 import { bookText } from '../members/book.js';
 import type { KnownBook } from '../members/members.js';
 import { initialBook, type JoinRequest } from '../members/requests.js';
@@ -16,7 +17,7 @@ import { type Answer, decide } from './decide.js';
 
 /** Which cluster a data directory is meant for, until it has its place there. Stored in the file `joining`. */
 export interface Intent {
-  /** Identifies this disk in requests to join, so that a repeated request gets the same server id. */
+  /** A secret. Its hash identifies this disk in requests to join, so that a repeated request gets the same server id. The secret obtains that server's certificate. */
   readonly key: string;
   /** The id of the cluster that this manager founds alone (`quorate init`). */
   readonly founds: string | null;
@@ -183,7 +184,7 @@ export class Bootstrapper {
   #request(): JoinRequest {
     const { name, at, labels } = this.#options.settings;
     const { key, witness } = this.#intent;
-    return { name, ...at, labels, witness, key };
+    return { name, ...at, labels, witness, key: joinKeyOf(key) };
   }
 
   async #identityAt(address: string): Promise<ManagerIdentity | null> {

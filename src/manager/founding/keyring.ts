@@ -4,12 +4,13 @@ import { createHttpCall } from '../../client/http-call.js';
 import { trustOf } from '../../client/trust.js';
 import { type Clock, sleep, type Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { Unreachable } from '../../protocol/call.js';
+import type { CallPort, Unreachable } from '../../protocol/call.js';
 import { isLasting, type Problem, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { makeAuthority } from '../keys/certificates.js';
-import { writeKeyring, readKeyring, Keyring } from '../keys/keyring.js';
+import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.js';
+import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 
 const ASK_MS = 5000;
@@ -26,6 +27,8 @@ export function makeFirstAuthority(random: Random, directory: string, clusterId:
 export interface KeyringSource {
   /** The token with which a manager gets its first certificate. Not called once it has one, because the token's file may be gone. */
   readonly token: () => string | undefined;
+  /** Proves that this disk has joined as its server. Undefined after the first start. */
+  readonly joinSecret: () => string | undefined;
   /** API addresses of the other managers. */
   readonly addresses: () => readonly string[];
   readonly clock: Clock;
@@ -42,7 +45,10 @@ export function requireKeyring(directory: string, token: KeyringSource['token'])
 }
 
 /** Opens the keyring, or returns null without TLS. A manager that cannot sign its own certificate waits until another manager has signed it. */
-export async function openKeyring(config: ManagerConfig, { token, addresses, clock, random, logger, stop }: KeyringSource): Promise<Keyring | null> {
+export async function openKeyring(
+  config: ManagerConfig,
+  { token, joinSecret, addresses, clock, random, logger, stop }: KeyringSource,
+): Promise<Keyring | null> {
   if (config.tls !== true) return null;
   const { directory, clusterId, serverId, listen, at } = config;
   // The log, the state and the snapshots contain the authority's private key.
@@ -61,13 +67,14 @@ export async function openKeyring(config: ManagerConfig, { token, addresses, clo
       ...options,
       requestCertificate: async (own, publicKey) => {
         const given = own.isCertified ? undefined : token();
+        const secret = own.isCertified ? undefined : joinSecret();
         const call = createHttpCall({ clock, trust: own.isCertified ? own.trust : trustOf(given), ...(given === undefined ? {} : { token: given }) });
         try {
           for (;;) {
             let said = 'no other manager is known';
             let lasting: Problem | null = null;
             for (const address of addresses()) {
-              const body = { kind: 'manager', name: String(serverId), publicKey, hosts } as const;
+              const body = { kind: 'manager', name: String(serverId), publicKey, hosts, ...(secret === undefined ? {} : { joinSecret: secret }) } as const;
               const result = await call.call(address, 'certify', { params: {}, query: {}, body }, { timeoutMs: ASK_MS });
               if (result.kind === 'ok') return result.answer;
               const refusal = result.kind === 'refused' ? result.problem : result.lasting;
@@ -94,15 +101,28 @@ const keysMissing = (directory: string): string =>
   `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Found a cluster with \`quorate init\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure instead';
 
-/** Copies the certificate authorities from the cluster's state into the keyring, and puts the first authority into the state. The returned function stops it. */
-export function syncAuthorities(ring: Keyring, state: () => AuthoritiesSource, clock: Clock, logger: Logger): () => void {
+export interface KeyringSyncOptions {
+  readonly replica: Replica;
+  readonly call: CallPort;
+  /** Writes a certificate of this manager to the audit log. */
+  readonly record: (serial: string) => Promise<unknown>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/** Copies the cluster's CAs into the keyring, puts the first CA into the state, and audits self-issued certificates. The returned function stops it. */
+export function syncAuthorities(ring: Keyring, { replica, call, record, clock, logger }: KeyringSyncOptions): () => void {
   let timer: Timer | null = null;
   let closed = false;
   const sync = async (): Promise<void> => {
-    const { authorities, publish } = state();
+    const authorities = replica.isWitness ? await fetchAuthorities(replica, call) : replica.state.access.authorities;
+    if (closed) return;
     const [first] = ring.authorities;
     if (authorities.length > 0) await ring.learnAuthorities(authorities);
-    else if (publish !== null && first !== undefined && first.key !== '') await publish(first);
+    else if (replica.leadership !== null && first !== undefined && first.key !== '')
+      await replica.propose([{ type: 'putAuthority', authority: first, after: null }], 4096);
+    // This fails during every election, and the next pass tries again.
+    await ring.audit(record).catch((error: Error) => logger.log('debug', `a certificate is not in the audit log yet: ${error.message}`));
   };
   const next = (): void => {
     if (closed) return;
@@ -119,8 +139,9 @@ export function syncAuthorities(ring: Keyring, state: () => AuthoritiesSource, c
   };
 }
 
-export interface AuthoritiesSource {
-  readonly authorities: Keyring['authorities'];
-  /** Puts the first authority into the state. Null unless this manager leads. */
-  readonly publish: ((authority: Keyring['authorities'][number]) => Promise<unknown>) | null;
+/** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
+async function fetchAuthorities({ leader }: Replica, call: CallPort): Promise<Keyring['authorities']> {
+  if (leader === null) return [];
+  const result = await call.call(leader.api, 'getAuthority', { params: {}, query: {}, body: null }, { timeoutMs: ASK_MS });
+  return result.kind === 'ok' ? result.answer.certificates.map(withoutKey) : [];
 }

@@ -69,8 +69,7 @@ export function certify(
   authority: Authority,
   { holder, publicKey, hosts, nowMs }: { readonly holder: CertifiedAs; readonly publicKey: string; readonly hosts: readonly string[]; readonly nowMs: number },
 ): string {
-  const key = createPublicKey(publicKey);
-  if (key.asymmetricKeyType !== 'ec') throw new TypeError('the public key is not an ECDSA key');
+  const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
   const names = [
     new GeneralName({ uniformResourceIdentifier: nameInCertificate(holder) }),
@@ -89,6 +88,19 @@ export function certify(
     ],
   );
 }
+
+/** Throws unless `pem` is an ECDSA key. */
+export function parsePublicKey(pem: string): KeyObject {
+  const key = createPublicKey(pem);
+  if (key.asymmetricKeyType !== 'ec') throw new TypeError('the public key is not an ECDSA key');
+  return key;
+}
+
+/** The SHA-256 of a public key, as base64url. */
+export const keyFingerprint = (key: KeyObject): string =>
+  createHash('sha256')
+    .update(key.export({ type: 'spki', format: 'der' }))
+    .digest('base64url');
 
 export interface KeyPair {
   readonly publicKey: string;

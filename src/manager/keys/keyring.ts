@@ -16,6 +16,8 @@ export interface StoredKeyring {
   readonly authorities: readonly Authority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
   readonly own: { readonly key: string; readonly certificate: string; readonly chain: readonly string[] } | null;
+  /** Serial numbers of certificates that this manager issued to itself, and that are not in the audit log yet. */
+  readonly unaudited?: readonly string[];
 }
 
 export interface KeyringOptions {
@@ -31,8 +33,8 @@ export interface KeyringOptions {
 }
 
 const FILE = 'ring';
-const CHECK_MS = 3_600_000;
-const RETRY_MS = 10_000;
+/** Short, because a corrected clock can make the certificate invalid at any moment. */
+const CHECK_MS = 10_000;
 
 export const writeKeyring = (directory: string, kept: StoredKeyring): void => writeSecret(directory, FILE, kept);
 export const readKeyring = (directory: string): StoredKeyring | null => (readSecret(directory, FILE) as StoredKeyring | null | undefined) ?? null;
@@ -49,7 +51,7 @@ export class Keyring {
     this.options = options;
     // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its certificate.
     const holder = kept.own === null ? null : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
-    this.stored = holder?.name === options.holder.name ? kept : { ...kept, own: null };
+    this.stored = holder?.name === options.holder.name ? kept : { authorities: kept.authorities, own: null };
   }
 
   get authorities(): readonly Authority[] {
@@ -93,6 +95,16 @@ export class Keyring {
     if (this.needsRenewal) await this.renew();
   }
 
+  /** Calls `record` for each certificate that this manager issued to itself, which it must be able to do without a leader. Rejects if `record` does. */
+  async audit(record: (serial: string) => Promise<unknown>): Promise<void> {
+    for (const serial of this.stored.unaudited ?? []) {
+      await record(serial);
+      if (this.closed) return;
+      this.stored = { ...this.stored, unaudited: this.stored.unaudited?.filter((each) => each !== serial) ?? [] };
+      writeKeyring(this.options.directory, this.stored);
+    }
+  }
+
   private get needsRenewal(): boolean {
     const { own, authorities } = this.stored;
     if (own === null) return true;
@@ -100,8 +112,8 @@ export class Keyring {
     const newest = authorities.at(-1);
     if (newest === undefined || !certificate.verify(new X509Certificate(newest.certificate).publicKey)) return true;
     if (!this.options.hosts.every((host) => isValidFor(certificate, host))) return true;
-    const leftMs = Date.parse(certificate.validTo) - this.options.clock.wallMs();
-    return leftMs < CERTIFICATE_MS / 3 || leftMs > CERTIFICATE_MS;
+    const nowMs = this.options.clock.wallMs();
+    return nowMs < Date.parse(certificate.validFrom) || Date.parse(certificate.validTo) - nowMs < CERTIFICATE_MS / 3;
   }
 
   private async renew(): Promise<void> {
@@ -114,10 +126,11 @@ export class Keyring {
     const authority = this.stored.authorities.at(-1);
     if (authority !== undefined && authority.key !== '') {
       const certificate = certify(random, authority, { holder, publicKey: pair.publicKey, hosts, nowMs: clock.wallMs() });
-      this.save({ ...this.stored, own: { key: pair.privateKey, certificate, chain: chainOf(this.stored.authorities) } });
+      const unaudited = [...(this.stored.unaudited ?? []), new X509Certificate(certificate).serialNumber];
+      this.save({ ...this.stored, unaudited, own: { key: pair.privateKey, certificate, chain: chainOf(this.stored.authorities) } });
     } else {
       const { certificate, chain, authorities } = await requestCertificate(this, pair.publicKey);
-      this.save({ authorities: authorities.map((each) => ({ certificate: each, key: '', crossed: null })), own: { key: pair.privateKey, certificate, chain } });
+      this.save({ authorities: authorities.map(withoutKey), own: { key: pair.privateKey, certificate, chain } });
     }
     logger.log('info', 'the certificate of this manager was renewed', { until: new X509Certificate(this.stored.own?.certificate ?? '').validTo });
   }
@@ -136,12 +149,14 @@ export class Keyring {
         () => this.scheduleCheck(CHECK_MS),
         (error: Error) => {
           this.options.logger.log('warn', `the certificate of this manager could not be renewed, and will be tried again: ${error.message}`);
-          this.scheduleCheck(RETRY_MS);
+          this.scheduleCheck(CHECK_MS);
         },
       );
     });
   }
 }
+
+export const withoutKey = (certificate: string): Authority => ({ certificate, key: '', crossed: null });
 
 /** The cross-signed certificates of the authorities, for peers that know only an older one. */
 export const chainOf = (authorities: readonly Authority[]): string[] => authorities.flatMap(({ crossed }) => crossed ?? []).reverse();

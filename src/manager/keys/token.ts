@@ -1,5 +1,5 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
-import type { Role, Token } from '../../cluster/words/access.js';
+import type { Token } from '../../cluster/words/access.js';
 import { type TokenText, tokenText } from '../../protocol/token.js';
 import { type Random, wordOf } from '../../random.js';
 
@@ -17,7 +17,7 @@ export interface NewToken {
 export function newToken(
   random: Random,
   { clusterId, authority }: { readonly clusterId: string; readonly authority: string | null },
-  token: { readonly role: Role; readonly name: string; readonly madeAtMs: number; readonly endsAtMs: number | null },
+  token: Omit<Token, 'id' | 'hash'>,
 ): NewToken {
   const id = wordOf(random, ID_LENGTH);
   const secret = wordOf(random, SECRET_LENGTH);
@@ -26,6 +26,9 @@ export function newToken(
 
 /** A plain hash is enough, because the secret is random and too long to guess. */
 export const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('base64url');
+
+/** The key of a disk in the address book. Every holder of a manager token can read that, so it must not reveal the disk's secret. */
+export const joinKeyOf = (secret: string): string => createHash('sha256').update(secret).digest('hex').slice(0, 32);
 
 /** Compares in constant time. */
 export function hasSecret({ hash }: Token, { secret }: TokenText): boolean {

@@ -93,6 +93,14 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     for (const link of links.values()) link.sendStarts();
   };
 
+  // Certificates are checked in the handshake, so all peers must repeat it when a CA is no longer trusted.
+  let trusted = options.keys?.tls.ca ?? [];
+  options.keys?.onChange(() => {
+    const before = trusted;
+    trusted = options.keys?.tls.ca ?? [];
+    if (before.some((ca) => !trusted.includes(ca))) for (const connection of [...(context?.connections ?? [])]) connection.close('caRemoved');
+  });
+
   return {
     stats,
     get address() {

@@ -1,4 +1,4 @@
-import { generateKeyPair, X509Certificate } from 'node:crypto';
+import { createPublicKey, generateKeyPair, X509Certificate } from 'node:crypto';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import { createSecureContext } from 'node:tls';
 import { promisify } from 'node:util';
@@ -6,7 +6,7 @@ import { createHttpCall } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, trustOf } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Unreachable } from '../../protocol/call.js';
-import { QuorateError } from '../../protocol/errors.js';
+import { type ErrorCode, isLasting, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
 
 /** The credentials of a worker. */
@@ -31,7 +31,8 @@ interface Kept {
 interface Parsed {
   readonly authorities: readonly string[];
   readonly tls: TlsOptions;
-  /** Both in milliseconds since 1970. */
+  /** All in milliseconds since 1970. */
+  readonly validFromMs: number;
   readonly renewAtMs: number;
   readonly expiresAtMs: number;
 }
@@ -40,10 +41,12 @@ const ASK_MS = 5000;
 /** A certificate is renewed when less than a third of its lifetime is left. */
 const LEFT_MIN = 1 / 3;
 const LOOK_MS = 3_600_000;
+/** While a clock is wrong, a new certificate is no better than the last. */
+const MIN_RENEWAL_INTERVAL_MS = 10_000;
 
 /**
  * The certificate of a worker. The worker gets the first one with its token, and renews it in time. It checks the certificate when it opens a line, and every hour.
- * An open line stays open without a valid certificate.
+ * The node's name belongs to the worker's key, so the key stays the same until it is revoked, and a request whose response was lost can be repeated.
  */
 export class WorkerKeys {
   private readonly pass: Pass;
@@ -53,11 +56,17 @@ export class WorkerKeys {
   /** The manager that was dialled last. */
   private address = '';
   private looking: Timer;
+  /** PEM, or null until one is needed. */
+  #privateKey: string | null;
+  /** Why a manager rejected the current certificate, or null. */
+  #rejection: ErrorCode | null = null;
+  #renewedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(pass: Pass, clock: Clock) {
     this.pass = pass;
     this.clock = clock;
     this.kept = pass.file === null ? null : read(pass.file, pass.nodeId);
+    this.#privateKey = this.kept?.tls.key ?? null;
     this.looking = clock.after(LOOK_MS, () => this.look());
   }
 
@@ -76,18 +85,30 @@ export class WorkerKeys {
     // If the token names no authority, the managers have publicly trusted certificates, and the worker authenticates with its token.
     if (!this.certified) return {};
     this.address = address;
-    if (this.kept === null || this.due(this.kept)) {
+    if (this.kept === null || this.#needsToken) await this.renew(address);
+    else if (this.due(this.kept)) {
       const renewed = this.renew(address);
       // A certificate that is still valid can be used meanwhile.
-      if (this.kept === null || this.kept.expiresAtMs <= this.clock.wallMs()) await renewed;
+      if (this.#hasWrongDates(this.kept)) await renewed;
       else renewed.catch(() => {});
     }
     return (this.kept as Parsed).tls;
   }
 
-  /** A manager refused the certificate. The next try uses the token, which can be newer. */
-  refused(): void {
-    if (this.invited) this.kept = null;
+  /** A manager rejected a connection with these options. If the certificate is the reason, the next try replaces it. */
+  refused(tls: TlsOptions, code: ErrorCode): void {
+    if (tls !== this.kept?.tls || !(isLasting(code) || code === 'certificateTime')) return;
+    this.#rejection = code;
+    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.invited) this.#privateKey = null;
+  }
+
+  get #needsToken(): boolean {
+    return this.#rejection !== null && isLasting(this.#rejection) && this.invited;
+  }
+
+  #hasWrongDates({ validFromMs, expiresAtMs }: Parsed): boolean {
+    const nowMs = this.clock.wallMs();
+    return nowMs < validFromMs || nowMs >= expiresAtMs || this.#rejection === 'certificateTime';
   }
 
   /** Whether the worker has a certificate or can get one. Then it does not send its token with each connection. */
@@ -112,8 +133,9 @@ export class WorkerKeys {
     return this.pass.token !== null && parseToken(this.pass.token)?.authority != null;
   }
 
-  private due({ renewAtMs }: Parsed): boolean {
-    return this.clock.wallMs() > renewAtMs;
+  private due(kept: Parsed): boolean {
+    if (this.clock.nowMs() < this.#renewedAtMs + MIN_RENEWAL_INTERVAL_MS) return false;
+    return this.clock.wallMs() > kept.renewAtMs || this.#hasWrongDates(kept);
   }
 
   private renew(address: string): Promise<void> {
@@ -123,15 +145,13 @@ export class WorkerKeys {
     return this.renewing;
   }
 
-  /** Gets a new certificate with the current one, or with the token if there is none. */
+  /** Gets a new certificate with the current one, or with the token if there is none or it was rejected. */
   private async certify(address: string): Promise<void> {
     const { token, nodeId, file } = this.pass;
-    const { kept } = this;
-    const { publicKey, privateKey: key } = await promisify(generateKeyPair)('ec', {
-      namedCurve: 'P-256',
-      publicKeyEncoding: { type: 'spki', format: 'pem' },
-      privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
-    });
+    const kept = this.#needsToken ? null : this.kept;
+    this.#privateKey ??= (await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+    const key = this.#privateKey;
+    const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
     const call = createHttpCall({
       clock: this.clock,
       ...(kept === null ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) } : { trust: async () => kept.tls }),
@@ -141,12 +161,17 @@ export class WorkerKeys {
       if (result.kind !== 'ok') {
         const refusal = result.kind === 'refused' ? result.problem : result.lasting;
         if (refusal === undefined) throw new Error((result as Unreachable).reason);
-        if (refusal.status < 500 && refusal.code !== 'overloaded') this.refused();
-        throw new QuorateError(refusal.code, refusal.detail);
+        if (kept !== null) this.refused(kept.tls, refusal.code);
+        // The token may have expired long ago, while other managers still accept the certificate.
+        else if (isLasting(refusal.code) && this.#rejection !== 'certificateRevoked') this.#rejection = null;
+        throw new QuorateError(refusal.code, refusal.detail, refusal.retryAfterMs ?? null);
       }
       const { certificate, chain, authorities } = result.answer;
       const issued = { nodeId, key, certificate, chain, authorities };
       this.kept = parse(issued);
+      this.#privateKey = key;
+      this.#rejection = null;
+      this.#renewedAtMs = this.clock.nowMs();
       if (file !== null) write(file, issued);
     } finally {
       await call.close();
@@ -163,6 +188,7 @@ function parse({ key, certificate, chain, authorities }: Kept): Parsed {
     authorities,
     tls: { ...pem, secureContext: createSecureContext(pem), servername: CLUSTER_NAME, checkServerIdentity: isManager },
     renewAtMs: expiresAtMs - (expiresAtMs - Date.parse(validFrom)) * LEFT_MIN,
+    validFromMs: Date.parse(validFrom),
     expiresAtMs,
   };
 }

@@ -72,6 +72,8 @@ export class LineClient implements LinePort {
       case 'summary':
         this.said = word.text;
         this.refused = word.refusal;
+        // The worker can choose another name at once.
+        if (word.refusal?.code === 'nodeTaken') this.found(null);
     }
   }
 
@@ -221,7 +223,7 @@ export class LineClient implements LinePort {
     this.post({ type: 'send', address, id: message.id, text: JSON.stringify(message), timeoutMs, stream: message.call === 'watchAssignments' });
   }
 
-  private found(address: string): void {
+  private found(address: string | null): void {
     for (const done of this.finders.splice(0)) done(address);
   }
 }

@@ -20,12 +20,20 @@ function refusalIn(text: string): Problem | null {
   }
 }
 
+interface SocketEvents extends WireEvents {
+  /** Called before `onClosed` if there is an error code, permanent or not. */
+  onRejected?(code: Problem['code']): void;
+}
+
 /** Reports why the connection is closed. */
-const closed = (events: WireEvents, { code, detail }: Problem): void =>
-  isLasting(code) ? events.onClosed(`${code}: ${detail}`, problem(code, detail)) : events.onClosed(`${code}: ${detail}`);
+function closed(events: SocketEvents, { code, detail, retryAfterMs }: Problem): void {
+  events.onRejected?.(code);
+  const isPermanent = isLasting(code) || (code === 'nodeTaken' && retryAfterMs === undefined);
+  events.onClosed(`${code}: ${detail}`, isPermanent ? problem(code, detail) : undefined);
+}
 
 /** Reports why no connection was made. */
-function failed(events: WireEvents, error: Error, address: string): void {
+function failed(events: SocketEvents, error: Error, address: string): void {
   const lasting = lastingProblem(error, address);
   if (lasting === null) events.onClosed(messageOf(error));
   else closed(events, lasting);
@@ -44,22 +52,14 @@ export const dialWith =
       over = true;
       wire?.close();
     };
-    const listener: WireEvents = {
-      onOpen: () => events.onOpen(),
-      onText: (text) => events.onText(text),
-      onClosed: (reason, lasting) => {
-        if (lasting !== undefined) keys.refused();
-        events.onClosed(reason, lasting);
-      },
-    };
     keys.tls(address).then((tls) => {
-      if (!over) wire = open(address, url, { token: keys.certified ? null : token, tls }, listener);
+      if (!over) wire = open(address, url, { token: keys.certified ? null : token, tls }, { ...events, onRejected: (code) => keys.refused(tls, code) });
     }, close);
     return { send: (text, written) => wire?.send(text, written), close: () => close(new Error('no certificate in time')) };
   };
 
 /** Opens a WebSocket (RFC 6455). Without compression, because messages are small, and compression costs some 100 KiB per connection. */
-function open(address: string, url: string, { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions }, events: WireEvents): Wire {
+function open(address: string, url: string, { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions }, events: SocketEvents): Wire {
   const socket = new WebSocket(url, {
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),

@@ -253,7 +253,7 @@ t.test('views match the protocol schemas, and do not change with the state', asy
   c.register('n');
   c.place();
   const task: ProtocolTaskView = taskView(c.task('a'));
-  const node: Omit<ProtocolNodeView, 'busyMs'> = nodeView(c.node('n'));
+  const node: Omit<ProtocolNodeView, 'busyMs' | 'joinToken'> = nodeView(c.node('n'));
   const assignment: Assignment = assignmentOf(c.task('a'));
   const before = JSON.stringify([task, node, assignment]);
   c.report('a', 'running');

@@ -661,7 +661,8 @@ t.test('schedule commands have their own outcomes', async (t) => {
 });
 
 t.test('the tests have covered every outcome code', async (t) => {
-  const all: Record<Outcome['code'], true> = {
+  // node-owners.test.ts covers the excluded ones.
+  const all: Record<Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked'>, true> = {
     submitted: true,
     existing: true,
     taskConflict: true,

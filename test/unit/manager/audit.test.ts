@@ -9,7 +9,7 @@ import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
 /** Routes that are called by processes, not by people. */
-type Machine = 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'joinCluster' | 'certify';
+type Machine = 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'joinCluster' | 'certify' | 'recordCertificate';
 type Change = { [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name }[AnsweringRoute];
 type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
 

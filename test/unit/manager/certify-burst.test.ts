@@ -1,6 +1,8 @@
 import { generateKeyPairSync } from 'node:crypto';
 import { setImmediate as nextPass } from 'node:timers/promises';
 import t from 'tap';
+import { newState } from '../../../src/cluster/state/state.js';
+import { ANYBODY } from '../../../src/manager/api/access/roles.js';
 import { certificateHandlers } from '../../../src/manager/api/handlers/certificates.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
 import type { QuorateError } from '../../../src/protocol/errors.js';
@@ -9,10 +11,13 @@ import { ManualClock } from '../../manual-clock.js';
 
 t.test('a burst of requests for certificates is signed one per pass of the event loop, and its excess is refused', async (t) => {
   const clock = new ManualClock();
-  const replica = { state: { access: { authorities: [makeAuthority(random, 'c', clock.wallMs(), null)] } } };
+  const state = newState();
+  state.access.authorities.push(makeAuthority(random, 'c', clock.wallMs(), null));
+  state.access.tokens.set('t', { id: 't', name: 't', role: 'worker', hash: '', madeAtMs: 0, endsAtMs: null });
+  const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
   const { certify } = certificateHandlers({ replica, config: { clusterId: 'c' }, clock, random } as never);
   const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({ type: 'spki', format: 'pem' }) as string;
-  const context = { forwarded: false, signal: new AbortController().signal };
+  const context = { forwarded: false, signal: new AbortController().signal, caller: { ...ANYBODY, role: 'worker', token: 't' } } as const;
   const outcomes: string[] = [];
   const requests = Array.from({ length: 101 }, (_, at) =>
     certify({ params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } }, context).then(

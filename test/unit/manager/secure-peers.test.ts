@@ -32,12 +32,12 @@ function keysOf(id: number, { by = authority, atMs = Date.now() }: { readonly by
 transportContract('TLS', () => tcpWorld((id) => keysOf(id)));
 
 /** Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs of both. */
-async function knock(t: Test, keys: PeerKeys | null): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
+async function knock(t: Test, keys: PeerKeys | null, serverKeys = keysOf(1)): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
   const ports = [await freePort(), await freePort()];
   const cluster = founded(3, { peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`) });
   const heard: Message[] = [];
   const loggers = [memoryLogger(), memoryLogger()];
-  const transports: TcpTransport[] = [keysOf(1), keys].map((own, at) =>
+  const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
     createTcpTransport({
       clusterId: 'c',
       at: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
@@ -65,6 +65,21 @@ t.test('a manager with its own certificate is accepted', async (t) => {
     () => heard.length > 0,
     () => `the message; ${logs()}`,
   );
+});
+
+t.test('dropping a CA ends the open connections that relied on it', async (t) => {
+  const next = makeAuthority(systemRandom, 'c', Date.now(), authority);
+  const listeners: (() => void)[] = [];
+  const keys = { tls: keysOf(1).tls, onChange: (listener: () => void) => void listeners.push(listener) };
+  const thief = keysOf(2);
+  thief.tls.ca.push(next.certificate);
+  const { heard, logs } = await knock(t, thief, keys);
+  await until(() => heard.length > 0, 'a message');
+  keys.tls = keysOf(1, { by: next }).tls;
+  for (const listener of listeners) listener();
+  heard.length = 0;
+  await until(() => /peer port was refused \(certificateForeign/.test(logs()), logs);
+  t.same(heard, []);
 });
 
 for (const [what, keys, code] of [

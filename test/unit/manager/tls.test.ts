@@ -13,11 +13,12 @@ import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
 import type { Authority } from '../../../src/cluster/words/access.js';
+import { nodeId } from '../../../src/cluster/words/ids.js';
 import { silentLogger } from '../../../src/logger.js';
 import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
 import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
 import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
-import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
+import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
@@ -90,10 +91,13 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
       return refusal === undefined ? (result as Unreachable).reason : `${refusal.code}: ${refusal.detail}`;
     },
     certified(holder, { by = authority, atMs = Date.now() } = {}) {
-      const whole = { clusterId, kind: 'worker', name: 'n1', token: '', ...holder } as const;
+      const [first = ''] = manager.replica.state.access.tokens.keys();
+      const whole = { clusterId, kind: 'worker', name: 'n1', token: holder.kind === 'manager' ? '' : first, ...holder } as const;
       const cert = certify(systemRandom, by, { holder: whole, publicKey: pair.publicKey, hosts: [], nowMs: atMs }) + (by.crossed ?? '');
       const tls = { ca: [authority.certificate], cert, key: pair.privateKey, servername: CLUSTER_NAME, checkServerIdentity: isManager };
-      return closed(createHttpCall({ trust: async () => tls }));
+      const worker = { nodeId: nodeId(whole.name), tokenId: whole.token, key: keyFingerprint(parsePublicKey(pair.publicKey)), renewsKey: null };
+      const claimed = manager.replica.propose([{ type: 'issueCertificate', id: 'test', worker }], 256);
+      return closed(createHttpCall({ trust: () => claimed.then(() => tls) }));
     },
     async make(role, name = `a-${role}`) {
       const made = await boss.call(manager.apiAddress, 'makeToken', { params: {}, query: {}, body: { name, role } }, { timeoutMs: 20_000 });
@@ -167,8 +171,8 @@ t.test('an expired certificate can be renewed unless its token was revoked, and 
   );
   const boss = withToken((await make('admin')).token);
   t.equal(await ask(boss, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
-  t.match(await ask(old(), 'certify', forNode('n1')), /^tokenUnknown: .*revoked/);
-  t.match(await ask(certified({ token: id }), 'registerNode', registration('n1')), /^tokenUnknown: .*revoked/);
+  t.match(await ask(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
+  t.match(await ask(certified({ token: id }), 'registerNode', registration('n1')), /^certificateRevoked: .*revoked/);
   t.match(await ask(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
   t.ok(manager.replica.isLeader);
 });
@@ -202,7 +206,7 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
   t.equal(await ask(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', NO), 'in');
   t.match(await ask(asAdmin(certified({})), 'listTokens', NO), /^tokenUnknown/);
   t.match(await ask(asAdmin(withToken((await make('worker')).token)), 'listTokens', NO), /^tokenUnknown/);
-  t.match(await ask(asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })), 'listTokens', NO), /^tokenUnknown/);
+  t.match(await ask(asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })), 'listTokens', NO), /^certificateTime/);
 });
 
 t.test('the certificate authority is rotated without interruption, and the old one is dropped', async (t) => {

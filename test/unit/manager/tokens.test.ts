@@ -81,6 +81,7 @@ const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
   watchEvents: SEE,
   getCaller: ROLES,
   getAuthority: 'anybody',
+  recordCertificate: ['manager', 'admin'],
   certify: ['worker', 'manager', 'admin'],
   changeAuthority: ['admin'],
   dropAuthorities: ['admin'],

@@ -1,5 +1,4 @@
 import type { Socket } from 'node:net';
-import { serverId } from '../../../../raft/ids.js';
 import type { Role, Token } from '../../../cluster/words/access.js';
 import type { Clock, Timer } from '../../../clock.js';
 import type { CallPort } from '../../../protocol/call.js';
@@ -7,11 +6,11 @@ import { GIVE_TOKEN, QuorateError } from '../../../protocol/errors.js';
 import type { Need } from '../../../protocol/routes.js';
 import { parseToken } from '../../../protocol/token.js';
 import type { Keyring } from '../../keys/keyring.js';
-import { hasJoined, wasRemoved } from '../../members/book.js';
+import { hasJoined } from '../../members/book.js';
 import { parseLogin } from '../../keys/login.js';
 import { clusterDigest, hasSecret } from '../../keys/token.js';
 import type { Replica } from '../../replica/replica.js';
-import { type Certified, callerPassedOn, certifiedOn, passedOn } from './certified.js';
+import { CertificateVerifier, passedOn } from './certified.js';
 import { allows, ANYBODY, type Caller, roleMissing } from './roles.js';
 
 export interface GateOptions {
@@ -53,11 +52,13 @@ export class Gate {
   /** By the complete header. */
   private readonly seen = new Map<string, Seen>();
   private readonly known = new WeakSet<Socket>();
+  readonly #certificates: CertificateVerifier;
   private leaderSeenMs: number;
   private timer: Timer;
 
   constructor(options: GateOptions) {
     this.options = options;
+    this.#certificates = new CertificateVerifier(options);
     this.cluster = clusterDigest(options.replica.config.clusterId);
     this.leaderSeenMs = options.clock.nowMs();
     this.timer = options.clock.after(CHECK_MS, () => this.checkLeader());
@@ -82,25 +83,15 @@ export class Gate {
   }
 
   private callerOf(need: Need, authorization: string | undefined, socket: Socket): Caller | Promise<Caller> {
-    const { ring, replica } = this.options;
-    const certified = ring === null ? null : certifiedOn(socket, replica.config.clusterId, ring.authorities, this.options.clock);
-    if (authorization === undefined && certified !== null) return this.allowed(need, this.certified(need, certified));
+    const { ring } = this.options;
+    const certified = this.#certificates.authenticate(socket, authorization, need === 'certificate');
+    if (certified instanceof Promise) return certified.then((caller) => this.allowed(need, caller));
+    if (certified !== null) return this.allowed(need, certified);
     if (ring === null && need === 'manager' && authorization === undefined && this.expects) return ANYBODY;
     if (authorization === undefined)
       throw new QuorateError('tokenMissing', `this manager requires a token: ${GIVE_TOKEN}; over HTTP the header authorization: Bearer TOKEN`);
-    const passed = certified?.caller.role === 'manager' && certified.flaw === null ? callerPassedOn(authorization) : null;
-    const known = passed ?? this.remembered(authorization);
+    const known = this.remembered(authorization);
     return known !== null ? this.allowed(need, known) : this.ask(authorization).then((caller) => this.allowed(need, caller));
-  }
-
-  private certified(need: Need, { caller, flaw, renewable }: Certified): Caller {
-    if (flaw !== null && !(renewable && need === 'certificate')) throw flaw;
-    const { state, members } = this.options.replica;
-    if (state.access.revoked.has(caller.token))
-      throw new QuorateError('tokenUnknown', `${caller.name} got its certificate with token ${caller.token}, which was revoked: it needs a new token`);
-    if (caller.role === 'manager' && wasRemoved(members.book, serverId(Number(caller.boundTo))))
-      throw new QuorateError('certificateForeign', `${caller.name} was removed from the cluster`);
-    return caller;
   }
 
   /** Managers that found a cluster together have no tokens yet. The handler accepts only the expected names. */
@@ -115,7 +106,9 @@ export class Gate {
 
   private allowed(need: Need, caller: Caller): Caller {
     if (!allows(caller.role, need)) throw roleMissing(caller, need);
-    const { clock, replica } = this.options;
+    const { clock, replica, ring } = this.options;
+    if (need === 'worker' && ring !== null && caller.boundTo === null && caller.role !== 'admin')
+      throw new QuorateError('roleMissing', `join token ${caller.name} only obtains a certificate (POST /v1/certificates): connect with that certificate`);
     // Workers can do nothing without a leader, but their lines must stay open for the next one.
     if (need !== 'metrics' && need !== 'read' && need !== 'worker' && replica.leaderId === 0 && clock.nowMs() - this.leaderSeenMs > LEADERLESS_MS)
       throw new QuorateError('noLeader', 'this manager has known no leader for more than 10 s, and allows only reads until it does', 1000);

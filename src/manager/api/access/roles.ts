@@ -14,6 +14,8 @@ export interface Caller {
   readonly boundTo: string | null;
   /** The id of its token, or of the token with which it got its certificate. Empty if there is none. */
   readonly token: string;
+  /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
+  readonly key?: string;
   /** The header with which a follower forwards its call to the leader. */
   readonly authorization: string | null;
 }

@@ -1,18 +1,26 @@
+import { X509Certificate } from 'node:crypto';
 import { fingerprintOf } from '../../../client/first-contact.js';
 import type { Authority } from '../../../cluster/words/access.js';
+import type { Command } from '../../../cluster/words/command.js';
+import { nodeId as toNodeId } from '../../../cluster/words/ids.js';
+import { checkClaim } from '../../../cluster/rules/node-owners.js';
 import type { CertifyBody } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
-import { certify, makeAuthority } from '../../keys/certificates.js';
+import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../keys/certificates.js';
 import { isPublicKey } from '../../keys/recovery-key.js';
-import { chainOf, type Keyring } from '../../keys/keyring.js';
+import { chainOf } from '../../keys/keyring.js';
+import { joinKeyOf } from '../../keys/token.js';
+import { bookOf } from '../../members/book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
 import type { Handlers } from '../api.js';
+import { trustedAuthorities } from '../access/certified.js';
 import { type Caller, roleMissing } from '../access/roles.js';
+import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
-type CertificateHandlers = Pick<Handlers, 'getAuthority' | 'certify' | 'changeAuthority' | 'dropAuthorities' | 'setRecoveryKey'>;
+type CertificateHandlers = Pick<Handlers, 'getAuthority' | 'certify' | 'recordCertificate' | 'changeAuthority' | 'dropAuthorities' | 'setRecoveryKey'>;
 
 /** Signing takes several milliseconds, so with more requests waiting, their callers would time out. */
 const WAITING_MAX = 100;
@@ -30,20 +38,35 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
     getAuthority: async () => answer(trustedAuthorities(replica, ring)),
 
     certify: async ({ body }, { caller = null }) => {
-      if (caller !== null) refuseOther(caller, body);
+      if (caller === null) throw new QuorateError('invalidRequest', 'this manager requires no tokens, so it issues no certificates');
+      refuseOther(caller, body);
       if (signing.waiting >= WAITING_MAX) throw new QuorateError('overloaded', `${WAITING_MAX} certificates are waiting to be signed: try again later`, 1000);
       await signing.wait();
-      const authority = newest();
+      if (!replica.leadershipConfirmed) await replica.read();
       const { kind, name, publicKey, hosts = [] } = body;
-      const holder = { clusterId: config.clusterId, kind, name, token: kind === 'worker' ? (caller?.token ?? '') : '' };
-      let certificate: string;
-      try {
-        certificate = certify(random, authority, { holder, publicKey, hosts: kind === 'manager' ? hosts : [], nowMs: clock.wallMs() });
-      } catch (error) {
-        throw new QuorateError('invalidRequest', `body.publicKey: ${(error as Error).message}`);
-      }
+      const key = requestedKey(publicKey);
+      if (kind === 'manager') requireMember(replica, caller, body);
+      // A new cluster commits its CA shortly after its first token.
+      if (authorities().length === 0 && ring != null) throw new QuorateError('noLeader', 'this cluster is new, and can issue certificates in a moment', 200);
+      const authority = newest();
+      const worker = kind === 'worker' ? workerClaim(replica, caller, name, key) : null;
+      const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
+      const certificate = certify(random, authority, { holder, publicKey, hosts: kind === 'manager' ? hosts : [], nowMs: clock.wallMs() });
+      // The certificate leaves this manager only after it is committed to the audit log.
+      const id = `${kind}/${name}/${new X509Certificate(certificate).serialNumber}`;
+      const outcome = await proposeOne(replica, { type: 'issueCertificate', id, ...(worker === null ? {} : { worker }) }, caller);
+      if (outcome.code === 'nodeOwned' || outcome.code === 'credentialRevoked') throw ownershipError(replica, outcome);
+      if (outcome.code !== 'ok') throw unexpected(outcome);
       const all = authorities();
       return { certificate, chain: chainOf(all), authorities: answer(all).certificates };
+    },
+
+    recordCertificate: async ({ body: { serial } }, { caller }) => {
+      if (caller?.boundTo == null)
+        throw new QuorateError('invalidRequest', 'only a manager can report its certificates: connect with its certificate, not a token');
+      const outcome = await proposeOne(replica, { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` }, caller);
+      if (outcome.code !== 'ok') throw unexpected(outcome);
+      return { revision: outcome.revision };
     },
 
     changeAuthority: async (_input, { caller }) => {
@@ -75,9 +98,36 @@ function refuseOther(caller: Caller, { kind, name }: CertifyBody): void {
     throw new QuorateError('certificateForeign', `the certificate of ${caller.name} can be renewed only for its owner, not for ${kind} ${name}`);
 }
 
-/** The authorities in the cluster's state. A witness and a new cluster have none there, so they use those in the files of the manager. */
-export const trustedAuthorities = (replica: Replica, ring: Keyring | null | undefined): readonly Authority[] =>
-  replica.state.access.authorities.length > 0 ? replica.state.access.authorities : (ring?.authorities ?? []);
+function requestedKey(publicKey: string): string {
+  try {
+    return keyFingerprint(parsePublicKey(publicKey));
+  } catch (error) {
+    throw new QuorateError('invalidRequest', `body.publicKey: ${(error as Error).message}`);
+  }
+}
+
+/** A token alone is not enough for a manager's certificate, not even an admin's: the certificate would outlive it, under the name of another machine. */
+function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertifyBody): void {
+  const entry = bookOf(replica.status().configuration).managers.find(({ id }) => String(id) === name);
+  if (entry !== undefined && (caller.boundTo === name || (joinSecret !== undefined && joinKeyOf(joinSecret) === entry.key))) return;
+  const reason =
+    entry === undefined ? `server ${name} is not a member of the cluster` : `a token obtains the certificate of server ${name} only while that server joins`;
+  throw new QuorateError('certificateForeign', `${reason}: join as a new server with quorate join --again`);
+}
+
+type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
+
+/** Throws if the claim is bound to fail, which saves a signature and a log entry. `apply` decides. */
+function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
+  const nodeId = toNodeId(name);
+  const owner = replica.state.access.nodeOwners.get(nodeId);
+  // Anybody can send the owner's public key, so that must not move the node to the caller's token.
+  const claim = { nodeId, key, tokenId: owner?.key === key ? owner.token.id : caller.token, renewsKey: caller.key ?? null };
+  // The state's time stands still in an idle cluster, so reservations are left to `apply`.
+  const rejection = claim.renewsKey === null ? checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY) : null;
+  if (rejection !== null) throw ownershipError(replica, rejection);
+  return claim;
+}
 
 /** The authority in new tokens, or null if the cluster has none. */
 export const authorityWord = (authorities: readonly Authority[]): string | null => {

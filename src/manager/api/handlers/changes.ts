@@ -97,7 +97,7 @@ export const changeView = ({ stretches }: ClusterState, change: Change): ChangeV
 
 /** Only admins see changes of tokens and authorities, as in their lists. */
 export const mayRead = (caller: Caller | null, { kind }: Change): boolean => caller === null || caller.role === 'admin' || !SECRET.has(kind);
-const SECRET: ReadonlySet<string> = new Set(['token', 'authority', 'authorities', 'recoveryKey']);
+const SECRET: ReadonlySet<string> = new Set(['token', 'certificate', 'authority', 'authorities', 'recoveryKey']);
 
 export const placeText = ({ revision, place }: ChangePosition): string => `${revision}.${place}`;
 

@@ -17,8 +17,10 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
   /** Only the leader knows which workers are busy. */
   const viewOf = (node: NodeEntry): NodeView => {
     const { leadership } = replica;
+    const token = replica.state.access.nodeOwners.get(node.id)?.token;
     return {
       ...nodeWithDates(nodeView(node), replica.state.stretches),
+      joinToken: token === undefined ? null : { id: token.id, name: token.name },
       busyMs: leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
     };
   };

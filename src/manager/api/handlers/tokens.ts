@@ -1,4 +1,5 @@
-import type { Token } from '../../../cluster/words/access.js';
+import { revocableTokens } from '../../../cluster/rules/node-owners.js';
+import type { JoinToken } from '../../../cluster/words/access.js';
 import type { Command, Outcome } from '../../../cluster/words/command.js';
 import type { TokenView } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
@@ -6,7 +7,8 @@ import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { authorityWord, trustedAuthorities } from './certificates.js';
+import { trustedAuthorities } from '../access/certified.js';
+import { authorityWord } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent } from './reads.js';
@@ -39,14 +41,16 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
 
     listTokens: async () => {
       await untilConsistent(replica, undefined);
-      return { tokens: [...replica.state.access.tokens.values()].map(viewOf) };
+      return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
     },
 
-    makeToken: async ({ body: { name, role, endsAtMs = null } }, { caller }) => {
+    makeToken: async ({ body: { name, role, endsAtMs = null, labels } }, { caller }) => {
+      if (labels !== undefined && role !== 'worker')
+        throw new QuorateError('invalidRequest', `body.labels: only a worker token can fix labels, not one with the role ${role}`);
       const { text, token } = newToken(
         random,
         { clusterId: config.clusterId, authority: authorityWord(trustedAuthorities(replica, ring)) },
-        { name, role, madeAtMs: Math.round(replica.dateMs()), endsAtMs },
+        { name, role, madeAtMs: Math.round(replica.dateMs()), endsAtMs, ...(labels === undefined ? {} : { labels }) },
       );
       await ordered({ type: 'putToken', token }, caller);
       return { ...viewOf(token), token: text };
@@ -62,7 +66,14 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
   };
 }
 
-const viewOf = ({ id, name, role, madeAtMs, endsAtMs }: Token): TokenView => ({ id, name, role, madeAtMs, endsAtMs });
+const viewOf = ({ id, name, role, madeAtMs, endsAtMs, labels }: JoinToken): TokenView => ({
+  id,
+  name,
+  role,
+  madeAtMs,
+  endsAtMs,
+  ...(labels === undefined ? {} : { labels }),
+});
 
 const LOGIN_TTL_MS = 86_400_000;
 const COMMAND_BYTES = 256;

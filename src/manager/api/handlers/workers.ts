@@ -2,6 +2,7 @@ import { workerName } from '../../../cluster/words/change.js';
 import type { Command, HeldAttempt } from '../../../cluster/words/command.js';
 import { epoch, nodeId as toNodeId, session as toSession, taskId as toTaskId, workerOf } from '../../../cluster/words/ids.js';
 import { type AttemptResult, NO_RESULT, NODE_OFFER } from '../../../cluster/words/model.js';
+import { checkClaim, ownsNode } from '../../../cluster/rules/node-owners.js';
 import { allowed } from '../../../cluster/rules/versions.js';
 import { fieldsOf } from '../../../cluster/format/fields.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
@@ -10,9 +11,10 @@ import type { AnswerOf } from '../../../protocol/http.js';
 import { stoppingError } from '../../replica/refusals.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
-import { refuseOtherNode } from '../access/roles.js';
+import { type Caller, refuseOtherNode } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import { meetWorker } from './meet.js';
+import { credentialOf, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { unexpected } from './outcomes.js';
 import { clusterMarkOf, leadershipOf, nodeOf } from './reads.js';
@@ -31,14 +33,19 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       refuseOtherNode(caller, body.id);
       meetWorker(options, body.cluster);
       const held: HeldAttempt[] = body.held.map((attempt) => ({ taskId: toTaskId(attempt.taskId), epoch: epoch(attempt.epoch) }));
+      const credential = credentialOf(caller);
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
         ...allowed(NODE_OFFER, fieldsOf(NODE_OFFER, body), versions.offers, replica.state.version.number),
         incarnation: body.incarnation,
         held,
+        ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
+      // Checked here too, so that a stranger's request does not return the owner's assignments below.
+      const rejection = credential?.key === null ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs) : null;
+      if (rejection?.code === 'nodeOwned') throw ownershipError(replica, rejection);
       const holder = replica.state.nodes.get(command.nodeId);
       if (
         body.session === undefined &&
@@ -52,6 +59,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         holder === undefined || holder.incarnation === body.incarnation || body.session !== undefined ? [] : leadershipOf(replica).returnUnsent(holder.id);
       const outcome = (await replica.propose([...back, command], measureJson(body, 4), 'worker')).at(-1);
       if (outcome?.code === 'sessionSuperseded') throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
+      if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked') throw ownershipError(replica, outcome);
       if (outcome?.code !== 'registered') throw unexpected(outcome);
       return {
         cluster: clusterMarkOf(replica),
@@ -69,7 +77,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       // After a pause of its event loop, the leader must confirm that it still leads.
       if (!replica.leadershipConfirmed) await replica.read();
       const leading = leadershipOf(replica);
-      const node = sessionOf(replica, params.id, body.session);
+      const node = sessionOf(replica, params.id, body.session, caller);
       leading.heard(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
@@ -91,7 +99,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
 
     leaveNode: async ({ params, body }, { caller }) => {
       refuseOtherNode(caller, params.id);
-      const { id: nodeId, session, draining } = sessionOf(replica, params.id, body.session);
+      const { id: nodeId, session, draining } = sessionOf(replica, params.id, body.session, caller);
       const by = workerName(nodeId);
       const lost: Command = { type: 'loseNode', nodeId, session, reason: 'its worker was stopped', by };
       const commands: Command[] = [...leadershipOf(replica).returnUnsent(nodeId), lost];
@@ -119,7 +127,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       const leading = leadershipOf(replica);
       if (leading.watches.size >= config.limits.watchersMax)
         throw new QuorateError('overloaded', `${config.limits.watchersMax} workers are connected already`, 1000);
-      const node = sessionOf(replica, params.id, query.session);
+      const node = sessionOf(replica, params.id, query.session, context.caller);
       const watch = leading.watch(node.id, node.session);
       if (context.signal.aborted) watch.close();
       else context.signal.addEventListener('abort', () => watch.close(), { once: true });
@@ -129,8 +137,11 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
 }
 
 /** Returns the node if the session is current. Otherwise throws, so that the worker registers again. */
-function sessionOf(replica: Replica, id: string, session: number): NodeEntry {
+function sessionOf(replica: Replica, id: string, session: number, caller: Caller | null | undefined): NodeEntry {
   const node = nodeOf(replica, id);
+  const credential = credentialOf(caller);
+  if (credential !== null && !ownsNode(replica.state, node.id, credential))
+    throw ownershipError(replica, { code: 'nodeOwned', nodeId: node.id, reason: 'otherToken' });
   if (node.session !== session || node.state === 'lost') throw superseded(id, session, node);
   return node;
 }

@@ -1,0 +1,68 @@
+import t from 'tap';
+import { MAX_NODE_OWNERS, type Token } from '../../../src/cluster/words/access.js';
+import type { Command } from '../../../src/cluster/words/command.js';
+import { nodeId } from '../../../src/cluster/words/ids.js';
+import { bare, Cluster, register } from './kit.js';
+
+const n = nodeId('n');
+const putToken = (id: string, more: Partial<Token> = {}): Command => ({
+  type: 'putToken',
+  token: { id, name: id, role: 'worker', hash: 'h', madeAtMs: 0, endsAtMs: null, ...more },
+});
+const issue = (tokenId: string, key: string, renewsKey: string | null = null, name = 'n'): Command => ({
+  type: 'issueCertificate',
+  id: `worker/${name}/1`,
+  worker: { nodeId: nodeId(name), tokenId, key, renewsKey },
+});
+const registerAs = (tokenId: string, key: string | null): Command => ({ ...register('n', { labels: { own: 'x' } }), credential: { tokenId, key } }) as Command;
+
+t.test('a name belongs to its key, then to its token, until an operator removes it', async (t) => {
+  const c = new Cluster();
+  c.apply(putToken('a'), putToken('b'));
+  c.one(issue('a', 'k1'), 'ok');
+  c.one(issue('a', 'k1'), 'ok');
+  t.match(c.one(issue('a', 'k2'), 'nodeOwned'), { reason: 'inUse' }, 'reserved until its worker registers');
+  c.wait(5000).one(issue('a', 'k2'), 'ok');
+  c.one(registerAs('a', 'k1'), 'credentialRevoked');
+  const { session } = c.one(registerAs('a', 'k2'), 'registered');
+  t.match(c.wait(60_000).one(issue('a', 'k3'), 'nodeOwned'), { reason: 'inUse' });
+  c.one({ type: 'loseNode', nodeId: n, session, reason: 'silent' }, 'ok');
+  t.match(c.one(issue('b', 'k3'), 'nodeOwned'), { reason: 'otherToken' });
+  c.one({ type: 'removeNode', nodeId: n, session }, 'ok');
+  t.match(c.one(issue('b', 'k3'), 'nodeOwned'), { reason: 'otherToken' }, 'only an operator frees the name');
+  c.one(issue('a', 'k3'), 'ok');
+  c.one(issue('a', 'k2', 'k2'), 'credentialRevoked');
+  c.one({ type: 'removeNode', nodeId: n }, 'ok');
+  c.one(issue('a', 'k3', 'k3'), 'credentialRevoked');
+  c.one(issue('b', 'k4'), 'ok');
+});
+
+t.test('a token fixes labels and can be revoked after its record has expired', async (t) => {
+  const c = new Cluster();
+  c.apply(putToken('a', { endsAtMs: c.atMs + 10, labels: { zone: 'dmz' } }), issue('a', 'k'));
+  c.wait(20).apply(putToken('b'));
+  t.notOk(c.state.access.tokens.has('a'));
+  c.one(registerAs('a', 'k'), 'registered');
+  t.same(c.node('n').labels, { zone: 'dmz' });
+  c.one({ type: 'removeToken', id: 'a' }, 'ok');
+  c.one(registerAs('a', 'k'), 'credentialRevoked');
+  c.one(issue('a', 'k'), 'credentialRevoked');
+});
+
+t.test('without TLS a name belongs to its token', async (t) => {
+  const c = new Cluster();
+  c.apply(putToken('a'), putToken('b'));
+  t.match(c.apply(registerAs('a', null), registerAs('b', null), registerAs('a', null)), [
+    { code: 'registered' },
+    { code: 'nodeOwned' },
+    { code: 'registered' },
+  ]);
+});
+
+t.test('a flood of names is bounded, and evicts neither living nodes nor those of other tokens', async (t) => {
+  const { state, apply } = bare();
+  apply(putToken('a'), putToken('b'), issue('a', 'k', null, 'away'), issue('b', 'k'), registerAs('b', 'k'));
+  apply(...Array.from({ length: MAX_NODE_OWNERS }, (_, index) => issue('b', 'k', null, `x${index}`)));
+  const { nodeOwners } = state.access;
+  t.same([nodeOwners.size, ...['away', 'n', 'x0'].map((name) => nodeOwners.has(nodeId(name)))], [MAX_NODE_OWNERS, true, true, false]);
+});

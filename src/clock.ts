@@ -1,8 +1,10 @@
+import type { MonotonicTime, WallTime } from './cluster/words/time.js';
+
 /** The port for time. `nowMs` is monotonic with an arbitrary start. `wallMs` is the date, for people and records only. */
 export interface Clock {
-  nowMs(): number;
+  nowMs(): MonotonicTime;
   /** Milliseconds since 1970 (UTC). It can jump, so it must not decide about safety or leases. */
-  wallMs(): number;
+  wallMs(): WallTime;
   /** Calls once after at least `ms`. */
   after(ms: number, call: () => void): Timer;
   /** Calls after the current work of the event loop, before timers. The real clock uses setImmediate. */

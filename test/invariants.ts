@@ -26,7 +26,7 @@ export function checkInvariants(state: ClusterState): void {
 }
 
 function checkSchedules({ schedules, nowMs }: ClusterState): void {
-  const waking = new Set([...schedules.due(Number.MAX_VALUE)].map(({ id }) => id));
+  const waking = new Set([...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id));
   for (const { id, paused, dueAtMs, overAtMs, lastDueMs, task } of schedules.values()) {
     invariant(schedules.get(id)?.id === id && task.id === '', 'a schedule is found under its id, and its task has none yet', id);
     invariant((dueAtMs === null) === (overAtMs !== null), 'a schedule has a next due time, or is over', id, dueAtMs, overAtMs);

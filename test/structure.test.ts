@@ -21,8 +21,8 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/cli': ['src/metrics', 'src/manager', 'src/worker', 'src/client', 'src/scheduler', 'src/protocol', 'src/cluster', 'storage', 'raft', 'src'],
   // Browser code imports only types and pure code.
   'src/dashboard': ['src/protocol', 'src/cluster'],
-  // the shared ports: clock.ts, random.ts, logger.ts
-  src: [],
+  // the shared ports: clock.ts, random.ts, logger.ts. The clock needs the time types.
+  src: ['src/cluster'],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };

@@ -1,4 +1,5 @@
 import { systemClock } from '../clock.js';
+import type { WallTime } from '../cluster/words/time.js';
 
 /** Smaller differences are ignored: the header has whole seconds, and the answer took some time. */
 const TOLERANCE_MS = 3000;
@@ -14,4 +15,4 @@ export function readDate(header: string | undefined): void {
 }
 
 /** The time of the cluster, in milliseconds since 1970. Ages are computed with it, because the local clock can be wrong. */
-export const dateMs = (): number => systemClock.wallMs() + aheadMs;
+export const dateMs = (): WallTime => systemClock.wallMs() + aheadMs;

@@ -1,5 +1,6 @@
 import type { ClusterView, NodeView, TaskView } from '../protocol/schemas.js';
 import { count, counted, duration, memory, paintState, time } from './output.js';
+import type { WallTime } from '../cluster/words/time.js';
 import { type Column, fields, table } from './table.js';
 import { plain, shellWord } from './text.js';
 
@@ -32,7 +33,7 @@ const TASK_COLUMNS: readonly Column[] = [
   { title: 'RUN', shrinks: true, most: 200 },
 ];
 
-export function taskTable(tasks: readonly TaskView[], wallMs: number): string {
+export function taskTable(tasks: readonly TaskView[], wallMs: WallTime): string {
   return table(
     TASK_COLUMNS,
     tasks.map((task) => [
@@ -65,7 +66,7 @@ const resourcesText = (resources: TaskView['resources']): string =>
 
 const limit = (ms: number): string => (ms === 0 ? 'none' : duration(ms));
 
-export function taskDetail(task: TaskView, wallMs: number): string {
+export function taskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
     ['id', task.id],
     ['state', `${paintState(task.state)}${task.cancelRequested && task.finishedAtMs === null ? ' (cancel requested)' : ''}`],
@@ -146,7 +147,7 @@ const devicesText = ({ devices, usedDevices }: NodeView): string =>
     .map(([kind, ids]) => `${kind} ${usedDevices[kind] ?? 0}/${ids.length}`)
     .join(' ') || '-';
 
-export function nodeTable(nodes: readonly NodeView[], wallMs: number): string {
+export function nodeTable(nodes: readonly NodeView[], wallMs: WallTime): string {
   const anyDevices = nodes.some(({ devices }) => Object.keys(devices).length > 0);
   const anyTokens = nodes.some(({ joinToken }) => joinToken !== null);
   return table(

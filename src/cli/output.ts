@@ -1,5 +1,6 @@
 import { styleText } from 'node:util';
 import { EXIT, errorText } from './exit.js';
+import type { WallTime } from '../cluster/words/time.js';
 
 /** Writes to the terminal: results to stdout, messages to stderr. */
 
@@ -109,7 +110,7 @@ export function memory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${count(miB)} MiB`;
 }
 
-export const time = (wallMs: number): string =>
+export const time = (wallMs: WallTime): string =>
   new Date(wallMs)
     .toISOString()
     .replace('T', ' ')

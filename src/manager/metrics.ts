@@ -62,7 +62,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge('tasks_longest_wait_seconds', 'The longest time that a task which could run has waited; none on a witness', () => {
     if (replica.isWitness) return [];
     const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
-    return since === null ? 0 : Math.max(0, clock.wallMs() - since) / 1000;
+    return since === null ? 0 : Math.max(0, replica.clusterMs() - since) / 1000;
   });
   gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
     if (replica.isWitness) return [];

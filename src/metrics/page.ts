@@ -37,8 +37,9 @@ export class MetricsPage {
     return this.#registry.contentType;
   }
 
-  scrape(): Promise<string> {
-    return this.#registry.metrics();
+  /** The text of all metrics, or of the one with this full name. */
+  scrape(name?: string): Promise<string> {
+    return name !== undefined ? this.#registry.getSingleMetricAsString(name) : this.#registry.metrics();
   }
 
   readonly counter = (name: string, help: string, ...source: Source): Counter => new Counter(this.#configure(name, help, source));

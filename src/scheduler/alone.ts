@@ -2,6 +2,7 @@ import type { NodeEntry, Requirement } from '../cluster/state/entries.js';
 import { aloneOn, mayRun } from '../cluster/state/fit.js';
 import { isPaused } from '../cluster/state/paused.js';
 import { byAge } from '../cluster/state/walk.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import type { NodeId } from '../cluster/words/ids.js';
 import type { Task } from '../cluster/words/model.js';
 import type { ClusterState } from '../cluster/state/state.js';
@@ -17,7 +18,7 @@ export interface AlonePlan {
 const NOTHING: AlonePlan = { pairs: [], reserved: null };
 
 /** Called before all other tasks are placed, because those would fill the nodes. */
-export function planAlone(state: ClusterState, pairsMax: number, inFlight: InFlight, reaches: (node: NodeId) => boolean, nowMs: number): AlonePlan {
+export function planAlone(state: ClusterState, pairsMax: number, inFlight: InFlight, reaches: (node: NodeId) => boolean, nowMs: ClusterTime): AlonePlan {
   const { alone } = state.queues;
   if (alone.first === undefined) return NOTHING;
   const nodes = [...state.nodes.values()].filter((node) => node.state === 'ready' && reaches(node.id));
@@ -43,7 +44,7 @@ export function planAlone(state: ClusterState, pairsMax: number, inFlight: InFli
 }
 
 /** The node with the fewest tasks among those that could run the task if they were empty. As it gets no more tasks, the next plan chooses it again. */
-function soonestFree(nodes: readonly NodeEntry[], requirement: Requirement, pairs: AlonePlan['pairs'], nowMs: number): NodeEntry | null {
+function soonestFree(nodes: readonly NodeEntry[], requirement: Requirement, pairs: AlonePlan['pairs'], nowMs: ClusterTime): NodeEntry | null {
   const able = nodes.filter((node) => mayRun({ ...node, used: NO_USE, usedDevices: new Map() }, requirement));
   // Prefers a node where another suspect runs alone, or will.
   return able.find((node) => aloneOn(node, nowMs) !== null || pairs.some((pair) => pair.node === node)) ?? fewestTasks(able, () => true);

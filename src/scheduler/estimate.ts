@@ -1,5 +1,6 @@
 import type { Requirement } from '../cluster/state/entries.js';
 import { needsKey } from '../cluster/state/queue.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { countBefore, waitingSinceMs } from '../cluster/state/walk.js';
 import type { Task } from '../cluster/words/model.js';
@@ -22,10 +23,10 @@ export const similarityKey = needsKey;
 /** One run of a task, in the cluster's time. */
 export interface Run {
   /** Since when the task had waited for a node. */
-  readonly waitedFromMs: number;
-  readonly startedMs: number;
+  readonly waitedFromMs: ClusterTime;
+  readonly startedMs: ClusterTime;
   /** null while it runs. */
-  readonly endedMs: number | null;
+  readonly endedMs: ClusterTime | null;
 }
 
 /** Runs of similar tasks by their key, the last started first. */
@@ -38,7 +39,7 @@ const RUNS_MAX = 200;
  * How long similar tasks were waiting or running since the first of these runs started.
  * Idle time is left out, because it says nothing about the speed of a queue.
  */
-function busyMs(runs: readonly Run[], waitingSinceMs: number, nowMs: number): number {
+function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: ClusterTime): number {
   const spans = runs.map(({ waitedFromMs, endedMs }) => ({ fromMs: waitedFromMs, toMs: endedMs ?? nowMs }));
   spans.push({ fromMs: waitingSinceMs, toMs: nowMs });
   spans.sort((a, b) => a.fromMs - b.fromMs);
@@ -62,7 +63,7 @@ export function estimateStart(
   { spec, queuedSeq }: Task,
   requirement: Requirement,
   runs: Runs,
-  nowMs: number,
+  nowMs: ClusterTime,
 ): Estimate | null {
   const untilStarted = (tasks: number, like: Requirement): number | null => {
     const known = runs.get(similarityKey(like)) ?? [];

@@ -4,6 +4,7 @@ import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
 import { dueAtMs } from '../cluster/state/queue.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import { NO_DEVICES, type Task } from '../cluster/words/model.js';
 import type { Needs } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
@@ -59,9 +60,9 @@ export interface Known {
   /** Which workers had the handler last, as `3 had it until ...`; empty if none did. */
   hadHandler(name: string): string;
   /** Formats a time of the cluster. */
-  time(atMs: number): string;
+  time(atMs: ClusterTime): string;
   readonly runs: Runs;
-  readonly nowMs: number;
+  readonly nowMs: ClusterTime;
 }
 const NOTHING_MORE: Known = { reaches: () => true, hadHandler: () => '', time: String, runs: new Map(), nowMs: 0 };
 

@@ -1,5 +1,6 @@
 import type { Needs } from '../cluster/state/entries.js';
 import { aloneOn, devicesOf, hasRoom, canRun, satisfies } from '../cluster/state/fit.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import type { Constraint, DeviceCounts, Resources, Task } from '../cluster/words/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { AlonePlan } from './alone.js';
@@ -117,7 +118,7 @@ export function constraintText({ label, operator, values }: Constraint): string 
 const labelText = ({ labels }: NodeEntry, label: string): string => (Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`);
 
 /** Why a task may not run beside the tasks of the node, or null. Checks mayJoin, and whether the node is reserved for another task. */
-export function whyNotBeside(node: NodeEntry, task: Task, nowMs: number, reserved: AlonePlan['reserved']): Reason | null {
+export function whyNotBeside(node: NodeEntry, task: Task, nowMs: ClusterTime, reserved: AlonePlan['reserved']): Reason | null {
   const tasks = node.assigned.size;
   if (task.aloneUntilMs > nowMs)
     return tasks === 0

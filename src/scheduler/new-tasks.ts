@@ -1,5 +1,6 @@
 import type { Needs } from '../cluster/state/entries.js';
 import { needsKey, sameSimpleNeeds } from '../cluster/state/queue.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { Command } from '../cluster/words/command.js';
 import type { Task, TaskSpec } from '../cluster/words/model.js';
@@ -14,7 +15,7 @@ export interface Group {
 }
 
 /** The tasks that these commands submit and that may start at once. */
-export function newTasksOf(commands: readonly Command[], nowMs: number): TaskSpec[] {
+export function newTasksOf(commands: readonly Command[], nowMs: ClusterTime): TaskSpec[] {
   const newTasks: TaskSpec[] = [];
   for (const command of commands) if (command.type === 'submit' && command.task.delay === 0 && command.task.notBefore <= nowMs) newTasks.push(command.task);
   return newTasks;

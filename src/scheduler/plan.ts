@@ -5,6 +5,7 @@ import { placeableTasks } from '../cluster/state/walk.js';
 import type { TaskSpec } from '../cluster/words/model.js';
 import { aloneOn, isSuitable } from '../cluster/state/fit.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import { anyPlaceable } from '../cluster/state/queue.js';
 import { smallestCandidates } from '../cluster/state/labels.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
@@ -37,7 +38,7 @@ export function plan(
   pairsMax: number,
   inFlight: InFlight = NOTHING_IN_FLIGHT,
   reaches: (node: NodeId) => boolean = everywhere,
-  nowMs: number = state.nowMs,
+  nowMs: ClusterTime = state.nowMs,
   newTasks: readonly TaskSpec[] = [],
 ): Pair[] {
   const { active } = state.queues;

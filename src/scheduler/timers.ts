@@ -1,10 +1,11 @@
 import { dueAtMs } from '../cluster/state/queue.js';
+import type { ClusterTime } from '../cluster/words/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /**
  * The next time of the cluster at which a `tick` is due, because a delay, a backoff or a deadline ends; or null.
  */
-export function nextDueMs({ queues, deadlines }: ClusterState): number | null {
+export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;
   const atMs = Math.min(
     delayed === undefined ? Number.POSITIVE_INFINITY : dueAtMs(delayed),

@@ -2,6 +2,7 @@ import { type Command, Option } from 'commander';
 import type { Client, TaskFilter } from '../../client/client.js';
 import type { TaskView } from '../../protocol/schemas.js';
 import { UsageError } from '../exit.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import { time } from '../output.js';
 import { durationMs, id } from '../parse.js';
 import { ProgressBar } from '../progress.js';
@@ -30,7 +31,7 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--text <text>', 'only tasks with this text in their id, command, input, output or error');
 }
 
-export function filterOf(flags: FilterFlags, wallMs: number): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
+export function filterOf(flags: FilterFlags, wallMs: WallTime): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
   const { state, node, handler, key, label, since, until, text } = flags;
   if (label !== undefined && label.indexOf('=') < 1) throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
@@ -46,7 +47,7 @@ export function filterOf(flags: FilterFlags, wallMs: number): Omit<TaskFilter, '
 }
 
 /** `2h` means two hours ago. The manager parses a date. */
-const timeOf = (text: string, flag: string, wallMs: number): number | string => (/^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag)));
+const timeOf = (text: string, flag: string, wallMs: WallTime): number | string => (/^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag)));
 
 /** Finds all matching tasks. Shows the progress of a long search. */
 export async function* search(client: Client, filter: Omit<TaskFilter, 'cursor'>): AsyncGenerator<TaskView, void, void> {

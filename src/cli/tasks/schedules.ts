@@ -1,6 +1,5 @@
 import { type Command, Option } from 'commander';
 import type { Client } from '../../client/client.js';
-import { systemClock } from '../../clock.js';
 import type { ScheduleBody, ScheduleView } from '../../protocol/schedule-schemas.js';
 import { type ClusterFlags, clusterVerb, forEach, merged, withClient } from '../command.js';
 import { runText } from '../describe.js';
@@ -9,6 +8,7 @@ import { count, duration, note, outliveOutput, print, printJson, time } from '..
 import { id } from '../parse.js';
 import { fields, table } from '../table.js';
 import { addTaskOptions, type TaskFlags, taskRequest } from '../task-flags.js';
+import { dateMs } from '../date.js';
 
 export function command(): Command {
   const schedules = clusterVerb('schedules', 'List schedules, show one, or change them.')
@@ -118,7 +118,7 @@ const change = (name: string, description: string, act: (client: Client, which: 
 
 function rowOf(schedule: ScheduleView): string[] {
   const { next, lastDueMs } = schedule;
-  const nowMs = systemClock.wallMs();
+  const nowMs = dateMs();
   const upcoming = next[0] === undefined ? standing(schedule) : `in ${duration(next[0] - nowMs)}`;
   return [schedule.id, whenOf(schedule), upcoming, lastDueMs === null ? '-' : `${duration(nowMs - lastDueMs)} ago`, count(schedule.submitted)];
 }

@@ -1,5 +1,6 @@
 import { asBuffer, CodecError } from './bytes.js';
 import { ACTOR, CHANGES_VERSION, KNOWN, NAMED, OTHER, POSITION, SUBMITTED, WORKER_OF_NODE } from './change-writer.js';
+import type { ClusterTime } from '../words/time.js';
 import { type Change, type ChangePosition, TASK_STATE_CODES, workerName } from '../words/change.js';
 import { revision } from '../words/ids.js';
 
@@ -24,7 +25,7 @@ export class ChangeReader {
   readonly #words: (string | null)[] = [null];
   readonly #submitted: Submitted[] = [];
   #revision = 0;
-  #atMs = 0;
+  #atMs: ClusterTime = 0;
   #place = 0;
   #by: string | null = null;
   #verb = '';
@@ -111,7 +112,7 @@ export class ChangeReader {
 export interface ChangesHead {
   readonly end: ChangePosition;
   readonly revision: number;
-  readonly atMs: number;
+  readonly atMs: ClusterTime;
 }
 
 /** Reads the head only. Throws CodecError. */

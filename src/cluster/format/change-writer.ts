@@ -1,4 +1,5 @@
 import { type ChangePosition, TASK_STATE_CODES } from '../words/change.js';
+import type { ClusterTime } from '../words/time.js';
 import type { TaskState } from '../words/model.js';
 
 /*
@@ -33,7 +34,7 @@ export class ChangeWriter {
   #at = 0;
   readonly #words = new Map<string, number>();
   #revision = 0;
-  #atMs = 0;
+  #atMs: ClusterTime = 0;
   #place = 0;
   #by: string | null = '';
   #verb = '';
@@ -82,7 +83,7 @@ export class ChangeWriter {
   }
 
   /** Sets the position of the next change. Neither revision nor time may decrease. */
-  position(revision: number, atMs: number, place: number): void {
+  position(revision: number, atMs: ClusterTime, place: number): void {
     if (revision === this.#revision && place === this.#place) return;
     this.#reserve(1 + 3 * NUMBER_BYTES);
     this.#bytes[this.#at++] = POSITION;

@@ -4,6 +4,7 @@ import { parseVersioned } from './bytes.js';
 import { idsInUntouchedPack, isUntouchedPack, tasksInUntouchedPack, writeUntouchedPack } from './untouched-pack.js';
 import type { ChangePosition } from '../words/change.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../words/ids.js';
+import type { ClusterTime } from '../words/time.js';
 import type { Schedule } from '../words/schedule.js';
 import { JsonWriter, Slab } from './json-writer.js';
 import { fieldsOf } from './fields.js';
@@ -119,7 +120,7 @@ export interface FinishedHeader {
   readonly first: number;
   readonly ids: readonly TaskId[];
   readonly states: readonly TaskState[];
-  readonly finishedAtMs: readonly number[];
+  readonly finishedAtMs: readonly ClusterTime[];
   /** Hashes by which lists find the tasks (state/pack-head.ts); null in a record of an older build. */
   readonly marks: readonly number[] | null;
 }
@@ -183,7 +184,7 @@ export const decodeNodeOwner = (value: Uint8Array): NodeOwner => parseVersioned(
 /** The value of `m`: counters and other single values. */
 export interface Meta {
   readonly revision: Revision;
-  readonly nowMs: number;
+  readonly nowMs: ClusterTime;
   readonly stretches: readonly Stretch[];
   readonly epoch: Epoch;
   readonly session: Session;

@@ -1,5 +1,6 @@
 import { type Authority, type JoinToken, type Token, TOKENS_MAX } from '../words/access.js';
 import type { Outcome } from '../words/command.js';
+import type { WallTime } from '../words/time.js';
 import { dateOf } from '../words/dates.js';
 import type { Turn } from '../state/state.js';
 import { releaseName, revocableTokens } from './node-owners.js';
@@ -35,7 +36,7 @@ export function removeToken({ state, index }: Turn, id: string): Outcome {
   return { code: 'ok', revision: index };
 }
 
-function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: number): boolean {
+function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
   const endOf = ({ endsAtMs }: JoinToken): number => endsAtMs ?? Number.POSITIVE_INFINITY;
   if (token.role !== 'admin' || endOf(token) <= date) return false;
   const wanted = Math.min(endOf(token), date + ADMIN_MARGIN_MS);

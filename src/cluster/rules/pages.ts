@@ -1,5 +1,6 @@
 import { handlerMark, holdsMark, holdsState, keyMark, labelMark, type PackHead } from '../state/pack-head.js';
 import type { TaskId } from '../words/ids.js';
+import type { ClusterTime } from '../words/time.js';
 import { FINISHED, type Task, type TaskState } from '../words/model.js';
 import type { ClusterState } from '../state/state.js';
 
@@ -12,8 +13,8 @@ export interface TaskFilter {
   readonly key: string | null;
   readonly label: { readonly name: string; readonly value: string } | null;
   /** Bounds, inclusive, of the time at which a task finished or, if it is alive, was submitted. */
-  readonly sinceMs: number;
-  readonly untilMs: number;
+  readonly sinceMs: ClusterTime;
+  readonly untilMs: ClusterTime;
   /** A substring of its id, key, labels, run or result. */
   readonly text: string | null;
 }
@@ -28,7 +29,7 @@ export const ANY_TASK: TaskFilter = {
   text: null,
 };
 
-export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): number => finishedAtMs ?? submittedAtMs;
+export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): ClusterTime => finishedAtMs ?? submittedAtMs;
 
 export function matches(filter: TaskFilter, task: Task): boolean {
   const { state, nodeId, handler, key, label, text } = filter;

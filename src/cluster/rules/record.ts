@@ -1,5 +1,6 @@
 import { asBuffer } from '../format/bytes.js';
 import { ChangeReader, type ChangesHead, headOfChanges } from '../format/change-reader.js';
+import type { ClusterTime } from '../words/time.js';
 import type { ChangeLog } from '../state/change-log.js';
 import type { FinishedLookup } from '../state/finished.js';
 import { type Change, type ChangePosition, isBefore, typeOf } from '../words/change.js';
@@ -42,7 +43,7 @@ export const changePackAt = (log: ChangeLog, revision: number, lookup: FinishedL
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
 /** A position before all changes since `atMs`, and after most older ones. */
-export function positionSince(log: ChangeLog, atMs: number, lookup: FinishedLookup): ChangePosition {
+export function positionSince(log: ChangeLog, atMs: ClusterTime, lookup: FinishedLookup): ChangePosition {
   const pack = log.pack(
     lastPackWhere(log, lookup, (head) => head.atMs < atMs),
     lookup,

@@ -6,6 +6,7 @@ import type { TaskSpec } from '../words/model.js';
 import { dueTime, NEW_SCHEDULE, type Schedule, type ScheduledRun, type ScheduleSpec, completeSchedule } from '../words/schedule.js';
 import { sameSpec } from './spec.js';
 import { submit } from './submit.js';
+import { dateOf, timeOf } from '../words/dates.js';
 
 type Of<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
@@ -24,7 +25,11 @@ export function putSchedule({ state, index }: Turn, { schedule: given, dueAtMs }
   }
   if (dueAtMs === null) return { code: 'stale', reason: `schedule ${spec.id} was removed meanwhile` };
   const before = known ?? { ...NEW_SCHEDULE, madeAtMs: state.nowMs };
-  state.schedules.put({ ...before, ...spec, dueAtMs, overAtMs: null, revision: index });
+  let { lastDueMs } = before;
+  // Intervals are due by the cluster time, all other triggers by the date.
+  const isInterval = spec.timetable.type === 'every';
+  if (lastDueMs !== null && isInterval !== (known?.timetable.type === 'every')) lastDueMs = (isInterval ? timeOf : dateOf)(state.stretches, lastDueMs);
+  state.schedules.put({ ...before, ...spec, dueAtMs, lastDueMs, overAtMs: null, revision: index });
   note(state, spec.id, known, before);
   return { code: 'ok', revision: index };
 }

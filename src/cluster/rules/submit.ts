@@ -3,6 +3,7 @@ import { findFinished } from '../state/finished.js';
 import { idHash } from '../state/id-hash.js';
 import { dueAtMs } from '../state/queue.js';
 import type { Turn } from '../state/state.js';
+import type { ClusterTime } from '../words/time.js';
 import type { Deadline, Outcome } from '../words/command.js';
 import { BLANK_TASK, type Task, type TaskSpec } from '../words/model.js';
 import { sameSpec } from './spec.js';
@@ -28,13 +29,13 @@ export function submit(turn: Turn, spec: TaskSpec): Outcome {
 /** Ignores dates if the cluster's date was ever corrected, because a repeated date may then be another time of the cluster. */
 function sameButForDates({ state }: Turn, known: TaskSpec, spec: TaskSpec): boolean {
   const { notBefore, startBefore, endBefore } = known;
-  const has = (timeMs: number): boolean => timeMs !== 0;
+  const has = (timeMs: ClusterTime): boolean => timeMs !== 0;
   const alike = has(notBefore) === has(spec.notBefore) && has(startBefore) === has(spec.startBefore) && has(endBefore) === has(spec.endBefore);
   return state.stretches.length > 0 && alike && sameSpec(known, { ...spec, notBefore, startBefore, endBefore });
 }
 
 /** The deadline that a new task would miss even if it started at once, or null. */
-function missedDeadline(spec: TaskSpec, nowMs: number): Deadline | null {
+function missedDeadline(spec: TaskSpec, nowMs: ClusterTime): Deadline | null {
   const task: Task = { ...BLANK_TASK, spec, submittedAtMs: nowMs };
   const next = nextDeadline(task);
   return next !== null && next.atMs <= Math.max(nowMs, dueAtMs(task)) ? next.deadline : null;

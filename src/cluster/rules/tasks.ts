@@ -5,6 +5,7 @@ import { newTask, withShared } from '../state/entries.js';
 import { addFinished, findFinished, forgetFinished } from '../state/finished.js';
 import { mayJoin, mayRun, addUsage } from '../state/fit.js';
 import { idHash } from '../state/id-hash.js';
+import type { ClusterTime } from '../words/time.js';
 import { epoch, type Epoch, type NodeId, type TaskId } from '../words/ids.js';
 import { invariant } from '../words/invariant.js';
 import { type Attempt, type AttemptEnd, type AttemptResult, NEW_ATTEMPT, NO_RESULT, type TaskSpec } from '../words/model.js';
@@ -61,7 +62,7 @@ export function assign(turn: Turn, pairs: readonly { readonly taskId: TaskId; re
 }
 
 /** Does not use the queue that holds the task: after a restart all due tasks were released, on other replicas perhaps not yet (releaseDue). */
-const isDue = (task: TaskEntry, nowMs: number): boolean => task.queued !== 'blocked' && dueAtMs(task) <= nowMs;
+const isDue = (task: TaskEntry, nowMs: ClusterTime): boolean => task.queued !== 'blocked' && dueAtMs(task) <= nowMs;
 
 function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   const { state } = turn;
@@ -184,7 +185,7 @@ export function finishTask(turn: Turn, task: TaskEntry, as: 'succeeded' | 'faile
   turn.events.push({ type: 'finished', taskId: task.spec.id, outcome: as, handler: run.type === 'handler' ? run.name : null, ranMs });
 }
 
-const ranFor = ({ startedAtMs, assignedAtMs }: Attempt, untilMs: number): number => untilMs - (startedAtMs ?? assignedAtMs);
+const ranFor = ({ startedAtMs, assignedAtMs }: Attempt, untilMs: ClusterTime): number => untilMs - (startedAtMs ?? assignedAtMs);
 
 function leaveNode(turn: Turn, task: TaskEntry): void {
   const node = turn.state.nodes.get(task.nodeId as NodeId);

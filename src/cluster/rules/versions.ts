@@ -1,5 +1,6 @@
 import { sameJson } from '../format/json.js';
 import type { Turn } from '../state/state.js';
+import type { ClusterTime } from '../words/time.js';
 import type { Command, Outcome } from '../words/command.js';
 import { type Json, TASK_OPTIONS, type TaskOptions } from '../words/model.js';
 import type { ClusterVersion, Versions } from '../words/versions.js';
@@ -30,7 +31,7 @@ export interface Known {
  * Returns the command that is due for the cluster version, or null. A newer version takes effect `afterMs` after all managers
  * know it, if all are connected: a disconnected one could return with the previous release. `nowMs` is the cluster time.
  */
-export function versionDue(version: ClusterVersion, managers: readonly Known[], versions: Versions, nowMs: number, afterMs: number): Command | null {
+export function versionDue(version: ClusterVersion, managers: readonly Known[], versions: Versions, nowMs: ClusterTime, afterMs: number): Command | null {
   if (managers.some((manager) => manager.version === null)) return null;
   const common = Math.min(...managers.map((manager) => manager.version as number));
   const { number, next } = version;

@@ -1,5 +1,6 @@
 import { findFinished } from '../state/finished.js';
 import { fieldsOf } from '../format/fields.js';
+import type { ClusterTime } from '../words/time.js';
 import type { TaskId } from '../words/ids.js';
 import {
   type DeviceCounts,
@@ -60,7 +61,7 @@ type LifeView = Omit<TaskLife, 'finishedSeq'>;
 export interface TaskView extends TaskOptions, LifeView {
   id: string;
   run: Run;
-  submittedAtMs: number;
+  submittedAtMs: ClusterTime;
   revision: number;
   submittedRevision: number;
 }

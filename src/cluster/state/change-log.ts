@@ -1,6 +1,7 @@
 import { ChangeReader, headOfChanges } from '../format/change-reader.js';
 import { ChangeWriter } from '../format/change-writer.js';
 import { type ChangeLogNumbers, changesKey } from '../format/records.js';
+import type { ClusterTime } from '../words/time.js';
 import type { Change, ChangePosition } from '../words/change.js';
 import { invariant } from '../words/invariant.js';
 import type { FinishedLookup } from './finished.js';
@@ -102,7 +103,7 @@ export class ChangeLog {
   }
 
   /** Sets the position of the next change. `nextSeq` is the queuedSeq that the next submitted task gets. */
-  position(revision: number, atMs: number, place: number, nextSeq: number): void {
+  position(revision: number, atMs: ClusterTime, place: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
     else if (writer.length >= PACK_BYTES && revision !== writer.revision) {
@@ -137,7 +138,7 @@ export class ChangeLog {
   }
 
   /** Deletes the oldest packs beyond the limits. PERF: reads records only if a pack was closed since the last call. */
-  forget(nowMs: number, lookup: FinishedLookup): void {
+  forget(nowMs: ClusterTime, lookup: FinishedLookup): void {
     if (!this.#checkRetention) return;
     this.#checkRetention = false;
     // The oldest pack ends where the next one begins.

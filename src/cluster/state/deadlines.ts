@@ -1,10 +1,11 @@
 import type { Deadline } from '../words/command.js';
 import { Heap } from './heap.js';
+import type { ClusterTime } from '../words/time.js';
 import type { TaskId } from '../words/ids.js';
 import type { Attempt, Task } from '../words/model.js';
 
 interface Due {
-  readonly atMs: number;
+  readonly atMs: ClusterTime;
   readonly queuedSeq: number;
   readonly id: TaskId;
   index: number;
@@ -23,11 +24,11 @@ export class Deadlines {
     return this.#byId.size;
   }
 
-  get first(): { readonly atMs: number; readonly id: TaskId } | undefined {
+  get first(): { readonly atMs: ClusterTime; readonly id: TaskId } | undefined {
     return this.#heap.first;
   }
 
-  atMsOf(id: TaskId): number | null {
+  atMsOf(id: TaskId): ClusterTime | null {
     return this.#byId.get(id)?.atMs ?? null;
   }
 
@@ -59,7 +60,7 @@ export class Deadlines {
 }
 
 /** The next deadline of a task in its current state, or null. */
-export function nextDeadline(task: Task): { readonly atMs: number; readonly deadline: Deadline } | null {
+export function nextDeadline(task: Task): { readonly atMs: ClusterTime; readonly deadline: Deadline } | null {
   const { startBefore, endBefore } = task.spec;
   const mustBegin = startBefore !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
   if (mustBegin && (endBefore === 0 || startBefore <= endBefore)) return { atMs: startBefore, deadline: 'startBefore' };
@@ -69,4 +70,4 @@ export function nextDeadline(task: Task): { readonly atMs: number; readonly dead
 /** Without startedAtMs an attempt may still have begun: the worker of a short one reports only its end. */
 const hasBegun = ({ startedAtMs, end }: Attempt): boolean => startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned');
 
-export const isOverdue = (task: Task, nowMs: number): boolean => (nextDeadline(task)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;
+export const isOverdue = (task: Task, nowMs: ClusterTime): boolean => (nextDeadline(task)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;

@@ -1,5 +1,6 @@
 import type { Heap } from './heap.js';
 import type { NodeId, Revision, Session, TaskId } from '../words/ids.js';
+import type { ClusterTime } from '../words/time.js';
 import {
   BLANK_TASK,
   type Constraint,
@@ -118,7 +119,7 @@ export const withShared = (spec: TaskSpec, { resources, constraints, devices, se
     ? spec
     : { ...spec, resources, constraints, devices, secrets };
 
-export function newTask(spec: TaskSpec, idHash: number, requirement: Requirement, queuedSeq: number, atMs: number, index: Revision): TaskEntry {
+export function newTask(spec: TaskSpec, idHash: number, requirement: Requirement, queuedSeq: number, atMs: ClusterTime, index: Revision): TaskEntry {
   return { ...BLANK_ENTRY, spec, submittedAtMs: atMs, submittedRevision: index, revision: index, queuedSeq, idHash, requirement };
 }
 

@@ -1,6 +1,7 @@
 import { encodeFinishedPack, type FinishedHeader, taskInLines } from '../format/records.js';
 import { writeTask } from '../format/task-line.js';
 import { addToHead, type PackHead } from './pack-head.js';
+import type { ClusterTime } from '../words/time.js';
 import type { TaskId } from '../words/ids.js';
 import { JsonWriter } from '../format/json-writer.js';
 import type { Task, TaskState } from '../words/model.js';
@@ -16,7 +17,7 @@ export class NewPack implements FinishedHeader {
   readonly head: PackHead;
   readonly ids: TaskId[] = [];
   readonly states: TaskState[] = [];
-  readonly finishedAtMs: number[] = [];
+  readonly finishedAtMs: ClusterTime[] = [];
   readonly #lines = new JsonWriter(INITIAL_BYTES);
 
   constructor(head: PackHead) {
@@ -37,7 +38,7 @@ export class NewPack implements FinishedHeader {
     writeTask(this.#lines, task);
     this.ids.push(task.spec.id);
     this.states.push(task.state);
-    this.finishedAtMs.push(task.finishedAtMs as number);
+    this.finishedAtMs.push(task.finishedAtMs as ClusterTime);
     addToHead(this.head, task);
   }
 

@@ -1,6 +1,7 @@
 import { type FinishedHeader, finishedHeader, finishedKey, taskInPack } from '../format/records.js';
 import { FinishedIndex } from './finished-index.js';
 import { NewPack } from './finished-pack.js';
+import type { ClusterTime } from '../words/time.js';
 import { headOf, newHead, type PackHead } from './pack-head.js';
 import type { TaskId } from '../words/ids.js';
 import { invariant } from '../words/invariant.js';
@@ -42,7 +43,7 @@ export const newFinished = (): Finished => ({
 export function addFinished(finished: Finished, task: Task): void {
   let pack = finished.unwritten.at(-1);
   if (pack === undefined || pack.full) {
-    pack = new NewPack(newHead(task.finishedSeq, task.finishedAtMs as number));
+    pack = new NewPack(newHead(task.finishedSeq, task.finishedAtMs as ClusterTime));
     finished.unwritten.push(pack);
     finished.heads.push(pack.head);
     finished.unread.set(pack.first, pack);

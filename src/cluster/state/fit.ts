@@ -1,4 +1,5 @@
 import type { RunKind, Needs, NodeEntry, TaskEntry } from './entries.js';
+import type { ClusterTime } from '../words/time.js';
 import { type Constraint, type DeviceCounts, NO_DEVICES, NO_SECRETS, type Resources, type Task } from '../words/model.js';
 
 /** Whether labels satisfy a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
@@ -88,12 +89,12 @@ export function mayRun(node: NodeEntry, needs: Needs): boolean {
 }
 
 /** The task that must run alone on the node at this time of the cluster, or null. */
-export function aloneOn({ assigned }: NodeEntry, nowMs: number): TaskEntry | null {
+export function aloneOn({ assigned }: NodeEntry, nowMs: ClusterTime): TaskEntry | null {
   if (assigned.size !== 1) return null;
   const task = assigned.values().next().value as TaskEntry;
   return task.aloneUntilMs > nowMs ? task : null;
 }
 
 /** Whether the task may run beside the tasks of the node. */
-export const mayJoin = (node: NodeEntry, { aloneUntilMs }: Task, nowMs: number): boolean =>
+export const mayJoin = (node: NodeEntry, { aloneUntilMs }: Task, nowMs: ClusterTime): boolean =>
   aloneUntilMs > nowMs ? node.assigned.size === 0 : aloneOn(node, nowMs) === null;

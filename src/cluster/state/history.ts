@@ -2,6 +2,7 @@ import { WORKER_OF_NODE } from '../format/change-writer.js';
 import { encodeHistory, HISTORY_KEY, type HistoryRecord, PEOPLE_PREFIX, RECORD_PREFIX } from '../format/records.js';
 import { ANYBODY_NAME, isPerson } from '../words/change.js';
 import type { Command } from '../words/command.js';
+import type { ClusterTime } from '../words/time.js';
 import type { Revision } from '../words/ids.js';
 import type { TaskState } from '../words/model.js';
 import { ChangeLog, type Retention } from './change-log.js';
@@ -30,7 +31,7 @@ export class History {
   #verb = '';
   #byPerson = false;
   #revision = 0;
-  #atMs = 0;
+  #atMs: ClusterTime = 0;
   #place = 0;
   #nextSeq = 0;
 
@@ -40,7 +41,7 @@ export class History {
   }
 
   /** Called before a block is applied. */
-  begin(revision: Revision, atMs: number, queuedSeq: number, lookup: FinishedLookup): void {
+  begin(revision: Revision, atMs: ClusterTime, queuedSeq: number, lookup: FinishedLookup): void {
     this.#command = null;
     this.#revision = revision;
     this.#atMs = atMs;

@@ -1,12 +1,13 @@
 import type { FinishedHeader } from '../format/records.js';
+import type { ClusterTime } from '../words/time.js';
 import { hashOf } from './id-hash.js';
 import type { Task, TaskState } from '../words/model.js';
 
 /** Summarizes a pack of finished tasks, so that lists read only packs that may match. The header of the record has the same data. */
 export interface PackHead {
   readonly first: number;
-  readonly fromMs: number;
-  untilMs: number;
+  readonly fromMs: ClusterTime;
+  untilMs: ClusterTime;
   /** A bit mask of the states that occur. */
   states: number;
   /** Hashes of the handlers, unique keys and labels that occur; null if an older build wrote the record without them. */
@@ -21,7 +22,7 @@ export const handlerMark = (name: string): number => hashOf(`h ${name}`);
 export const keyMark = (key: string): number => hashOf(`u ${key}`);
 export const labelMark = (label: string, value: string): number => hashOf(`l ${label} ${value}`);
 
-export const newHead = (first: number, fromMs: number): PackHead => ({ first, fromMs, untilMs: fromMs, states: 0, marks: [] });
+export const newHead = (first: number, fromMs: ClusterTime): PackHead => ({ first, fromMs, untilMs: fromMs, states: 0, marks: [] });
 
 export function headOf({ first, states, finishedAtMs, marks }: FinishedHeader): PackHead {
   let bits = 0;
@@ -34,7 +35,7 @@ let cached = { name: '', mark: handlerMark('') };
 
 export function addToHead(head: PackHead, { state, finishedAtMs, spec }: Task): void {
   const { run, unique, labels } = spec;
-  head.untilMs = finishedAtMs as number;
+  head.untilMs = finishedAtMs as ClusterTime;
   head.states |= BITS[state] ?? 0;
   if (run.type === 'handler') {
     if (cached.name !== run.name) cached = { name: run.name, mark: handlerMark(run.name) };

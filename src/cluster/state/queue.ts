@@ -1,5 +1,6 @@
 import type { RunKind, Level, Needs, Queued, Queues, Requirement, TaskEntry, TaskHeap } from './entries.js';
 import { type DeviceCounts, NO_DEVICES, NO_SECRETS, type Task, TASK_OPTIONS } from '../words/model.js';
+import type { ClusterTime } from '../words/time.js';
 import { sameResources } from '../format/packing.js';
 import { Heap } from './heap.js';
 
@@ -9,11 +10,11 @@ const dueFirst = (a: TaskEntry, b: TaskEntry): boolean => dueAtMs(a) < dueAtMs(b
 const trustedFirst = (a: TaskEntry, b: TaskEntry): boolean => a.aloneUntilMs < b.aloneUntilMs || (a.aloneUntilMs === b.aloneUntilMs && olderFirst(a, b));
 
 /** The time of the cluster before which a pending task is not placed. */
-export const dueAtMs = ({ spec, submittedAtMs, backoffUntilMs }: Task): number =>
+export const dueAtMs = ({ spec, submittedAtMs, backoffUntilMs }: Task): ClusterTime =>
   Math.max(spec.notBefore, spec.delay === 0 ? 0 : submittedAtMs + spec.delay, backoffUntilMs);
 
 /** Since when a pending task has been waiting for a node. */
-export const waitsSinceMs = (task: Task): number =>
+export const waitsSinceMs = (task: Task): ClusterTime =>
   Math.max(dueAtMs(task), task.submittedAtMs, task.retriedAtMs, task.attempts[task.attempts.length - 1]?.endedAtMs ?? 0);
 
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
@@ -96,7 +97,7 @@ export function leaveRequirement(queues: Queues, requirement: Requirement): void
 }
 
 /** Adds a pending task to the delayed ones or to those that may be placed. Returns whether it may be placed now. */
-export function enqueue(queues: Queues, task: TaskEntry, nowMs: number): boolean {
+export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   if (dueAtMs(task) > nowMs) {
     task.queued = 'delayed';
     queues.delayed.push(task);
@@ -148,7 +149,7 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
 export const RELEASED_PER_BLOCK_MAX = 10_000;
 
 /** Enqueues tasks whose delay has ended, and suspects that need no longer run alone. Returns whether there were any. */
-export function releaseDue(queues: Queues, nowMs: number): boolean {
+export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
   const isDue = (task: TaskEntry | undefined): task is TaskEntry => task !== undefined && dueAtMs(task) <= nowMs;
   let left = RELEASED_PER_BLOCK_MAX;

@@ -1,4 +1,5 @@
 import { Heap } from './heap.js';
+import type { ClusterTime, WallTime } from '../words/time.js';
 import type { ScheduleId } from '../words/ids.js';
 import type { Schedule } from '../words/schedule.js';
 
@@ -61,7 +62,7 @@ export class Schedules {
   }
 
   /** Schedules that wake by this time or date, in no particular order. PERF: visits only these and their children in the heaps. */
-  *due(atMs: number, dateMs = atMs): Generator<Schedule, void, undefined> {
+  *due(atMs: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
     yield* dueIn(this.#byTime, atMs);
     yield* dueIn(this.#byDate, dateMs);
   }

@@ -5,6 +5,7 @@ import { Deadlines } from './deadlines.js';
 import type { Stretch } from '../words/dates.js';
 import type { LabelIndex, NodeEntry, Queues } from './entries.js';
 import { type Finished, type FinishedLookup, newFinished } from './finished.js';
+import type { ClusterTime } from '../words/time.js';
 import { epoch, type Epoch, type NodeId, type Revision, revision, type Session, session, type TaskId } from '../words/ids.js';
 import type { TaskState } from '../words/model.js';
 import { History } from './history.js';
@@ -24,7 +25,7 @@ export type { FinishedLookup } from './finished.js';
 export interface ClusterState {
   revision: Revision;
   /** The cluster's time: the `atMs` of the last block. Never decreases. */
-  nowMs: number;
+  nowMs: ClusterTime;
   /** Converts times of the state to dates (words/dates.ts). */
   readonly stretches: Stretch[];
   /** Limits what may be written to the log (words/versions.ts). */
@@ -45,7 +46,7 @@ export interface ClusterState {
   readonly uniques: Uniques;
   readonly schedules: Schedules;
   /** Paused handlers, and since when. EVERYTHING stands for all tasks. */
-  readonly paused: Map<string, number>;
+  readonly paused: Map<string, ClusterTime>;
   readonly finished: Finished;
   readonly changes: Changes;
   readonly history: History;

@@ -1,6 +1,7 @@
 import type { Queues, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
 import type { TaskId } from '../words/ids.js';
+import type { ClusterTime } from '../words/time.js';
 import { invariant } from '../words/invariant.js';
 import { FINISHED, type KeptKey, type Task } from '../words/model.js';
 import { enqueue } from './queue.js';
@@ -22,7 +23,7 @@ const soonerFirst = (a: KeptKey, b: KeptKey): boolean => a.untilMs < b.untilMs |
 
 /** Enqueues a pending task, unless another one with its key must end first. Returns whether it may be placed now. */
 export function enqueueUnlessBlocked(
-  { queues, uniques, nowMs }: { readonly queues: Queues; readonly uniques: Uniques; readonly nowMs: number },
+  { queues, uniques, nowMs }: { readonly queues: Queues; readonly uniques: Uniques; readonly nowMs: ClusterTime },
   task: TaskEntry,
 ): boolean {
   if (uniques.blockerOf(task) === null) return enqueue(queues, task, nowMs);
@@ -48,7 +49,7 @@ export class Uniques {
   }
 
   /** The task that has the key at this time, or null. */
-  holderOf(key: string, nowMs: number): { readonly taskId: TaskId; readonly kept: KeptKey | null } | null {
+  holderOf(key: string, nowMs: ClusterTime): { readonly taskId: TaskId; readonly kept: KeptKey | null } | null {
     const holder = this.#holders.get(key);
     return holder === undefined || (holder.kept !== null && holder.kept.untilMs <= nowMs) ? null : holder;
   }
@@ -90,7 +91,7 @@ export class Uniques {
   }
 
   /** Called when a task has ended. Returns the task that has waited for its key, or null. */
-  leave({ spec, submittedAtMs, state, submittedRevision, queuedSeq }: Task, nowMs: number): TaskId | null {
+  leave({ spec, submittedAtMs, state, submittedRevision, queuedSeq }: Task, nowMs: ClusterTime): TaskId | null {
     const { unique, id } = spec;
     if (unique === null) return null;
     const { key } = unique;
@@ -119,7 +120,7 @@ export class Uniques {
   }
 
   /** Deletes up to `most` kept keys that have expired. */
-  forgetOver(nowMs: number, most: number): void {
+  forgetOver(nowMs: ClusterTime, most: number): void {
     for (let left = most, first = this.#kept.first; left > 0 && first !== undefined && first.untilMs <= nowMs; left--, first = this.#kept.first) {
       this.#free(first.key, this.#holders.get(first.key) as Holder);
       this.#holders.delete(first.key);

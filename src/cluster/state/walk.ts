@@ -1,5 +1,6 @@
 import type { Queued, Queues, Requirement, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
+import type { ClusterTime } from '../words/time.js';
 import { isPaused } from './paused.js';
 import type { Task } from '../words/model.js';
 import { olderFirst, waitsSinceMs } from './queue.js';
@@ -34,7 +35,7 @@ export function* placeableTasks({ levels }: Requirement): Generator<Task, void, 
  * Since when the task that has waited longest for a node is waiting; null if none waits. Paused
  * tasks do not count. PERF: reads only the next tasks of each requirement and priority.
  */
-export function longestWaitSinceMs({ active, alone }: Queues, paused: ReadonlyMap<string, number>): number | null {
+export function longestWaitSinceMs({ active, alone }: Queues, paused: ReadonlyMap<string, number>): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
   for (const requirement of active) if (!isPaused(paused, requirement.run)) since = Math.min(since, waitingSinceMs(requirement));
   for (const task of alone.items) if (!isPaused(paused, task.requirement.run)) since = Math.min(since, waitsSinceMs(task));
@@ -42,7 +43,7 @@ export function longestWaitSinceMs({ active, alone }: Queues, paused: ReadonlyMa
 }
 
 /** The same for the placeable tasks of one requirement, paused or not; Infinity if there are none. */
-export function waitingSinceMs({ levels }: Requirement): number {
+export function waitingSinceMs({ levels }: Requirement): ClusterTime {
   let since = Number.POSITIVE_INFINITY;
   for (const { first, returned } of levels)
     for (const task of [returned.first, tasksInList(first).next().value]) if (task != null) since = Math.min(since, waitsSinceMs(task));

@@ -1,4 +1,5 @@
 import type { NodeId } from './ids.js';
+import type { WallTime } from './time.js';
 
 /** Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only allow a machine to join. */
 export const ROLES = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin', 'worker', 'manager'] as const;
@@ -12,9 +13,9 @@ export interface Token {
   readonly name: string;
   /** SHA-256 of the secret, as base64url. */
   readonly hash: string;
-  readonly madeAtMs: number;
+  readonly madeAtMs: WallTime;
   /** null if it never expires. */
-  readonly endsAtMs: number | null;
+  readonly endsAtMs: WallTime | null;
   /** The browsers that are logged in with this token, oldest first. */
   readonly logins?: readonly Login[];
   /** If present, nodes that join with this token have exactly these labels. */
@@ -26,7 +27,7 @@ export interface Login {
   /** SHA-256 of the secret in the cookie, as base64url. */
   readonly hash: string;
   /** Milliseconds since 1970. */
-  readonly expiresAt: number;
+  readonly expiresAt: WallTime;
 }
 
 /** One more login ends the oldest. */

@@ -1,4 +1,5 @@
 import type { Revision } from './ids.js';
+import type { ClusterTime } from './time.js';
 import type { TaskState } from './model.js';
 
 /** An entry of the record of changes: who did what to which thing. It never holds inputs, outputs or values of `env`. */
@@ -7,7 +8,7 @@ export interface Change {
   /** Its number among the changes of its revision, from 0. */
   readonly place: number;
   /** The cluster's time. */
-  readonly atMs: number;
+  readonly atMs: ClusterTime;
   /** The name of a token, `worker NODE`, `manager NAME`, or `anybody` in a cluster without tokens; null if the managers decided it. */
   readonly by: string | null;
   /** The type of the command that caused it, or `deadline`. */

@@ -1,5 +1,6 @@
 import type { Authority, Login, Token, WorkerCredential } from './access.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
 import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
@@ -144,6 +145,6 @@ export type Outcome =
 
 /** The data of one log entry. `atMs` comes from the proposer's clock and never decreases in the log. `apply` knows no other time. */
 export interface Block {
-  readonly atMs: number;
+  readonly atMs: ClusterTime;
   readonly commands: readonly Command[];
 }

@@ -1,4 +1,5 @@
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
 
 export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
 
@@ -118,13 +119,13 @@ export const TASK_OPTIONS = {
   /** 0 .. 1, the random part of each delay. 0.5 gives between half of the delay and all of it. */
   backoffJitter: 0,
   /** The task does not start before this time. Here and below, times are milliseconds since 1970, and 0 means none. */
-  notBefore: 0,
+  notBefore: 0 as ClusterTime,
   /** The task does not start for this many milliseconds after the submit. */
   delay: 0,
   /** The task fails if it has not begun by this time. Later attempts may begin after it. */
-  startBefore: 0,
+  startBefore: 0 as ClusterTime,
   /** The task fails, and is stopped, if it has not ended by this time. */
-  endBefore: 0,
+  endBefore: 0 as ClusterTime,
   unique: null as Unique | null,
   /** For people: lists can be filtered by them. */
   labels: {} as { readonly [label: string]: string },
@@ -188,9 +189,9 @@ export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
   nodeId: '' as NodeId,
-  assignedAtMs: 0,
-  startedAtMs: null as number | null,
-  endedAtMs: null as number | null,
+  assignedAtMs: 0 as ClusterTime,
+  startedAtMs: null as ClusterTime | null,
+  endedAtMs: null as ClusterTime | null,
   end: null as AttemptEnd | null,
   reason: null as string | null,
 };
@@ -215,12 +216,12 @@ export const NEW_TASK = {
   nodeId: null as NodeId | null,
   cancelRequested: false,
   /** When the backoff of a pending task ends; 0 if it is in none. */
-  backoffUntilMs: 0,
+  backoffUntilMs: 0 as ClusterTime,
   /** Until this time it runs only on a node without other tasks, because it may have killed its worker (rules/suspects.ts). 0 if it is no suspect. */
-  aloneUntilMs: 0,
+  aloneUntilMs: 0 as ClusterTime,
   /** When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts are counted from then on. */
-  retriedAtMs: 0,
-  finishedAtMs: null as number | null,
+  retriedAtMs: 0 as ClusterTime,
+  finishedAtMs: null as ClusterTime | null,
   /** Its number among finished tasks; 0 while it is alive. */
   finishedSeq: 0,
   /** The last 10 attempts. */
@@ -234,7 +235,7 @@ export type TaskLife = typeof NEW_TASK;
 /** A task in the state. */
 export interface Task extends TaskLife {
   readonly spec: TaskSpec;
-  readonly submittedAtMs: number;
+  readonly submittedAtMs: ClusterTime;
   readonly submittedRevision: Revision;
   revision: Revision;
   /** Its number in the order of submission. Tasks of equal priority are placed in this order, also after a failed attempt. */
@@ -245,7 +246,7 @@ export const BLANK_TASK: Task = { ...NEW_TASK, spec: BLANK_SPEC, submittedAtMs: 
 /** A unique key that stays taken after its task has ended. */
 export interface KeptKey {
   readonly key: string;
-  readonly untilMs: number;
+  readonly untilMs: ClusterTime;
   readonly taskId: TaskId;
   readonly queuedSeq: number;
   readonly state: TaskState;
@@ -292,7 +293,7 @@ export interface Node extends NodeOffer {
   draining: boolean;
   incarnation: string;
   session: Session;
-  readonly registeredAtMs: number;
-  changedAtMs: number;
+  readonly registeredAtMs: ClusterTime;
+  changedAtMs: ClusterTime;
   revision: Revision;
 }

@@ -1,4 +1,5 @@
 import type { Revision, ScheduleId, TaskId } from './ids.js';
+import type { ClusterTime, WallTime } from './time.js';
 import { BLANK_SPEC, type TaskSpec } from './model.js';
 import { dateOf, type Stretch } from './dates.js';
 
@@ -8,7 +9,7 @@ export type Timetable =
   | { readonly type: 'cron'; readonly pattern: string; readonly timeZone: string }
   /** `everyMs` after the last due time. */
   | { readonly type: 'every'; readonly everyMs: number }
-  | { readonly type: 'once'; readonly atMs: number };
+  | { readonly type: 'once'; readonly atMs: WallTime };
 
 /** What happens at a due time while the last task is still alive. skip: nothing. replace: that task is cancelled, and the new one runs when it has ended. */
 export type Overlap = 'allow' | 'skip' | 'replace';
@@ -30,7 +31,7 @@ export const NEW_SCHEDULE = {
   /** The next due time, or null if there is none. Does not advance while the schedule is paused. */
   dueAtMs: null as number | null,
   /** Since when it has no next due time. */
-  overAtMs: null as number | null,
+  overAtMs: null as ClusterTime | null,
   /** The last due time at which it ran. */
   lastDueMs: null as number | null,
   lastTaskId: null as TaskId | null,
@@ -43,7 +44,7 @@ export const NEW_SCHEDULE = {
 };
 
 export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
-  readonly madeAtMs: number;
+  readonly madeAtMs: ClusterTime;
   /** The revision of its last change, runs included. */
   readonly revision: Revision;
 }
@@ -58,4 +59,5 @@ export interface ScheduledRun {
 }
 
 /** The clock by which a schedule is due: intervals use the cluster's time, all others the date. */
-export const dueTime = ({ type }: Timetable, stretches: readonly Stretch[], timeMs: number): number => (type === 'every' ? timeMs : dateOf(stretches, timeMs));
+export const dueTime = ({ type }: Timetable, stretches: readonly Stretch[], timeMs: ClusterTime): number =>
+  type === 'every' ? (timeMs as number) : dateOf(stretches, timeMs);

@@ -1,4 +1,5 @@
 import type { AttemptResult, NodeOffer, TaskOptions } from './model.js';
+import type { ClusterTime } from './time.js';
 
 /**
  * The cluster version limits what may be written to the log and the records. It is part of the replicated state, so all managers switch at the same entry.
@@ -23,7 +24,7 @@ export interface ClusterVersion {
   /** The oldest release that can read the log. */
   readonly release: string;
   /** The version that takes effect at `atMs` (cluster time) because all managers know it, or null. */
-  readonly next: { readonly number: number; readonly atMs: number } | null;
+  readonly next: { readonly number: number; readonly atMs: ClusterTime } | null;
 }
 
 export const FIRST_VERSION: ClusterVersion = { number: 1, release: VERSIONS.releases[0] as string, next: null };

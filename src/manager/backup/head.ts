@@ -1,4 +1,5 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import type { TaskState } from '../../cluster/words/model.js';
 import type { Sealed } from '../keys/recovery-key.js';
 
@@ -12,7 +13,7 @@ export interface BackupHead {
   /** The text of `eraText`. */
   readonly era: string;
   /** Milliseconds since 1970, by the clock of the manager that made it. */
-  readonly madeAtMs: number;
+  readonly madeAtMs: WallTime;
   /** The name of that manager, and its version of Quorate. */
   readonly madeBy: string;
   readonly version: string;

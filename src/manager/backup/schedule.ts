@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
 import type { Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
 import { type BackupSource, HELD_MS_MAX, makeBackup } from './make.js';
@@ -17,7 +18,7 @@ export interface BackupStats {
   made: number;
   failed: number;
   /** When the newest known backup was made, in milliseconds since 1970; null if there is none. */
-  newestMs: number | null;
+  newestMs: WallTime | null;
 }
 
 export interface BackupSchedule {
@@ -55,8 +56,9 @@ export function scheduleBackups(source: BackupSource & { readonly logger: Logger
     logger.log('info', 'a backup was made', { path, bytes, ms: Math.round(clock.nowMs() - startedMs) });
     await removeOld(nowMs);
   };
-  const removeOld = async (nowMs: number): Promise<void> => {
-    const old = (await listBackups(plan.directory, begin)).slice(0, -plan.keep);
+  const removeOld = async (nowMs: WallTime): Promise<void> => {
+    // Backups from before the clock was set back sort last, and must not displace newer ones.
+    const old = (await listBackups(plan.directory, begin)).filter(({ atMs }) => atMs <= nowMs + CLOCK_SKEW_MS).slice(0, -plan.keep);
     // Unfinished backups of managers that died. Younger ones may still be written by another manager.
     const left = (await listBackups(plan.directory, begin, PART_SUFFIX)).filter(({ atMs }) => atMs < nowMs - 2 * HELD_MS_MAX);
     for (const { name } of [...old, ...left]) await fsp.rm(join(plan.directory, name), { force: true });
@@ -91,15 +93,15 @@ export function scheduleBackups(source: BackupSource & { readonly logger: Logger
 }
 
 /** Such as 2026-12-22T13-36-29Z: sorts by time, and is valid on every file system. */
-const nameOf = (wallMs: number): string =>
+const nameOf = (wallMs: WallTime): string =>
   new Date(wallMs)
     .toISOString()
     .replace(/\.\d+Z$/, 'Z')
     .replaceAll(':', '-');
 
 /** The backups of this cluster, the oldest first. With PART_SUFFIX as `more`, only unfinished ones. */
-async function listBackups(directory: string, begin: string, more = ''): Promise<{ readonly name: string; readonly atMs: number }[]> {
-  const all: { readonly name: string; readonly atMs: number }[] = [];
+async function listBackups(directory: string, begin: string, more = ''): Promise<{ readonly name: string; readonly atMs: WallTime }[]> {
+  const all: { readonly name: string; readonly atMs: WallTime }[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
     if (!name.startsWith(begin) || !name.endsWith(`${SUFFIX}${more}`)) continue;
     const [, day, hours, minutes, seconds] = /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(begin.length)) ?? [];

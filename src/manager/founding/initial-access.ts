@@ -1,6 +1,7 @@
 import type { Token } from '../../cluster/words/access.js';
 import type { Command } from '../../cluster/words/command.js';
 import type { Clock, Timer } from '../../clock.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import type { Random } from '../../random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { newToken } from '../keys/token.js';
@@ -17,7 +18,7 @@ export function makeFirstToken(
   random: Random,
   directory: string,
   cluster: { readonly clusterId: string; readonly authority: string | null },
-  nowMs: number,
+  nowMs: WallTime,
 ): string {
   const { text, token } = newToken(random, cluster, { role: 'admin', name: 'first', madeAtMs: nowMs, endsAtMs: null });
   writeSecret(directory, FIRST_TOKEN, token);

@@ -12,13 +12,14 @@ import { makeAuthority } from '../keys/certificates.js';
 import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.js';
 import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
+import type { WallTime } from '../../cluster/words/time.js';
 
 const ASK_MS = 5000;
 const RETRY_MS = 1000;
 const SYNC_MS = 500;
 
 /** Makes the certificate authority of a cluster that is not founded yet. Returns its fingerprint, which the cluster's tokens contain. */
-export function makeFirstAuthority(random: Random, directory: string, clusterId: string, nowMs: number): string {
+export function makeFirstAuthority(random: Random, directory: string, clusterId: string, nowMs: WallTime): string {
   const authority = makeAuthority(random, clusterId, nowMs, null);
   writeKeyring(directory, { authorities: [authority], own: null });
   return fingerprintOf(authority.certificate);

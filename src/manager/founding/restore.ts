@@ -8,6 +8,7 @@ import { decodeNode, NODE_RANGE, RECORD_VERSION } from '../../cluster/format/rec
 import type { Authority } from '../../cluster/words/access.js';
 import type { Command } from '../../cluster/words/command.js';
 import { newestOf, VERSIONS } from '../../cluster/words/versions.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import { eraText } from '../../protocol/era.js';
 import { type Random, uuidBytes, wordOf } from '../../random.js';
 import type { Backup } from '../backup/file.js';
@@ -40,7 +41,7 @@ export interface RestoreOptions {
   readonly authorities: readonly Authority[] | null;
   readonly random: Random;
   /** Milliseconds since 1970. */
-  readonly wallMs: number;
+  readonly wallMs: WallTime;
 }
 
 /**

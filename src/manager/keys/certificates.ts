@@ -33,6 +33,7 @@ import {
 import { createHash, createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject, sign, X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 import type { Authority } from '../../cluster/words/access.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import { type CertifiedAs, nameInCertificate } from '../../protocol/certified.js';
 import type { Random } from '../../random.js';
 
@@ -47,7 +48,7 @@ const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
 
 /** Makes a new authority. The current one, `before`, cross-signs it, so that peers that know only the old authority trust certificates of the new one. */
-export function makeAuthority(random: Random, clusterId: string, nowMs: number, before: Authority | null): Authority {
+export function makeAuthority(random: Random, clusterId: string, nowMs: WallTime, before: Authority | null): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   // All authorities of a cluster have the same name: key identifiers tell them apart.
   const name = `Quorate ${clusterId}`;
@@ -67,7 +68,12 @@ export function makeAuthority(random: Random, clusterId: string, nowMs: number, 
 export function certify(
   random: Random,
   authority: Authority,
-  { holder, publicKey, hosts, nowMs }: { readonly holder: CertifiedAs; readonly publicKey: string; readonly hosts: readonly string[]; readonly nowMs: number },
+  {
+    holder,
+    publicKey,
+    hosts,
+    nowMs,
+  }: { readonly holder: CertifiedAs; readonly publicKey: string; readonly hosts: readonly string[]; readonly nowMs: WallTime },
 ): string {
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';

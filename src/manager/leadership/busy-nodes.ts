@@ -1,8 +1,9 @@
 import type { NodeId, Session } from '../../cluster/words/ids.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 
 interface Busy {
   readonly session: Session;
-  readonly sinceMs: number;
+  readonly sinceMs: MonotonicTime;
 }
 
 /** Nodes whose worker is alive, but whose main loop is blocked by a handler. Times are milliseconds on the leader's monotonic clock. */
@@ -10,13 +11,13 @@ export class BusyNodes {
   private readonly nodes = new Map<NodeId, Busy>();
 
   /** Records a heartbeat. The worker's main loop has been blocked for `stillMs`. */
-  heard(nodeId: NodeId, session: Session, stillMs: number, nowMs: number): void {
+  heard(nodeId: NodeId, session: Session, stillMs: number, nowMs: MonotonicTime): void {
     if (stillMs > 0) this.nodes.set(nodeId, { session, sinceMs: nowMs - stillMs });
     else if (this.nodes.size > 0) this.nodes.delete(nodeId);
   }
 
   /** How long the main loop has been blocked; 0 if it is not. */
-  busyMs(nodeId: NodeId, session: Session, nowMs: number): number {
+  busyMs(nodeId: NodeId, session: Session, nowMs: MonotonicTime): number {
     const busy = this.nodes.get(nodeId);
     return busy === undefined || busy.session !== session ? 0 : Math.round(nowMs - busy.sinceMs);
   }

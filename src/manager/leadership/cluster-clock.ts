@@ -1,5 +1,6 @@
 import type { Clock } from '../../clock.js';
 import type { Command } from '../../cluster/words/command.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../cluster/words/time.js';
 import type { Stretch } from '../../cluster/words/dates.js';
 import { AGREE_MS } from './wall-clocks.js';
 
@@ -14,8 +15,8 @@ export type SetClock = Command & { readonly type: 'setClock' };
  */
 export class ClusterClock {
   private readonly clock: Clock;
-  private readMs: number;
-  private timeMs: number;
+  private readMs: MonotonicTime;
+  private timeMs: ClusterTime;
   /** The difference that is left to slew. */
   private leftMs = 0;
   /** All managers were off, and it is not known yet for how long. */
@@ -25,23 +26,23 @@ export class ClusterClock {
    * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock. `inheritedMs` is the current time by the last leader's briefings,
    * or null if this manager has got none since it started.
    */
-  constructor(clock: Clock, stateMs: number, inheritedMs: number | null) {
+  constructor(clock: Clock, stateMs: ClusterTime, inheritedMs: ClusterTime | null) {
     this.clock = clock;
     this.readMs = clock.nowMs();
     this.waking = stateMs !== 0 && inheritedMs === null;
-    this.timeMs = stateMs === 0 ? clock.wallMs() : Math.max(stateMs, inheritedMs ?? 0);
+    this.timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, inheritedMs ?? 0);
   }
 
   /** Whole milliseconds, never less than before. */
-  nowMs(): number {
+  nowMs(): ClusterTime {
     this.read();
     return Math.floor(this.timeMs);
   }
 
   /** Compares the time with the date that the managers agree on. Returns a command that corrects the offset in the log, or null if the difference is small. */
-  follow(dateMs: number, { aheadMs }: Stretch): SetClock | null {
+  follow(dateMs: WallTime, { aheadMs }: Stretch): SetClock | null {
     this.read();
-    const errorMs = dateMs - aheadMs - this.timeMs;
+    const errorMs = (dateMs as number) - aheadMs - this.timeMs;
     const { waking } = this;
     this.waking = false;
     this.leftMs = 0;

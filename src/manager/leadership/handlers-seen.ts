@@ -1,10 +1,11 @@
 import type { NodeEntry } from '../../cluster/state/state.js';
+import type { ClusterTime } from '../../cluster/words/time.js';
 import type { NodeId } from '../../cluster/words/ids.js';
 
 interface Gone {
   readonly nodes: Set<NodeId>;
   /** Milliseconds since 1970, in the cluster's time. */
-  untilMs: number;
+  untilMs: ClusterTime;
 }
 
 /** Limits of what is remembered, for people who look for a worker that has just left. */
@@ -19,7 +20,7 @@ export class HandlersSeen {
   private readonly gone = new Map<string, Gone>();
 
   /** Records the current state of a node, or undefined if it was removed. */
-  changed(nodeId: NodeId, node: NodeEntry | undefined, nowMs: number): void {
+  changed(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
     const has = node === undefined || node.state === 'lost' ? [] : (node.runs?.handlers ?? []);
     const had = this.byNode.get(nodeId) ?? [];
     if (has.length === 0) this.byNode.delete(nodeId);
@@ -28,12 +29,12 @@ export class HandlersSeen {
   }
 
   /** How many workers had the handler, and when the last of them left. Returns null if none is remembered. */
-  last(name: string, nowMs: number): { readonly workers: number; readonly untilMs: number } | null {
+  last(name: string, nowMs: ClusterTime): { readonly workers: number; readonly untilMs: ClusterTime } | null {
     const gone = this.gone.get(name);
     return gone === undefined || nowMs - gone.untilMs > REMEMBERED_MS ? null : { workers: gone.nodes.size, untilMs: gone.untilMs };
   }
 
-  private left(name: string, nodeId: NodeId, nowMs: number): void {
+  private left(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
     const known = this.gone.get(name);
     const gone = known === undefined || nowMs - known.untilMs > REMEMBERED_MS ? { nodes: new Set<NodeId>(), untilMs: nowMs } : known;
     gone.untilMs = nowMs;

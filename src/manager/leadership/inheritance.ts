@@ -1,4 +1,5 @@
 import type { Session } from '../../cluster/words/ids.js';
+import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import type { Briefing } from '../peers/transport.js';
 
 const NONE: ReadonlySet<Session> = new Set();
@@ -9,22 +10,22 @@ const NONE: ReadonlySet<Session> = new Set();
  */
 export class Inheritance {
   private last: Briefing | null = null;
-  private receivedMs = 0;
+  private receivedMs: MonotonicTime = 0;
 
   /** A briefing of an older term than the last one is ignored. */
-  receive(briefing: Briefing, nowMs: number): void {
+  receive(briefing: Briefing, nowMs: MonotonicTime): void {
     if (this.last !== null && briefing.term < this.last.term) return;
     this.last = briefing;
     this.receivedMs = nowMs;
   }
 
   /** The cluster's time now, in milliseconds since 1970; null if this manager has got no briefing since it started. */
-  clusterMs(nowMs: number): number | null {
+  clusterMs(nowMs: MonotonicTime): ClusterTime | null {
     return this.last === null ? null : this.last.atMs + (nowMs - this.receivedMs);
   }
 
   /** The sessions that were silent in the last briefing; none if it is older than `withinMs`. */
-  silent(nowMs: number, withinMs: number): ReadonlySet<Session> {
+  silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
     return this.last === null || nowMs - this.receivedMs > withinMs ? NONE : new Set(this.last.silent);
   }
 }

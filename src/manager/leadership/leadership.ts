@@ -13,6 +13,7 @@ import type { AssignmentLine } from '../../protocol/worker-schemas.js';
 import { InFlight } from '../../scheduler/in-flight.js';
 import { newTasksOf } from '../../scheduler/new-tasks.js';
 import { hasPlaceable, plan } from '../../scheduler/plan.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { nextDueMs } from '../../scheduler/timers.js';
 import { BusyNodes } from './busy-nodes.js';
 import { ClusterClock } from './cluster-clock.js';
@@ -96,10 +97,10 @@ export class Leadership {
   private placing = false;
   private readonly isWatched = (nodeId: NodeId): boolean => this.watches.get(nodeId) !== undefined;
   private mayPlace = true;
-  private replanAtMs = 0;
+  private replanAtMs: MonotonicTime = 0;
   private ticking = false;
-  private briefAtMs = 0;
-  private checkAtMs: number;
+  private briefAtMs: MonotonicTime = 0;
+  private checkAtMs: MonotonicTime;
   private correctingDate = false;
   private changingVersion = false;
   private wrongClocks: readonly WrongClock[] = [];
@@ -172,7 +173,7 @@ export class Leadership {
     }
   }
 
-  private nodeChanged(nodeId: NodeId, session: Session, nowMs: number): void {
+  private nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     this.mayPlace = true;
     const node = this.host.state.nodes.get(nodeId);
     this.handlersSeen.changed(nodeId, node, this.host.state.nowMs);
@@ -231,7 +232,7 @@ export class Leadership {
   }
 
   /** Called once for each tick of the replica. */
-  tick(nowMs: number): void {
+  tick(nowMs: MonotonicTime): void {
     if (this.ended) return;
     if (nowMs >= this.replanAtMs) {
       this.mayPlace = true;
@@ -252,7 +253,7 @@ export class Leadership {
   }
 
   /** The event loop was blocked for the last `ms`, so no heartbeat could be read. */
-  stalled(ms: number, nowMs: number): void {
+  stalled(ms: number, nowMs: MonotonicTime): void {
     this.liveness.stalled(ms, nowMs);
     this.timeouts.stalled(ms);
   }
@@ -303,7 +304,7 @@ export class Leadership {
     this.watches.endAll(line);
   }
 
-  private checkMachines(nowMs: number): void {
+  private checkMachines(nowMs: MonotonicTime): void {
     this.checkAtMs = nowMs + CHECK_MS;
     this.correctDate(nowMs);
     this.changeVersion();
@@ -324,7 +325,7 @@ export class Leadership {
   }
 
   /** Checks the free space of the managers' disks. If it is out on most of them, running tasks may finish, but none is started. */
-  private checkDisks(nowMs: number): void {
+  private checkDisks(nowMs: MonotonicTime): void {
     const { host } = this;
     const { machines, config } = host;
     const voters = host.voters();
@@ -343,7 +344,7 @@ export class Leadership {
   }
 
   /** Keeps the date in the log equal to the median of the managers' clocks. */
-  private correctDate(nowMs: number): void {
+  private correctDate(nowMs: MonotonicTime): void {
     const { host } = this;
     const voters = host.voters();
     const date = host.machines.clocks.date(voters, nowMs);
@@ -411,7 +412,7 @@ export class Leadership {
    * Declares nodes lost only after all received requests are read, so that a busy leader does not blame its nodes. One pass of the event loop reads all sockets, the
    * second is for requests that arrived in two parts.
    */
-  private tickLiveness(nowMs: number): void {
+  private tickLiveness(nowMs: MonotonicTime): void {
     const { clock } = this.host;
     clock.soon(() =>
       clock.soon(() => {
@@ -421,7 +422,7 @@ export class Leadership {
   }
 
   /** Declares nodes lost whose lease had expired at `nowMs`, and that were not heard since. */
-  private loseNodes(nowMs: number): void {
+  private loseNodes(nowMs: MonotonicTime): void {
     for (const { nodeId, session } of this.liveness.due(nowMs)) {
       this.host.counts.nodesLost += 1;
       const reason = `no heartbeat for ${this.host.config.timing.leaseMs} ms`;
@@ -432,7 +433,7 @@ export class Leadership {
     }
   }
 
-  private tickTimeouts(nowMs: number): void {
+  private tickTimeouts(nowMs: MonotonicTime): void {
     const due = this.timeouts.due(nowMs, TIMEOUTS_MAX, this.host.state);
     if (due.length === 0) return;
     this.stats.timeouts += due.length;
@@ -451,7 +452,7 @@ export class Leadership {
       });
   }
 
-  private tickRetention(nowMs: number): void {
+  private tickRetention(nowMs: MonotonicTime): void {
     const { state } = this.host;
     const upTo = this.retention.due(state, this.time.nowMs(), nowMs);
     if (upTo === null) return;
@@ -460,7 +461,7 @@ export class Leadership {
   }
 
   /** Not while many nodes are silent: operators need the list then, and the cause is probably the network near this manager. */
-  private tickNodeRetention(nowMs: number): void {
+  private tickNodeRetention(nowMs: MonotonicTime): void {
     if (this.liveness.braking) return;
     const { host, nodeRetention } = this;
     const due = nodeRetention.due(host.state, this.time.nowMs(), nowMs);

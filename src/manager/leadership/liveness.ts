@@ -1,4 +1,5 @@
 import type { NodeId, Session } from '../../cluster/words/ids.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 
 export interface LivenessOptions {
   /** A node is lost if it is silent for this long. */
@@ -71,7 +72,7 @@ export class Liveness {
   }
 
   /** Starts with the nodes of a new leadership. `silent` are the sessions that were silent under the last leader. */
-  begin(nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>, silent: ReadonlySet<Session>, nowMs: number): void {
+  begin(nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>, silent: ReadonlySet<Session>, nowMs: MonotonicTime): void {
     const others: [NodeId, Lease][] = [];
     for (const { id, session } of nodes) {
       if (silent.has(session)) this.leases.set(id, { session, heardMs: nowMs - this.options.leaseMs * (1 - LEASE_LEFT), heardHere: true });
@@ -81,7 +82,7 @@ export class Liveness {
   }
 
   /** Gives a node with a new session a full lease. The same session again changes nothing. */
-  admit(nodeId: NodeId, session: Session, nowMs: number): void {
+  admit(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     this.declared.delete(nodeId);
     if (this.leases.get(nodeId)?.session === session) return;
     this.leases.delete(nodeId);
@@ -95,7 +96,7 @@ export class Liveness {
   }
 
   /** Renews the lease of a node that was heard. PERF: two map operations. */
-  heard(nodeId: NodeId, session: Session, nowMs: number): void {
+  heard(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const lease = this.leases.get(nodeId);
     if (lease === undefined) {
       const declaration = this.declared.get(nodeId);
@@ -113,7 +114,7 @@ export class Liveness {
    * The node must wait until this new leader can hear it, because thousands register first: its lease begins only now. Nodes that were silent under the last leader
    * keep the rest of their lease.
    */
-  waits(nodeId: NodeId, nowMs: number): void {
+  waits(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.leases.get(nodeId);
     if (lease === undefined || lease.heardHere) return;
     lease.heardMs = nowMs - this.stalledMs;
@@ -122,7 +123,7 @@ export class Liveness {
   }
 
   /** The leader could not receive anything for the last `ms`. */
-  stalled(ms: number, nowMs: number): void {
+  stalled(ms: number, nowMs: MonotonicTime): void {
     if (ms <= 0) return;
     this.stalledMs += ms;
     // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in the future.
@@ -131,7 +132,7 @@ export class Liveness {
   }
 
   /** Returns the nodes to declare lost now. Returns each only once, until `declarationFailed` or `admit`. */
-  due(nowMs: number): { nodeId: NodeId; session: Session }[] {
+  due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const hearingMs = nowMs - this.stalledMs;
     const lost = this.newlyLost(hearingMs);
     for (const [nodeId, declaration] of this.declared) if (declaration.retryAtMs <= hearingMs) lost.push({ nodeId, session: declaration.session });
@@ -161,7 +162,7 @@ export class Liveness {
   }
 
   /** A declaration could not be committed. `due` returns the node again later, unless it was heard meanwhile. */
-  declarationFailed(nodeId: NodeId, session: Session, nowMs: number): void {
+  declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const declaration = this.declared.get(nodeId);
     if (declaration?.session !== session) return;
     if (declaration.heardSince) this.admit(nodeId, session, nowMs);
@@ -172,7 +173,7 @@ export class Liveness {
    * Returns the sessions that this leader has heard before, and not for a third of a lease or more. Returns none while so many are silent that the cause is
    * probably near this manager. PERF: iterates over silent nodes only.
    */
-  silent(nowMs: number): Session[] {
+  silent(nowMs: MonotonicTime): Session[] {
     const hearingMs = nowMs - this.stalledMs;
     const silentSinceMs = hearingMs - this.options.leaseMs * BRIEFED_SILENCE;
     if (this.isMany(this.countSilent(silentSinceMs))) return [];

@@ -1,5 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MachineStatus } from '../peers/transport.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { type DiskLevel, type DiskRoom, levelOf, majorityLevel } from '../shared/disk-room.js';
 import { WallClocks } from './wall-clocks.js';
 
@@ -9,22 +10,22 @@ const KNOWN_MS = 10_000;
 /** The clocks and disks that the managers report, this one included. */
 export class Machines {
   readonly clocks = new WallClocks();
-  private readonly disks = new Map<ServerId, { readonly room: DiskRoom; readonly heardMs: number }>();
+  private readonly disks = new Map<ServerId, { readonly room: DiskRoom; readonly heardMs: MonotonicTime }>();
 
   /** `nowMs` is this manager's monotonic clock. */
-  record(server: ServerId, { wallMs, disk }: MachineStatus, nowMs: number): void {
+  record(server: ServerId, { wallMs, disk }: MachineStatus, nowMs: MonotonicTime): void {
     this.clocks.record(server, wallMs, nowMs);
     if (disk === null) this.disks.delete(server);
     else this.disks.set(server, { room: disk, heardMs: nowMs });
   }
 
-  diskOf(server: ServerId, nowMs: number): DiskRoom | null {
+  diskOf(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
     const disk = this.disks.get(server);
     return disk === undefined || nowMs - disk.heardMs > KNOWN_MS ? null : disk.room;
   }
 
   /** The level that the disks of most of these managers have reached. */
-  diskLevel(voters: readonly ServerId[], nowMs: number): DiskLevel {
+  diskLevel(voters: readonly ServerId[], nowMs: MonotonicTime): DiskLevel {
     return majorityLevel(
       voters.map((server) => {
         const room = this.diskOf(server, nowMs);

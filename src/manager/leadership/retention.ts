@@ -1,6 +1,7 @@
 import { finishedCount } from '../../cluster/state/changes.js';
 import { type FinishedLookup, headerOf } from '../../cluster/state/finished.js';
 import type { PackHead } from '../../cluster/state/pack-head.js';
+import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import type { NodeId, Session } from '../../cluster/words/ids.js';
 import { offSince } from '../../cluster/words/dates.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
@@ -19,7 +20,7 @@ const PAUSE_MS = 5000;
 export class Retention {
   private readonly lookup: FinishedLookup;
   private readonly options: RetentionOptions;
-  private nextAtMs = 0;
+  private nextAtMs: MonotonicTime = 0;
   private busy = false;
 
   constructor(lookup: FinishedLookup, options: RetentionOptions) {
@@ -31,7 +32,7 @@ export class Retention {
    * Returns the finishedSeq up to which tasks should be forgotten, or null. Then returns null until `done` is called. `atMs` is the cluster's time.
    * PERF: compares three numbers. Reads a few records once in PAUSE_MS, and while there is much to forget.
    */
-  due(state: ClusterState, atMs: number, nowMs: number): number | null {
+  due(state: ClusterState, atMs: ClusterTime, nowMs: MonotonicTime): number | null {
     if (this.busy) return null;
     const over = finishedCount(state) - this.options.countMax;
     if (nowMs < this.nextAtMs && over <= FORGET_MAX) return null;
@@ -51,14 +52,14 @@ export class Retention {
 }
 
 /** The last finishedSeq up to `most` whose task finished more than `ageMs` ago; 0 if there is none. `atMs` is the cluster's time. */
-export function expiredUpTo({ finished, stretches }: ClusterState, lookup: FinishedLookup, ageMs: number, atMs: number, most: number): number {
+export function expiredUpTo({ finished, stretches }: ClusterState, lookup: FinishedLookup, ageMs: number, atMs: ClusterTime, most: number): number {
   let last = 0;
   for (let at = finished.forgottenHeads; at < finished.heads.length && last < most; at++) {
     const head = finished.heads[at] as PackHead;
     if (head.fromMs + ageMs > atMs) return last;
     const { first, finishedAtMs } = headerOf(finished, head.first, lookup);
     for (let place = 0; place < finishedAtMs.length; place++) {
-      const endedMs = finishedAtMs[place] as number;
+      const endedMs = finishedAtMs[place] as ClusterTime;
       // Time during which all managers were off does not count, because nobody could look at the task.
       if (endedMs + offSince(stretches, endedMs) + ageMs > atMs) return last;
       last = first + place;
@@ -73,7 +74,7 @@ const LOOKED_AT = 1000;
 /** Finds nodes to forget, which have been lost for longer than `ageMs`. They have no tasks. */
 export class NodeRetention {
   private readonly ageMs: number;
-  private nextAtMs = 0;
+  private nextAtMs: MonotonicTime = 0;
   private round: Iterator<NodeEntry> | null = null;
   private busy = false;
 
@@ -82,7 +83,7 @@ export class NodeRetention {
   }
 
   /** Returns nodes to forget, then none until `done` is called. `atMs` is the cluster's time. PERF: checks all nodes once in PAUSE_MS, a part of them in each call. */
-  due({ nodes, stretches }: ClusterState, atMs: number, nowMs: number): { nodeId: NodeId; session: Session }[] {
+  due({ nodes, stretches }: ClusterState, atMs: ClusterTime, nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const due: { nodeId: NodeId; session: Session }[] = [];
     if (this.busy || (this.round === null && nowMs < this.nextAtMs)) return due;
     this.round ??= nodes.values();

@@ -2,6 +2,7 @@ import type { Clock } from '../../clock.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Command } from '../../cluster/words/command.js';
 import { type ScheduleId, taskId } from '../../cluster/words/ids.js';
+import type { ClusterTime } from '../../cluster/words/time.js';
 import { dateOf } from '../../cluster/words/dates.js';
 import { dueTime, type Schedule } from '../../cluster/words/schedule.js';
 import type { Logger } from '../../logger.js';
@@ -37,7 +38,7 @@ export class DueSchedules {
   }
 
   /** Returns commands for schedules that are due and not in a proposal yet. `atMs` is the cluster's time. PERF: one comparison while none is due. */
-  take({ schedules, stretches }: ClusterState, atMs: number): Batch {
+  take({ schedules, stretches }: ClusterState, atMs: ClusterTime): Batch {
     const batch: Batch = { commands: [], schedules: [], full: false };
     const { commands } = batch;
     const patterns = new Set<string>();

@@ -1,9 +1,10 @@
 import { Heap } from '../../cluster/state/heap.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import type { Epoch, TaskId } from '../../cluster/words/ids.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 
 interface Due {
-  atMs: number;
+  atMs: MonotonicTime;
   readonly taskId: TaskId;
   readonly epoch: Epoch;
 }
@@ -26,7 +27,7 @@ export class AttemptTimeouts {
     return this.heap.items.length;
   }
 
-  add(taskId: TaskId, epoch: Epoch, timeoutMs: number, graceMs: number, nowMs: number, state: ClusterState): void {
+  add(taskId: TaskId, epoch: Epoch, timeoutMs: number, graceMs: number, nowMs: MonotonicTime, state: ClusterState): void {
     if (timeoutMs === 0) return;
     if (this.size >= this.sweepAt) this.sweep(state);
     this.heap.push({ atMs: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
@@ -38,7 +39,7 @@ export class AttemptTimeouts {
   }
 
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
-  due(nowMs: number, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
+  due(nowMs: MonotonicTime, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
     for (let due = this.heap.first; found.length < max && due !== undefined && due.atMs <= nowMs; due = this.heap.first) {
       this.heap.remove();

@@ -1,4 +1,5 @@
 import type { ServerId } from '../../../raft/ids.js';
+import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
 
 /** The maximum difference between clocks that agree on the date. */
 export const AGREE_MS = 2000;
@@ -16,7 +17,7 @@ export interface WrongClock {
 interface Samples {
   /** For each report, how far that wall clock is ahead of this manager's monotonic clock. */
   readonly aheadMs: number[];
-  heardMs: number;
+  heardMs: MonotonicTime;
 }
 
 /** The wall clocks that the managers report. */
@@ -24,22 +25,22 @@ export class WallClocks {
   private readonly samples = new Map<ServerId, Samples>();
 
   /** `nowMs` is this manager's monotonic clock. */
-  record(server: ServerId, wallMs: number, nowMs: number): void {
-    const heard = this.samples.get(server) ?? { aheadMs: [], heardMs: 0 };
-    heard.aheadMs.push(wallMs - nowMs);
+  record(server: ServerId, wallMs: WallTime, nowMs: MonotonicTime): void {
+    const heard: Samples = this.samples.get(server) ?? { aheadMs: [], heardMs: 0 };
+    heard.aheadMs.push((wallMs as number) - nowMs);
     if (heard.aheadMs.length > SAMPLES) heard.aheadMs.shift();
     heard.heardMs = nowMs;
     this.samples.set(server, heard);
   }
 
   /** The current time of that manager's clock, or null if it is not known. */
-  wallMs(server: ServerId, nowMs: number): number | null {
+  wallMs(server: ServerId, nowMs: MonotonicTime): WallTime | null {
     const heard = this.samples.get(server);
-    return heard === undefined || nowMs - heard.heardMs > KNOWN_MS ? null : Math.max(...heard.aheadMs) + nowMs;
+    return heard === undefined || nowMs - heard.heardMs > KNOWN_MS ? null : Math.max(...heard.aheadMs) + (nowMs as number);
   }
 
   /** The median of these managers' clocks, in milliseconds since 1970. Returns null unless those of a majority are known and agree. */
-  date(managers: readonly ServerId[], nowMs: number): number | null {
+  date(managers: readonly ServerId[], nowMs: MonotonicTime): WallTime | null {
     const known = managers
       .map((server) => this.wallMs(server, nowMs))
       .filter((wallMs) => wallMs !== null)
@@ -51,7 +52,7 @@ export class WallClocks {
   }
 
   /** The clocks that differ from the date that a majority agrees on. */
-  wrong(managers: readonly ServerId[], nowMs: number): WrongClock[] {
+  wrong(managers: readonly ServerId[], nowMs: MonotonicTime): WrongClock[] {
     const date = this.date(managers, nowMs);
     if (date === null) return [];
     return managers.map((server) => ({ server, byMs: (this.wallMs(server, nowMs) ?? date) - date })).filter(({ byMs }) => Math.abs(byMs) > AGREE_MS);

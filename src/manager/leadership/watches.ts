@@ -1,6 +1,7 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
 import type { Epoch, NodeId, Session, TaskId } from '../../cluster/words/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { assignmentOf } from '../../cluster/rules/views.js';
 import type { Assignment, AssignmentLine, StopOrder } from '../../protocol/worker-schemas.js';
 import { assignmentBytes } from './assignment-line.js';
@@ -233,7 +234,7 @@ export class Watches {
   }
 
   /** Opens a watch, which replaces an older one of this node. */
-  open(nodeId: NodeId, session: Session, nowMs: number): Watch {
+  open(nodeId: NodeId, session: Session, nowMs: MonotonicTime): Watch {
     this.byNode.get(nodeId)?.close();
     const watch = new Watch(nodeId, session, this.source, (gone) => this.remove(gone), this.confirmed);
     this.byNode.set(nodeId, watch);
@@ -261,7 +262,7 @@ export class Watches {
   }
 
   /** Sends lines to nodes with changes, the longest waiting first. Returns whether more nodes wait, for which the caller must call again later. */
-  flush(nowMs: number): boolean {
+  flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;
     for (const watch of this.dirty) {
       if (flushed++ >= FLUSHED_AT_ONCE) return true;
@@ -272,7 +273,7 @@ export class Watches {
     return false;
   }
 
-  tick(nowMs: number): void {
+  tick(nowMs: MonotonicTime): void {
     for (const watch of this.beats) {
       if (watch.beatAtMs > nowMs) break;
       this.scheduleHeartbeat(watch, nowMs);
@@ -281,7 +282,7 @@ export class Watches {
     }
   }
 
-  private scheduleHeartbeat(watch: Watch, nowMs: number): void {
+  private scheduleHeartbeat(watch: Watch, nowMs: MonotonicTime): void {
     this.beats.delete(watch);
     watch.beatAtMs = nowMs + this.beatMs;
     this.beats.add(watch);

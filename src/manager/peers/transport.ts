@@ -1,6 +1,7 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
+import type { ClusterTime, WallTime } from '../../cluster/words/time.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import type { DiskRoom } from '../shared/disk-room.js';
 import type { Session } from '../../cluster/words/ids.js';
@@ -19,7 +20,7 @@ export interface Briefing {
   /** The leader's term. */
   readonly term: Term;
   /** The cluster's time when it was sent, in milliseconds since 1970. */
-  readonly atMs: number;
+  readonly atMs: ClusterTime;
   /** The sessions of the nodes that the leader has not heard from lately. */
   readonly silent: readonly Session[];
 }
@@ -27,7 +28,7 @@ export interface Briefing {
 /** The machine status that each manager sends to the others once a second, outside of the log. */
 export interface MachineStatus {
   /** Its wall clock, in milliseconds since 1970. */
-  readonly wallMs: number;
+  readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
   readonly disk: DiskRoom | null;
 }

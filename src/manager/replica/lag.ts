@@ -1,9 +1,10 @@
 import type { ServerId } from '../../../raft/ids.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import type { Status } from '../../../raft/index.js';
 
 interface Peer {
   /** The peer has all entries that the log held at this time. */
-  caughtUpAtMs: number;
+  caughtUpAtMs: MonotonicTime;
   /** The last index of the log at `targetMs`. Once the peer has it, it has caught up to that time. */
   target: number;
   targetMs: number;
@@ -15,7 +16,7 @@ export class ReplicationLag {
   #peers = new Map<ServerId, Peer>();
 
   /** Called at intervals, with null while this manager does not lead. */
-  observe(status: Pick<Status, 'progress' | 'lastIndex'> | null, nowMs: number): void {
+  observe(status: Pick<Status, 'progress' | 'lastIndex'> | null, nowMs: MonotonicTime): void {
     const peers = new Map<ServerId, Peer>();
     for (const { server, match } of status?.progress ?? []) {
       const target = status?.lastIndex as number;
@@ -32,7 +33,7 @@ export class ReplicationLag {
   }
 
   /** Yields the lag of each manager in milliseconds. Yields nothing unless this manager leads. */
-  *read(nowMs: number): Generator<readonly [ServerId, number]> {
+  *read(nowMs: MonotonicTime): Generator<readonly [ServerId, number]> {
     for (const [server, { behind, caughtUpAtMs }] of this.#peers) yield [server, behind ? nowMs - caughtUpAtMs : 0];
   }
 }

@@ -6,6 +6,7 @@ import type { ClusterState } from '../../cluster/state/state.js';
 import type { Command, Outcome } from '../../cluster/words/command.js';
 import type { Logger } from '../../logger.js';
 import { Inheritance } from '../leadership/inheritance.js';
+import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import { LeaderCounts } from '../leadership/leader-counts.js';
 import { Leadership, type LeadershipHost } from '../leadership/leadership.js';
 import type { Members } from '../members/members.js';
@@ -92,7 +93,13 @@ export class LeaderRole {
     this.inheritance.receive(briefing, this.options.clock.nowMs());
   }
 
-  tick(nowMs: number): void {
+  /** A follower extrapolates from the last time that a leader sent. */
+  clusterMs(): ClusterTime {
+    const { state, clock } = this.options;
+    return this.leadership?.time.nowMs() ?? Math.max(state().nowMs, this.inheritance.clusterMs(clock.nowMs()) ?? 0);
+  }
+
+  tick(nowMs: MonotonicTime): void {
     if (this.options.monitor.isHealthy) this.steppedAside = false;
     this.leadership?.tick(nowMs);
   }

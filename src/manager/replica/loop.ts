@@ -15,6 +15,7 @@ import type { ManagerConfig } from '../shared/config.js';
 import type { ManagerEntry } from '../members/book.js';
 import type { Members } from '../members/members.js';
 import { EffectRunner } from './effect-runner.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { LeadershipTransfer } from './leadership-transfer.js';
 import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
@@ -438,7 +439,7 @@ export class Loop {
     return this.machine.replacing?.index === message.snapshot.index;
   }
 
-  private tick(ticks: number, nowMs: number, stalledMs: number): void {
+  private tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
     if (!this.alive) return;
     if (stalledMs > 0) {
       this.counters.stalls += 1;

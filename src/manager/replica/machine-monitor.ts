@@ -1,6 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
+import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
 import { Machines } from '../leadership/machines.js';
 import { AGREE_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
@@ -27,14 +28,14 @@ export class MachineMonitor {
   /** The level that the disks of most managers have reached. */
   diskLevel: DiskLevel = 'ample';
   private readonly options: MachineMonitorOptions;
-  private broadcastAtMs = 0;
+  private broadcastAtMs: MonotonicTime = 0;
 
   constructor(options: MachineMonitorOptions) {
     this.options = options;
     this.disk = options.disk;
   }
 
-  tick(nowMs: number): void {
+  tick(nowMs: MonotonicTime): void {
     if (nowMs < this.broadcastAtMs) return;
     this.broadcastAtMs = nowMs + BROADCAST_MS;
     const { self, clock, broadcast } = this.options;
@@ -47,7 +48,7 @@ export class MachineMonitor {
   }
 
   /** Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be wrong. */
-  dateMs(): number {
+  dateMs(): WallTime {
     return this.options.clock.wallMs() - (this.clockIsWrong ? (this.clockOffsetMs as number) : 0);
   }
 
@@ -61,7 +62,7 @@ export class MachineMonitor {
     return Math.abs(this.clockOffsetMs ?? 0) > AGREE_MS;
   }
 
-  private compareClock(date: number | null, wallMs: number): void {
+  private compareClock(date: WallTime | null, wallMs: WallTime): void {
     const wasWrong = this.clockIsWrong;
     this.clockOffsetMs = date === null ? null : wallMs - date;
     if (this.clockIsWrong && !wasWrong)

@@ -4,6 +4,7 @@ import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Status } from '../../../raft/index.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/book.js';
 import type { Members } from '../members/members.js';
@@ -43,8 +44,8 @@ export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
   readonly #pending: PendingRequest[] = [];
-  readonly #startedMs: number;
-  #checkedAtMs = Number.NEGATIVE_INFINITY;
+  readonly #startedMs: MonotonicTime;
+  #checkedAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(host: MembershipHost) {
     this.#host = host;
@@ -131,7 +132,7 @@ export class Membership {
     if (outcome.code === 'proposed') logger.log('info', 'the membership changes', { voters: target.voters, learners: target.learners });
   }
 
-  #settleDone({ commit }: Status, nowMs: number): void {
+  #settleDone({ commit }: Status, nowMs: MonotonicTime): void {
     for (const waiting of [...this.#pending]) {
       if (waiting.proposed !== null && waiting.proposed.index <= commit) this.#settle(waiting, { code: 'done', manager: waiting.proposed.manager });
       else if (nowMs > waiting.untilMs) {

@@ -1,13 +1,14 @@
 import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Block, Command, Outcome } from '../../cluster/words/command.js';
+import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 /** One call of propose(). Its commands are always in the same block. */
 interface Proposal {
   readonly commands: readonly Command[];
   readonly bytes: number;
-  readonly deadlineMs: number;
+  readonly deadlineMs: MonotonicTime;
   readonly resolve: (outcomes: Outcome[]) => void;
   readonly reject: (error: QuorateError) => void;
   settled: boolean;
@@ -84,7 +85,7 @@ export class Proposals {
   }
 
   /** PERF: one promise for each call, not for each command. */
-  add(commands: readonly Command[], bytes: number, kind: ProposalClass, nowMs: number): Promise<Outcome[]> {
+  add(commands: readonly Command[], bytes: number, kind: ProposalClass, nowMs: MonotonicTime): Promise<Outcome[]> {
     const { commandsMax, bytesMax, timeoutMs } = this.limits;
     if (kind !== 'internal') {
       const factor = kind === 'worker' ? 2 : 1;
@@ -111,7 +112,7 @@ export class Proposals {
   }
 
   /** Packs queued commands into as few blocks as possible, and proposes them until the log is busy. Returns whether any was proposed. */
-  pack(atMs: () => number, encode: (block: Block) => Uint8Array, place: (data: Uint8Array) => Placed, complete: Complete): boolean {
+  pack(atMs: () => ClusterTime, encode: (block: Block) => Uint8Array, place: (data: Uint8Array) => Placed, complete: Complete): boolean {
     let placedAny = false;
     for (;;) {
       const packed = this.deferred ?? this.nextBlock(atMs, encode, complete);
@@ -135,7 +136,7 @@ export class Proposals {
   }
 
   private nextBlock(
-    atMs: () => number,
+    atMs: () => ClusterTime,
     encode: (block: Block) => Uint8Array,
     complete: Complete,
   ): { block: Block; data: Uint8Array; proposals: Proposal[] } | null {
@@ -230,7 +231,7 @@ export class Proposals {
   }
 
   /** Answers callers whose deadline has passed. Deadlines are in the order of proposals, so each loop ends at the first that has not passed. */
-  expire(nowMs: number): void {
+  expire(nowMs: MonotonicTime): void {
     for (let head = this.queue.peekFront(); head !== undefined && head.deadlineMs <= nowMs; head = this.queue.peekFront()) {
       this.queue.shift();
       if (!head.settled) this.stats.timedOut += 1;
@@ -242,7 +243,7 @@ export class Proposals {
   }
 
   /** Returns false if the deadline of the first has not passed. */
-  private expireIn(proposals: readonly Proposal[], nowMs: number): boolean {
+  private expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
     for (const proposal of proposals) {
       if (proposal.deadlineMs > nowMs) return proposal !== proposals[0];
       if (proposal.settled) continue;

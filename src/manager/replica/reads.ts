@@ -1,14 +1,15 @@
 import type { LogIndex } from '../../../raft/ids.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 interface Reader {
-  readonly deadlineMs: number;
+  readonly deadlineMs: MonotonicTime;
   readonly resolve: () => void;
   readonly reject: (error: QuorateError) => void;
 }
 interface Round {
   readonly context: number;
-  readonly startedMs: number;
+  readonly startedMs: MonotonicTime;
   readonly readers: readonly Reader[];
   index: LogIndex | null;
 }
@@ -38,14 +39,14 @@ export class Reads {
     return this.waiting.length > 0;
   }
 
-  add(nowMs: number): Promise<void> {
+  add(nowMs: MonotonicTime): Promise<void> {
     return new Promise((resolve, reject) => {
       this.waiting.push({ deadlineMs: nowMs + this.timeoutMs, resolve, reject });
     });
   }
 
   /** Starts a round for all waiting readers. `ask` returns false if no leader is known. */
-  begin(nowMs: number, ask: (context: number) => boolean): void {
+  begin(nowMs: MonotonicTime, ask: (context: number) => boolean): void {
     if (this.waiting.length === 0 || this.open.length >= ROUNDS_MAX) return;
     const round: Round = { context: this.nextContext, startedMs: nowMs, readers: this.waiting, index: null };
     this.nextContext += 1;
@@ -82,7 +83,7 @@ export class Reads {
   }
 
   /** Refuses readers whose deadline has passed, and puts the readers of lost rounds back into the queue. */
-  expire(nowMs: number): void {
+  expire(nowMs: MonotonicTime): void {
     for (let at = 0; at < this.open.length; ) {
       const round = this.open[at] as Round;
       const late = (round.readers[0] as Reader).deadlineMs <= nowMs;

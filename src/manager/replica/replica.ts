@@ -8,6 +8,7 @@ import type { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/book.js';
 import type { Members } from '../members/members.js';
 import type { ManagerVersion } from '../members/versions.js';
+import type { ClusterTime, WallTime } from '../../cluster/words/time.js';
 import type { ManagerConfig } from '../shared/config.js';
 import { type DiskRoom, isAtLeast } from '../shared/disk-room.js';
 import type { Leadership } from '../leadership/leadership.js';
@@ -93,8 +94,13 @@ export class Replica {
   }
 
   /** Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be wrong. */
-  dateMs(): number {
+  dateMs(): WallTime {
     return this.loop.monitor.dateMs();
+  }
+
+  /** The current cluster time, for the age of anything in the state. `state.nowMs` stands still between log entries. */
+  clusterMs(): ClusterTime {
+    return this.loop.role.clusterMs();
   }
 
   /** The free space of the data directory's disk; null if it is not known. */

@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '../../clock.js';
+import type { MonotonicTime } from '../../cluster/words/time.js';
 
 /** After a short delay, missed ticks are made up for. A longer gap is a stall, and counts as one tick (docs/raft-traps.md, A50). */
 const CATCH_UP_TICKS_MAX = 4;
@@ -12,10 +13,10 @@ export class Ticker {
   lastMs: number;
   private readonly clock: Clock;
   private readonly tickMs: number;
-  private readonly onTicks: (ticks: number, nowMs: number, stalledMs: number) => void;
+  private readonly onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
   private timer: Timer | null = null;
 
-  constructor(clock: Clock, tickMs: number, call: (ticks: number, nowMs: number, stalledMs: number) => void) {
+  constructor(clock: Clock, tickMs: number, call: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void) {
     this.clock = clock;
     this.tickMs = tickMs;
     this.onTicks = call;
@@ -47,7 +48,7 @@ export class Ticker {
     this.emit(this.clock.nowMs());
   }
 
-  private emit(nowMs: number): void {
+  private emit(nowMs: MonotonicTime): void {
     const elapsedMs = nowMs - this.lastMs;
     const ticks = Math.floor(elapsedMs / this.tickMs);
     if (ticks > CATCH_UP_TICKS_MAX) {

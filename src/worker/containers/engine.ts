@@ -8,6 +8,7 @@ import type Docker from 'dockerode';
 import { systemClock, type Timer } from '../../clock.js';
 import { LineSplitter } from '../../protocol/ndjson.js';
 import type { RegistryLogin } from './registry-login.js';
+import type { WallTime } from '../../cluster/words/time.js';
 
 /** The engine refused a call, with this HTTP status and message. */
 export class EngineError extends Error {
@@ -114,7 +115,7 @@ export class Engine {
    * Returns the events of a container up to now (`wallMs`), oldest first: `start`, `kill`, `oom`, `die`. The engine has only the last 256 events of all containers,
    * and none from before its own start.
    */
-  async events(id: string, wallMs: number): Promise<string[]> {
+  async events(id: string, wallMs: WallTime): Promise<string[]> {
     const query = { since: 0, until: Math.ceil(wallMs / 1000) + 1, filters: { container: [id] } };
     return this.#request(async (docker, abortSignal) => readField(await docker.getEvents({ ...query, abortSignal }), 'Action'));
   }

@@ -5,6 +5,7 @@ import { promisify } from 'node:util';
 import { createHttpCall } from '../../client/http-call.js';
 import { CLUSTER_NAME, isManager, type TlsOptions, trustOf } from '../../client/trust.js';
 import type { Clock, Timer } from '../../clock.js';
+import type { WallTime } from '../../cluster/words/time.js';
 import type { Unreachable } from '../../protocol/call.js';
 import { type ErrorCode, isLasting, QuorateError } from '../../protocol/errors.js';
 import { parseToken } from '../../protocol/token.js';
@@ -33,8 +34,8 @@ interface Parsed {
   readonly tls: TlsOptions;
   /** All in milliseconds since 1970. */
   readonly validFromMs: number;
-  readonly renewAtMs: number;
-  readonly expiresAtMs: number;
+  readonly renewAtMs: WallTime;
+  readonly expiresAtMs: WallTime;
 }
 
 const ASK_MS = 5000;

@@ -2,6 +2,7 @@ import { mkdirSync, readdirSync, rmSync, statfsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
+import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import type { OutputShelf } from '../executors/output.js';
 import { dataPath, StoredLog, turnsPath } from './stored-log.js';
@@ -12,7 +13,7 @@ interface Entry {
   readonly keepMs: number;
   bytes: number;
   /** null while the attempt runs. */
-  endedMs: number | null;
+  endedMs: MonotonicTime | null;
 }
 
 /** How long a log is kept after the end of its attempt if its task did not ask for more. */
@@ -59,7 +60,8 @@ export class Shelf implements OutputShelf {
     for (const { epoch, keepMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
       const path = this.pathOf(epoch, keepMs, taskId);
       const { size, mtimeMs } = statSync(dataPath(path));
-      this.entries.set(epoch, { path, taskId, keepMs, bytes: size, endedMs: mtimeMs });
+      const ageMs = Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
+      this.entries.set(epoch, { path, taskId, keepMs, bytes: size, endedMs: this.clock.nowMs() - ageMs });
       this.bytes += size;
     }
     this.timer = this.clock.after(0, () => this.sweep());
@@ -89,7 +91,7 @@ export class Shelf implements OutputShelf {
 
   ended(epoch: number): void {
     const entry = this.entries.get(epoch);
-    if (entry !== undefined) entry.endedMs = this.clock.wallMs();
+    if (entry !== undefined) entry.endedMs = this.clock.nowMs();
   }
 
   /** Returns the path of the log for readStored(), or null if there is none. */
@@ -122,7 +124,7 @@ export class Shelf implements OutputShelf {
 
   /** Deletes the logs whose time is over. */
   private sweep(): void {
-    const nowMs = this.clock.wallMs();
+    const nowMs = this.clock.nowMs();
     for (const [epoch, { endedMs, keepMs }] of this.entries) if (endedMs !== null && endedMs + keepMs <= nowMs) this.remove(epoch);
     this.timer = this.clock.after(SWEEP_MS, () => this.sweep());
   }

@@ -78,7 +78,7 @@ t.test('a paused schedule submits nothing, and resumes at the first due time aft
   c.put();
   c.one({ type: 'pauseSchedule', id }, 'ok');
   const { revision } = c.wait(3 * HOUR).schedule;
-  t.same([...c.state.schedules.due(c.atMs)], [], 'it is not due');
+  t.same([...c.state.schedules.due(c.atMs, Number(c.atMs))], [], 'it is not due');
   t.equal(c.run(), 'stale');
   c.one({ type: 'resumeSchedule', id, revision: (revision - 1) as typeof revision, dueAtMs: c.atMs + 5 }, 'stale');
   c.one({ type: 'resumeSchedule', id, revision, dueAtMs: c.atMs + 5 }, 'ok');
@@ -112,8 +112,8 @@ t.test('a finished schedule is kept for a day, and sending it again does not rer
   c.put({ timetable }, null);
   t.equal(c.schedule.dueAtMs, null);
   const day = 86_400_000;
-  t.same([...c.state.schedules.due(c.atMs + day - 1)], []);
-  t.equal([...c.state.schedules.due(c.atMs + day)].length, 1, 'after a day it is due for removal');
+  t.same([...c.state.schedules.due(c.atMs + day - 1, Number(c.atMs + day - 1))], []);
+  t.equal([...c.state.schedules.due(c.atMs + day, Number(c.atMs + day))].length, 1, 'after a day it is due for removal');
 });
 
 t.test('due() returns all schedules that are due, however many', async (t) => {
@@ -126,8 +126,20 @@ t.test('due() returns all schedules that are due, however many', async (t) => {
     if (dueAtMs <= 100) expected.push(dueAtMs);
   }
   t.same(
-    [...schedules.due(100)].map(({ dueAtMs }) => dueAtMs as number).sort((a, b) => a - b),
+    [...schedules.due(100, Number(100))].map(({ dueAtMs }) => dueAtMs as number).sort((a, b) => a - b),
     expected.sort((a, b) => a - b),
   );
   t.ok(expected.length > 20);
+});
+
+t.test('the last due time keeps its date when an interval is replaced by a cron pattern and back, after a date correction', async (t) => {
+  const c = new Story();
+  c.apply({ type: 'setClock', offMs: 0, aheadMs: -5 * HOUR });
+  c.put();
+  c.wait(HOUR).run();
+  const lastDueMs = c.schedule.lastDueMs as number;
+  c.put({ timetable: { type: 'cron', pattern: '0 * * * *', timeZone: 'UTC' } });
+  t.equal(c.schedule.lastDueMs, lastDueMs - 5 * HOUR);
+  c.put();
+  t.equal(c.schedule.lastDueMs, lastDueMs);
 });

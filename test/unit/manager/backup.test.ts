@@ -229,4 +229,10 @@ t.test('the leader makes backups on schedule, keeps the newest, and takes existi
     return second.stats.made === 1;
   }, 'it is tried again');
   await second.stop();
+
+  clock.wallOffsetMs -= 365 * 86_400_000;
+  const third = start();
+  await until(() => third.stats.made === 1, 'a backup after the clock was set back');
+  await third.stop();
+  t.match((await readdir(directory)).sort()[0], /^c-2022-/, 'backups that are dated in the future do not displace it');
 });

@@ -4,6 +4,7 @@ import { serverId } from '../../../raft/ids.js';
 import { dateOf, offSince, timeOf } from '../../../src/cluster/words/dates.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
+import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
 
 const DAY_MS = 86_400_000;
 const SERVERS = [1, 2, 3].map(serverId);
@@ -129,4 +130,26 @@ t.test('a leader whose monotonic clock runs twice as fast transfers leadership',
   if (sim.leading !== hurried) t.equal(await sim.wait(sim.leader.replica.transferTo(hurried.replica.config.serverId)), true);
   await sim.until(() => sim.leading === hurried, 'it leads');
   await sim.until(() => sim.leading !== null && sim.leading !== hurried, 'another one leads', 20_000);
+});
+
+t.test('the longest wait is a duration on every manager, after a date correction, with one wrong clock, and after a failover', async (t) => {
+  for (const byMs of [3_600_000, -3_600_000]) {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
+    const submittedMs = sim.scheduler.nowMs;
+    const check = async (when: string): Promise<void> => {
+      await sim.elapse(10_000);
+      for (const { replica, process } of sim.managers.filter(({ up }) => up)) {
+        const page = createMetrics({ replica, clock: process.clock, version: '1', writeSeconds: createWriteHistogram() } as never);
+        const seconds = Number((await page.scrape('quorate_tasks_longest_wait_seconds')).split(' ').at(-1));
+        t.ok(Math.abs(seconds * 1000 - (sim.scheduler.nowMs - submittedMs)) < 500, `${when}: ${seconds} s`);
+      }
+    };
+    for (const manager of sim.managers) manager.process.jumpWall(byMs);
+    await check('the date was corrected');
+    sim.managers.find((manager) => manager !== sim.leader)?.process.jumpWall(DAY_MS);
+    await check('one clock is wrong');
+    sim.crash(sim.leader);
+    await check('the leader died');
+  }
 });

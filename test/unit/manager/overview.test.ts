@@ -49,6 +49,10 @@ t.test('finished tasks are counted per minute, whenever the overview is read, an
     t.equal(knownFromMs, fromMs);
     t.equal(sum(cancelled), 0);
   }
+  for (const aheadMs of [3_600_000, -3_600_000, 0]) {
+    c.apply({ type: 'setClock', offMs: 0, aheadMs });
+    t.same(looking.read(c.state, c.leader.finished, c.atMs + aheadMs).succeeded.slice(-2), [70, 5], 'the counts follow a date correction');
+  }
   c.wait(STEPS * STEP_MS);
   t.equal(sum(read(looking).succeeded), 0, 'older tasks are not shown');
 });

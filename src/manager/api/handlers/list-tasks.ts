@@ -5,6 +5,7 @@ import type { PackHead } from '../../../cluster/state/pack-head.js';
 import type { TaskId } from '../../../cluster/words/ids.js';
 import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../cluster/words/model.js';
 import { marksOf, matches, packMayMatch, pageOfKnown, type TaskFilter, timeOfTask } from '../../../cluster/rules/pages.js';
+import type { ClusterTime } from '../../../cluster/words/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskView, taskView } from '../../../cluster/rules/views.js';
 import type { Clock } from '../../../clock.js';
@@ -18,7 +19,7 @@ export interface TaskPage {
   /** The beginning of the next page, or null after the last one. */
   readonly next: string | null;
   /** The time of the last task that was checked, or null. */
-  readonly reachedMs: number | null;
+  readonly reachedMs: ClusterTime | null;
 }
 
 /** The sources of a list. */
@@ -84,7 +85,7 @@ class Page {
   readonly tasks: TaskView[] = [];
   readonly wanted: Wanted;
   checked = 0;
-  reachedMs: number | null = null;
+  reachedMs: ClusterTime | null = null;
   readonly #source: ListSource;
   readonly #startedMs: number;
   #turnMs: number;

@@ -1,5 +1,6 @@
 import { type Stretch, timeOf } from '../../../cluster/words/dates.js';
 import type { TaskOptions, Unique } from '../../../cluster/words/model.js';
+import type { WallTime } from '../../../cluster/words/time.js';
 import { millisecondsOf } from '../../../protocol/durations.js';
 import { DURATION_MS_MAX, type TaskRequest } from '../../../protocol/schemas.js';
 
@@ -56,7 +57,7 @@ const LEAST_MS = 1e12;
 const ISO_TIME = /^(\d{4}-\d\d-\d\d)T\d\d:\d\d(:\d\d(\.\d{1,9})?)?(Z|[+-]\d\d:\d\d)$/;
 
 /** Parses a time into milliseconds since 1970. Returns NaN for an invalid or unlikely time. 0 means no time. */
-export function timeMs(time: number | string): number {
+export function timeMs(time: number | string): WallTime {
   if (typeof time === 'number') return time === 0 || time >= LEAST_MS ? time : Number.NaN;
   const date = ISO_TIME.exec(time)?.[1];
   // Date.parse takes February 30th for March 2nd.

@@ -1,5 +1,6 @@
 import { ANY_TASK, type TaskFilter } from '../../../cluster/rules/pages.js';
 import { type Stretch, timeOf } from '../../../cluster/words/dates.js';
+import type { WallTime } from '../../../cluster/words/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './options-given.js';
@@ -25,7 +26,7 @@ function labelOf(text: string): TaskFilter['label'] {
 }
 
 /** Numbers in a query arrive as text. */
-function dateOf(given: number | string, name: string): number {
+function dateOf(given: number | string, name: string): WallTime {
   const time = timeMs(typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given);
   if (Number.isNaN(time))
     throw new QuorateError('invalidRequest', `query.${name} is ${JSON.stringify(given)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`);

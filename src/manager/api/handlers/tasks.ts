@@ -8,6 +8,7 @@ import type { TaskView } from '../../../protocol/schemas.js';
 import { explain } from '../../../scheduler/explain.js';
 import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
+import type { ClusterTime, WallTime } from '../../../cluster/words/time.js';
 import { cursorAt, placeOf } from './cursors.js';
 import { listSourceOf, pageOfTasks } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
@@ -22,12 +23,12 @@ import { TaskIds } from './task-ids.js';
 type TaskHandlers = Pick<Handlers, 'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'>;
 
 /** `2026-12-24 17:00:00` */
-const timeText = (atMs: number): string => new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
+const timeText = (atMs: WallTime): string => new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
 
 export function taskHandlers({ replica, config, clock, random }: HandlersOptions): TaskHandlers {
   const submitDeps = { replica, ids: new TaskIds(clock, random), taskBytesMax: config.limits.taskBytesMax };
   const listSource = listSourceOf(replica, clock);
-  const date = (timeMs: number): number => dateOf(replica.state.stretches, timeMs);
+  const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
   const shown = (caller: Caller | null | undefined, view: View): TaskView => taskWithDates(shownTo(caller, view), replica.state.stretches) as TaskView;
   return {
     submitTasks: async ({ body }, { caller = null }) =>
@@ -88,7 +89,7 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
       const { leadership: leading } = replica;
       const task = taskOf(replica, params.id);
       return explain(replica.state, task, {
-        nowMs: leading?.time.nowMs() ?? replica.state.nowMs,
+        nowMs: replica.clusterMs(),
         runs: task.state === 'pending' ? runsOf(replica.state, replica.finished, task) : new Map(),
         reaches: (node) => leading === null || leading.watches.get(node) !== undefined,
         hadHandler: (name) => {

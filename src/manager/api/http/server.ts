@@ -14,6 +14,7 @@ import { answerPlain, followTls, type ServerTls, tlsOptions } from './tls.js';
 import { AssignmentStreams } from './assignments.js';
 import { registerBodies } from './bodies.js';
 import { EventStreams } from './events.js';
+import type { WallTime } from '../../../cluster/words/time.js';
 import { limitBodies } from './body-budget.js';
 import { Connections } from './connections.js';
 import type { RequestContext } from './context.js';
@@ -39,7 +40,7 @@ export interface HttpOptions extends OperationsOptions {
   readonly clock: Clock;
   readonly version: string;
   /** The date of the cluster, in milliseconds since 1970. */
-  dateMs(): number;
+  dateMs(): WallTime;
 }
 
 /** Numbers for metrics. */

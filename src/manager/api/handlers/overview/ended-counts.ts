@@ -1,7 +1,8 @@
 import { headerOf, packAt } from '../../../../cluster/state/finished.js';
 import type { PackHead } from '../../../../cluster/state/pack-head.js';
+import type { ClusterTime, WallTime } from '../../../../cluster/words/time.js';
 import type { ClusterState, FinishedLookup } from '../../../../cluster/state/state.js';
-import { dateOf } from '../../../../cluster/words/dates.js';
+import { dateOf, lastStretch } from '../../../../cluster/words/dates.js';
 import type { Overview } from '../../../../protocol/overview-schemas.js';
 
 export const STEP_MS = 60_000;
@@ -24,12 +25,16 @@ export class EndedCounts {
   /** The counted tasks: first <= finishedSeq <= last. Infinity before the first call. */
   #first = 1;
   #last = Number.POSITIVE_INFINITY;
+  /** The offset of the date under which they were counted. */
+  #aheadMs = 0;
 
-  read(state: ClusterState, lookup: FinishedLookup, nowMs: number): Overview['ended'] {
+  read(state: ClusterState, lookup: FinishedLookup, nowMs: WallTime): Overview['ended'] {
     const { finished, finishedSeq, stretches } = state;
     const now = Math.floor(nowMs / STEP_MS);
     const oldest = now - STEPS + 1;
-    if (finishedSeq < this.#last || finishedSeq - this.#last > BEHIND_MAX) {
+    const { aheadMs } = lastStretch(stretches);
+    if (aheadMs !== this.#aheadMs || finishedSeq < this.#last || finishedSeq - this.#last > BEHIND_MAX) {
+      this.#aheadMs = aheadMs;
       this.#minutes.clear();
       this.#first = finishedSeq + 1;
       this.#last = finishedSeq;
@@ -37,7 +42,7 @@ export class EndedCounts {
     const count = (seq: number, to: number, from: number): void => {
       const { first, states, finishedAtMs } = headerOf(finished, (finished.heads[packAt(finished, seq)] as PackHead).first, lookup);
       for (let each = from; each <= to; each++) {
-        const minute = Math.floor(dateOf(stretches, finishedAtMs[each - first] as number) / STEP_MS);
+        const minute = Math.floor(dateOf(stretches, finishedAtMs[each - first] as ClusterTime) / STEP_MS);
         let counts = this.#minutes.get(minute);
         if (counts === undefined) {
           counts = { succeeded: 0, failed: 0, cancelled: 0 };

@@ -2,6 +2,7 @@ import { dateOf } from '../../../../cluster/words/dates.js';
 import type { Handlers } from '../../api.js';
 import { cursorAt, placeOf } from '../cursors.js';
 import { familiesOf } from './families.js';
+import type { ClusterTime, WallTime } from '../../../../cluster/words/time.js';
 import { listSourceOf, pageOfTasks } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
@@ -19,7 +20,7 @@ export function failureHandlers({ replica, clock }: HandlersOptions): Pick<Handl
       const { queuedSeq, stretches } = replica.state;
       const wanted = { filter: taskFilter({ ...rest, state: 'failed' }, stretches), limit: LIMIT, order: 'newest' } as const;
       const { tasks, next, reachedMs } = await pageOfTasks(source, wanted, placeOf(replica, cursor), queuedSeq);
-      const date = (timeMs: number): number => dateOf(replica.state.stretches, timeMs);
+      const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
       const families = familiesOf(tasks).map((family) => ({ ...family, firstMs: date(family.firstMs), lastMs: date(family.lastMs) }));
       return { families, cursor: cursorAt(replica, next), reachedMs: reachedMs === null ? null : date(reachedMs) };
     },

@@ -48,7 +48,7 @@ class Terminal {
     };
     const real = (name: string): string => must('sh', ['-c', `command -v ${name}`]).trim();
     // The package comes from here, not from the registry, and Debian's compose is a program of its own.
-    program('npm', `exec ${real('npm')} pack --ignore-scripts '${packageRoot()}'`);
+    program('npm', `exec sh '${packageRoot()}/test/deploy/pack-offline.sh' ${real('npm')} '${packageRoot()}'`);
     program('docker', `[ "$1" = compose ] || exec ${real('docker')} "$@"\nshift; [ "$1" = exec ] && { shift; set -- exec -T "$@"; }\nexec docker-compose "$@"`);
     program(
       'kubectl',

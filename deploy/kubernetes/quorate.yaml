@@ -1,4 +1,5 @@
 # Three managers over TLS, and two workers. docs/deploy.md has the commands that follow `kubectl apply`: they found the cluster and make its tokens.
+# The pods meet the Pod Security standard `restricted`, and every container has the requests and limits that a quota demands.
 apiVersion: v1
 kind: Service
 metadata:
@@ -29,7 +30,7 @@ spec:
     spec:
       terminationGracePeriodSeconds: 30
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000 }
+      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
       affinity:
         podAntiAffinity:
           preferredDuringSchedulingIgnoredDuringExecution:
@@ -43,6 +44,10 @@ spec:
         - name: place
           image: &image quorate
           command: [sh, -c, 'until [ -e /data/manager ] && ! pidof node || [ -s /etc/quorate/token/manager ]; do sleep 1; done']
+          securityContext: &restricted { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+          resources: &resources
+            requests: { cpu: 250m, memory: 512Mi }
+            limits: { cpu: 2, memory: 2Gi }
           volumeMounts: &mounts
             - { name: data, mountPath: /data }
             - { name: token, mountPath: /etc/quorate/token, readOnly: true }
@@ -51,10 +56,20 @@ spec:
           image: *image
           args: [manager, --token-file, /etc/quorate/token/manager]
           env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
+            - { name: CLUSTER_DOMAIN, value: cluster.local }
+            # Clients learn these addresses, so they must resolve in other namespaces too.
             - name: QUORATE_EXPECT
-              value: quorate-0=quorate-0.quorate:7101,quorate-1=quorate-1.quorate:7101,quorate-2=quorate-2.quorate:7101
-            # Clients may also use the service's host name.
-            - { name: QUORATE_ALLOW_HOST, value: quorate }
+              value: quorate-0=quorate-0.quorate.$(NAMESPACE).svc:7101,quorate-1=quorate-1.quorate.$(NAMESPACE).svc:7101,quorate-2=quorate-2.quorate.$(NAMESPACE).svc:7101
+            # Clients may use every DNS name of the service and of this pod.
+            - name: QUORATE_ALLOW_HOST
+              value: "quorate,quorate.$(NAMESPACE),quorate.$(NAMESPACE).svc,quorate.$(NAMESPACE).svc.$(CLUSTER_DOMAIN),\
+                $(POD_NAME).quorate,$(POD_NAME).quorate.$(NAMESPACE),$(POD_NAME).quorate.$(NAMESPACE).svc.$(CLUSTER_DOMAIN)"
           ports:
             - { name: api, containerPort: 7101 }
             - { name: peers, containerPort: 7201 }
@@ -66,6 +81,8 @@ spec:
             initialDelaySeconds: 60
             timeoutSeconds: 5
             failureThreshold: 6
+          securityContext: *restricted
+          resources: *resources
           volumeMounts: *mounts
       volumes:
         - name: token
@@ -105,14 +122,17 @@ spec:
       # Tasks get 10 seconds to finish (--grace), and then their own grace period.
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: false
-      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000 }
+      securityContext: { runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: worker
           image: quorate
           args: [worker, --allow, exec, --token-file, /etc/quorate/token/worker]
           env:
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: { fieldPath: metadata.namespace }
             - name: QUORATE_MANAGERS
-              value: https://quorate-0.quorate:7101,https://quorate-1.quorate:7101,https://quorate-2.quorate:7101
+              value: https://quorate-0.quorate.$(NAMESPACE).svc:7101,https://quorate-1.quorate.$(NAMESPACE).svc:7101,https://quorate-2.quorate.$(NAMESPACE).svc:7101
             - name: POD_IP
               valueFrom:
                 fieldRef: { fieldPath: status.podIP }
@@ -121,6 +141,11 @@ spec:
             - { name: metrics, containerPort: 9464 }
           readinessProbe:
             httpGet: { path: /readyz, port: metrics }
+          securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
+          # The worker offers its limits to the cluster as its capacity.
+          resources:
+            requests: { cpu: 250m, memory: 1Gi }
+            limits: { cpu: 1, memory: 1Gi }
           volumeMounts:
             - { name: data, mountPath: /data }
             - { name: token, mountPath: /etc/quorate/token, readOnly: true }

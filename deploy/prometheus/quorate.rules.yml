@@ -30,6 +30,17 @@ groups:
         annotations:
           summary: 'Cluster {{ $labels.cluster }} has no leader: it cannot accept or assign tasks'
           runbook_url: docs/runbook.md#quoratenoleader
+      - alert: QuorateTargetsMissing
+        # Only a leader lists the targets, so a Prometheus that starts during an outage has none, and no other alert can fire.
+        # The first part names a cluster that was seen within a day, even if others are healthy. The second needs no history.
+        expr: >-
+          (group by (cluster) (last_over_time(up{component="manager", cluster!=""}[1d])) unless on (cluster) up{component="manager"})
+          or on () absent(up{component="manager", cluster!=""})
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: 'Prometheus finds no manager of {{ or $labels.cluster "any Quorate cluster" }}: the cluster is down, or not monitored'
+          runbook_url: docs/runbook.md#quoratetargetsmissing
       - alert: QuorateManagerDown
         expr: up{component="manager"} == 0
         for: 2m

@@ -7,6 +7,8 @@ tests:
   - name: no manager knows a leader
     interval: 30s
     input_series:
+      # Another cluster, which keeps QuorateTargetsMissing quiet in the tests of other alerts.
+      - &healthy { series: 'up{cluster="other", component="manager", name="m1"}', values: '1x1000' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m1"}', values: '1x9 0x9 1x20' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m2"}', values: '1x9 0x9 1x20' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m3"}', values: '1x9 0x9 1x20' }
@@ -22,6 +24,7 @@ tests:
   - name: no manager answers
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 0x2 1x30' }
       - { series: 'up{cluster="c", component="manager", name="m2"}', values: '1x9 0x2 1x30' }
       - { series: 'up{cluster="c", component="manager", name="m3"}', values: '1x9 0x2 1x30' }
@@ -33,9 +36,44 @@ tests:
         eval_time: 10m
         exp_samples: []
 
+  - name: Prometheus starts without data while all managers are down
+    interval: 30s
+    input_series:
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '_x40 1x10' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTargetsMissing", alertstate="firing", severity="critical", component="manager"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 22m, exp_samples: [] }
+
+  - name: Prometheus restarts while all managers are down
+    interval: 30s
+    input_series:
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 _x30 1x10' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 13m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTargetsMissing", alertstate="firing", severity="critical", cluster="c"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 22m, exp_samples: [] }
+
+  - name: Prometheus restarts while one of two clusters is down
+    interval: 30s
+    input_series:
+      - *healthy
+      - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 _x30 1x10' }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 1m, exp_samples: [] }
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 13m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateTargetsMissing", alertstate="firing", severity="critical", cluster="c"}', value: 1 }]
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 22m, exp_samples: [] }
+
   - name: a manager is down
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 0x9 1x20' }
       - { series: 'up{cluster="c", component="manager", name="m2"}', values: '1x40' }
       - { series: 'quorate_raft_lag_seconds{cluster="c", component="manager", name="m2", manager="m1"}', values: '0x9 30+30x9 0x20' }
@@ -50,6 +88,7 @@ tests:
   - name: a manager is behind
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_raft_lag_seconds{cluster="c", component="manager", name="m1", manager="m3"}', values: '0x9 30+30x15 0x20' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -62,6 +101,7 @@ tests:
   - name: no backup is made any more, and then there is one again; another cluster makes none
     interval: 1m
     input_series:
+      - *healthy
       - { series: 'quorate_backup_interval_seconds{cluster="c", component="manager", name="m1"}', values: '600x90' }
       - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m1"}', values: '0x59 3600x30' }
       - { series: 'quorate_backup_last_success_timestamp_seconds{cluster="c", component="manager", name="m2"}', values: '0x90' }
@@ -81,6 +121,7 @@ tests:
   - name: a damaged disk is not repaired
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_raft_repairing{cluster="c", component="manager", name="m2"}', values: '0x1 1x40 0x20' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -93,6 +134,7 @@ tests:
   - name: leadership does not stay
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_raft_leaderships_total{cluster="c", component="manager", name="m1"}', values: '0x9 1+1x9 10x120' }
       - { series: 'quorate_raft_leaderships_total{cluster="c", component="manager", name="m2"}', values: '0x9 1+1x9 10x120' }
     promql_expr_test:
@@ -106,6 +148,7 @@ tests:
   - name: a clock goes wrong
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_clock_offset_seconds{cluster="c", component="manager", name="m1"}', values: '0.01x100' }
       - { series: 'quorate_clock_offset_seconds{cluster="c", component="manager", name="m2"}', values: '0x9 -3x20 0x40' }
     promql_expr_test:
@@ -119,6 +162,7 @@ tests:
   - name: a disk fills up
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_storage_size_bytes{cluster="c", component="manager", name="m1"}', values: '1000x100' }
       - { series: 'quorate_storage_free_bytes{cluster="c", component="manager", name="m1"}', values: '500x9 99x20 500x40' }
     promql_expr_test:
@@ -132,6 +176,7 @@ tests:
   - name: a disk is slow
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="0.1"}', values: '0x200' }
       - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="0.5"}', values: '0+10x60 600x100' }
       - { series: 'quorate_storage_write_duration_seconds_bucket{cluster="c", component="manager", name="m1", le="+Inf"}', values: '0+10x60 600x100' }
@@ -146,6 +191,7 @@ tests:
   - name: a manager is too busy
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'nodejs_eventloop_lag_p99_seconds{cluster="c", component="manager", name="m1"}', values: '0.001x9 0.4x40 0.001x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -158,6 +204,7 @@ tests:
   - name: a certificate is not renewed
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_certificate_expiration_timestamp_seconds{cluster="c", component="manager", name="m1", use="api"}', values: '864000x150 8640000x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -170,6 +217,7 @@ tests:
   - name: submits are slow
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="0.5"}', values: '0x200' }
       - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="2"}', values: '0+10x60 600x100' }
       - { series: 'quorate_http_request_duration_seconds_bucket{cluster="c", component="manager", name="m1", route="submitTasks", le="+Inf"}', values: '0+10x60 600x100' }
@@ -184,6 +232,7 @@ tests:
   - name: requests fail
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_http_requests_total{cluster="c", component="manager", name="m1", route="submitTasks", class="2xx"}', values: '0+100x200' }
       - { series: 'quorate_http_requests_total{cluster="c", component="manager", name="m1", route="submitTasks", class="5xx"}', values: '0x9 0+10x40 400x100' }
     promql_expr_test:
@@ -197,6 +246,7 @@ tests:
   - name: the queues are full
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_proposals_rejected_total{cluster="c", component="manager", name="m1"}', values: '0x9 0+10x40 400x100' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -209,6 +259,7 @@ tests:
   - name: a task waits
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_tasks_longest_wait_seconds{cluster="c", component="manager", name="m1"}', values: '0+30x40 0x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -221,6 +272,7 @@ tests:
   - name: tasks fail
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_tasks_finished_total{cluster="c", component="manager", name="m1", handler="resize", outcome="succeeded"}', values: '0+100x200' }
       - { series: 'quorate_tasks_finished_total{cluster="c", component="manager", name="m1", handler="resize", outcome="failed"}', values: '0x9 0+20x40 800x100' }
     promql_expr_test:
@@ -234,6 +286,7 @@ tests:
   - name: two of three tasks fail, on a quiet day
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_tasks_finished_total{cluster="c", component="manager", name="m1", handler="resize", outcome="succeeded"}', values: '0x9 1x100' }
       - { series: 'quorate_tasks_finished_total{cluster="c", component="manager", name="m1", handler="resize", outcome="failed"}', values: '0x9 2x100' }
     promql_expr_test:
@@ -247,6 +300,7 @@ tests:
   - name: a node is lost, and comes back
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_nodes{cluster="c", component="manager", name="m1", state="lost"}', values: '0x9 1x20 0x40' }
       - { series: 'quorate_nodes_lost_total{cluster="c", component="manager", name="m1"}', values: '0x9 1x100' }
     promql_expr_test:
@@ -260,6 +314,7 @@ tests:
   - name: a worker does not answer
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'up{cluster="c", component="worker", name="w1"}', values: '1x9 0x20 1x40' }
     promql_expr_test:
       - expr: ALERTS{alertstate="firing"}
@@ -272,6 +327,7 @@ tests:
   - name: a worker finds no leader
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_worker_registered{cluster="c", component="worker", name="w1"}', values: '1x9 0x20 1x40' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m1"}', values: '1x100' }
     promql_expr_test:
@@ -285,6 +341,7 @@ tests:
   - name: managers are restarted one after the other, each down for a minute and a half
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'up{cluster="c", component="manager", name="m1"}', values: '1x9 0x2 1x60' }
       - { series: 'quorate_raft_has_leader{cluster="c", component="manager", name="m1"}', values: '1x9 _x3 0 1x60' }
       - { series: 'quorate_raft_leaderships_total{cluster="c", component="manager", name="m1"}', values: '1x9 _x3 0x5 1x60' }
@@ -321,6 +378,7 @@ tests:
   - name: workers and a manager are taken away
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'up{cluster="c", component="worker", name="w1"}', values: '1x60' }
       - { series: 'up{cluster="c", component="worker", name="w2"}', values: '1x9 0 stale' }
       - { series: 'up{cluster="c", component="worker", name="w3"}', values: '1x9 0 stale' }

@@ -151,7 +151,7 @@ export const PARTS: readonly Part[] = [
   },
   {
     name: 'manifests',
-    what: "the manifests for Kubernetes are checked against Kubernetes' own types",
+    what: 'a real Kubernetes control plane creates all five pods under Pod Security `restricted` and a quota',
     args: ['dist/test/deploy/kubernetes.js'],
   },
   ...(LONG ? CONTAINERS : []),

@@ -7,6 +7,7 @@ import { packageRoot } from '../package-root.js';
 import { Engine, must } from './engine.js';
 import { commandsUnder } from './page.js';
 import { allocate, forkUntilRejected } from './workloads.js';
+import { type EnvVar, resolveEnv } from './pod-env.js';
 
 /**
  * Campaign parts that run the commands of docs/deploy.md for containers, or for Kubernetes (`containers.js kubernetes`), and then restart all managers.
@@ -20,7 +21,7 @@ const WAIT_MS = 180_000;
 interface Container {
   readonly command?: readonly string[];
   readonly args?: readonly string[];
-  readonly env?: readonly { readonly name: string; readonly value?: string }[];
+  readonly env?: readonly EnvVar[];
 }
 interface StatefulSet {
   readonly kind: string;
@@ -144,11 +145,13 @@ function startPods(terminal: Terminal): void {
         '--ip',
         `10.99.0.${address}`,
         '--network-alias',
-        `${name}.${spec.serviceName}`,
+        `${name}.${spec.serviceName}.default.svc`,
         '--memory',
         '1g',
       ];
-      for (const { name, value } of env) if (value !== undefined) flags.push('--env', `${name}=${value.replace('$(POD_IP)', `10.99.0.${address}`)}`);
+      const fields = { 'metadata.name': name, 'metadata.namespace': 'default', 'status.podIP': `10.99.0.${address}` };
+      for (const variable of Object.entries(resolveEnv(env, fields))) flags.push('--env', variable.join('='));
+      flags.push('--cap-drop', 'ALL', '--security-opt', 'no-new-privileges');
       flags.push('--volume', `${name}:/data`, '--volume', 'tokens:/etc/quorate/token', '--entrypoint', 'sh');
       const quoted = [...flags, 'quorate', '-c', `${place}; exec tini -- quorate "$@"`, 'sh', ...args].map((word) => `'${word}'`);
       terminal.type(`docker run --detach ${quoted.join(' ')}`);

@@ -45,6 +45,10 @@ export function requireKeyring(directory: string, token: KeyringSource['token'])
   return kept;
 }
 
+/** A certificate request has at most 16 hosts, and the manager's own addresses take six. */
+const MAX_ALIASES = 10;
+const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
+
 /** Opens the keyring, or returns null without TLS. A manager that cannot sign its own certificate waits until another manager has signed it. */
 export async function openKeyring(
   config: ManagerConfig,
@@ -55,7 +59,8 @@ export async function openKeyring(
   // The log, the state and the snapshots contain the authority's private key.
   chmodSync(directory, 0o700);
   const kept = requireKeyring(directory, token);
-  const hosts = [...new Set([listen.api.host, listen.peer.host, new URL(at.api).hostname, at.peer.replace(/:\d+$/, ''), 'localhost', '127.0.0.1'])]
+  const aliases = (config.allowHosts ?? []).filter((host) => HOST_NAME.test(host)).slice(0, MAX_ALIASES);
+  const hosts = [...new Set([listen.api.host, listen.peer.host, new URL(at.api).hostname, at.peer.replace(/:\d+$/, ''), 'localhost', '127.0.0.1', ...aliases])]
     .map((host) => host.replace(/^\[|\]$/g, ''))
     .filter((host) => host !== '0.0.0.0' && host !== '::');
   let stopped = false;

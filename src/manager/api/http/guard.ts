@@ -12,7 +12,7 @@ export class HttpGuard {
   /** `hosts` are more names of this manager, beside those that the cluster knows. */
   constructor(members: Members, hosts: readonly string[] = []) {
     this.#members = members;
-    this.#hosts = hosts.map((host) => host.toLowerCase());
+    this.#hosts = hosts.map(canonical);
   }
 
   /** Returns what is wrong with the headers, or null. */
@@ -22,16 +22,19 @@ export class HttpGuard {
     if (host !== undefined && this.#passed.has(host)) return null;
     if (host === undefined) return 'header host: is missing';
     const name = hostOf(host);
-    if (isIP(name) === 0 && !this.#isOurs(name.toLowerCase()))
+    if (isIP(name) === 0 && !this.#isOurs(canonical(name)))
       return `header host: ${host.slice(0, 200)} is not a name of this manager; use its address, or start it with --allow-host`;
     if (this.#passed.size < CACHE_MAX) this.#passed.add(host);
     return null;
   }
 
   #isOurs(name: string): boolean {
-    return name === 'localhost' || this.#hosts.includes(name) || this.#members.managers.some(({ api }) => hostOf(new URL(api).host) === name);
+    return name === 'localhost' || this.#hosts.includes(name) || this.#members.managers.some(({ api }) => canonical(hostOf(new URL(api).host)) === name);
   }
 }
+
+/** DNS names ignore case, and a fully qualified one may end with a dot. */
+const canonical = (name: string): string => name.toLowerCase().replace(/\.$/, '');
 
 /** The name or address, without port and brackets. */
 function hostOf(host: string): string {

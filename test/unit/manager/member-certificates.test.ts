@@ -1,66 +1,27 @@
 /** Certificates follow membership: a leader, a follower and a witness with TLS, and real workers. The tests share the cluster. */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { createHttpCall } from '../../../src/client/http-call.js';
-import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import type { Authority } from '../../../src/cluster/words/access.js';
 import { silentLogger } from '../../../src/logger.js';
-import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
-import { intentToJoin } from '../../../src/manager/founding/join-intent.js';
-import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
 import { certify } from '../../../src/manager/keys/certificates.js';
 import { Keyring, readKeyring } from '../../../src/manager/keys/keyring.js';
-import type { RunningManager } from '../../../src/manager/manager.js';
-import { openManager } from '../../../src/manager/open.js';
 import type { CallPort } from '../../../src/protocol/call.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { systemClock } from '../../../src/clock.js';
 import { Worker } from '../../../src/worker/index.js';
-import { freePort, until } from './shell-kit.js';
+import { until } from './shell-kit.js';
+import { startTlsCluster } from './tls-cluster.js';
 
 t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
 const AS_ADMIN = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
-const root = mkdtempSync(join(tmpdir(), 'quorate-members-'));
-const closers: (() => unknown)[] = [() => rmSync(root, { recursive: true, force: true })];
-t.teardown(async () => {
-  for (const close of closers.reverse()) await close();
-});
-function closing<Thing extends { close(): unknown }>(thing: Thing): Thing {
-  closers.push(() => thing.close());
-  return thing;
-}
-
-async function startManager(name: string, token?: string): Promise<RunningManager> {
-  const flags = { data: join(root, name), name, tls: true, listen: `127.0.0.1:${await freePort()}`, listenPeer: `127.0.0.1:${await freePort()}` };
-  const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}), token: () => token })) as RunningManager;
-  closers.push(() => manager.stop());
-  return manager;
-}
-
-const intent = intentToFound(random);
-const clusterId = intent.founds as string;
-await prepare(join(root, 'm1'), intent);
-const authority = makeFirstAuthority(random, join(root, 'm1'), clusterId, Date.now());
-const adminToken = makeFirstToken(random, join(root, 'm1'), { clusterId, authority }, Date.now());
-const m1 = await startManager('m1');
-const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
-const managerToken = (await admin.makeToken({ name: 'managers', role: 'manager' })).token;
-const withToken = (token: string): CallPort => closing(createHttpCall({ token }));
-
-async function joinManager(name: string, isWitness = false): Promise<RunningManager> {
-  await prepare(join(root, name), await intentToJoin(withToken(managerToken), m1.apiAddress, isWitness, random));
-  return startManager(name, managerToken);
-}
-const managers = [m1, await joinManager('m2'), await joinManager('m3', true)];
-await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
+const { root, closing, clusterId, adminToken, admin, managerToken, withToken, joinManager, m1, managers } = await startTlsCluster(t);
 
 const newestCa = (): Authority => m1.replica.state.access.authorities.at(-1) as Authority;
 const newKey = (): string => generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;

@@ -1,4 +1,4 @@
-/** Authorization, on real managers that require tokens. The table below is written by hand, to catch a route with the wrong role. */
+/** Authorization, on real managers that require tokens. credentials.test.ts has the full matrix with TLS. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -18,77 +18,12 @@ import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
 import { type Need, type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
+import { MAY } from './route-roles.js';
 import { ask } from './shell-http-kit.js';
 import { freePort, until } from './shell-kit.js';
 import { CALL_MS, NO, Trio } from './trio.js';
 
 t.setTimeout(300_000);
-
-const SEE = ['read', 'submit', 'execute', 'operate', 'admin'] as const;
-const SUBMIT = ['submit', 'execute', 'operate', 'admin'] as const;
-const OPERATE = ['operate', 'admin'] as const;
-/** Managers forward the calls of workers. */
-const WORK = ['worker', 'manager', 'admin'] as const;
-
-const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
-  submitTasks: SUBMIT,
-  listTasks: SEE,
-  getTask: SEE,
-  cancelTask: SUBMIT,
-  retryTask: SUBMIT,
-  forgetTasks: OPERATE,
-  pause: OPERATE,
-  resume: OPERATE,
-  getLog: SEE,
-  explainTask: SEE,
-  listSchedules: SEE,
-  getSchedule: SEE,
-  putSchedule: SUBMIT,
-  removeSchedule: SUBMIT,
-  pauseSchedule: SUBMIT,
-  resumeSchedule: SUBMIT,
-  getCalendar: SEE,
-  listNodes: SEE,
-  getNode: SEE,
-  registerNode: WORK,
-  drainNode: OPERATE,
-  undrainNode: OPERATE,
-  removeNode: OPERATE,
-  reportNode: WORK,
-  leaveNode: WORK,
-  beatNodes: WORK,
-  watchAssignments: WORK,
-  getLeader: 'anybody',
-  getManager: 'anybody',
-  listManagers: SEE,
-  joinCluster: ['manager', 'admin'],
-  removeManager: ['admin'],
-  promoteManager: ['admin'],
-  demoteManager: ['admin'],
-  moveManager: ['admin'],
-  transferLeadership: OPERATE,
-  mayStopManager: SEE,
-  finishUpgrade: ['admin'],
-  getCluster: SEE,
-  getOverview: SEE,
-  listFailures: SEE,
-  listTargets: ['metrics', ...SEE],
-  createLogin: SEE,
-  deleteLogin: SEE,
-  getBackup: ['admin'],
-  setRecoveryKey: ['admin'],
-  listChanges: SEE,
-  watchEvents: SEE,
-  getCaller: ROLES,
-  getAuthority: 'anybody',
-  recordCertificate: ['manager', 'admin'],
-  certify: ['worker', 'manager', 'admin'],
-  changeAuthority: ['admin'],
-  dropAuthorities: ['admin'],
-  listTokens: ['admin'],
-  makeToken: ['admin'],
-  revokeToken: ['admin'],
-};
 
 /** Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored. */
 async function knock(base: string, { method, path }: Pick<Route, 'method' | 'path'>, token: string | null): Promise<string> {

@@ -38,7 +38,7 @@ const LEADERLESS_MS = 10_000;
 const CHECK_MS = 1000;
 const SEEN_MAX = 10_000;
 /** How long a witness uses an answer of the leader. */
-const CACHED_MS = 10_000;
+const CACHED_MS = 3000;
 const ASK_MS = 2000;
 
 /**

@@ -27,6 +27,7 @@ export interface LinesOptions {
   readonly waits: (nodeId: string) => void;
   /** Opens the leader's stream for a worker that cannot reach the leader. Rejects if the leader refuses. */
   readonly relay: (input: CallInput<'watchAssignments'>, signal: AbortSignal, caller: Caller | null) => Promise<AsyncIterable<AssignmentLine>>;
+  readonly isWitness?: boolean;
   /** What this manager asks the workers. */
   readonly questions: Questions;
   readonly limits: { readonly bodyBytesMax: number; readonly watchersMax: number };
@@ -45,6 +46,8 @@ const INVITED_MS = 250;
 const WAITS_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one call. */
 const BEATS_MS = 100;
+/** A witness asks the leader about each worker, so it checks at most 200 idle connections per second. */
+const WITNESS_BATCH_SIZE = 10;
 
 /** The leader's own streams (leadership/watches.ts) track which lines the worker has received. */
 type Lines = AsyncIterable<AssignmentLine> & { confirms?: boolean; received?(): void };
@@ -106,7 +109,12 @@ export class LineServer {
     this.clock = options.clock;
     this.log = new LimitedLog(options.logger, options.clock);
     for (const name of LINE_ROUTES) this.validators.set(name, inputValidator(contracts[name]));
-    this.#reauthorization = reauthorizePeriodically(this.clock, this.lines, (line) => this.recheck(line));
+    this.#reauthorization = reauthorizePeriodically(
+      this.clock,
+      this.lines,
+      (line) => this.recheck(line),
+      options.isWitness === true ? WITNESS_BATCH_SIZE : undefined,
+    );
     this.looking = this.clock.after(LOOK_MS, () => this.look());
   }
 
@@ -245,6 +253,7 @@ export class LineServer {
       this.refuseLine(line, (error as Error).message);
       return;
     }
+    if (this.options.isWitness === true) void this.recheck(line);
     if (this.beats.push({ nodeId, session: session as number, stillMs: Math.max(0, Math.round(stillMs)) }) > 1) return;
     this.clock.after(BEATS_MS, () => {
       const { beats } = this;

@@ -12,6 +12,7 @@ import type { HandlersOptions } from '../handlers/options.js';
 
 /** What a worker's line needs of its manager beside the API's handlers. */
 export interface LineSource {
+  readonly isWitness: boolean;
   /** Throws a QuorateError if the worker belongs elsewhere. */
   meet(cluster: ClusterMark): void;
   leader(): LeaderWord;
@@ -22,6 +23,7 @@ export interface LineSource {
 /** A follower passes on what it cannot answer: `relay` opens the stream at the leader. */
 export function lineSource(replica: Replica, call: CallPort, over?: HandlersOptions['over']): LineSource {
   return {
+    isWitness: replica.isWitness,
     meet: (cluster) => meetWorker({ replica, ...(over === undefined ? {} : { over }) }, cluster),
     leader: () => {
       const { leader } = replica;

@@ -1,0 +1,57 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Test } from 'tap';
+import { tmpdir } from 'node:os';
+import { QuorateClient } from '../../../src/client/index.js';
+import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
+import { intentToJoin } from '../../../src/manager/founding/join-intent.js';
+import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
+import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
+import type { RunningManager } from '../../../src/manager/manager.js';
+import { openManager } from '../../../src/manager/open.js';
+import { createHttpCall } from '../../../src/client/http-call.js';
+import { silentLogger } from '../../../src/logger.js';
+import type { CallPort } from '../../../src/protocol/call.js';
+import { systemRandom as random } from '../../../src/random.js';
+import { systemClock } from '../../../src/clock.js';
+import { freePort, until } from './shell-kit.js';
+import type { ManagerOptions } from '../../../src/manager/options.js';
+
+/** Starts a leader, a follower and a witness with TLS in this process. They stop when the test ends. */
+export async function startTlsCluster(t: Pick<Test, 'teardown'>, options: ManagerOptions = {}, clock = systemClock) {
+  const root = mkdtempSync(join(tmpdir(), 'quorate-members-'));
+  const closers: (() => unknown)[] = [() => rmSync(root, { recursive: true, force: true })];
+  t.teardown(async () => {
+    for (const close of closers.reverse()) await close();
+  });
+  function closing<Thing extends { close(): unknown }>(thing: Thing): Thing {
+    closers.push(() => thing.close());
+    return thing;
+  }
+
+  async function startManager(name: string, token?: string): Promise<RunningManager> {
+    const flags = { data: join(root, name), name, tls: true, ...options, listen: `127.0.0.1:${await freePort()}`, listenPeer: `127.0.0.1:${await freePort()}` };
+    const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}), token: () => token, clock })) as RunningManager;
+    closers.push(() => manager.stop());
+    return manager;
+  }
+
+  const intent = intentToFound(random);
+  const clusterId = intent.founds as string;
+  await prepare(join(root, 'm1'), intent);
+  const authority = makeFirstAuthority(random, join(root, 'm1'), clusterId, Date.now());
+  const adminToken = makeFirstToken(random, join(root, 'm1'), { clusterId, authority }, Date.now());
+  const m1 = await startManager('m1');
+  const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
+  const managerToken = (await admin.makeToken({ name: 'managers', role: 'manager' })).token;
+  const withToken = (token: string): CallPort => closing(createHttpCall({ token }));
+
+  async function joinManager(name: string, isWitness = false): Promise<RunningManager> {
+    await prepare(join(root, name), await intentToJoin(withToken(managerToken), m1.apiAddress, isWitness, random));
+    return startManager(name, managerToken);
+  }
+  const managers = [m1, await joinManager('m2'), await joinManager('m3', true)];
+  await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
+
+  return { root, closing, clusterId, adminToken, admin, managerToken, withToken, joinManager, m1, managers };
+}

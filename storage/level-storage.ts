@@ -24,7 +24,8 @@ import { messageOf } from './read.js';
 import { checkStamp } from './recover.js';
 import { rebuildFault } from './repair.js';
 import { type Storage, StorageError } from './storage.js';
-import { writeBufferBytes } from './write-buffer.js';
+import { diskSizeOf, tableFileBytes, writeBufferBytes } from './write-buffer.js';
+import { type Compactable, Compactor } from './compactor.js';
 
 export interface LevelStorageOptions {
   /** Created if missing; otherwise it must be empty or belong to this server. */
@@ -41,14 +42,18 @@ export interface LevelStorageOptions {
   readonly onSynced?: () => void;
 }
 
+export interface LevelStorage extends Storage {
+  readonly compactor: Compactor;
+}
+
 /** Opens the data directory of a manager, or creates it at first boot. Rejects with a StorageError whose text says what to do. */
-export async function openLevelStorage(options: LevelStorageOptions): Promise<Storage> {
+export async function openLevelStorage(options: LevelStorageOptions): Promise<LevelStorage> {
   const directory = await openDirectory(options.directory);
   const device = await openLevelDevice(directory, options);
   try {
     const storage = await openStorage(device, options);
     if ((storage.recovered.hardState.repair ?? null) === null) await dropQuarantine(directory);
-    return storage;
+    return Object.assign(storage, { compactor: device.compactor });
   } catch (error) {
     await device.close().catch(() => undefined);
     throw error instanceof StorageError ? error : openFailed(directory.path, error);
@@ -66,7 +71,6 @@ const OPEN_OPTIONS = {
   // PERF: tasks are similar, so Snappy shrinks tables to a fifth; checksums and the disk cost time by the byte.
   compression: true,
   cacheSize: 32 << 20,
-  maxFileSize: 8 << 20,
 } as const;
 
 async function openLevelDevice(directory: Directory, options: LevelStorageOptions): Promise<LevelDevice> {
@@ -137,7 +141,9 @@ async function createDatabase(directory: Directory, server: ServerId): Promise<D
 }
 
 async function openDatabase(directory: Directory, server: ServerId, createIfMissing: boolean): Promise<Database> {
-  const database: Database = new Level(directory.databasePath, { ...OPEN_OPTIONS, writeBufferSize: writeBufferBytes(server), createIfMissing });
+  const diskBytes = diskSizeOf(directory.path);
+  const sizes = { writeBufferSize: writeBufferBytes(server, diskBytes), maxFileSize: tableFileBytes(diskBytes) };
+  const database: Database = new Level(directory.databasePath, { ...OPEN_OPTIONS, ...sizes, createIfMissing });
   try {
     await database.open();
     return database;
@@ -212,10 +218,12 @@ class LevelDevice implements Device {
   readonly damage: string | null;
   readonly boot = machineBoot();
   #position: PositionFile | null;
+  readonly compactor: Compactor;
 
   constructor(directory: Directory, database: Database, position: PositionFile | null, onSynced: (() => void) | null, damage: string | null) {
     this.#directory = directory;
     this.#database = database;
+    this.compactor = new Compactor(database as Database & Compactable, directory.isNew);
     this.#position = position;
     this.#onSynced = onSynced;
     this.damage = damage;
@@ -245,6 +253,7 @@ class LevelDevice implements Device {
 
   batch(): DeviceBatch {
     const batch = this.#database.batch();
+    const deleted: Buffer[] = [];
     return {
       // A chained batch copies both buffers.
       put: (key, value) => {
@@ -252,9 +261,14 @@ class LevelDevice implements Device {
       },
       delete: (key) => {
         batch.del(key as Buffer);
+        deleted.push(Buffer.from(key));
       },
       write: (sync) => {
-        const written = batch.write(sync ? SYNCED : UNSYNCED);
+        let written = batch.write(sync ? SYNCED : UNSYNCED);
+        if (deleted.length > 0)
+          written = written.then(() => {
+            for (const key of deleted) this.compactor.deleted(key);
+          });
         return sync && this.#onSynced !== null ? written.then(this.#onSynced) : written;
       },
     };
@@ -290,7 +304,8 @@ class LevelDevice implements Device {
   }
 
   readView(): ReadView {
-    return new LevelReadView(this.#database);
+    this.compactor.openViews++;
+    return new LevelReadView(this.#database, () => this.compactor.openViews--);
   }
 
   async close(): Promise<void> {
@@ -304,13 +319,15 @@ class LevelDevice implements Device {
 
 class LevelReadView implements ReadView {
   readonly snapshot: ReturnType<Database['snapshot']>;
+  readonly #onClosed: () => void;
 
-  constructor(database: Database) {
+  constructor(database: Database, onClosed: () => void) {
+    this.#onClosed = onClosed;
     this.snapshot = database.snapshot();
   }
 
   close(): Promise<void> {
-    return this.snapshot.close();
+    return this.snapshot.close().finally(this.#onClosed);
   }
 }
 

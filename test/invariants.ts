@@ -2,7 +2,7 @@ import { placeableTasks } from '../src/cluster/state/walk.js';
 import { ALIVE_PACK_TASKS, FINISHED, type Task, TASK_OPTIONS } from '../src/cluster/words/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { Level, Needs, Queued, Requirement } from '../src/cluster/state/entries.js';
-import type { PackHead } from '../src/cluster/state/pack-head.js';
+import { headBytes, type PackHead } from '../src/cluster/state/pack-head.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
 import { invariant } from '../src/cluster/words/invariant.js';
@@ -13,6 +13,7 @@ import { sameFields } from '../src/cluster/format/fields.js';
 import { ATTEMPTS_KEPT, type ClusterState, type NodeEntry, type TaskEntry } from '../src/cluster/state/state.js';
 import { isUntouched } from '../src/cluster/format/task-line.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
+import { keptKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
 
 /** Checks what must hold after every block. Throws InvariantError. */
 export function checkInvariants(state: ClusterState): void {
@@ -23,6 +24,21 @@ export function checkInvariants(state: ClusterState): void {
   checkDeadlines(state);
   checkUniques(state);
   checkSchedules(state);
+  checkUsage(state);
+}
+
+function checkUsage(state: ClusterState): void {
+  const check = <Thing>(what: string, counted: number, things: Iterable<Thing>, sizeOf: (thing: Thing) => number): void => {
+    let bytes = 0;
+    for (const thing of things) bytes += sizeOf(thing);
+    invariant(counted === bytes, 'the counted size is the sum of all sizes', what, counted, bytes);
+  };
+  const { usage, nodes, schedules, uniques, finished } = state;
+  check('tasks', usage.taskBytes, state.tasks.values(), taskBytes);
+  check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
+  check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
+  check('unique keys', uniques.keptBytes, uniques.kept, keptKeyBytes);
+  check('finished packs', finished.headBytes, finished.heads.slice(finished.forgottenHeads), headBytes);
 }
 
 function checkSchedules({ schedules, nowMs }: ClusterState): void {
@@ -155,7 +171,9 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   const { id } = task.spec;
   const { attempts } = task;
   const spent = attempts.reduce((sum, { end }) => sum + (end === 'returned' ? 0 : 1), 0);
-  const known = attempts.length < ATTEMPTS_KEPT ? task.attempt === spent : attempts.length === ATTEMPTS_KEPT && task.attempt >= spent;
+  // A full state drops earlier attempts.
+  const dropped = (attempts[0]?.attempt ?? 1) - 1;
+  const known = attempts.length <= ATTEMPTS_KEPT && task.attempt === dropped + spent;
   const again = task.retriedAtMs > 0 && attempts.length <= ATTEMPTS_KEPT && task.attempt <= task.spec.attemptsMax;
   invariant(known || again, 'the last attempts are kept, and each counts unless it was returned', id, attempts.length, spent, task.attempt);
   invariant(task.attempt <= Math.max(1, task.spec.attemptsMax), 'no more attempts than allowed', id, task.attempt);

@@ -3,7 +3,9 @@
  * (`make test-times`).
  */
 export const PROCESSES: readonly string[] = [
+  'backlog',
   'cli',
+  'disk-cure',
   'disk-damage',
   'events',
   'handler-faults',

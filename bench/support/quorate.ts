@@ -25,6 +25,10 @@ export async function getJson(url: string): Promise<unknown> {
   return answer.statusCode === 200 ? body : null;
 }
 
+/** Benches of submits leave millions of tasks pending, which is beyond the default limit. */
+export const LARGE_STATE = { maxStateBytes: 12 * 2 ** 30 };
+export const LARGE_HEAP = '--max-old-space-size=32768';
+
 export class QuorateProcesses {
   readonly addresses: readonly string[];
   readonly directory: string;
@@ -57,6 +61,8 @@ export class QuorateProcesses {
     const { address } = await cluster.leader();
     // During founding, the cluster has a leader but does not accept work yet.
     await waitFor('the cluster to take work', async () => ((await fetch(`${address}/readyz`)).ok ? true : null), 120_000);
+    // An older build has no limit, and responds with 404.
+    await fetch(`${address}/v1/settings`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(LARGE_STATE) });
     return cluster;
   }
 
@@ -64,7 +70,7 @@ export class QuorateProcesses {
     const place = isFoundedByList(this.main) ? this.listed(id) : this.named(id);
     this.processes.set(
       id,
-      start(process.execPath, [...this.nodeFlags, this.main, 'manager', '--data', join(this.directory, `m${id}`), ...place, ...this.flags]),
+      start(process.execPath, [LARGE_HEAP, ...this.nodeFlags, this.main, 'manager', '--data', join(this.directory, `m${id}`), ...place, ...this.flags]),
     );
   }
 

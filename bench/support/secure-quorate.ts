@@ -7,6 +7,7 @@ import { Client } from '../../src/client/client.js';
 import { packageRoot } from '../../test/package-root.js';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
 import type { BenchCluster } from './sides.js';
+import { LARGE_HEAP, LARGE_STATE } from './quorate.js';
 
 const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const MANAGERS = 3;
@@ -47,7 +48,7 @@ export class SecureQuorate implements BenchCluster {
         `127.0.0.1:${ports[MANAGERS + at]}`,
       ];
       const joins = at === 0 ? [] : ['--expect', expect.join(','), '--token-file', file];
-      cluster.processes.push(start(process.execPath, [...nodeFlags, MAIN, 'manager', '--tls', ...flags, ...joins]));
+      cluster.processes.push(start(process.execPath, [LARGE_HEAP, ...nodeFlags, MAIN, 'manager', '--tls', ...flags, ...joins]));
       // The other managers need the first token, which the first manager commits. With two managers, only one votes.
       if (at !== 1)
         await waitFor(
@@ -57,6 +58,7 @@ export class SecureQuorate implements BenchCluster {
           () => cluster.processes[at]?.said() ?? '',
         );
     }
+    await cluster.client.updateSettings(LARGE_STATE);
     return cluster;
   }
 

@@ -88,8 +88,15 @@ groups:
         annotations:
           summary: 'The clocks of the managers of cluster {{ $labels.cluster }} are {{ humanizeDuration $value }} apart'
           runbook_url: docs/runbook.md#quorateclockskew
+      - alert: QuorateStateNearlyFull
+        expr: max by (cluster, kind) (quorate_state_bytes / quorate_state_limit_bytes) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: 'The {{ $labels.kind }} of cluster {{ $labels.cluster }} take {{ humanizePercentage $value }} of their size limit: at the limit, new ones are rejected'
+          runbook_url: docs/runbook.md#quoratestatenearlyfull
       - alert: QuorateDiskFull
-        expr: quorate_storage_free_bytes / quorate_storage_size_bytes < 0.1
+        expr: quorate_storage_free_bytes / quorate_storage_size_bytes < 0.1 or (quorate_storage_free_bytes / quorate_storage_size_bytes and quorate_storage_nearly_full == 1)
         for: 5m
         labels: { severity: critical }
         annotations:

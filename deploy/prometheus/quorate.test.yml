@@ -159,6 +159,30 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: the state fills up
+    interval: 30s
+    input_series:
+      - { series: 'quorate_state_limit_bytes{cluster="c", name="m1", kind="tasks"}', values: '1000x100' }
+      - { series: 'quorate_state_bytes{cluster="c", name="m1", kind="tasks"}', values: '500x9 900x20 500x40' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateStateNearlyFull", alertstate="firing", severity="warning", cluster="c", kind="tasks"}', value: 1 }]
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples: []
+
+  - name: a backlog needs the rest of a disk
+    interval: 30s
+    input_series:
+      - { series: 'quorate_storage_size_bytes{cluster="c", name="m1"}', values: '1000x30' }
+      - { series: 'quorate_storage_free_bytes{cluster="c", name="m1"}', values: '500x30' }
+      - { series: 'quorate_storage_nearly_full{cluster="c", name="m1"}', values: '1x30' }
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12m
+        exp_samples: [{ labels: 'ALERTS{alertname="QuorateDiskFull", alertstate="firing", severity="critical", cluster="c", name="m1"}', value: 1 }]
+
   - name: a disk fills up
     interval: 30s
     input_series:

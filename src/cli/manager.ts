@@ -36,10 +36,10 @@ const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, 
   connectionsMax: 'connections to the API',
   watchersMax: 'workers connected',
   finishedCountMax: 'finished tasks that are kept',
-  reserveBytesMax: 'the largest reserve file (1 % of the disk), which is deleted when the disk is full; 0 for none',
+  reserveBytesMax: 'the largest reserve file (1 % of the disk, more of a small one), which is deleted when the disk is full; 0 for none',
   finishedAgeMs: 'how long finished tasks are kept',
   lostNodeAgeMs: 'how long lost nodes are listed',
-  logBytesKept: 'the part of the log that is kept for slow followers',
+  logBytesKept: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
 };
 
 export function command(): Command {

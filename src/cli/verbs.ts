@@ -29,6 +29,7 @@ export const VERBS: readonly Verb[] = [
   { name: 'resume', summary: 'start tasks again', load: () => import('./tasks/resume.js') },
   { name: 'nodes', summary: 'list, drain, undrain or remove nodes', load: () => import('./nodes.js') },
   { name: 'managers', summary: 'list, remove, promote, demote or move managers', load: () => import('./managers.js') },
+  { name: 'settings', summary: 'show or change the size limit of the cluster state', load: () => import('./config/settings.js') },
   { name: 'upgrade', summary: 'finish an upgrade of the managers', load: () => import('./upgrade.js') },
   { name: 'login', summary: 'store the address and token of a cluster', load: () => import('./access/login.js') },
   { name: 'tokens', summary: 'list, make or revoke tokens', load: () => import('./access/tokens.js') },

@@ -207,6 +207,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('forgetTasks', { params: {}, query: {}, body: { olderMs } });
   }
 
+  /** Returns the configured limit for the size of the state, the limit in effect, and the current size, all in bytes. */
+  getSettings(): Promise<AnswerOf<'getSettings'>> {
+    return this.operate('getSettings', { params: {}, query: {}, body: null });
+  }
+
+  /** Sets the limit for the size of the state (1 MiB to 1 TiB, else `invalidRequest`). Beyond it, submits are rejected with `stateFull`. Needs the admin role. */
+  updateSettings(settings: { readonly maxStateBytes: number }): Promise<AnswerOf<'updateSettings'>> {
+    return this.operate('updateSettings', { params: {}, query: {}, body: settings });
+  }
+
   /** Lets the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards. */
   finishUpgrade(): Promise<AnswerOf<'finishUpgrade'>> {
     return this.operate('finishUpgrade', { params: {}, query: {}, body: null });

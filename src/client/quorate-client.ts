@@ -54,7 +54,7 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
    * Submits one task. Resolves when it is committed. A task without an id gets a UUID v7, so that a repeated request is the same task. Concurrent calls share a
    * request, but each has its own outcome.
    *
-   * @throws QuorateError invalidRequest, taskConflict, overloaded, noLeader, or outcomeUnknown (submit again with the same id); InvalidInputError.
+   * @throws QuorateError invalidRequest, taskConflict, stateFull, overloaded, noLeader, or outcomeUnknown (submit again with the same id); InvalidInputError.
    */
   override submit(task: RequestOf<Run>): Promise<SubmitResult>;
   override submit<Name extends NameOf<Jobs>>(name: Name, ...given: Given<InputOf<Jobs, Name>, JobOptions>): Promise<SubmitResult>;

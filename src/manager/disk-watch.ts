@@ -6,11 +6,22 @@ import { RESERVE } from '../../storage/directory.js';
 import type { Clock, Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
 import { type DiskLevel, type DiskRoom, levelOf, thresholdsOf, reserveBytes } from './shared/disk-room.js';
+import type { Compactor } from '../../storage/compactor.js';
 
 /** A fast writer fills half a gigabyte in a few seconds. */
 const CHECK_MS = 1000;
 /** A manager that runs only for a moment needs no reserve file. */
 const RESERVE_AFTER_MS = 10_000;
+/** Space is reclaimed when less than this share of the disk is free, which is before the alert fires. */
+const RECLAIM_BELOW = 0.2;
+/** While the level is ample, a compaction is followed by a pause of this many times its duration. */
+const RECLAIM_PAUSE_FACTOR = 10;
+
+/** The database on the watched disk. */
+export interface WatchedData {
+  backlogBytes(): number;
+  readonly compactor: Pick<Compactor, 'run' | 'pendingBytes'>;
+}
 
 /**
  * Watches the free space of the data directory's disk, and keeps a reserve file there. When the disk is full the reserve is deleted, so that the database can
@@ -32,8 +43,12 @@ export class DiskWatch {
   private releasedBytes = 0;
   private hasReserve = false;
   private reserveFailed = false;
+  readonly #data: WatchedData;
+  #reclaiming = false;
+  #reclaimAtMs = 0;
 
-  constructor(directory: string, reserveMax: number, clock: Clock, logger: Logger) {
+  constructor(directory: string, reserveMax: number, clock: Clock, logger: Logger, data: WatchedData) {
+    this.#data = data;
     this.directory = directory;
     this.reserve = join(directory, RESERVE);
     this.reserveMax = reserveMax;
@@ -72,13 +87,32 @@ export class DiskWatch {
   private async check(): Promise<void> {
     try {
       const { bavail, blocks, bsize } = await statfs(this.directory);
-      this.room = { freeBytes: Math.max(0, bavail * bsize - this.releasedBytes), sizeBytes: blocks * bsize };
+      this.room = {
+        freeBytes: Math.max(0, bavail * bsize - this.releasedBytes),
+        sizeBytes: blocks * bsize,
+        backlogBytes: this.#data.backlogBytes(),
+        compactionBytes: this.#data.compactor.pendingBytes(),
+      };
       await this.setLevel(this.room);
+      // A compaction that runs out of space ends the process.
+      if (bavail * bsize > thresholdsOf(this.room.sizeBytes).out / 4) void this.#reclaim(this.room);
     } catch (error) {
       this.room = null;
       this.logger.log('warn', `the free space on the disk of ${this.directory} cannot be read: ${(error as Error).message}`);
     }
     if (!this.closed) this.timer = this.clock.after(CHECK_MS, () => void this.check());
+  }
+
+  async #reclaim({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
+    const startedMs = this.clock.nowMs();
+    const due = this.level !== 'ample' || (freeBytes < RECLAIM_BELOW * sizeBytes && startedMs >= this.#reclaimAtMs);
+    if (!due || this.#reclaiming || this.closed) return;
+    this.#reclaiming = true;
+    await this.#data.compactor
+      .run()
+      .catch((error: Error) => this.logger.log('warn', `the database in ${this.directory} cannot be compacted: ${error.message}`));
+    this.#reclaiming = false;
+    this.#reclaimAtMs = this.clock.nowMs() + RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs);
   }
 
   private async setLevel(room: DiskRoom): Promise<void> {

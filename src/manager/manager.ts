@@ -38,6 +38,8 @@ import { createTcpTransport } from './peers/peers.js';
 import { Replica } from './replica/replica.js';
 import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
+import { backlogBytes } from '../cluster/state/usage.js';
+import { fitToMachine, warnOfSmallHeap } from './sizing.js';
 
 export interface RunningManager {
   /** Base URL of the API, with its actual port. */
@@ -68,7 +70,7 @@ export class RetiredError extends Error {
  * /readyz). Rejects with ConfigError, StorageError, ListenError or RetiredError, after closing whatever was opened.
  */
 export async function startManager(
-  config: ManagerConfig,
+  configured: ManagerConfig,
   options: {
     readonly logger?: Logger;
     readonly clock?: Clock;
@@ -81,6 +83,7 @@ export async function startManager(
     readonly first?: { readonly bootstrap: Configuration; readonly known: KnownBook };
   } = {},
 ): Promise<RunningManager> {
+  const config = fitToMachine(configured);
   const { logger = stderrLogger('info', { manager: config.name }), clock = systemClock, random = systemRandom, ring = null, first } = options;
   const { listen } = config;
   const version = packageVersion();
@@ -155,7 +158,11 @@ export async function startManager(
       if (!running) await transport.close();
     });
 
-    const disk = new DiskWatch(config.directory, config.limits.reserveBytesMax, clock, logger);
+    warnOfSmallHeap(config, storage, logger);
+    const disk: DiskWatch = new DiskWatch(config.directory, config.limits.reserveBytesMax, clock, logger, {
+      backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
+      compactor: opened.compactor,
+    });
     await disk.start();
     closers.push(() => disk.close());
 

@@ -10,6 +10,8 @@ import type { BackupSchedule } from './backup/schedule.js';
 import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
 import type { Replica } from './replica/replica.js';
+import { nodeLimitOf, stateBytes } from '../cluster/state/usage.js';
+import { stateLimitOf } from '../cluster/words/settings.js';
 
 /** The storage with its synced writes timed. */
 export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {
@@ -71,6 +73,12 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     return each('state', counts);
   });
   gauge('nodes_connected', 'Nodes whose workers get their assignments from this manager; 0 unless it leads', () => replica.stats.watches);
+  gauge('state_bytes', 'The size of the state: tasks (unfinished ones, schedules and unique keys) and nodes; none on a witness', ['kind'], () =>
+    replica.isWitness ? [] : each('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
+  );
+  gauge('state_limit_bytes', 'The size at which new tasks or nodes are rejected; none on a witness', ['kind'], () =>
+    replica.isWitness ? [] : each('kind', { tasks: stateLimitOf(replica.state.settings), nodes: nodeLimitOf(replica.state) }),
+  );
   gauge('state_revision', 'The log index of the last applied command; none on a witness', () => (replica.isWitness ? [] : replica.state.revision));
 
   gauge('raft_is_leader', '1 while this manager leads', () => (replica.isLeader ? 1 : 0));
@@ -134,6 +142,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     const { blocks, bsize } = await statfs(replica.config.directory);
     return blocks * bsize;
   });
+  gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () => (replica.disksNearlyFull ? 1 : 0));
   gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () => disk.usedBytes());
   gauge('state_dirty_records', 'Changed records that are in the log, but not yet in the persisted state', () => replica.stats.dirtyRecords);
 

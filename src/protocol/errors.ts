@@ -60,6 +60,8 @@ export const ERROR_STATUS = {
   notFounded: 503,
   /** A limit of this manager is reached. `Retry-After` has the pause before the next try. The request was not accepted. */
   overloaded: 429,
+  /** The state of the cluster is at its size limit. `Retry-After` has the pause before the next try. The request had no effect. */
+  stateFull: 429,
   /** The disks of most managers are nearly full, so no more tasks are accepted. */
   storageNearlyFull: 507,
   /** This manager knows no leader, or cannot reach it. The request was not accepted. */
@@ -95,7 +97,7 @@ export interface Problem {
   readonly code: ErrorCode;
   /** What happened, to which thing, what to do. */
   readonly detail: string;
-  /** The pause before the next try, with `overloaded` and `noLeader`. */
+  /** The pause before the next try, with `overloaded`, `stateFull` and `noLeader`. */
   readonly retryAfterMs?: number;
   /** The position to begin again, with `compacted`. */
   readonly cursor?: string;
@@ -145,6 +147,7 @@ const TITLE: Record<ErrorCode, string> = {
   compacted: 'These events were deleted',
   notFounded: 'The cluster is not founded yet',
   overloaded: 'The manager is at its limits',
+  stateFull: 'The state of the cluster is at its size limit',
   storageNearlyFull: 'The disks of the managers are nearly full',
   noLeader: 'The cluster has no leader',
   outcomeUnknown: 'The outcome of the write is not known',

@@ -285,6 +285,20 @@ export const routes = {
     role: 'read',
     summary: 'Whether the cluster keeps working if this manager stops now',
   },
+  getSettings: {
+    method: 'GET',
+    path: '/v1/settings',
+    where: 'leader',
+    role: 'read',
+    summary: 'The settings of the cluster, and the size of its state',
+  },
+  updateSettings: {
+    method: 'POST',
+    path: '/v1/settings',
+    where: 'leader',
+    role: 'admin',
+    summary: 'Change the settings of the cluster. A lower limit deletes nothing',
+  },
   finishUpgrade: {
     method: 'POST',
     path: '/v1/upgrade/finish',

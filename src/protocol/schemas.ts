@@ -345,7 +345,14 @@ export const ClusterViewSchema = Type.Object({
   nodes: Type.Object({ ready: Type.Integer(), draining: Type.Integer(), lost: Type.Integer() }),
   paused: PausesSchema,
   /** The disk with the data directory of the answering manager, or null if not known. */
-  disk: Nullable(Type.Object({ freeBytes: Type.Number(), sizeBytes: Type.Number() })),
+  disk: Nullable(
+    Type.Object({
+      freeBytes: Type.Number(),
+      sizeBytes: Type.Number(),
+      compactionBytes: Type.Optional(Type.Number({ description: 'Free space that the database needs for its next compaction' })),
+      backlogBytes: Type.Optional(Type.Number({ description: 'Free space that is kept for finishing or cancelling the unfinished tasks' })),
+    }),
+  ),
   /** Problems for a person, such as tasks that fit on no node. */
   notices: Type.Array(Type.String()),
   version: Type.String(),
@@ -353,6 +360,23 @@ export const ClusterViewSchema = Type.Object({
   clusterVersion: Type.Optional(ClusterVersionSchema),
 });
 export type ClusterView = Static<typeof ClusterViewSchema>;
+
+export const SettingsBodySchema = Type.Object(
+  {
+    maxStateBytes: Type.Integer({
+      minimum: 2 ** 20,
+      maximum: 2 ** 40,
+      description: 'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
+    }),
+  },
+  closed,
+);
+export const SettingsViewSchema = Type.Object({
+  ...SettingsBodySchema.properties,
+  stateLimitBytes: Type.Integer({ description: 'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that' }),
+  stateBytes: Type.Integer({ description: 'The current size' }),
+});
+export type SettingsView = Static<typeof SettingsViewSchema>;
 
 export const ExplanationSchema = Type.Object({
   id: Type.String(),

@@ -247,11 +247,11 @@ export class Session {
     if (result.kind === 'unreachable') this.line.failed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
-      this.logger.log('info', 'a manager refused the registration', { leader, code, detail });
+      this.logger.log(code === 'stateFull' ? 'warn' : 'info', 'a manager refused the registration', { leader, code, detail });
       if (code === 'invalidRequest' || code === 'bodyTooLarge') this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
       else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
       else if (code === 'sessionSuperseded') await this.checkTakeover();
-      else if (code === 'overloaded' || code === 'nodeTaken') await this.pause(2 * (retryAfterMs ?? RETRY_MS));
+      else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull') await this.pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
         this.line.failed(leader, `${code} (${detail})`);
         if (code === 'internal') await this.pause(5 * RETRY_MS);

@@ -150,9 +150,11 @@ export class TestCluster {
 
   static async start(
     t: Test,
-    options: Partial<Pick<LocalClusterOptions, 'managers' | 'witnesses' | 'managerArgs' | 'workers' | 'workerArgs' | 'onLog' | 'wire' | 'plainText'>> = {},
+    options: Partial<
+      Pick<LocalClusterOptions, 'managers' | 'witnesses' | 'managerArgs' | 'workers' | 'workerArgs' | 'onLog' | 'wire' | 'plainText' | 'env' | 'directory'>
+    > = {},
   ): Promise<TestCluster> {
-    const directory = temporary(t);
+    const directory = options.directory ?? temporary(t);
     const journal = join(directory, 'journal');
     mkdirSync(journal);
     const local = await LocalCluster.start({
@@ -165,7 +167,7 @@ export class TestCluster {
       workers: options.workers ?? ['w1', 'w2'],
       directory,
       workerArgs: ['--handlers', HANDLERS, ...(options.workerArgs ?? [])],
-      env: { QUORATE_TEST_JOURNAL: journal },
+      env: { QUORATE_TEST_JOURNAL: journal, ...options.env },
     });
     const cluster = new TestCluster(t, local, journal);
     for (const address of local.addresses) clusters.set(address, local);

@@ -49,7 +49,7 @@ export const chosenVerb = <Flags extends ChosenFlags>(action: TaskAction<Flags>)
       const wanted = taskIds.map((each) => id(each, 'task'));
       await withClient(flags, async (client) => {
         // The search ends before the first change. Otherwise a task that fails again could be found again and again.
-        const tasks = chosen ? await find(client, filter) : [];
+        const tasks = chosen ? await find(client, filter, flags.dryRun === true) : [];
         if (flags.dryRun === true) return show(chosen ? tasks : await Promise.all(wanted.map((each) => client.getTask(each))), action.done, flags);
         outliveOutput('changes that were made stay, and the rest continues');
         if (chosen) return doAll(client, tasks, action, flags);
@@ -61,10 +61,11 @@ export const chosenVerb = <Flags extends ChosenFlags>(action: TaskAction<Flags>)
       });
     });
 
-async function find(client: Client, filter: ReturnType<typeof filterOf>): Promise<TaskView[]> {
+async function find(client: Client, filter: ReturnType<typeof filterOf>, withInputs: boolean): Promise<TaskView[]> {
   const found: TaskView[] = [];
-  // The results are not needed, and can be large.
-  for await (const task of search(client, { ...filter, limit: 1000, order: 'oldest' })) found.push({ ...task, result: null });
+  // Results and inputs can be large.
+  for await (const task of search(client, { ...filter, limit: 1000, order: 'oldest' }))
+    found.push({ ...task, result: null, run: withInputs ? task.run : null });
   return found;
 }
 

@@ -112,6 +112,7 @@ const OBJECTS: ReadonlySet<unknown> = new Set<Exclude<Command['type'], 'submit' 
   'setClock',
   'planVersion',
   'setVersion',
+  'updateSettings',
   'tick',
 ]);
 

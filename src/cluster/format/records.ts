@@ -7,11 +7,12 @@ import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../wo
 import type { ClusterTime } from '../words/time.js';
 import type { Schedule } from '../words/schedule.js';
 import { JsonWriter, Slab } from './json-writer.js';
-import { fieldsOf } from './fields.js';
+import { fieldsOf, sameFields } from './fields.js';
 import { ALIVE_PACK_TASKS, type KeptKey, type Node, NODE_OFFER, type Task, type TaskState } from '../words/model.js';
 import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
 import { stateFromLetter } from './packing.js';
 import { taskFrom, writeTask } from './task-line.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../words/settings.js';
 
 /** Incremented with every change of the format. A directory of another version is refused. Never 9, 10 or 13, which separate the parts of a record. */
 export const RECORD_VERSION = 11;
@@ -195,12 +196,27 @@ export interface Meta {
   readonly counts: { readonly [State in TaskState]: number };
   /** Absent for the first version, because builds of that time do not know the field. */
   readonly version?: ClusterVersion;
+  /** Absent while all settings have their defaults. */
+  readonly settings?: ClusterSettings;
 }
 
 export function encodeMeta(meta: Meta): Uint8Array {
-  const { revision, nowMs, stretches, epoch, session, queuedSeq, finishedSeq, forgottenSeq, counts, version = FIRST_VERSION } = meta;
+  const {
+    revision,
+    nowMs,
+    stretches,
+    epoch,
+    session,
+    queuedSeq,
+    finishedSeq,
+    forgottenSeq,
+    counts,
+    version = FIRST_VERSION,
+    settings = DEFAULT_SETTINGS,
+  } = meta;
+  const changed = sameFields(DEFAULT_SETTINGS, settings, DEFAULT_SETTINGS) ? null : { settings };
   const later = version.number > FIRST_VERSION.number || version.next !== null ? { version } : null;
-  return encodeRecord({ revision, nowMs, stretches, epoch, session, queuedSeq, finishedSeq, forgottenSeq, counts, ...later } satisfies Meta);
+  return encodeRecord({ revision, nowMs, stretches, epoch, session, queuedSeq, finishedSeq, forgottenSeq, counts, ...later, ...changed } satisfies Meta);
 }
 
 export const decodeMeta = (value: Uint8Array): Meta => parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;

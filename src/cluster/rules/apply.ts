@@ -113,6 +113,9 @@ function applyCommand(turn: Turn, command: Command): Outcome {
       return planVersion(turn, command.next);
     case 'setVersion':
       return setVersion(turn, command.number, command.release);
+    case 'updateSettings':
+      state.settings = { ...state.settings, ...command.settings };
+      return { code: 'ok', revision: index };
     case 'note':
       state.history.other(command.kind, command.id, null, null);
       return { code: 'ok', revision: index };

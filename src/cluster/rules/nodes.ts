@@ -5,11 +5,13 @@ import { fieldsOf } from '../format/fields.js';
 import { sortedKeys, sortedStrings } from '../format/json.js';
 import { newNode } from '../state/entries.js';
 import { addLabels, removeLabels } from '../state/labels.js';
-import { NODE_OFFER } from '../words/model.js';
+import { NODE_OFFER, type NodeOffer } from '../words/model.js';
 import type { NodeEntry, Turn } from '../state/state.js';
 import { admitWorker, releaseName } from './node-owners.js';
 import { loseTasks, type LossCause } from './suspects.js';
 import { endAttempt } from './tasks.js';
+import { nodeBytes } from '../state/sizes.js';
+import { checkNodeSpace } from '../state/usage.js';
 
 type Register = Extract<Command, { type: 'registerNode' }>;
 
@@ -23,18 +25,24 @@ export function registerNode(turn: Turn, command: Register): Outcome {
   const known = state.nodes.get(command.nodeId);
   if (command.session !== undefined && known !== undefined && known.incarnation !== command.incarnation)
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
+  const spec = normalizeSpec(command);
+  const knownBytes = known === undefined ? 0 : nodeBytes(known);
+  const applyFixedLabels = (): void => {
+    spec.labels = sortedStrings(state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels);
+  };
+  applyFixedLabels();
+  const full = checkNodeSpace(state, nodeBytes(spec) - knownBytes);
+  if (full !== null) return full;
   const rejection = command.credential === undefined ? null : admitWorker(state, command.nodeId, command.credential);
   if (rejection !== null) return rejection;
+  // The owner may have changed.
+  applyFixedLabels();
+  state.usage.nodeBytes += nodeBytes(spec) - knownBytes;
   state.session = session(state.session + 1);
   const keep = known === undefined ? [] : endMissingAttempts(turn, known, command);
   const node = known ?? addNode(turn, command);
   removeLabels(state.labels, node);
-  Object.assign(node, fieldsOf(NODE_OFFER, command));
-  node.labels = sortedStrings(state.access.nodeOwners.get(node.id)?.token.labels ?? node.labels);
-  if (node.runs !== null) node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
-  // Duplicates count once.
-  node.devices = sortedKeys(Object.fromEntries(Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]])));
-  node.secrets = [...new Set(node.secrets)].sort();
+  Object.assign(node, spec);
   addLabels(state.labels, node);
   node.state = node.draining ? 'draining' : 'ready';
   node.incarnation = command.incarnation;
@@ -42,6 +50,15 @@ export function registerNode(turn: Turn, command: Register): Outcome {
   markChanged(turn, node);
   turn.placeable = true;
   return { code: 'registered', session: node.session, keep, revision: index };
+}
+
+function normalizeSpec(command: Register): NodeOffer {
+  const node = fieldsOf(NODE_OFFER, command);
+  if (node.runs !== null) node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
+  // Duplicates count once.
+  node.devices = sortedKeys(Object.fromEntries(Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]])));
+  node.secrets = [...new Set(node.secrets)].sort();
+  return node;
 }
 
 function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): NodeEntry {
@@ -116,6 +133,7 @@ export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): O
   for (const task of [...node.assigned.values()]) endAttempt(turn, task, 'lost', `node ${id} was removed`, null);
   removeLabels(state.labels, node);
   state.nodes.delete(id);
+  state.usage.nodeBytes -= nodeBytes(node);
   markNodeRemoved(state, node);
   turn.events.push({ type: 'nodeRemoved', nodeId: id });
   return { code: 'ok', revision: turn.index };

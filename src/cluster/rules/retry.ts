@@ -7,6 +7,8 @@ import type { Deadline, Outcome } from '../words/command.js';
 import type { TaskId } from '../words/ids.js';
 import type { Task } from '../words/model.js';
 import { addTask } from './tasks.js';
+import { taskBytes } from '../state/sizes.js';
+import { checkSpace } from '../state/usage.js';
 
 /**
  * Retries a task on request. A task in backoff may start at once. A task that failed or was cancelled goes to
@@ -28,6 +30,8 @@ export function retryTask(turn: Turn, id: TaskId): Outcome {
   const { unique } = finished.spec;
   const holder = unique === null ? null : state.uniques.holderOf(unique.key, state.nowMs);
   if (unique !== null && holder !== null && holder.taskId !== id) return { code: 'uniqueTaken', taskId: id, key: unique.key, holder: holder.taskId };
+  const full = checkSpace(state, taskBytes(finished));
+  if (full !== null) return full;
   state.counts[finished.state]--;
   addTask(turn, finished.spec, { submittedAtMs, submittedRevision, epoch, attempts, retriedAtMs: state.nowMs, noted: finished.state });
   return { code: 'ok', revision: index };

@@ -7,6 +7,8 @@ import { dueTime, NEW_SCHEDULE, type Schedule, type ScheduledRun, type ScheduleS
 import { sameSpec } from './spec.js';
 import { submit } from './submit.js';
 import { dateOf, timeOf } from '../words/dates.js';
+import { scheduleBytes } from '../state/sizes.js';
+import { checkRunSpace, checkSpace } from '../state/usage.js';
 
 type Of<Type extends Command['type']> = Extract<Command, { type: Type }>;
 
@@ -18,6 +20,8 @@ export function putSchedule({ state, index }: Turn, { schedule: given, dueAtMs }
   const spec = completeSchedule(given);
   const known = state.schedules.get(spec.id);
   if (known !== undefined && sameSchedule(known, spec)) return { code: 'ok', revision: known.revision };
+  const full = checkSpace(state, scheduleBytes(spec) - (known === undefined ? 0 : scheduleBytes(known)));
+  if (full !== null) return full;
   if (known !== undefined && sameJson(known.timetable, spec.timetable)) {
     state.schedules.put({ ...known, ...spec, revision: index });
     note(state, spec.id, known, known);
@@ -73,16 +77,27 @@ export function runSchedule(turn: Turn, { id, revision, runs, leftOut, nextMs }:
   if (known === undefined) return notFound(id);
   if (known.revision !== revision || known.paused || known.dueAtMs === null) return changed(id);
   if (known.dueAtMs > dueTime(known.timetable, state.stretches, state.nowMs)) return { code: 'stale', reason: `schedule ${id} is not due yet` };
-  const submitted = runs.flatMap((run) => submitRun(turn, known.task, run) ?? []);
+  const submitted: TaskSpec[] = [];
+  let done = 0;
+  for (const run of runs) {
+    const full = checkRunSpace(state, known);
+    if (full !== null && done === 0) return full;
+    if (full !== null) break;
+    const spec = submitRun(turn, known.task, run);
+    if (spec !== null) submitted.push(spec);
+    done++;
+  }
+  // Runs that did not fit stay due.
+  const dueAtMs = runs[done]?.dueAtMs ?? nextMs;
   state.schedules.put({
     ...known,
-    dueAtMs: nextMs,
-    overAtMs: nextMs === null ? state.nowMs : null,
-    lastDueMs: runs.at(-1)?.dueAtMs ?? known.lastDueMs,
+    dueAtMs,
+    overAtMs: dueAtMs === null ? state.nowMs : null,
+    lastDueMs: runs[done - 1]?.dueAtMs ?? known.lastDueMs,
     lastTaskId: submitted.at(-1)?.id ?? known.lastTaskId,
     submitted: known.submitted + submitted.length,
-    skipped: known.skipped + runs.length - submitted.length,
-    leftOut: known.leftOut + leftOut,
+    skipped: known.skipped + done - submitted.length,
+    leftOut: known.leftOut + (done === runs.length ? leftOut : 0),
     revision: index,
   });
   return { code: 'scheduleRun', submitted, revision: index };

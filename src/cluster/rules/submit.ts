@@ -9,6 +9,8 @@ import { BLANK_TASK, type Task, type TaskSpec } from '../words/model.js';
 import { sameSpec } from './spec.js';
 import { addTask } from './tasks.js';
 import { uniqueConflict } from './uniques.js';
+import { specBytes } from '../state/sizes.js';
+import { checkSpace } from '../state/usage.js';
 
 export function submit(turn: Turn, spec: TaskSpec): Outcome {
   const { state, index } = turn;
@@ -20,8 +22,12 @@ export function submit(turn: Turn, spec: TaskSpec): Outcome {
   }
   const missed = spec.startBefore === 0 && spec.endBefore === 0 ? null : missedDeadline(spec, state.nowMs);
   if (missed !== null) return { code: 'deadlinePassed', taskId: spec.id, deadline: missed };
+  const full = checkSpace(state, specBytes(spec));
+  // A rejected task must not cancel the one that it would replace.
+  if (full !== null && spec.unique?.onConflict === 'replace') return full;
   const taken = uniqueConflict(turn, spec);
   if (taken !== null) return taken;
+  if (full !== null) return full;
   addTask(turn, spec, null, hash);
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }

@@ -13,6 +13,8 @@ import { dequeue, dueAtMs, joinRequirement, leaveRequirement, waitsSinceMs } fro
 import { isPaused } from '../state/paused.js';
 import { enqueueUnlessBlocked } from '../state/uniques.js';
 import { ATTEMPTS_KEPT, type NodeEntry, type TaskEntry, type Turn } from '../state/state.js';
+import { attemptBytes, taskBytes } from '../state/sizes.js';
+import { checkSpace } from '../state/usage.js';
 
 /** Adds a task at the end of the queue. No alive task may have its id. `past` has the fields that a retried task keeps, or is null. */
 export function addTask(turn: Turn, spec: TaskSpec, past: Partial<TaskEntry> | null, hash: number = idHash(spec.id)): void {
@@ -25,6 +27,7 @@ export function addTask(turn: Turn, spec: TaskSpec, past: Partial<TaskEntry> | n
   state.history.task(task);
   state.deadlines.follow(task);
   state.uniques.take(task);
+  state.usage.taskBytes += taskBytes(task);
   if (enqueueUnlessBlocked(state, task)) turn.placeable = true;
 }
 
@@ -80,7 +83,7 @@ function assignOne(turn: Turn, task: TaskEntry, node: NodeEntry): Epoch {
   task.revision = turn.index;
   const attempt: Attempt = { ...NEW_ATTEMPT, attempt: task.attempt, epoch: state.epoch, nodeId: node.id, assignedAtMs: state.nowMs };
   if (task.attempts.length === 0) task.attempts = [attempt];
-  else if (task.attempts.push(attempt) > ATTEMPTS_KEPT) task.attempts.shift();
+  else if (task.attempts.push(attempt) > ATTEMPTS_KEPT) state.usage.taskBytes -= attemptBytes(task.attempts.shift() as Attempt);
   // PERF: state/transient-map.ts gives the reason.
   if (node.assigned.size === 0) node.assigned = new Map();
   node.assigned.set(task.spec.id, task);
@@ -114,6 +117,7 @@ export function endAttempt(turn: Turn, task: TaskEntry, end: AttemptEnd, reason:
   attempt.endedAtMs = state.nowMs;
   attempt.end = end;
   attempt.reason ??= reason;
+  state.usage.taskBytes += attemptBytes(attempt);
   // The worker has survived the attempt, so the task is no suspect any more.
   if (end !== 'lost' && end !== 'returned') task.aloneUntilMs = 0;
   const why = attempt.reason ?? end;
@@ -143,8 +147,22 @@ function fractionFrom(hash: number, of: Epoch): number {
   return ((mixed ^ (mixed >>> 13)) >>> 0) / 2 ** 32;
 }
 
+const SHORT_REASON_BYTES = 100;
+
+/** Reports are never rejected. So in a full state, a task that returns to the queue keeps only its last attempt, with the start of its reason. */
+function shortenAttempts({ state }: Turn, task: TaskEntry): void {
+  const last = task.attempts.at(-1) as Attempt;
+  state.usage.taskBytes -= taskBytes(task);
+  // Copied, because a slice would keep the whole text in memory.
+  if (last.reason !== null) last.reason = Buffer.from(last.reason).toString('utf8', 0, SHORT_REASON_BYTES);
+  // suspects.ts looks back at two losses.
+  task.attempts = task.attempts.slice(last.end === 'lost' && task.attempts.at(-2)?.end === 'lost' ? -2 : -1);
+  state.usage.taskBytes += taskBytes(task);
+}
+
 function retry(turn: Turn, task: TaskEntry, waitMs: number): void {
   const { state } = turn;
+  if (checkSpace(state, 1) !== null) shortenAttempts(turn, task);
   leaveNode(turn, task);
   state.counts[task.state]--;
   state.counts.pending++;
@@ -167,6 +185,7 @@ export function finishTask(turn: Turn, task: TaskEntry, as: 'succeeded' | 'faile
   if (task.state === 'pending') dequeue(state.queues, task);
   else leaveNode(turn, task);
   leaveRequirement(state.queues, task.requirement);
+  state.usage.taskBytes -= taskBytes(task);
   state.counts[task.state]--;
   state.counts[as]++;
   task.state = as;

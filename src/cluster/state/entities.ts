@@ -11,6 +11,7 @@ import { addLabels } from './labels.js';
 import { joinRequirement } from './queue.js';
 import type { ClusterState, TaskEntry } from './state.js';
 import { enqueueUnlessBlocked } from './uniques.js';
+import { nodeBytes, taskBytes } from './sizes.js';
 
 /** How one kind of entity is written and restored. */
 interface EntityKind {
@@ -73,11 +74,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   collection(codec.NODE_RANGE, codec.nodeKey, codec.encodeNode, {
     dirty: ({ changes }) => changes.nodes,
     entries: ({ nodes }) => nodes,
-    load({ nodes, labels }, value) {
+    load({ nodes, labels, usage }, value) {
       const stored = codec.decodeNode(value);
       const node = newNode(stored, stored.state);
       nodes.set(node.id, node);
       addLabels(labels, node);
+      usage.nodeBytes += nodeBytes(node);
     },
   }),
   collection(codec.NODE_OWNER_RANGE, codec.nodeOwnerKey, codec.encodeNodeOwner, {
@@ -188,6 +190,7 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
   state.tasks.restore(task);
   state.deadlines.follow(task);
   state.uniques.take(task);
+  state.usage.taskBytes += taskBytes(task);
   return task;
 }
 

@@ -2,7 +2,7 @@ import { type FinishedHeader, finishedHeader, finishedKey, taskInPack } from '..
 import { FinishedIndex } from './finished-index.js';
 import { NewPack } from './finished-pack.js';
 import type { ClusterTime } from '../words/time.js';
-import { headOf, newHead, type PackHead } from './pack-head.js';
+import { headBytes, headOf, newHead, type PackHead } from './pack-head.js';
 import type { TaskId } from '../words/ids.js';
 import { invariant } from '../words/invariant.js';
 import type { Task, TaskState } from '../words/model.js';
@@ -16,6 +16,8 @@ export interface Finished {
   /** One for each pack, oldest first. The first `forgottenHeads` belong to forgotten packs. */
   heads: PackHead[];
   forgottenHeads: number;
+  /** The heap size of the heads that are not purged. Replicas may differ in it. */
+  headBytes: number;
   /** Packs that no take has written yet, in order. New tasks join the last one. */
   unwritten: NewPack[];
   /** Packs that were taken and may not be readable on disk yet. */
@@ -33,6 +35,7 @@ export const newFinished = (): Finished => ({
   index: new FinishedIndex(),
   heads: [],
   forgottenHeads: 0,
+  headBytes: 0,
   unwritten: [],
   taken: [],
   unread: new Map(),
@@ -47,8 +50,9 @@ export function addFinished(finished: Finished, task: Task): void {
     finished.unwritten.push(pack);
     finished.heads.push(pack.head);
     finished.unread.set(pack.first, pack);
-  }
+  } else finished.headBytes -= headBytes(pack.head);
   pack.add(task);
+  finished.headBytes += headBytes(pack.head);
   finished.index.add(task.spec.id, pack.first);
 }
 
@@ -127,6 +131,7 @@ export function forgetFinished(finished: Finished, upTo: number, lookup: Finishe
       each(id, states[place] as TaskState);
     }
     if (first + ids.length - 1 > upTo) break;
+    finished.headBytes -= headBytes(heads[at] as PackHead);
     if (finished.unwritten[0]?.first !== first) dropped.push(first);
     else {
       // This pack has no record yet.
@@ -135,7 +140,7 @@ export function forgetFinished(finished: Finished, upTo: number, lookup: Finishe
     }
   }
   finished.forgottenHeads = at;
-  if (finished.forgottenHeads * 2 > heads.length) {
+  if (finished.forgottenHeads * 8 > heads.length) {
     finished.heads = heads.slice(finished.forgottenHeads);
     finished.forgottenHeads = 0;
   }
@@ -153,6 +158,8 @@ export function restoreFinished(finished: Finished, header: FinishedHeader): voi
   const { first, ids } = header;
   // Deletes are written in the same batch as forgottenSeq.
   invariant(first + ids.length - 1 > forgottenSeq, 'a pack that is forgotten has no record: first, forgotten', first, forgottenSeq);
-  finished.heads.push(headOf(header));
+  const head = headOf(header);
+  finished.heads.push(head);
+  finished.headBytes += headBytes(head);
   for (let place = 0; place < ids.length; place++) if (first + place > forgottenSeq) finished.index.add(ids[place] as TaskId, first);
 }

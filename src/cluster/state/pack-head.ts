@@ -22,6 +22,9 @@ export const handlerMark = (name: string): number => hashOf(`h ${name}`);
 export const keyMark = (key: string): number => hashOf(`u ${key}`);
 export const labelMark = (label: string, value: string): number => hashOf(`l ${label} ${value}`);
 
+/** The approximate heap size of a head. */
+export const headBytes = ({ marks }: PackHead): number => 256 + 12 * (marks?.length ?? 0);
+
 export const newHead = (first: number, fromMs: ClusterTime): PackHead => ({ first, fromMs, untilMs: fromMs, states: 0, marks: [] });
 
 export function headOf({ first, states, finishedAtMs, marks }: FinishedHeader): PackHead {

@@ -2,6 +2,7 @@ import { Heap } from './heap.js';
 import type { ClusterTime, WallTime } from '../words/time.js';
 import type { ScheduleId } from '../words/ids.js';
 import type { Schedule } from '../words/schedule.js';
+import { scheduleBytes } from './sizes.js';
 
 interface Entry {
   readonly schedule: Schedule;
@@ -34,6 +35,8 @@ export class Schedules {
   readonly #byDate = newHeap();
   /** Records to write or, with null, to delete. */
   readonly changes = new Map<ScheduleId, Schedule | null>();
+  /** The size of all schedules. */
+  bytes = 0;
 
   get size(): number {
     return this.#byId.size;
@@ -51,6 +54,7 @@ export class Schedules {
     this.#drop(schedule.id);
     const entry: Entry = { schedule, wakeMs: wakeMsOf(schedule), index: -1 };
     this.#byId.set(schedule.id, entry);
+    this.bytes += scheduleBytes(schedule);
     this.#heapOf(schedule).push(entry);
     this.changes.set(schedule.id, schedule);
   }
@@ -73,7 +77,9 @@ export class Schedules {
 
   #drop(id: ScheduleId): void {
     const known = this.#byId.get(id);
-    if (known !== undefined) this.#heapOf(known.schedule).remove(known.index);
+    if (known === undefined) return;
+    this.bytes -= scheduleBytes(known.schedule);
+    this.#heapOf(known.schedule).remove(known.index);
   }
 }
 

@@ -14,6 +14,7 @@ import { TaskStore } from './task-store.js';
 import { Schedules } from './schedules.js';
 import { Uniques } from './uniques.js';
 import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../words/settings.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { FinishedLookup } from './finished.js';
@@ -30,6 +31,9 @@ export interface ClusterState {
   readonly stretches: Stretch[];
   /** Limits what may be written to the log (words/versions.ts). */
   version: ClusterVersion;
+  settings: ClusterSettings;
+  /** The sizes of all unfinished tasks and of all nodes (sizes.ts). */
+  readonly usage: { taskBytes: number; nodeBytes: number };
   /** Counters that only increase. Each value is used once. */
   epoch: Epoch;
   session: Session;
@@ -121,6 +125,8 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     nowMs: 0,
     stretches: [],
     version: FIRST_VERSION,
+    settings: DEFAULT_SETTINGS,
+    usage: { taskBytes: 0, nodeBytes: 0 },
     epoch: epoch(0),
     session: session(0),
     queuedSeq: 0,

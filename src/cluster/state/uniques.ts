@@ -5,6 +5,7 @@ import type { ClusterTime } from '../words/time.js';
 import { invariant } from '../words/invariant.js';
 import { FINISHED, type KeptKey, type Task } from '../words/model.js';
 import { enqueue } from './queue.js';
+import { keptKeyBytes } from './sizes.js';
 
 interface Holder {
   readonly taskId: TaskId;
@@ -39,6 +40,8 @@ export class Uniques {
   });
   /** Records of kept keys to write or, with null, to delete, by queuedSeq. */
   readonly changes = new Map<number, KeptKey | null>();
+  /** The size of all kept keys. */
+  keptBytes = 0;
 
   get size(): number {
     return this.#holders.size;
@@ -116,6 +119,7 @@ export class Uniques {
     const item: Kept = { ...kept, index: -1 };
     this.#holders.set(kept.key, { taskId: kept.taskId, queuedSeq: kept.queuedSeq, kept: item, next: null });
     this.#kept.push(item);
+    this.keptBytes += keptKeyBytes(kept);
     this.changes.set(kept.queuedSeq, kept);
   }
 
@@ -130,6 +134,7 @@ export class Uniques {
   #free(key: string, { kept }: Holder): void {
     invariant(kept !== null, 'only a key whose task has ended is taken away', key);
     this.#kept.remove(kept.index);
+    this.keptBytes -= keptKeyBytes(kept);
     this.changes.set(kept.queuedSeq, null);
   }
 }

@@ -18,6 +18,7 @@ const STATES = {
   recoveryKey: ['changed'],
   era: ['changed'],
   version: ['changed'],
+  settings: ['changed'],
 } as const;
 
 export type ChangeKind = keyof typeof STATES;
@@ -60,6 +61,7 @@ const VERBS: Readonly<Record<ChangeVerb, true>> = {
   setRecoveryKey: true,
   beginEra: true,
   setVersion: true,
+  updateSettings: true,
   removeManager: true,
   promoteManager: true,
   demoteManager: true,

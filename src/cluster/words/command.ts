@@ -4,6 +4,7 @@ import type { ClusterTime } from './time.js';
 import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
 import type { ScheduledRun, ScheduleSpec } from './schedule.js';
 import type { ClusterVersion } from './versions.js';
+import type { ClusterSettings } from './settings.js';
 
 /**
  * A change of the cluster in the log. One log entry has a Block of commands. `apply` checks each
@@ -85,6 +86,7 @@ type Order =
   | { readonly type: 'planVersion'; readonly next: ClusterVersion['next'] }
   /** Makes a version take effect. A build that does not support it stops here. */
   | { readonly type: 'setVersion'; readonly number: number; readonly release: string }
+  | { readonly type: 'updateSettings'; readonly settings: Partial<ClusterSettings> }
   /** Advances the cluster's time, so that backoffs and deadlines end. */
   | { readonly type: 'tick' };
 
@@ -131,6 +133,8 @@ export type Outcome =
   | { readonly code: 'tooManyPauses' }
   /** The command is marked `handlersOnly`, and this task or schedule runs a program or a container. */
   | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
+  /** The state would exceed its limit (state/usage.ts). */
+  | { readonly code: 'stateFull'; readonly of: 'tasks' | 'nodes'; readonly usedBytes: number; readonly neededBytes: number; readonly limitBytes: number }
   | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
   | { readonly code: 'nodeOwned'; readonly nodeId: NodeId; readonly reason: 'otherToken' | 'inUse' }
   | { readonly code: 'credentialRevoked'; readonly nodeId: NodeId }

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../cluster/words/time.js';
-import { type DiskLevel, type DiskRoom, levelOf, majorityLevel } from '../shared/disk-room.js';
+import { type DiskLevel, type DiskRoom, levelOf, majorityLevel, safeWriteRate } from '../shared/disk-room.js';
 import { WallClocks } from './wall-clocks.js';
 
 /** A disk that was not reported for this long counts as having enough space. */
@@ -10,11 +10,14 @@ const KNOWN_MS = 10_000;
 /** The clocks and disks that the managers report, this one included. */
 export class Machines {
   readonly clocks = new WallClocks();
+  /** The size of state that each manager's heap holds, as last reported. */
+  readonly heapCapacities = new Map<ServerId, number>();
   private readonly disks = new Map<ServerId, { readonly room: DiskRoom; readonly heardMs: MonotonicTime }>();
 
   /** `nowMs` is this manager's monotonic clock. */
-  record(server: ServerId, { wallMs, disk }: MachineStatus, nowMs: MonotonicTime): void {
+  record(server: ServerId, { wallMs, disk, heapCapacityBytes }: MachineStatus, nowMs: MonotonicTime): void {
     this.clocks.record(server, wallMs, nowMs);
+    this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     if (disk === null) this.disks.delete(server);
     else this.disks.set(server, { room: disk, heardMs: nowMs });
   }
@@ -22,6 +25,13 @@ export class Machines {
   diskOf(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
     const disk = this.disks.get(server);
     return disk === undefined || nowMs - disk.heardMs > KNOWN_MS ? null : disk.room;
+  }
+
+  /** The bytes per second that the disks of most of these managers can take without filling up unnoticed. */
+  writeRate(voters: readonly ServerId[], nowMs: MonotonicTime): number {
+    const rates = voters.map((server) => safeWriteRate(this.diskOf(server, nowMs))).sort((a, b) => a - b);
+    // One full disk must not slow down the cluster. If most are filling up, the fullest sets the pace.
+    return rates[this.diskLevel(voters, nowMs) === 'ample' ? Math.floor((rates.length - 1) / 2) : 0] ?? safeWriteRate(null);
   }
 
   /** The level that the disks of most of these managers have reached. */

@@ -5,6 +5,7 @@ import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import type { NodeId, Session } from '../../cluster/words/ids.js';
 import { offSince } from '../../cluster/words/dates.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
+import { DEFAULT_SETTINGS } from '../../cluster/words/settings.js';
 
 export interface RetentionOptions {
   readonly countMax: number;
@@ -13,10 +14,21 @@ export interface RetentionOptions {
 
 /** The limit for one command, because applying it blocks the event loop. */
 export const FORGET_MAX = 1000;
+/** A purge reads each pack, and a large task fills one alone. */
+const MAX_PURGED_PACKS = 64;
 /** How often the oldest finished task is checked while there is nothing to forget. */
 const PAUSE_MS = 5000;
 
-/** Finds finished tasks to forget: the oldest beyond `countMax`, and those older than `ageMs`. */
+/** The last finishedSeq that the next command may purge. */
+export function purgeStepEnd({ finished: { forgottenSeq, heads, forgottenHeads }, finishedSeq }: ClusterState): number {
+  return Math.min(forgottenSeq + FORGET_MAX, (heads[forgottenHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1);
+}
+
+/** Whether the index of finished tasks takes too much heap. Lowering `maxStateBytes` never deletes tasks. */
+const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
+  finished.headBytes > (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) / 2;
+
+/** Finds finished tasks to forget: the oldest beyond `countMax` or beyond what the heap holds, and those older than `ageMs`. */
 export class Retention {
   private readonly lookup: FinishedLookup;
   private readonly options: RetentionOptions;
@@ -34,12 +46,12 @@ export class Retention {
    */
   due(state: ClusterState, atMs: ClusterTime, nowMs: MonotonicTime): number | null {
     if (this.busy) return null;
-    const over = finishedCount(state) - this.options.countMax;
+    const over = isIndexFull(state) ? Number.POSITIVE_INFINITY : finishedCount(state) - this.options.countMax;
     if (nowMs < this.nextAtMs && over <= FORGET_MAX) return null;
     const { forgottenSeq } = state.finished;
-    const most = Math.min(forgottenSeq + FORGET_MAX, state.finishedSeq);
+    const most = purgeStepEnd(state);
     const upTo = Math.min(Math.max(forgottenSeq + over, expiredUpTo(state, this.lookup, this.options.ageMs, atMs, most)), most);
-    if (upTo < forgottenSeq + FORGET_MAX) this.nextAtMs = nowMs + PAUSE_MS;
+    if (upTo < most || upTo === state.finishedSeq) this.nextAtMs = nowMs + PAUSE_MS;
     if (upTo <= forgottenSeq) return null;
     this.busy = true;
     return upTo;

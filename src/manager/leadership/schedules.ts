@@ -8,6 +8,7 @@ import { dueTime, type Schedule } from '../../cluster/words/schedule.js';
 import type { Logger } from '../../logger.js';
 import { TimetableError } from './next-run.js';
 import { duesOf } from './timetable.js';
+import { checkRunSpace } from '../../cluster/state/usage.js';
 
 /** The maximum number of tasks in one proposal. */
 const TASKS_MAX = 2000;
@@ -38,13 +39,20 @@ export class DueSchedules {
   }
 
   /** Returns commands for schedules that are due and not in a proposal yet. `atMs` is the cluster's time. PERF: one comparison while none is due. */
-  take({ schedules, stretches }: ClusterState, atMs: ClusterTime): Batch {
+  take(state: ClusterState, atMs: ClusterTime): Batch {
+    const { schedules, stretches } = state;
     const batch: Batch = { commands: [], schedules: [], full: false };
     const { commands } = batch;
     const patterns = new Set<string>();
     let tasks = 0;
     let searches = 0;
+    let waiting = 0;
     for (const schedule of schedules.due(atMs, dateOf(stretches, atMs))) {
+      // It stays due until its task fits.
+      if (schedule.overAtMs === null && checkRunSpace(state, schedule) !== null) {
+        if (++waiting >= TASKS_MAX) break;
+        continue;
+      }
       const command = this.#underWay.has(schedule) ? null : this.#commandOf(schedule, dueTime(schedule.timetable, stretches, atMs));
       if (command === null) continue;
       commands.push(command);

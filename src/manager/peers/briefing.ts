@@ -21,7 +21,10 @@ export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
   if (raw === null || !isCount(raw.wallMs)) return null;
   const disk = raw.disk as Partial<DiskRoom> | null;
-  if (disk === null) return { wallMs: raw.wallMs, disk };
+  const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
+  if (disk === null) return { wallMs: raw.wallMs, disk, ...heap };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
-  return { wallMs: raw.wallMs, disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes } };
+  const { backlogBytes, compactionBytes } = disk;
+  const needed = isCount(backlogBytes) && isCount(compactionBytes) ? { backlogBytes, compactionBytes } : null;
+  return { wallMs: raw.wallMs, disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes, ...needed }, ...heap };
 }

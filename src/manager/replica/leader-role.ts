@@ -15,6 +15,7 @@ import type { Briefing, Transport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { Counters } from './replica-stats.js';
 import type { MachineMonitor } from './machine-monitor.js';
+import { StateLimit } from '../leadership/state-limit.js';
 
 export interface LeaderRoleOptions {
   readonly config: ManagerConfig;
@@ -37,6 +38,7 @@ export class LeaderRole {
   /** Null unless this manager leads, and has applied everything that was committed before it led. */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
+  readonly stateLimit: StateLimit;
   private readonly inheritance = new Inheritance();
   private readonly options: LeaderRoleOptions;
   private readonly host: LeadershipHost;
@@ -45,6 +47,8 @@ export class LeaderRole {
   constructor(options: LeaderRoleOptions) {
     this.options = options;
     const { config, clock, logger, storage, members, monitor, voters } = options;
+    const heaps = () => members.managers.map(({ id, name }) => ({ name, capacityBytes: monitor.machines.heapCapacities.get(id) ?? null }));
+    this.stateLimit = new StateLimit({ state: options.state, propose: options.propose, heaps });
     this.host = {
       config,
       clock,
@@ -102,6 +106,7 @@ export class LeaderRole {
   tick(nowMs: MonotonicTime): void {
     if (this.options.monitor.isHealthy) this.steppedAside = false;
     this.leadership?.tick(nowMs);
+    if (this.leadership !== null) this.stateLimit.tick(this.leadership.time.nowMs());
   }
 
   private brief(briefing: Briefing): void {

@@ -115,6 +115,7 @@ export class Loop {
       clock,
       logger,
       disk: options.disk ?? (() => null),
+      heapCapacityBytes: config.heapCapacityBytes,
       voters: () => this.core.status().configuration.voters,
       broadcast: (status) => {
         for (const { id } of this.members.managers) if (id !== config.serverId) transport.sendMachineStatus(id, status);

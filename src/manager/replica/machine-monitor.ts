@@ -5,7 +5,7 @@ import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
 import { Machines } from '../leadership/machines.js';
 import { AGREE_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
-import { type DiskLevel, type DiskRoom, isAtLeast, levelOf } from '../shared/disk-room.js';
+import { type DiskLevel, type DiskRoom, isAtLeast, levelOf, safeWriteRate } from '../shared/disk-room.js';
 
 const BROADCAST_MS = 1000;
 
@@ -15,6 +15,7 @@ export interface MachineMonitorOptions {
   readonly logger: Logger;
   /** The free space of the data directory's disk; null if it is not known. */
   readonly disk: () => DiskRoom | null;
+  readonly heapCapacityBytes?: number | undefined;
   voters(): readonly ServerId[];
   broadcast(condition: MachineStatus): void;
 }
@@ -27,6 +28,8 @@ export class MachineMonitor {
   clockOffsetMs: number | null = null;
   /** The level that the disks of most managers have reached. */
   diskLevel: DiskLevel = 'ample';
+  /** The bytes per second that those disks can take. */
+  writeRate = safeWriteRate(null);
   private readonly options: MachineMonitorOptions;
   private broadcastAtMs: MonotonicTime = 0;
 
@@ -38,13 +41,18 @@ export class MachineMonitor {
   tick(nowMs: MonotonicTime): void {
     if (nowMs < this.broadcastAtMs) return;
     this.broadcastAtMs = nowMs + BROADCAST_MS;
-    const { self, clock, broadcast } = this.options;
-    const condition: MachineStatus = { wallMs: Math.round(clock.wallMs()), disk: this.disk() };
+    const { self, clock, broadcast, heapCapacityBytes } = this.options;
+    const condition: MachineStatus = {
+      wallMs: Math.round(clock.wallMs()),
+      disk: this.disk(),
+      ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
+    };
     broadcast(condition);
     this.machines.record(self, condition, nowMs);
     const voters = this.options.voters();
     this.compareClock(this.machines.clocks.date(voters, nowMs), condition.wallMs);
     this.diskLevel = this.machines.diskLevel(voters, nowMs);
+    this.writeRate = this.machines.writeRate(voters, nowMs);
   }
 
   /** Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be wrong. */

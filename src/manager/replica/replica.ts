@@ -20,6 +20,8 @@ import { foundingError, nearlyFullError, stoppingError } from './refusals.js';
 import { type ReplicaStats, statsOf } from './replica-stats.js';
 import type { Transport } from '../peers/transport.js';
 import type { Waiters } from './waiters.js';
+import type { StateLimit } from '../leadership/state-limit.js';
+import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
 /** Commands that need more disk space, and are refused while most disks are nearly full. */
@@ -35,8 +37,10 @@ export class Replica {
   private readonly clock: Clock;
   private readonly loop: Loop;
   private stopped: Promise<void> | null = null;
+  readonly #pacer: WritePacer;
 
   constructor(options: ReplicaOptions) {
+    this.#pacer = new WritePacer(options.clock);
     this.config = options.config;
     this.isWitness = options.config.witness;
     this.storage = options.storage;
@@ -180,9 +184,19 @@ export class Replica {
   propose(commands: readonly Command[], bytes: number, kind: ProposalClass = 'client'): Promise<Outcome[]> {
     const { votersWanted } = this.members.book;
     if (votersWanted > 0) return Promise.reject(foundingError(votersWanted));
-    const { diskLevel } = this.loop.monitor;
-    if (kind === 'client' && isAtLeast(diskLevel, 'short') && commands.some(({ type }) => GROWS.has(type))) return Promise.reject(nearlyFullError());
-    return this.loop.propose(commands, bytes, kind);
+    const grows = kind === 'client' && commands.some(({ type }) => GROWS.has(type));
+    const send = (): Promise<Outcome[]> => (grows && this.disksNearlyFull ? Promise.reject(nearlyFullError()) : this.loop.propose(commands, bytes, kind));
+    const paced = grows ? !this.disksNearlyFull : commands[0]?.type === 'cancel';
+    return (paced ? this.#pacer.admit(bytes, this.loop.monitor.writeRate)?.then(send) : null) ?? send();
+  }
+
+  /** Whether the cluster rejects submits for lack of disk space. */
+  get disksNearlyFull(): boolean {
+    return isAtLeast(this.loop.monitor.diskLevel, 'short');
+  }
+
+  get stateLimit(): StateLimit {
+    return this.loop.role.stateLimit;
   }
 
   /** Resolves when the state here contains everything that was committed before the call (a linearizable read). */

@@ -56,6 +56,8 @@ export interface BackupPlan {
 export interface ManagerConfig extends ManagerSettings {
   readonly clusterId: string;
   readonly serverId: ServerId;
+  /** The size of state that this manager's heap holds. Absent if it sets no limit, like a witness. */
+  readonly heapCapacityBytes?: number;
 }
 
 /** The configuration is invalid. The text names the flag and a valid value. */

@@ -5,13 +5,18 @@ export type DiskLevel = (typeof LEVELS)[number];
 export interface DiskRoom {
   readonly freeBytes: number;
   readonly sizeBytes: number;
+  /** The free space that the unfinished tasks need to finish or be cancelled, which writes each of them again. Default 0. */
+  readonly backlogBytes?: number;
+  /** The free space that the database needs for its next compaction. Default 0. */
+  readonly compactionBytes?: number;
 }
 
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
 /** The size of the reserve file, which is deleted when the disk is full: compaction needs space to free space. */
-export const reserveBytes = (sizeBytes: number, maxBytes: number): number => Math.min(Math.floor(sizeBytes / 100), maxBytes);
+export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
+  Math.min(Math.floor(Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, 32 * MEBI))), maxBytes);
 
 /**
  * Free bytes below which a disk has each level:
@@ -27,9 +32,23 @@ export function thresholdsOf(sizeBytes: number): { readonly [Level in Exclude<Di
   return { low, short: Math.min(low / 2, GIBI / 2), out: Math.min(low / 4, GIBI / 4) };
 }
 
-export function levelOf({ freeBytes, sizeBytes }: DiskRoom): DiskLevel {
+export function levelOf({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskRoom): DiskLevel {
   const { low, short, out } = thresholdsOf(sizeBytes);
-  return freeBytes < out ? 'out' : freeBytes < short ? 'short' : freeBytes < low ? 'low' : 'ample';
+  const spareBytes = freeBytes - backlogBytes;
+  return freeBytes < out ? 'out' : spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
+}
+
+/**
+ * The bytes of tasks per second that cannot fill a disk before the leader notices: a task is written twice, and reports of free space are seconds old.
+ * Never 0, because cancelling is the way out of a full disk. `room` is null if it is unknown.
+ */
+export function safeWriteRate(room: DiskRoom | null): number {
+  if (room === null) return Number.MAX_SAFE_INTEGER;
+  const { freeBytes, sizeBytes, compactionBytes = 0 } = room;
+  const { out } = thresholdsOf(sizeBytes);
+  // Further writes make a compaction that is behind still larger.
+  const spareBytes = freeBytes - 3 * compactionBytes;
+  return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);
 }
 
 export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean => LEVELS.indexOf(level) >= LEVELS.indexOf(other);

@@ -1,9 +1,11 @@
 /** Returned by `measureJson` instead of a size. */
 export const TOO_DEEP = -1;
 export const NOT_A_NUMBER = -2;
+/** An array or object takes this much heap, however short its text is. */
+const CONTAINER_BYTES = 32;
 
 /**
- * Estimates the size of a parsed JSON value as text: in characters, without escapes. Returns TOO_DEEP if it has more than `levels` levels, and NOT_A_NUMBER for a
+ * Estimates the size of a parsed JSON value by its characters, without escapes, and its containers. Returns TOO_DEEP if it has more than `levels` levels, and NOT_A_NUMBER for a
  * number that JSON cannot represent: 1e999 parses to Infinity, which would be null on every other manager.
  */
 export function measureJson(value: unknown, levels: number): number {
@@ -19,7 +21,7 @@ export function measureJson(value: unknown, levels: number): number {
   }
   if (value === null) return 4;
   if (levels === 0) return TOO_DEEP;
-  let size = 2;
+  let size = CONTAINER_BYTES;
   if (Array.isArray(value)) {
     for (let at = 0; at < value.length; at += 1) {
       const part = measureJson(value[at], levels - 1);

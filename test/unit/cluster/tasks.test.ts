@@ -661,8 +661,8 @@ t.test('schedule commands have their own outcomes', async (t) => {
 });
 
 t.test('the tests have covered every outcome code', async (t) => {
-  // node-owners.test.ts covers the excluded ones.
-  const all: Record<Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked'>, true> = {
+  // node-owners.test.ts and usage.test.ts cover the excluded ones.
+  const all: Record<Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked' | 'stateFull'>, true> = {
     submitted: true,
     existing: true,
     taskConflict: true,

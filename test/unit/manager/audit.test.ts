@@ -28,6 +28,7 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
   forgetTasks: { input: { body: { olderMs: 0 } }, told: 'forget cluster.changed ' },
+  updateSettings: { input: { body: { maxStateBytes: 2 ** 28 } }, told: 'updateSettings settings.changed ' },
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
   pause: { input: { body: { handler: 'work' } }, told: 'pause handler.paused work' },
   resume: { input: { body: { handler: 'work' } }, told: 'resume handler.active work' },

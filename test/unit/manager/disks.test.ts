@@ -99,13 +99,14 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   t.teardown(() => rmSync(directory, { recursive: true }));
   const lines: string[] = [];
   const logger = { log: (_level: string, text: string) => void lines.push(text), child: () => logger };
-  const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never);
+  const data = { backlogBytes: () => 0, compactor: { run: async () => {}, pendingBytes: () => 0 } };
+  const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never, data);
   await disk.start();
   disk.close();
   t.ok(disk.room !== null && disk.room.freeBytes > 0 && disk.room.sizeBytes > disk.room.freeBytes, JSON.stringify(disk.room));
   t.equal(await disk.usedBytes(), 0);
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
-  const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never);
+  const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);
   await gone.start();
   gone.close();
   t.equal(gone.room, null);

@@ -47,6 +47,7 @@ const asksOf = (sim: VirtualCluster, manager: VirtualManager, session: number): 
   getCaller: [() => sim.call(manager, 'getCaller', {})],
   getAuthority: [() => sim.call(manager, 'getAuthority', {})],
   listTokens: [() => sim.call(manager, 'listTokens', {})],
+  getSettings: [() => sim.call(manager, 'getSettings', {})],
   mayStopManager: [() => sim.call(manager, 'mayStopManager', { params: { id: 'm1' } })],
 });
 

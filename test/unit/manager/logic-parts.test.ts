@@ -251,7 +251,8 @@ t.test('JSON size estimates, id generation and log size tracking work', async (t
     Array.from({ length: 100 }, (_, at) => ({ at })),
   ]) {
     const size = measureJson(value, 9);
-    const exact = Buffer.byteLength(JSON.stringify(value));
+    const text = JSON.stringify(value);
+    const exact = Buffer.byteLength(text) + 30 * (text.match(/[[{]/g)?.length ?? 0);
     t.ok(size >= exact * 0.7 && size <= exact * 2 + 16, `${size} for ${exact}`);
   }
   const euro = '€'.repeat(1000);

@@ -29,6 +29,7 @@ t.test('every route reaches its handler with its input, and the client agrees wi
       cancelTask: { reason: 'why' },
       putSchedule: { id: 's', every: '1h', task: { run: { type: 'handler', name: 'report' } } },
       forgetTasks: { olderMs: 60_000 },
+      updateSettings: { maxStateBytes: 2 ** 28 },
       pause: { handler: 'resize' },
       resume: {},
       registerNode: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] },

@@ -107,7 +107,7 @@ async function pair(t: Test): Promise<{ from: Side; to: Side; link: Link; conten
     for (const storage of storages) await storage.close();
     rmSync(path, { recursive: true, force: true });
   });
-  const [source, target] = storages as [Storage, Storage];
+  const [source, target] = storages as Storage[] as [Storage, Storage];
   const changes = Array.from({ length: 2000 }, (_, at) => put(`t/${String(at).padStart(4, '0')}`, `${at} `.repeat(150)));
   await source.write(batch({ hardState: hard(4, 0, 0), entries: run(1, 50, 4), state: changes, applied: meta(40, 4) }));
   const link = new Link();

@@ -6,7 +6,7 @@ import type { Command } from '../../../cluster/words/command.js';
 import { dateOf } from '../../../cluster/words/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
-import type { ClusterVersionView, ClusterView } from '../../../protocol/schemas.js';
+import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
 import { hasJoined } from '../../members/book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
@@ -15,11 +15,13 @@ import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { pausesOf } from './pauses.js';
 import { clusterMarkOf } from './reads.js';
+import { stateBytes } from '../../../cluster/state/usage.js';
+import { stateLimitOf } from '../../../cluster/words/settings.js';
 
 /** How long a witness waits for the leader's view. Short, because `quorate status` asks every manager. */
 const VIEW_MS = 2000;
 
-type ClusterHandlers = Pick<Handlers, 'getLeader' | 'getCluster' | 'finishUpgrade'>;
+type ClusterHandlers = Pick<Handlers, 'getLeader' | 'getCluster' | 'finishUpgrade' | 'getSettings' | 'updateSettings'>;
 
 export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
   const { replica } = options;
@@ -30,6 +32,18 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     },
 
     getCluster: async (input, context) => (replica.isWitness ? witnessView(options, input, context) : clusterView(options)),
+
+    getSettings: async () => {
+      await replica.read();
+      return settingsView(replica.state);
+    },
+
+    updateSettings: async ({ body: { maxStateBytes } }, { caller }) => {
+      const settings = { maxStateBytes, heapCapacityBytes: replica.stateLimit.capacityFor(maxStateBytes) };
+      const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
+      if (outcome.code !== 'ok') throw unexpected(outcome);
+      return settingsView(replica.state);
+    },
 
     finishUpgrade: async (_input, { caller }) => {
       const known = replica.versionsKnown;
@@ -49,6 +63,12 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     },
   };
 }
+
+const settingsView = (state: ClusterState): SettingsView => ({
+  maxStateBytes: state.settings.maxStateBytes,
+  stateLimitBytes: stateLimitOf(state.settings),
+  stateBytes: stateBytes(state),
+});
 
 const versionView = ({ version: { number, release, next }, stretches }: ClusterState): ClusterVersionView => ({
   number,
@@ -105,6 +125,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
       `Manager ${config.serverId} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
   for (const { server, recentlyActive } of status.progress) if (!recentlyActive) notices.push(`Manager ${server} does not answer the leader.`);
+  if (replica.isLeader) notices.push(...replica.stateLimit.warnings());
   const paused = pausesOf(state);
   for (const { handler } of paused)
     notices.push(

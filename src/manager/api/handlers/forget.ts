@@ -1,4 +1,4 @@
-import { expiredUpTo, FORGET_MAX } from '../../leadership/retention.js';
+import { expiredUpTo, purgeStepEnd } from '../../leadership/retention.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
@@ -15,7 +15,7 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
         const { leadership, state } = replica;
         if (leadership === null) throw replica.noLeader();
         const { forgottenSeq } = state.finished;
-        const most = Math.min(forgottenSeq + FORGET_MAX, state.finishedSeq);
+        const most = purgeStepEnd(state);
         const upTo = expiredUpTo(state, (key) => replica.storagePort.getState(key), olderMs, leadership.time.nowMs(), most);
         if (upTo <= forgottenSeq) return { forgotten, more: false };
         if (clock.nowMs() > untilMs) return { forgotten, more: true };

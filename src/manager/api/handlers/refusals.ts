@@ -4,6 +4,8 @@ import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { TooEarly } from '../../../cluster/rules/versions.js';
 import type { ClusterVersion } from '../../../cluster/words/versions.js';
+import type { StateFull } from '../../../cluster/state/usage.js';
+import { formatMiB } from '../../shared/heap-capacity.js';
 
 export const taskNotFound = (id: string | TaskId): QuorateError =>
   new QuorateError('taskNotFound', `there is no task ${id}: it was never submitted, or was deleted after its retention`);
@@ -16,6 +18,18 @@ export const deadlinePassed = ({ taskId, deadline }: Extract<Outcome, { code: 'd
 export const uniqueTaken = ({ taskId, key, holder }: Extract<Outcome, { code: 'uniqueTaken' }>): QuorateError =>
   new QuorateError('uniqueTaken', `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`);
 export const nodeNotFound = (id: string): QuorateError => new QuorateError('nodeNotFound', `there is no node ${id}: it never registered, or was removed`);
+
+export const STATE_FULL_RETRY_MS = 5000;
+
+/** `what` names the rejected thing, such as `task a`. */
+export function stateFullText(what: string, { of, usedBytes, neededBytes, limitBytes }: StateFull): string {
+  const [users, advice] =
+    of === 'nodes' ? ['nodes', 'Remove lost nodes'] : ['unfinished tasks, schedules and unique keys', 'Try again when tasks have finished, cancel some'];
+  return `${what} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings`;
+}
+
+export const stateFullError = (what: string, outcome: StateFull): QuorateError =>
+  new QuorateError('stateFull', stateFullText(what, outcome), STATE_FULL_RETRY_MS);
 
 export function superseded(id: string, session: number, node: NodeEntry | undefined): QuorateError {
   if (node?.session === session)

@@ -17,7 +17,7 @@ import type { HandlersOptions } from './options.js';
 import { DURATION_TEXT, durationMs, TIME_TEXT, timeMs } from './options-given.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
-import { scheduleNotFound } from './refusals.js';
+import { scheduleNotFound, stateFullError } from './refusals.js';
 import { checked, specOf } from './submit.js';
 
 type ScheduleHandlers = Pick<Handlers, 'listSchedules' | 'getSchedule' | 'putSchedule' | 'removeSchedule' | 'pauseSchedule' | 'resumeSchedule'>;
@@ -42,6 +42,7 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       const outcome = await proposeOne(replica, command(), caller, bytes);
       if (outcome.code === 'ok') return outcome;
       if (outcome.code === 'scheduleNotFound') throw scheduleNotFound(id);
+      if (outcome.code === 'stateFull') throw stateFullError(`schedule ${id}`, outcome);
       if (outcome.code !== 'stale' || tries === TRIES) throw unexpected(outcome);
     }
   };

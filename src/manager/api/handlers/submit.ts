@@ -10,7 +10,7 @@ import { imageNameFlaw } from '../../../protocol/image-name.js';
 import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../shared/json-size.js';
 import { type Caller, refusalOf } from '../access/roles.js';
 import type { Replica } from '../../replica/replica.js';
-import { deadlinePassed, tooEarlyText, uniqueTaken } from './refusals.js';
+import { deadlinePassed, STATE_FULL_RETRY_MS, stateFullText, tooEarlyText, uniqueTaken } from './refusals.js';
 import type { TaskIds } from './task-ids.js';
 import { givenOptions, optionsFlaw } from './options-given.js';
 
@@ -39,11 +39,12 @@ export async function submitOne(deps: SubmitDeps, request: TaskRequest, caller: 
   if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
   const outcomes = await deps.replica.propose([{ type: 'submit', task: specOf(deps.replica, request, id, caller) }], bytes + COMMAND_OVERHEAD);
   const result = resultOf(id, outcomes[0]);
+  throwIfAllFull([result]);
   if (result.error !== null) throw new QuorateError(result.error.code as ErrorCode, result.error.detail);
   return result;
 }
 
-/** Submits tasks, and returns a result for each in order. Rejects only if none of them could be proposed. */
+/** Submits tasks, and returns a result for each in order. Rejects only if none of them could be proposed, or none fits into the state. */
 export async function submitMany(deps: SubmitDeps, requests: readonly TaskRequest[], caller: Caller | null): Promise<SubmitResult[]> {
   const results: SubmitResult[] = new Array(requests.length);
   const pieces: { readonly places: number[]; readonly answer: Promise<Outcome[]> }[] = [];
@@ -91,7 +92,14 @@ export async function submitMany(deps: SubmitDeps, requests: readonly TaskReques
     }
   }
   if (failure !== null && answered === 0 && pieces.reduce((sum, piece) => sum + piece.places.length, 0) === requests.length) throw failure;
+  throwIfAllFull(results);
   return results;
+}
+
+/** A request of which nothing fits is rejected as a whole, so that the response has Retry-After. */
+function throwIfAllFull(results: readonly SubmitResult[]): void {
+  const detail = results[0]?.error?.detail;
+  if (detail !== undefined && results.every(({ error }) => error?.code === 'stateFull')) throw new QuorateError('stateFull', detail, STATE_FULL_RETRY_MS);
 }
 
 /** The request must have passed checked(). */
@@ -180,6 +188,8 @@ function resultOf(id: TaskId, outcome: Outcome | undefined): SubmitResult {
       return refused(id, { code: 'taskConflict', detail: `task ${id} exists already with a different specification: submit this one under another id` });
     case 'uniqueTaken':
       return refused(id, { code: outcome.code, detail: uniqueTaken(outcome).message });
+    case 'stateFull':
+      return refused(id, { code: outcome.code, detail: stateFullText(`task ${id}`, outcome) });
     case 'deadlinePassed':
       return refused(id, { code: outcome.code, detail: deadlinePassed(outcome).message });
     default:

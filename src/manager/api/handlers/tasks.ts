@@ -14,11 +14,12 @@ import { listSourceOf, pageOfTasks } from './list-tasks.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, PAGE_DEFAULT, taskOf } from './reads.js';
-import { deadlinePassed, taskNotFound, uniqueTaken } from './refusals.js';
+import { deadlinePassed, stateFullError, taskNotFound, uniqueTaken } from './refusals.js';
 import { runsOf } from './past-runs.js';
 import { submitMany, submitOne } from './submit.js';
 import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
+import { taskBytes } from '../../../cluster/state/sizes.js';
 
 type TaskHandlers = Pick<Handlers, 'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'>;
 
@@ -63,7 +64,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     },
 
     cancelTask: async ({ params, body }, { caller }) => {
-      const outcome = await proposeOne(replica, { type: 'cancel', taskId: toTaskId(params.id), reason: body.reason ?? '' }, caller);
+      // A cancelled task is written again, as a finished one.
+      const task = replica.state.tasks.get(toTaskId(params.id));
+      const outcome = await proposeOne(replica, { type: 'cancel', taskId: toTaskId(params.id), reason: body.reason ?? '' }, caller, task && taskBytes(task));
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished') {
         // A repeated cancel gets the same answer.
@@ -73,7 +76,10 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     },
 
     retryTask: async ({ params }, { caller = null }) => {
-      const outcome = await proposeOne(replica, { type: 'retry', taskId: toTaskId(params.id) }, caller);
+      await replica.read();
+      const task = taskOf(replica, params.id);
+      const outcome = await proposeOne(replica, { type: 'retry', taskId: toTaskId(params.id) }, caller, taskBytes(task));
+      if (outcome.code === 'stateFull') throw stateFullError(`task ${params.id}`, outcome);
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished')
         throw new QuorateError('taskFinished', `task ${params.id} has succeeded: to run it again, submit it under another id`);

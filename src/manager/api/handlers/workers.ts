@@ -18,7 +18,7 @@ import { credentialOf, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { unexpected } from './outcomes.js';
 import { clusterMarkOf, leadershipOf, nodeOf } from './reads.js';
-import { nodeNotFound, superseded } from './refusals.js';
+import { nodeNotFound, stateFullError, superseded } from './refusals.js';
 import { reportPieces } from './reports.js';
 
 type WorkerHandlers = Pick<Handlers, 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'watchAssignments'>;
@@ -60,6 +60,7 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       const outcome = (await replica.propose([...back, command], measureJson(body, 4), 'worker')).at(-1);
       if (outcome?.code === 'sessionSuperseded') throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
       if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked') throw ownershipError(replica, outcome);
+      if (outcome?.code === 'stateFull') throw stateFullError(`node ${body.id}`, outcome);
       if (outcome?.code !== 'registered') throw unexpected(outcome);
       return {
         cluster: clusterMarkOf(replica),

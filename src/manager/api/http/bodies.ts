@@ -1,12 +1,20 @@
-import type { FastifyInstance } from 'fastify';
-import type { IncomingHttpHeaders } from 'node:http';
+import type { FastifyInstance, FastifyRequest } from 'fastify';
+import type { IncomingHttpHeaders, ServerResponse } from 'node:http';
+import { finished } from 'node:stream';
+import { getHeapStatistics } from 'node:v8';
 import { QuorateError } from '../../../protocol/errors.js';
 import { nameOf } from './replies.js';
 import { shallowText, TEXT_DEPTH_MAX } from './validate.js';
+import { ParseBudget } from './parse-budget.js';
 
 const BYTE_ORDER_MARK = '\ufeff';
 /** Shorter texts are always parsed quickly: see shallowText. */
 const SCAN_FROM = 256 << 10;
+/** Shorter bodies, such as those of cancels, are never rejected for lack of heap. */
+const MIN_COUNTED_BYTES = 512;
+
+/** A body parser gets only the request. */
+type WithResponse = FastifyRequest & { response: ServerResponse };
 
 /** An NDJSON body, which is read as a stream. */
 export class Lines {
@@ -18,12 +26,24 @@ export class Lines {
 
 /** Accepts JSON bodies, and NDJSON for submits. */
 export function registerBodies(app: FastifyInstance): void {
+  const budget = new ParseBudget(getHeapStatistics().heap_size_limit / 4);
+  app.decorateRequest('response', null);
+  app.addHook('onRequest', (request, reply, done) => {
+    (request as WithResponse).response = reply.raw;
+    done();
+  });
   app.removeAllContentTypeParsers();
-  app.addContentTypeParser('application/json', { parseAs: 'string' }, (request, body, done) => {
+  app.addContentTypeParser('application/json', { parseAs: 'buffer' }, (request, body, done) => {
     const unsupported = unsupportedBody(request.headers);
     if (unsupported !== null) return done(unsupported, undefined);
+    if (body.length >= MIN_COUNTED_BYTES) {
+      const reserved = budget.reserve(body as Buffer);
+      if (typeof reserved !== 'number') return done(reserved, undefined);
+      finished((request as WithResponse).response, () => budget.release(reserved));
+    }
+    const whole = body.toString();
     // A byte order mark can be ignored (RFC 8259, section 8.1).
-    const text = (body as string).startsWith(BYTE_ORDER_MARK) ? (body as string).slice(1) : (body as string);
+    const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
     if (text === '') return done(null, undefined);
     if (text.length >= SCAN_FROM && !shallowText(text))
       return done(new QuorateError('invalidRequest', `body: nests deeper than ${TEXT_DEPTH_MAX} levels`), undefined);

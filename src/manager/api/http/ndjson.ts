@@ -3,10 +3,11 @@ import { sleep } from '../../../clock.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { LineSplitter } from '../../../protocol/ndjson.js';
 import type { SubmitResult, TaskRequest } from '../../../protocol/schemas.js';
-import type { Validator } from './validate.js';
+import { measureJson } from '../../shared/json-size.js';
+import { TEXT_DEPTH_MAX, type Validator } from './validate.js';
 
 const BATCH_TASKS_MAX = 1000;
-const BATCH_BYTES_MAX = 4 << 20;
+const BATCH_BYTES_MAX = 1 << 20;
 /** How long a batch is retried while the manager is overloaded. */
 const RETRY_MS_MAX = 30_000;
 
@@ -73,7 +74,7 @@ class Batch {
   add(line: string | null, number: number, options: LinesOptions): void {
     const read = readTask(line, options);
     if ('task' in read) {
-      this.#bytes += (line as string).length;
+      this.#bytes += Math.max((line as string).length, measureJson(read.task, TEXT_DEPTH_MAX));
       this.#tasks.push(read.task);
       this.#results.push(null);
     } else this.#results.push(failed('', read.code, `line ${number}: ${read.detail}`));

@@ -1,0 +1,38 @@
+import { type Clock, sleep } from '../../clock.js';
+import { QuorateError } from '../../protocol/errors.js';
+
+const BURST_MS = 500;
+const MAX_WAIT_MS = 4000;
+
+/** Delays writes, in order, to the rate that the managers' disks can take (shared/disk-room.ts). */
+export class WritePacer {
+  readonly #clock: Clock;
+  /** When the admitted writes have used up their share of the rate. */
+  #freeAtMs = Number.NEGATIVE_INFINITY;
+  #last: Promise<void> | null = null;
+
+  constructor(clock: Clock) {
+    this.#clock = clock;
+  }
+
+  /** Returns null if the write may start now, or else a promise for its turn. That rejects with `overloaded` if the wait would be too long. */
+  admit(bytes: number, bytesPerSecond: number): Promise<void> | null {
+    const nowMs = this.#clock.nowMs();
+    const waitMs = this.#freeAtMs - nowMs - BURST_MS;
+    if (waitMs > MAX_WAIT_MS)
+      return Promise.reject(
+        new QuorateError(
+          'overloaded',
+          'writes are slowed down, because the managers have little free disk space. The request had no effect: send it again',
+          1000,
+        ),
+      );
+    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + (1000 * bytes) / bytesPerSecond;
+    if (waitMs <= 0 && this.#last === null) return null;
+    const turn = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(() => {
+      if (this.#last === turn) this.#last = null;
+    });
+    this.#last = turn;
+    return turn;
+  }
+}

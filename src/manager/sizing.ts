@@ -1,0 +1,39 @@
+import { getHeapStatistics } from 'node:v8';
+import { diskSizeOf } from '../../storage/write-buffer.js';
+import type { Storage } from '../../storage/storage.js';
+import { decodeMeta, META_KEY } from '../cluster/format/records.js';
+import { CHANGES_KEPT } from '../cluster/state/history.js';
+import { DEFAULT_SETTINGS } from '../cluster/words/settings.js';
+import type { Logger } from '../logger.js';
+import type { ManagerConfig } from './shared/config.js';
+import { heapCapacityOf, heapTooSmallText } from './shared/heap-capacity.js';
+import { asTooOld } from './shared/too-old.js';
+
+/** Lowers the limits that this manager's heap or disk is too small for. */
+export function fitToMachine(config: ManagerConfig): ManagerConfig {
+  const { limits, changesKept = CHANGES_KEPT } = config;
+  const heapCapacityBytes = heapCapacityOf(getHeapStatistics().heap_size_limit);
+  const diskBytes = diskSizeOf(config.directory);
+  return {
+    ...config,
+    ...(config.witness ? null : { heapCapacityBytes }),
+    changesKept: { ...changesKept, bytesMax: Math.min(changesKept.bytesMax, diskBytes / 10) },
+    limits: {
+      ...limits,
+      pendingBytesMax: Math.min(limits.pendingBytesMax, heapCapacityBytes / 2),
+      logBytesKept: Math.min(limits.logBytesKept, diskBytes / 50),
+    },
+  };
+}
+
+/** Must be called before the state is loaded, which a heap that is too small may not survive. */
+export function warnOfSmallHeap({ name, heapCapacityBytes }: ManagerConfig, storage: Storage, logger: Logger): void {
+  const meta = storage.getState(META_KEY);
+  try {
+    const { maxStateBytes } = (meta === undefined ? undefined : decodeMeta(meta).settings) ?? DEFAULT_SETTINGS;
+    if (heapCapacityBytes !== undefined && heapCapacityBytes < maxStateBytes)
+      logger.log('warn', heapTooSmallText(name, heapCapacityBytes, maxStateBytes), { code: 'heapTooSmall' });
+  } catch (error) {
+    throw asTooOld(error);
+  }
+}

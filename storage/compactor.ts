@@ -1,0 +1,94 @@
+import { setTimeout as sleep } from 'node:timers/promises';
+import { END_KEY, HEAD_KEY, LOG } from './keys.js';
+
+/** Methods that the types of `level` omit, because browsers lack them. */
+export interface Compactable {
+  readonly status: string;
+  compactRange(first: Uint8Array, last: Uint8Array): Promise<void>;
+  getProperty(name: string): string;
+}
+
+interface KeyRange {
+  first: Buffer;
+  last: Buffer;
+}
+
+/** This many bytes of a key name the kind of its record, such as finished tasks. */
+const KIND_BYTES = 7;
+const TABLES_PER_STEP = 8;
+/** LevelDB compacts level 1 until it is below this size. */
+const LEVEL_1_BYTES = 10 << 20;
+const POLL_MS = 50;
+
+/**
+ * Returns the space of deleted records to the file system, which LevelDB otherwise does only after many further writes. It works in small ranges of keys:
+ * given a large one, LevelDB may rewrite a whole level before it frees any file.
+ */
+export class Compactor {
+  /** Deleted records that a view can still read would move to the last level and stay there. So nothing is compacted while one is open. */
+  openViews = 0;
+  readonly #database: Compactable;
+  /** The deleted keys of each kind, since its last compaction began. */
+  readonly #deleted = new Map<string, KeyRange>();
+
+  constructor(database: Compactable, isNew: boolean) {
+    this.#database = database;
+    // An earlier process may have deleted anything.
+    if (!isNew) this.#deleted.set('', { first: Buffer.from(HEAD_KEY), last: Buffer.from(END_KEY) });
+  }
+
+  /** Called when the deletion is written. Keeps `key`. */
+  deleted(key: Buffer): void {
+    const kind = key.toString('latin1', 0, key[0] === LOG ? 1 : KIND_BYTES);
+    const range = this.#deleted.get(kind);
+    if (range === undefined) this.#deleted.set(kind, { first: key, last: key });
+    else if (key.compare(range.last) > 0) range.last = key;
+    else if (key.compare(range.first) < 0) range.first = key;
+  }
+
+  /** The free space that the next compaction of new data needs: it rewrites levels 0 and 1 together. */
+  pendingBytes(): number {
+    return this.#levelBytes(0) + this.#levelBytes(1);
+  }
+
+  /** Compacts the ranges in which records were deleted. One call at a time. Ends early if the database is closed. */
+  async run(): Promise<void> {
+    for (const [kind, range] of [...this.#deleted]) {
+      this.#deleted.delete(kind);
+      let { first } = range;
+      for (const last of this.#stepsOf(range)) {
+        // Manual compactions displace LevelDB's own, which keep level 1 small.
+        while (this.#isOpen && (this.openViews > 0 || this.#levelBytes(1) > LEVEL_1_BYTES)) await sleep(POLL_MS);
+        if (!this.#isOpen) return;
+        await this.#database.compactRange(first, last);
+        first = last;
+      }
+    }
+  }
+
+  get #isOpen(): boolean {
+    return this.#database.status === 'open';
+  }
+
+  /** The last key of each step. */
+  #stepsOf({ first, last }: KeyRange): Buffer[] {
+    // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
+    const starts = Array.from(this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm), ([, text = '']) =>
+      Buffer.from(
+        text.replace(/\\x([0-9a-f]{2})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),
+        'latin1',
+      ),
+    );
+    const inside = starts.filter((key) => key.compare(first) > 0 && key.compare(last) < 0).sort(Buffer.compare);
+    return [...inside.filter((_, at) => (at + 1) % TABLES_PER_STEP === 0), last];
+  }
+
+  /** The statistics have a row for each level in use: its number, its files, and its size in MiB. */
+  #levelBytes(level: number): number {
+    return Number(new RegExp(`^ +${level} +\\d+ +(\\d+) `, 'm').exec(this.#property('stats'))?.[1] ?? 0) * 2 ** 20;
+  }
+
+  #property(name: string): string {
+    return this.#isOpen ? this.#database.getProperty(`leveldb.${name}`) : '';
+  }
+}

@@ -9,7 +9,16 @@ import { damaged, entryOf, seal, Sealer, unseal, unsealEntry } from './record.js
 import { messageOf, readPages } from './read.js';
 import { type EngineOptions, openDevice, type Opened } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';
-import { type Batch, type OwnSnapshot, type Recovered, type SnapshotOptions, type SnapshotStage, type Storage, StorageError } from './storage.js';
+import {
+  type Batch,
+  type OwnSnapshot,
+  type Recovered,
+  type SnapshotOptions,
+  type SnapshotSource,
+  type SnapshotStage,
+  type Storage,
+  StorageError,
+} from './storage.js';
 import { Stage } from './stage.js';
 import { Sweeper } from './sweeper.js';
 
@@ -289,12 +298,12 @@ class Engine implements Storage {
     };
   }
 
-  async stageSnapshot(meta: SnapshotMeta): Promise<SnapshotStage> {
+  async stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage> {
     this.#refuse();
     assert(meta.index > this.#head.applied.index, 'a snapshot moves the state forward', meta.index, this.#head.applied.index);
     const generation = this.#generationNext;
     this.#generationNext += 1;
-    const stage = new Stage(meta, generation, new ChunkReader(this.recovered.identity.clusterId, meta), {
+    const stage = new Stage(meta, generation, new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source?.filter), {
       write: (records) => this.#writeStaged(generation, records),
       refuse: () => this.#refuse(),
       drop: () => {

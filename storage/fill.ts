@@ -4,7 +4,7 @@ import type { WriteOrder } from '../raft/effects.js';
 import type { SnapshotMeta } from '../raft/entry.js';
 import { DATABASE, finishCreation, openDirectory, POSITION, syncDirectory } from './directory.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
-import { StorageError } from './storage.js';
+import { type SnapshotSource, StorageError } from './storage.js';
 
 /** Holds the data until it is complete. */
 const UNFINISHED = 'filling';
@@ -15,7 +15,7 @@ const UNFINISHED = 'filling';
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'tailBytesMax'>,
-  state: { readonly meta: SnapshotMeta; readonly chunks: AsyncIterable<Uint8Array>; readonly order: () => WriteOrder },
+  state: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; readonly chunks: AsyncIterable<Uint8Array>; readonly order: () => WriteOrder },
 ): Promise<void> {
   const directory = await openDirectory(options.directory);
   if (!directory.isNew)
@@ -26,7 +26,7 @@ export async function fillDirectory(
   try {
     const storage = await openLevelStorage({ ...options, directory: filling, tailBytesMax: 0 });
     try {
-      const stage = await storage.stageSnapshot(state.meta);
+      const stage = await storage.stageSnapshot(state.meta, state.source);
       for await (const chunk of state.chunks) await stage.add(chunk);
       await stage.finish();
       await storage.write({ orders: [state.order()], state: [], applied: null, compact: null });

@@ -4,7 +4,7 @@ import { completeConfiguration } from '../raft/membership.js';
 import type { DeviceRecord } from './device.js';
 import { stateName } from './keys.js';
 import { unseal } from './record.js';
-import { StorageError } from './storage.js';
+import { type SnapshotSource, StorageError } from './storage.js';
 
 /**
  * A snapshot is sent in numbered chunks:
@@ -137,6 +137,7 @@ function chunk(stream: number, number: number, kind: number, parts: readonly Uin
 export class ChunkReader {
   readonly #clusterId: string;
   readonly #meta: SnapshotMeta;
+  readonly #filter: SnapshotSource['filter'];
   #stream = 0;
   #number = 0;
   #recordCount = 0;
@@ -144,7 +145,8 @@ export class ChunkReader {
   complete = false;
   bare = false;
 
-  constructor(clusterId: string, meta: SnapshotMeta) {
+  constructor(clusterId: string, meta: SnapshotMeta, filter: SnapshotSource['filter'] = () => true) {
+    this.#filter = filter;
     this.#clusterId = clusterId;
     this.#meta = meta;
   }
@@ -179,7 +181,7 @@ export class ChunkReader {
       this.#end(body);
     } else if (kind !== KIND.first) throw refuse(`${at} has an unknown kind, ${kind}`);
     this.#number += 1;
-    return records;
+    return records.filter(([key, value]) => this.#filter(key, value));
   }
 
   #begin(body: Uint8Array): void {

@@ -104,7 +104,8 @@ export interface Storage {
     readonly reverse: boolean;
   }): AsyncIterable<readonly [string, Uint8Array]>;
   openSnapshot(options?: SnapshotOptions): Promise<OwnSnapshot>;
-  stageSnapshot(meta: SnapshotMeta): Promise<SnapshotStage>;
+  /** `source` is for restoring a backup. By default the chunks must come from this cluster, and every record is kept. */
+  stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;
   /** Waits for the pending write, then closes. */
   close(): Promise<void>;
 }
@@ -126,4 +127,10 @@ export class StorageError extends Error {
     this.name = 'StorageError';
     this.code = code;
   }
+}
+
+/** The cluster that made a snapshot, and which of its records to keep. */
+export interface SnapshotSource {
+  readonly clusterId: string;
+  readonly filter: (key: string, value: Uint8Array) => boolean;
 }

@@ -50,6 +50,7 @@ export function exitCodeOf(error: unknown): number {
   if (error instanceof UsageError) return EXIT.usage;
   if (!(error instanceof QuorateError)) {
     const code = codeOf(error);
+    if (code === 'clusterRunning') return EXIT.conflict;
     return OUT_CODES.has(code) ? EXIT.out : code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
   }
   switch (error.code) {
@@ -97,6 +98,7 @@ const OWN_CODES = [
   'usage',
   'invalidHandlers',
   'devFailed',
+  'clusterRunning',
   'stopTimeout',
   'outputFailed',
   'systemError',

@@ -1,5 +1,5 @@
 import { isatty } from 'node:tty';
-import { errorText } from './exit.js';
+import { EXIT, errorText, exitCodeOf } from './exit.js';
 import { note, print, printJson } from './output.js';
 
 /** What ends a long-running process, and how it reports its state. */
@@ -31,6 +31,34 @@ export function untilStopped(withParent: boolean): Promise<StopReason> {
     process.stdin.on('end', ended).on('error', ended).on('close', ended).resume();
     process.stdin.unref?.();
   });
+}
+
+/** How long a failed or interrupted process gets to close what it has opened, and to flush its output. */
+const CLEANUP_MS = 2000;
+
+const exitSoon = (code: number): NodeJS.Timeout => setTimeout(() => process.exit(code), CLEANUP_MS).unref();
+
+/**
+ * Runs a manager or worker. If `serve` rejects, the process exits with the error's code, whatever timers and sockets are left. Until `serve` calls
+ * `onStarted`, a reason to stop ends the process with code 0, whatever it is waiting for. That is safe, because a start survives a crash at any point.
+ */
+export async function runService(withParent: boolean, serve: (stopped: Promise<StopReason>, onStarted: () => void) => Promise<void>): Promise<void> {
+  const stopped = untilStopped(withParent);
+  let isStarting = true;
+  let interruption: NodeJS.Timeout | undefined;
+  void stopped.then(() => {
+    if (isStarting) interruption = exitSoon(EXIT.ok);
+  });
+  try {
+    await serve(stopped, () => {
+      isStarting = false;
+      clearTimeout(interruption);
+    });
+  } catch (error) {
+    if (isStarting && interruption !== undefined) return;
+    exitSoon(exitCodeOf(error));
+    throw error;
+  }
 }
 
 /** Reports an event on stdout: a line for people, or a JSON value that begins with `event`. */

@@ -5,7 +5,7 @@ import { collect } from './command.js';
 import { configurable } from './config/configuration.js';
 import { ExitWith, errorLine, exitCodeOf } from './exit.js';
 import { tuneHeap } from './heap.js';
-import { announce, stopWithin, untilStopped } from './lifetime.js';
+import { announce, runService, type StopReason, stopWithin } from './lifetime.js';
 import { tokenFileOption, tokenFrom } from './access/token-file.js';
 import { note, outliveOutput } from './output.js';
 import { serviceManager } from './service-manager.js';
@@ -87,7 +87,10 @@ export function command(): Command {
       new Option(`--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} <n>`, `${words} (default: ${defaults[name]})`).helpGroup('Tuning:'),
     );
   }
-  return configurable(manager, serve).addHelpText('after', '\nExample, a cluster of one:\n  quorate init --data ./data && quorate manager --data ./data');
+  return configurable(manager, (flags: Flags) => runService(flags.withParent === true, (...rest) => serve(flags, ...rest))).addHelpText(
+    'after',
+    '\nExample, a cluster of one:\n  quorate init --data ./data && quorate manager --data ./data',
+  );
 }
 
 /** For `quorate config check`: makes all checks of the manager that need no network. */
@@ -100,9 +103,8 @@ export async function check(flags: Flags): Promise<string> {
   return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
 }
 
-async function serve(flags: Flags): Promise<void> {
+async function serve(flags: Flags, stopped: Promise<StopReason>, onStarted: () => void): Promise<void> {
   tuneHeap();
-  const stopped = untilStopped(flags.withParent === true);
   outliveOutput('the manager keeps running', 'own');
   // Loaded after the flags were checked, because it takes time.
   const { openManager } = await import('../manager/open.js');
@@ -123,6 +125,7 @@ async function serve(flags: Flags): Promise<void> {
     },
   });
   if (manager === null) return;
+  onStarted();
   const { config } = manager;
   service.status(`serves ${manager.apiAddress}`);
   announce(

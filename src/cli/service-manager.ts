@@ -24,6 +24,8 @@ export function serviceManager(environment = process.env): ServiceManager {
   // If the shell cannot be started, systemd ends the service after TimeoutStartSec, and logs that.
   shell.on('error', () => {});
   shell.stdin.on('error', () => {});
+  // It must not keep a process alive whose start has failed.
+  shell.unref();
   const say = (message: string): void => void shell.stdin.write(`${message}\n`);
   // Sent by a timer of the event loop, so that systemd restarts a process whose event loop is blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;
@@ -38,6 +40,7 @@ export function serviceManager(environment = process.env): ServiceManager {
     stopping() {
       say('STOPPING=1');
       // The shell ends when it has sent this.
+      shell.ref();
       shell.stdin.end();
     },
   };

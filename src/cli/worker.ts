@@ -11,7 +11,7 @@ import { type Containment, CONTAINMENTS } from '../worker/executors/host.js';
 import { collect, managersOption } from './command.js';
 import { configurable } from './config/configuration.js';
 import { EXIT, ExitWith, errorLine, UsageError } from './exit.js';
-import { announce, stopWithin, untilStopped } from './lifetime.js';
+import { announce, runService, type StopReason, stopWithin } from './lifetime.js';
 import { counted, note, outliveOutput } from './output.js';
 import { baseUrlFor, tokenFileOption, tokenFrom } from './access/token-file.js';
 import { serviceManager } from './service-manager.js';
@@ -51,7 +51,7 @@ interface Flags {
 /** How long a stop may take beyond the graces of the tasks. */
 const STOP_EXTRA_MS = 15_000;
 
-export const command = (): Command => configurable(worker(), serve);
+export const command = (): Command => configurable(worker(), (flags: Flags) => runService(flags.withParent === true, (...rest) => serve(flags, ...rest)));
 
 const worker = (): Command =>
   new Command('worker')
@@ -207,8 +207,7 @@ export async function check(flags: Flags): Promise<string> {
   return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, runs ${runs}, and has ${counted(options.capacity.slots, 'slot')}.`;
 }
 
-async function serve(flags: Flags): Promise<void> {
-  const stopped = untilStopped(flags.withParent === true);
+async function serve(flags: Flags, stopped: Promise<StopReason>, onStarted: () => void): Promise<void> {
   outliveOutput('the worker keeps running', 'own');
   const { options, file, graceMs } = settingsFrom(flags);
   const { nodeId: node, managers, exec } = options;
@@ -234,6 +233,8 @@ async function serve(flags: Flags): Promise<void> {
   announce(flags.json === true, { event: 'starting', node, pid: process.pid }, `worker ${node} connects to ${managers.join(', ')}`);
   const service = serviceManager();
   service.status(`connects to ${managers.join(', ')}`);
+  // It may adopt containers from now on, so it needs an orderly stop.
+  onStarted();
   const started = worker.start().then(() => 'started' as const);
   const first = await Promise.race([started, stopped, worker.failed]);
   if (first === 'started') {

@@ -10,7 +10,8 @@ import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ScheduleView } from '../protocol/schedule-schemas.js';
 import type { ClusterView, Explanation, LeaderAnswer, NodeView, PausesAnswer, SubmitResult, TaskView } from '../protocol/schemas.js';
-import { type Random, systemRandom } from '../random.js';
+import { SECRET_LENGTH } from '../protocol/token.js';
+import { type Random, systemRandom, wordOf } from '../random.js';
 import { type EventOptions, follow } from './events.js';
 import type { AnyRun, ByHandler, NamedTask, ScheduleOf } from './job-types.js';
 import { roughBytes, SubmitBatcher } from './submit-batcher.js';
@@ -194,8 +195,17 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /** Runs a failed or cancelled task again, with all its attempts. If the task waits between two attempts, the next one starts at once. */
-  retry(id: string): Promise<TaskView> {
-    return this.operate('retryTask', { params: { id }, query: {}, body: null });
+  async retry(id: string): Promise<TaskView> {
+    const executed = await execute(
+      this.caller,
+      'retryTask',
+      { params: { id }, query: {}, body: null },
+      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+    );
+    if (executed.kind === 'ok') return executed.answer;
+    // The task may have succeeded after an earlier attempt of this call.
+    if (executed.ambiguous && executed.problem.code === 'taskFinished') return this.getTask(id);
+    throw errorOf(executed.problem);
   }
 
   explain(id: string): Promise<Explanation> {
@@ -347,14 +357,23 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('listTokens', { params: {}, query: {}, body: null });
   }
 
-  /** The answer is the only place where the secret `token` appears. If the answer is lost, revoke the token. */
+  /** Creates a token. Only the response has its text. Retries return the same token; to repeat the call after `outcomeUnknown`, pass a random `secret` of your own. */
   makeToken(wanted: MakeTokenBody): Promise<MadeToken> {
-    return this.operate('makeToken', { params: {}, query: {}, body: wanted });
+    // Not the client's own source of randomness, which may be seeded.
+    return this.operate('makeToken', { params: {}, query: {}, body: { ...wanted, secret: wanted.secret ?? wordOf(systemRandom, SECRET_LENGTH) } });
   }
 
-  /** Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep running. Rejects with `tokenNotFound` or `lastAdmin`. */
-  revokeToken(id: string): Promise<AnswerOf<'revokeToken'>> {
-    return this.operate('revokeToken', { params: { id }, query: {}, body: null });
+  /** Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep running. Both fields are null if the response was lost. Rejects with `tokenNotFound` or `lastAdmin`. */
+  async revokeToken(id: string): Promise<AnswerOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
+    const executed = await execute(
+      this.caller,
+      'revokeToken',
+      { params: { id }, query: {}, body: null },
+      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+    );
+    if (executed.kind === 'ok') return executed.answer;
+    if (executed.ambiguous && executed.problem.code === 'tokenNotFound') return { revision: null, schedules: null };
+    throw errorOf(executed.problem);
   }
 
   /** The certificates of the cluster's authorities, newest last. */

@@ -1,5 +1,7 @@
 import { X509Certificate } from 'node:crypto';
+import type { CallResult } from '../protocol/call.js';
 import { QuorateError } from '../protocol/errors.js';
+import type { CallInput } from '../protocol/http.js';
 import { HttpTransport } from './transport.js';
 
 const ANSWER_MS = 5000;
@@ -13,9 +15,7 @@ export const fingerprintOf = (certificate: string): string => new X509Certificat
  * manager has no such certificate: it belongs to another cluster, or this is an attack.
  */
 export async function authorityAt(address: string, fingerprint: string, signal: AbortSignal = new AbortController().signal): Promise<string> {
-  const transport = new HttpTransport({ answerBytesMax: BYTES_MAX, connectTimeoutMs: ANSWER_MS }, () => async () => ({ rejectUnauthorized: false }));
-  const result = await transport.call(address, 'getAuthority', { params: {}, query: {}, body: null }, { timeoutMs: ANSWER_MS, signal });
-  await transport.close();
+  const result = await callUnverified(address, 'getAuthority', { timeoutMs: ANSWER_MS, signal });
   if (result.kind === 'unreachable') throw result.lasting === undefined ? new Error(result.reason) : new QuorateError(result.lasting.code, result.reason);
   if (result.kind === 'refused') throw new Error(`${address} did not return the authorities of its cluster (${result.problem.code})`);
   // An untrusted server can send any JSON.
@@ -27,6 +27,18 @@ export async function authorityAt(address: string, fingerprint: string, signal: 
     'certificateForeign',
     `${address} does not know the authority that the token names (${fingerprint}): it belongs to another cluster, or its cluster has removed that authority, and you need a new token`,
   );
+}
+
+/** Reads a public route without credentials, and without checking the server's certificate. The response can be any JSON. Never rejects. */
+export async function callUnverified<Name extends 'getAuthority' | 'getLeader'>(
+  address: string,
+  name: Name,
+  limits: { readonly timeoutMs: number; readonly signal?: AbortSignal },
+): Promise<CallResult<Name>> {
+  const transport = new HttpTransport({ answerBytesMax: BYTES_MAX, connectTimeoutMs: ANSWER_MS }, () => async () => ({ rejectUnauthorized: false }));
+  const result = await transport.call(address, name, { params: {}, query: {}, body: null } as CallInput<Name>, limits);
+  await transport.close();
+  return result;
 }
 
 function isCertificate(text: string): boolean {

@@ -87,7 +87,7 @@ export async function startManager(
   const { logger = stderrLogger('info', { manager: config.name }), clock = systemClock, random = systemRandom, ring = null, first } = options;
   const { listen } = config;
   const version = packageVersion();
-  const closers: (() => Promise<void> | void)[] = [];
+  const closers: (() => Promise<void> | void)[] = [() => ring?.close()];
   let fatal: Error | null = null;
   let settle: (error: Error) => void = () => {};
   const failed = new Promise<Error>((resolve) => {
@@ -192,7 +192,6 @@ export async function startManager(
     const coming = commitInitialAccess(replica, config.directory, clock);
     closers.push(() => coming.close());
     if (ring !== null) {
-      closers.push(() => ring.close());
       // An open connection keeps the certificate of its handshake, which will expire or lose its CA.
       ring.onChange(() => call.reconnect());
     }

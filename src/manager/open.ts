@@ -3,6 +3,7 @@ import type { Logger } from '../logger.js';
 import { PeerBook } from '../../storage/peer-book.js';
 import { enterCluster, readIntent, removeIntent, readJoinToken } from './founding/enter.js';
 import { openKeyring } from './founding/keyring.js';
+import { isolateFromOrigin, requireOwnAddress } from './founding/live-cluster.js';
 import { systemRandom } from '../random.js';
 import { bookOf, hasJoined } from './members/book.js';
 import { type RunningManager, startManager } from './manager.js';
@@ -27,7 +28,13 @@ export interface OpenOptions {
  * ConfigError, StorageError, ListenError, or RetiredError if the disk has no place any more.
  */
 export async function openManager(flags: ManagerOptions, { logger, clock = systemClock, stop, onWait, token }: OpenOptions): Promise<RunningManager | null> {
-  const { settings, expected } = managerSettings(flags);
+  const { settings: given, expected } = managerSettings(flags);
+  const { settings, hints } = await isolateFromOrigin(
+    given,
+    expected.map(({ api }) => api),
+    logger(given.name),
+  );
+  await requireOwnAddress(settings);
   const entered = await enterCluster(settings, {
     expected,
     version: packageVersion(),
@@ -38,7 +45,6 @@ export async function openManager(flags: ManagerOptions, { logger, clock = syste
   });
   if (entered === null) return null;
   const { config, first } = entered;
-  const hints = expected.map(({ api }) => api);
   const others = (): string[] => {
     const { managers } = bookOf({ book: first?.known.text ?? new PeerBook(config.directory).book.text });
     return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter((api) => api !== config.at.api);

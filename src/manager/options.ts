@@ -3,7 +3,17 @@ import { resolve } from 'node:path';
 import type { Retention } from '../cluster/state/change-log.js';
 import { CHANGES_KEPT } from '../cluster/state/history.js';
 import { isId } from '../cluster/words/ids.js';
-import { ConfigError, DEFAULT_LIMITS, DEFAULT_TIMING, type Endpoint, type Limits, type ManagerSettings, type Timing } from './shared/config.js';
+import {
+  ConfigError,
+  DEFAULT_LIMITS,
+  DEFAULT_TIMING,
+  type Endpoint,
+  endpointText,
+  isAnyHost,
+  type Limits,
+  type ManagerSettings,
+  type Timing,
+} from './shared/config.js';
 import { millisecondsOf } from '../protocol/durations.js';
 import { parseBytes } from '../protocol/sizes.js';
 import { isLoopback } from './api/http/guard.js';
@@ -109,12 +119,16 @@ export function managerSettings(options: ManagerOptions): { readonly settings: M
   const expectedAt = own === undefined ? undefined : (apiEndpoint(own.api) as Endpoint);
   const api = listenOf('--listen', options.listen) ?? expectedAt ?? { host: '127.0.0.1', port: API_PORT };
   const peer = listenOf('--listen-peer', options.listenPeer) ?? { host: api.host, port: api.port + PEER_PORT_OFFSET };
-  if (peer.host === api.host && peer.port === api.port) throw new ConfigError(`--listen-peer ${textOf(peer)}: the API listens on this port: give another one`);
+  if (peer.host === api.host && peer.port === api.port)
+    throw new ConfigError(`--listen-peer ${endpointText(peer)}: the API listens on this port: give another one`);
   const tls = options.tls === true || (options.insecure !== true && !(isLoopback(api.host) && isLoopback(peer.host)));
   const scheme = tls ? 'https' : 'http';
   const apiAt = reachedAt('--advertise', options.advertise, expectedAt ?? api);
   const peerHost = options.advertise !== undefined || isAnyHost(peer) ? apiAt.host : peer.host;
-  const at = { api: `${scheme}://${textOf(apiAt)}`, peer: textOf(reachedAt('--advertise-peer', options.advertisePeer, { ...peer, host: peerHost })) };
+  const at = {
+    api: `${scheme}://${endpointText(apiAt)}`,
+    peer: endpointText(reachedAt('--advertise-peer', options.advertisePeer, { ...peer, host: peerHost })),
+  };
   const timing = numbers(options, DEFAULT_TIMING, TIMING_BOUNDS);
   const limits = numbers(options, DEFAULT_LIMITS, LIMIT_BOUNDS);
   if (timing.electionTicks < 3 * timing.heartbeatTicks) {
@@ -167,13 +181,10 @@ function reachedAt(flag: string, given: string | undefined, listen: Endpoint): E
   }
   if (isAnyHost(listen))
     throw new ConfigError(
-      `${flag} is missing: this manager listens on all addresses of the machine (${textOf(listen)}); give the one at which the others reach it`,
+      `${flag} is missing: this manager listens on all addresses of the machine (${endpointText(listen)}); give the one at which the others reach it`,
     );
   return listen;
 }
-
-const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
-const textOf = ({ host, port }: Endpoint): string => `${host.includes(':') ? `[${host}]` : host}:${port}`;
 
 function expectedOf(given: ManagerOptions['expect']): Expected[] {
   const words = (typeof given === 'string' ? [given] : (given ?? [])).flatMap((text) => text.split(/[\s,]+/)).filter((text) => text !== '');
@@ -182,7 +193,7 @@ function expectedOf(given: ManagerOptions['expect']): Expected[] {
     const endpoint = parseEndpoint(address.replace(/^http:\/\//, ''));
     if (!isId(name) || endpoint === null || endpoint.port === 0)
       throw new ConfigError(`--expect ${show(text)}: expected NAME=HOST:PORT, such as m1=10.0.0.1:7101`);
-    return { name, api: `http://${textOf(endpoint)}` };
+    return { name, api: `http://${endpointText(endpoint)}` };
   });
   for (const [at, { name, api }] of expected.entries()) {
     if (expected.findIndex((each) => each.name === name) !== at) throw new ConfigError(`--expect names ${name} twice`);

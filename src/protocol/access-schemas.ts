@@ -18,7 +18,16 @@ export const TokenViewSchema = Type.Object({
 export type TokenView = Static<typeof TokenViewSchema>;
 
 /** With `labels`, nodes that join with this worker token have exactly these labels. */
-export const MakeTokenBodySchema = Type.Object({ name: Id, role: RoleSchema, endsAtMs: Type.Optional(TimeOrNull), labels: Type.Optional(Labels) }, closed);
+const TokenSecret = Type.String({
+  pattern: '^[a-z0-9]{40}$',
+  description:
+    'The secret part of the token, which must be random. A repeated request with the same secret returns the same token. Default: chosen by the manager',
+});
+
+export const MakeTokenBodySchema = Type.Object(
+  { name: Id, role: RoleSchema, endsAtMs: Type.Optional(TimeOrNull), secret: Type.Optional(TokenSecret), labels: Type.Optional(Labels) },
+  closed,
+);
 export type MakeTokenBody = Static<typeof MakeTokenBodySchema>;
 
 /** `token` is the secret text of the token. */

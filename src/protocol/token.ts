@@ -11,6 +11,9 @@ export interface TokenText {
   readonly authority: string | null;
 }
 
+/** 40 characters out of 31 are 198 random bits. */
+export const SECRET_LENGTH = 40;
+
 const TOKEN = new RegExp(`^quorate_(${ROLES.join('|')})_([0-9a-f]{8})_([a-z0-9]{8})_([a-z0-9]{40})(?:_([0-9a-f]{32}))?$`);
 
 /** Returns null if the text is not a token. */

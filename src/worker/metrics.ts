@@ -48,7 +48,11 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
   } catch (error) {
-    throw new Error(`metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`, { cause: error });
+    const code = (error as NodeJS.ErrnoException).code === 'EADDRINUSE' ? 'addressInUse' : 'addressUnavailable';
+    throw Object.assign(
+      new Error(`metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`, { cause: error }),
+      { code },
+    );
   }
   const { port } = server.address() as AddressInfo;
   const host = ALL_ADDRESSES.includes(listen.host) ? hostname() : listen.host;

@@ -199,7 +199,7 @@ export class Worker {
 
   /** Resolves when the node is registered for the first time. Keeps trying until then, or until stop(). */
   start(): Promise<void> {
-    this.running ??= this.run();
+    this.running ??= this.run().catch((error: Error) => this.fatal(error));
     return this.registered;
   }
 
@@ -291,8 +291,9 @@ export class Worker {
       this.identity = await openIdentity(state ?? defaultStateFolder(), nodeId, managers, this.random, this.logger);
     } catch (error) {
       const { message } = error as Error;
-      if (state !== undefined) this.fatal(new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }));
-      else this.logger.log('info', 'the state folder cannot be used: after a restart this is a new worker', { reason: message });
+      if (state !== undefined)
+        throw Object.assign(new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }), { code: 'invalidConfig' });
+      this.logger.log('info', 'the state folder cannot be used: after a restart this is a new worker', { reason: message });
     }
   }
 

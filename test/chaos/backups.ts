@@ -113,7 +113,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
 async function compare(file: string, data: string, acknowledged: readonly string[], finished: ReadonlyMap<string, string>): Promise<string[]> {
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
-  await restore(await openBackup(file), { directory: data, name: 'restored', authorities: null, random: systemRandom, wallMs: systemClock.wallMs() });
+  await restore(await openBackup(file), { directory: data, name: 'restored', random: systemRandom, wallMs: systemClock.wallMs() });
   const flags = { data, name: 'restored', insecure: true, listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
   const manager = await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) });
   if (manager === null) throw new Error('nobody stopped it');

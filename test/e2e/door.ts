@@ -12,12 +12,15 @@ export interface Door {
   hold(call: RegExp): void;
   /** Forwards matching requests, but holds back their responses. */
   holdAnswers(call: RegExp): void;
+  /** Forwards the next matching request. When `meanwhile` has resolved, closes the connection without a response. */
+  dropResponse(call: RegExp, meanwhile?: () => Promise<unknown>): void;
   release(): void;
 }
 
 export async function openDoor(t: Test, manager: string, credentials: Credentials = {}): Promise<Door> {
   const came: string[] = [];
   let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = { call: null, answer: null };
+  let drop: { readonly call: RegExp; readonly meanwhile: () => Promise<unknown> } | null = null;
   let open: () => void = () => {};
   let opened = Promise.resolve();
   const hold = (next: typeof held): void => {
@@ -36,6 +39,13 @@ export async function openDoor(t: Test, manager: string, credentials: Credential
     try {
       const response = await fetchWith(credentials, manager + incoming.url, { method: incoming.method, headers, body });
       const text = (await response.text()).replaceAll(manager, door.address);
+      if (drop?.call.test(call) === true) {
+        const { meanwhile } = drop;
+        drop = null;
+        await meanwhile();
+        outgoing.destroy();
+        return;
+      }
       if (now.answer?.test(call) === true) await until;
       outgoing.writeHead(response.status, { 'content-type': response.headers.get('content-type') ?? 'application/json' }).end(text);
     } catch {
@@ -53,6 +63,9 @@ export async function openDoor(t: Test, manager: string, credentials: Credential
     came,
     hold: (call) => hold({ call, answer: null }),
     holdAnswers: (answer) => hold({ call: null, answer }),
+    dropResponse: (call, meanwhile = async () => {}) => {
+      drop = { call, meanwhile };
+    },
     release: () => open(),
   };
   return door;

@@ -117,6 +117,7 @@ t.test('a cluster with TLS is set up, monitored, backed up and restored as the p
 
   await terminal.run('quorate backup key --recovery-key-file recovery-key');
   await follow(terminal, 'docs/backup.md', { heading: 'Backups' });
+  await follow(terminal, 'docs/backup.md', { heading: 'Drills' });
   await terminal.stop();
   rmSync(join(terminal.home, m1.directory), { recursive: true });
   await follow(terminal, 'docs/backup.md', { heading: 'Restore', only: /^quorate (restore|manager) /, replace: on(m1) });

@@ -18,7 +18,8 @@ export interface Contexts {
 const NONE: Contexts = { current: null, contexts: {} };
 
 /** The place follows from the XDG base directory specification. */
-const fileOf = (): string => join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate', 'contexts.json');
+export const configDirectory = (): string => join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
+const fileOf = (): string => join(configDirectory(), 'contexts.json');
 
 /** Returns no contexts if the file cannot be read, because every command reads it. `quorate login` then replaces it. */
 export function readContexts(): Contexts {

@@ -5,6 +5,7 @@ import { dateMs } from '../date.js';
 import { ROLES, type Role } from '../../cluster/words/access.js';
 import type { MadeToken } from '../../protocol/access-schemas.js';
 import { systemRandom, wordOf } from '../../random.js';
+import { withPendingSecret } from './pending-secret.js';
 import { newTokenFile, outOption } from './token-file.js';
 import { type ClusterFlags, clusterVerb, collect, merged, withClient } from '../command.js';
 import { labelText } from '../describe.js';
@@ -52,7 +53,9 @@ const make = (): Command =>
       const flags = merged(self);
       const endsAtMs = endsIn === undefined ? null : Math.round(dateMs() + durationMs(endsIn, '--ends-in'));
       const fixed = label === undefined ? {} : { labels: pairs(label, '--label') };
-      await withClient(flags, async (client) => show(flags.json === true, out, () => client.makeToken({ name: id(name, 'token'), role, endsAtMs, ...fixed })));
+      await withPendingSecret([flags.managers, name, role, endsIn, label], (secret) =>
+        withClient(flags, (client) => show(flags.json === true, out, () => client.makeToken({ name: id(name, 'token'), role, endsAtMs, ...fixed, secret }))),
+      );
     });
 
 const revoke = (): Command =>
@@ -69,6 +72,7 @@ const revoke = (): Command =>
           );
         const answer = await client.revokeToken(found?.id ?? id(which, 'token'));
         if (flags.json === true) printJson(answer);
+        else if (answer.schedules === null) print(`${which} is revoked. The list of its schedules was lost with a response: check quorate schedules`);
         else if (answer.schedules.length === 0) print(`${which} is revoked`);
         else print([`${which} is revoked. Its schedules remain until you remove them (quorate schedules remove ID):`, ...answer.schedules].join('\n  '));
       });

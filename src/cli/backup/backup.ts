@@ -49,7 +49,14 @@ const newKey = (): Command =>
       const { text, publicKey } = makeRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
-      const { revision } = await withClient(flags, (client) => client.setRecoveryKey(publicKey));
+      const { revision } = await withClient(flags, (client) => client.setRecoveryKey(publicKey)).catch((error: unknown) => {
+        if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
+          if (flags.json === true) printJson({ revision: null, recoveryKey: text });
+          else print(text);
+          note('the cluster may be using this key already: keep it together with the previous one');
+        }
+        throw error;
+      });
       if (flags.json === true) printJson({ revision, ...(file === null ? { recoveryKey: text } : {}) });
       else print(file === null ? text : `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`);
     });

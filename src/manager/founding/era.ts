@@ -1,5 +1,5 @@
 import { encodeConfiguration } from '../../../raft/codec.js';
-import type { Entry } from '../../../raft/entry.js';
+import type { Configuration, Entry } from '../../../raft/entry.js';
 import { type LogIndex, plus, type ServerId, type Term, term, type WriteSeq } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import type { Storage } from '../../../storage/storage.js';
@@ -11,7 +11,7 @@ import { type AddressBook, bookOf, bookText, entryOf, type ManagerEntry } from '
 import type { KnownBook } from '../members/members.js';
 
 /** A disk from which a cluster can be recovered: its manager, and the address book in its log. Else `unfit` says why not; it completes a sentence about the disk. */
-export type Recoverable = { readonly book: AddressBook; readonly self: ManagerEntry } | { readonly unfit: string };
+export type Recoverable = { readonly configuration: Configuration; readonly book: AddressBook; readonly self: ManagerEntry } | { readonly unfit: string };
 
 export function recoverableFrom({ recovered }: Pick<Storage, 'recovered'>): Recoverable {
   const { serverId } = recovered.identity;
@@ -21,7 +21,7 @@ export function recoverableFrom({ recovered }: Pick<Storage, 'recovered'>): Reco
   if (self === null) return { unfit: `belongs to server ${serverId}, which is not in the address book of its own log` };
   if (self.witness) return { unfit: `belongs to ${self.name}, a witness, which holds no tasks` };
   if (recovered.hardState.repair != null) return { unfit: `has lost log entries (${recovered.damage ?? 'its log is incomplete'})` };
-  return { book, self };
+  return { configuration: newest, book, self };
 }
 
 /**

@@ -12,6 +12,7 @@ import { hasJoined, type ManagerEntry } from '../members/book.js';
 import { restoreState } from '../replica/snapshots.js';
 import { ConfigError } from '../shared/config.js';
 import { beginEra, recoverableFrom } from './era.js';
+import { requireNoQuorum } from './live-cluster.js';
 
 /** What a surviving manager's disk holds, for the person who decides whether to recover the cluster from it. */
 export interface Survivor {
@@ -42,7 +43,7 @@ export class Recovery {
     this.survivor = survivor;
   }
 
-  /** Rejects with ConfigError or StorageError (storageLocked while its manager runs). Changes nothing. */
+  /** Rejects with ClusterRunningError, ConfigError or StorageError (storageLocked while its manager runs). Changes nothing. */
   static async open(directory: string): Promise<Recovery> {
     const identity = await readIdentity(directory);
     if (identity === null) throw new ConfigError(`${directory} belongs to no cluster: give the data directory of a surviving manager`);
@@ -58,7 +59,8 @@ export class Recovery {
     try {
       const found = recoverableFrom(storage);
       if ('unfit' in found) throw new ConfigError(`${directory} ${found.unfit}: recover from another manager if there is one`);
-      const { book, self } = found;
+      const { configuration, book, self } = found;
+      await requireNoQuorum(clusterId, configuration);
       const { tasks, nodes, counts } = await restoreState(storage, newState());
       return new Recovery(directory, storage, {
         clusterId,

@@ -3,8 +3,7 @@ import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raf
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
 import { PeerBook } from '../../../storage/peer-book.js';
-import { ChunkReader } from '../../../storage/snapshots.js';
-import { decodeNode, NODE_RANGE, RECORD_VERSION } from '../../cluster/format/records.js';
+import { ACCESS_KEY, decodeNode, NODE_OWNER_RANGE, NODE_RANGE, RECORD_VERSION } from '../../cluster/format/records.js';
 import type { Authority } from '../../cluster/words/access.js';
 import type { Command } from '../../cluster/words/command.js';
 import { newestOf, VERSIONS } from '../../cluster/words/versions.js';
@@ -18,6 +17,7 @@ import { writeKeyring } from '../keys/keyring.js';
 import { bookOf, bookText, type ManagerEntry } from '../members/book.js';
 import { firstEntriesOfEra } from './era.js';
 import { makeFirstAuthority } from './keyring.js';
+import { requireNoQuorum, writeOrigin } from './live-cluster.js';
 import { emptyDirectory } from './prepare.js';
 
 /** Server ids to skip: the cluster may have assigned some after the backup, and an id must never be used again. */
@@ -37,8 +37,11 @@ export interface RestoreOptions {
   readonly directory: string;
   /** The name of the restored cluster's only manager. */
   readonly name: string;
-  /** Null if they are not known: then a new authority is made, which no worker trusts yet. */
-  readonly authorities: readonly Authority[] | null;
+  /**
+   * Continues the cluster of the backup, with its id, tokens and nodes. If `authorities` is null, it gets a new CA. By default the result is an independent
+   * cluster with a new id, a new CA, and no tokens or nodes.
+   */
+  readonly takeOver?: { readonly authorities: readonly Authority[] | null };
   readonly random: Random;
   /** Milliseconds since 1970. */
   readonly wallMs: WallTime;
@@ -46,18 +49,22 @@ export interface RestoreOptions {
 
 /**
  * Restores the cluster of a backup into an empty directory: a new era with one manager, paused. Attempts that ran at the time of the backup are lost, and
- * their tasks are pending again. Rejects with ConfigError, StorageError or BackupError, leaving the directory empty.
+ * their tasks are pending again. Rejects with ClusterRunningError, ConfigError, StorageError or BackupError, leaving the directory empty.
  */
 export async function restore(
   backup: Backup,
-  { directory: given, name, authorities, random, wallMs }: RestoreOptions,
-): Promise<{ directory: string; era: string }> {
-  const { clusterId, meta, tls, version, recordVersion, clusterVersion = 1 } = backup.head;
+  { directory: given, name, takeOver, random, wallMs }: RestoreOptions,
+): Promise<{ directory: string; clusterId: string; era: string }> {
+  const { clusterId: originId, meta, tls, version, recordVersion, clusterVersion = 1 } = backup.head;
   if (recordVersion !== RECORD_VERSION || clusterVersion > newestOf(VERSIONS))
     throw new BackupError(
       'backupFormat',
       `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
     );
+  const isIndependent = takeOver === undefined;
+  if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
+  const clusterId = isIndependent ? wordOf(random, 20) : originId;
+  const authorities = takeOver?.authorities ?? null;
   const directory = await emptyDirectory(given);
   const before = bookOf(meta.configuration);
   const self = serverId(before.nextId + ID_STEP);
@@ -72,20 +79,19 @@ export async function restore(
     first.push({ type: 'putAuthority', authority, after: signed });
     signed = authority.certificate;
   }
-  const reader = new ChunkReader(clusterId, meta);
-  /** Passes the chunks on, and collects a command for each node in them. */
-  async function* chunksWithNodes(): AsyncGenerator<Uint8Array> {
-    for await (const chunk of backup.chunks()) {
-      for (const [key, value] of reader.read(chunk)) {
-        if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) continue;
-        const { id, session, state } = decodeNode(value);
-        // Its attempts belong to the old era. A worker that comes back registers again.
-        if (state !== 'lost') first.push({ type: 'loseNode', nodeId: id, session, reason: WHY_LOST });
-      }
-      yield chunk;
-    }
-  }
+  /** Also collects the commands for each node. */
+  const filter = (key: string, value: Uint8Array): boolean => {
+    if (key === ACCESS_KEY || (key >= NODE_OWNER_RANGE.gte && key < NODE_OWNER_RANGE.lt)) return !isIndependent;
+    if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
+    const { id, session, state } = decodeNode(value);
+    // Its attempts belong to the old era. A worker that comes back registers again.
+    if (state !== 'lost') first.push({ type: 'loseNode', nodeId: id, session, reason: WHY_LOST });
+    if (isIndependent) first.push({ type: 'removeNode', nodeId: id });
+    return true;
+  };
 
+  const addresses = before.managers.flatMap(({ api, peer }) => [api, peer]);
+  writeOrigin(directory, isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null);
   if (authorities === null) makeFirstAuthority(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { authorities, own: null });
   const entries = () => firstEntriesOfEra({ after: meta.index, term: newTerm, self, book }, first);
@@ -94,7 +100,8 @@ export async function restore(
     { directory, clusterId, serverId: self, bootstrap: UNKNOWN_CLUSTER, randomIncarnation: () => v4({ random: uuidBytes(random) }) },
     {
       meta,
-      chunks: chunksWithNodes(),
+      source: { clusterId: originId, filter },
+      chunks: backup.chunks(),
       order: () => ({
         seq: 1 as WriteSeq,
         hardState: { term: newTerm, vote: self, commit: meta.index },
@@ -104,11 +111,11 @@ export async function restore(
       }),
     },
   );
-  return { directory, era: eraText(era) };
+  return { directory, clusterId, era: eraText(era) };
 }
 
-/** The addresses are placeholders: the manager reports its own at its first start. */
+/** The addresses are placeholders at which no live manager listens: the manager reports its own at its first start. */
 function entryOf(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
-  const api = `${tls ? 'https' : 'http'}://127.0.0.1:7101`;
-  return { id, name, peer: '127.0.0.1:7201', api, labels: {}, witness: false, votes: true, key: wordOf(random, 24), replaces: 0 };
+  const api = `${tls ? 'https' : 'http'}://127.0.0.1:1`;
+  return { id, name, peer: '127.0.0.1:2', api, labels: {}, witness: false, votes: true, key: wordOf(random, 24), replaces: 0 };
 }

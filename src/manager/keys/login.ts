@@ -1,5 +1,6 @@
 import { type Random, wordOf } from '../../random.js';
-import { hashOf, SECRET_LENGTH } from './token.js';
+import { hashOf } from './token.js';
+import { SECRET_LENGTH } from '../../protocol/token.js';
 
 /** `credential` is `TOKEN_ID.SECRET`, for the browser's cookie. The cluster stores only `hash`. */
 export function newLogin(random: Random, tokenId: string): { readonly credential: string; readonly hash: string } {

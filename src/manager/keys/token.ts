@@ -1,10 +1,8 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
 import type { Token } from '../../cluster/words/access.js';
-import { type TokenText, tokenText } from '../../protocol/token.js';
+import { SECRET_LENGTH, type TokenText, tokenText } from '../../protocol/token.js';
 import { type Random, wordOf } from '../../random.js';
 
-/** 40 characters out of 31 are 198 random bits. */
-export const SECRET_LENGTH = 40;
 const ID_LENGTH = 8;
 
 export interface NewToken {
@@ -18,9 +16,11 @@ export function newToken(
   random: Random,
   { clusterId, authority }: { readonly clusterId: string; readonly authority: string | null },
   token: Omit<Token, 'id' | 'hash'>,
+  secret = wordOf(random, SECRET_LENGTH),
 ): NewToken {
-  const id = wordOf(random, ID_LENGTH);
-  const secret = wordOf(random, SECRET_LENGTH);
+  // A repeated request gets the same id, and so finds its token.
+  const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
+  const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
   return { text: tokenText({ role: token.role, cluster: clusterDigest(clusterId), id, secret, authority }), token: { ...token, id, hash: hashOf(secret) } };
 }
 

@@ -266,7 +266,9 @@ export class Loop {
   }
 
   get leader(): ManagerEntry | null {
-    return this.members.entry(this.leaderId);
+    const entry = this.members.entry(this.leaderId);
+    // Until its move is committed, the book has this manager's previous address, where another cluster may be running.
+    return entry?.id === this.config.serverId && entry.api !== this.config.at.api ? { ...entry, ...this.config.at } : entry;
   }
 
   noLeader(): QuorateError {

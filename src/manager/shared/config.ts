@@ -127,3 +127,6 @@ export const DEFAULT_LIMITS: Limits = {
   logBytesKept: 64 << 20,
   reserveBytesMax: 1 << 30,
 };
+
+export const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
+export const endpointText = ({ host, port }: Endpoint): string => `${host.includes(':') ? `[${host}]` : host}:${port}`;

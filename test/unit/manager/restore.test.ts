@@ -134,8 +134,12 @@ t.test('a lost cluster is restored from its backup, paused, and its worker recon
   const authorities = authoritiesOf(backup.head, recoveryKey);
   t.same(authorities, readKeyring(join(folder, 'first'))?.authorities);
   const data = join(folder, 'second');
-  const { era } = await restore(backup, { directory: data, name: 'm1', authorities, ...AT });
-  await t.rejects(restore(backup, { directory: data, name: 'm1', authorities, ...AT }), { code: 'invalidConfig' }, 'the directory is not empty any more');
+  const { era } = await restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT });
+  await t.rejects(
+    restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT }),
+    { code: 'invalidConfig' },
+    'the directory is not empty any more',
+  );
 
   const next = await house.start(data);
   t.equal(`${next.replica.members.book.era.number}.${next.replica.members.book.era.word}`, era);
@@ -174,7 +178,7 @@ t.test('without the recovery key a new certificate authority is used, and a trun
       }
     },
   };
-  const how = { directory: data, name: 'm1', authorities: null, ...AT };
+  const how = { directory: data, name: 'm1', takeOver: { authorities: null }, ...AT };
   const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
   await t.rejects(restore(other, how), { code: 'backupFormat' });
   await t.rejects(

@@ -44,16 +44,17 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       return { tokens: [...revocableTokens(replica.state).values()].map(viewOf) };
     },
 
-    makeToken: async ({ body: { name, role, endsAtMs = null, labels } }, { caller }) => {
+    makeToken: async ({ body: { name, role, secret, endsAtMs = null, labels } }, { caller }) => {
       if (labels !== undefined && role !== 'worker')
         throw new QuorateError('invalidRequest', `body.labels: only a worker token can fix labels, not one with the role ${role}`);
       const { text, token } = newToken(
         random,
         { clusterId: config.clusterId, authority: authorityWord(trustedAuthorities(replica, ring)) },
         { name, role, madeAtMs: Math.round(replica.dateMs()), endsAtMs, ...(labels === undefined ? {} : { labels }) },
+        secret,
       );
       await ordered({ type: 'putToken', token }, caller);
-      return { ...viewOf(token), token: text };
+      return { ...viewOf(replica.state.access.tokens.get(token.id) ?? token), token: text };
     },
 
     revokeToken: async ({ params }, { caller }) => {

@@ -18,6 +18,7 @@ const KIND_BYTES = 7;
 const TABLES_PER_STEP = 8;
 /** LevelDB compacts level 1 until it is below this size. */
 const LEVEL_1_BYTES = 10 << 20;
+const LEVELS = 7;
 const POLL_MS = 50;
 
 /**
@@ -49,6 +50,13 @@ export class Compactor {
   /** The free space that the next compaction of new data needs: it rewrites levels 0 and 1 together. */
   pendingBytes(): number {
     return this.#levelBytes(0) + this.#levelBytes(1);
+  }
+
+  /** The size of all tables. */
+  totalBytes(): number {
+    let bytes = 0;
+    for (let level = 0; level < LEVELS; level++) bytes += this.#levelBytes(level);
+    return bytes;
   }
 
   /** Compacts the ranges in which records were deleted. One call at a time. Ends early if the database is closed. */

@@ -14,13 +14,16 @@ const CHECK_MS = 1000;
 const RESERVE_AFTER_MS = 10_000;
 /** Space is reclaimed when less than this share of the disk is free, which is before the alert fires. */
 const RECLAIM_BELOW = 0.2;
+/** It is also reclaimed when the database takes more than this share. */
+const RECLAIM_ABOVE = 0.1;
 /** While the level is ample, a compaction is followed by a pause of this many times its duration. */
 const RECLAIM_PAUSE_FACTOR = 10;
+const MAX_RECLAIM_PAUSE_MS = 20_000;
 
 /** The database on the watched disk. */
 export interface WatchedData {
   backlogBytes(): number;
-  readonly compactor: Pick<Compactor, 'run' | 'pendingBytes'>;
+  readonly compactor: Pick<Compactor, 'run' | 'pendingBytes' | 'totalBytes'>;
 }
 
 /**
@@ -105,14 +108,15 @@ export class DiskWatch {
 
   async #reclaim({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
     const startedMs = this.clock.nowMs();
-    const due = this.level !== 'ample' || (freeBytes < RECLAIM_BELOW * sizeBytes && startedMs >= this.#reclaimAtMs);
+    const worthwhile = freeBytes < RECLAIM_BELOW * sizeBytes || this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
+    const due = this.level !== 'ample' || (worthwhile && startedMs >= this.#reclaimAtMs);
     if (!due || this.#reclaiming || this.closed) return;
     this.#reclaiming = true;
     await this.#data.compactor
       .run()
       .catch((error: Error) => this.logger.log('warn', `the database in ${this.directory} cannot be compacted: ${error.message}`));
     this.#reclaiming = false;
-    this.#reclaimAtMs = this.clock.nowMs() + RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs);
+    this.#reclaimAtMs = this.clock.nowMs() + Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs));
   }
 
   private async setLevel(room: DiskRoom): Promise<void> {

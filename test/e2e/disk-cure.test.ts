@@ -11,6 +11,8 @@ import { submitUntil } from './fill.js';
 
 const DISK_MIB = Number(process.env.DISK_MIB ?? 400);
 const MANAGERS = Number(process.env.MANAGERS ?? 3);
+/** How much of each disk other files take from the start, which shortens a run on a large one. */
+const OTHER_MIB = Number(process.env.OTHER_MIB ?? 0);
 const mayMount = spawnSync('unshare', ['--mount', 'sh', '-c', 'losetup --find && mkfs.ext4 -V']).status === 0;
 
 /** 100 kB that do not compress. */
@@ -37,6 +39,8 @@ async function cure(t: Test): Promise<void> {
   for (const disk of disks) mountDisk(t, disk);
   const cluster = await TestCluster.start(t, { managers: MANAGERS, workers: [], directory });
   const { client, local } = cluster;
+  if (OTHER_MIB > 0) for (const disk of disks) execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
+  const freeAtStart = spaceOf(disks[0] as string).freeBytes;
   const free = (): string => `free MiB: ${disks.map((disk) => Math.round(spaceOf(disk).freeBytes / 2 ** 20))}`;
   const step = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await cluster.cli(...args);
@@ -68,6 +72,8 @@ async function cure(t: Test): Promise<void> {
 
   await fill();
   await recover();
+  await waitFor('the space to be reclaimed', () => disks.every((disk) => spaceOf(disk).freeBytes > 0.7 * freeAtStart), free);
+  t.comment(free());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.
   const count = (1.5 * thresholdsOf(spaceOf(disks[0] as string).sizeBytes).short) / 100_000;

@@ -99,7 +99,7 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   t.teardown(() => rmSync(directory, { recursive: true }));
   const lines: string[] = [];
   const logger = { log: (_level: string, text: string) => void lines.push(text), child: () => logger };
-  const data = { backlogBytes: () => 0, compactor: { run: async () => {}, pendingBytes: () => 0 } };
+  const data = { backlogBytes: () => 0, compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 } };
   const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never, data);
   await disk.start();
   disk.close();

@@ -5,6 +5,7 @@
 export const PROCESSES: readonly string[] = [
   'backlog',
   'cli',
+  'credentials',
   'disk-cure',
   'disk-damage',
   'events',

@@ -1,4 +1,4 @@
-/** Authorization, on real managers that require tokens. credentials.test.ts has the full matrix with TLS. */
+/** Authorization, on real managers that require tokens. e2e/credentials.test.ts has the full matrix with TLS. */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

@@ -4,6 +4,7 @@ import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { freePort, type ManagerPlace, placeManagers } from '../../src/cli/local/children.js';
+import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { waitFor } from './cluster.js';
 import { BLOCKS, Terminal } from './pages.js';
@@ -127,6 +128,46 @@ t.test('a cluster with TLS is set up, monitored, backed up and restored as the p
   await follow(terminal, 'docs/tls.md', { only: /--name m2/, replace: on(m2) });
   await untilManagers(2, /"role":/g);
   t.equal(await terminal.run('quorate logs kept'), 'hello\n');
+});
+
+t.test('after docs/stolen-disk.md no old credential works, and the tasks run', { skip }, async (t) => {
+  const [m1, m2] = await threePlaces();
+  const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+  const on = (place: ManagerPlace): Replacements => ({
+    ...withPeerPort(place),
+    '/var/lib/quorate/manager': place.directory,
+    'find /var/lib/quorate': 'find state',
+    '10.0.0.1:7101': apiOf(m1),
+    '10.0.0.2:7101': apiOf(m2),
+  });
+  const step = (heading: string, place = m1): Promise<string> => follow(terminal, 'docs/stolen-disk.md', { heading, replace: on(place) });
+  await follow(terminal, 'docs/tls.md', { only: /^quorate (init|login|tokens) |--name m1/, replace: on(m1) });
+  await follow(terminal, 'docs/tls.md', { only: /^quorate (join|worker) |--name m2/, replace: on(m2) });
+  await terminal.run('quorate pause');
+  await terminal.run('quorate submit --id kept -- echo hello');
+
+  const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
+  writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
+  const asAdmin = Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url');
+  const credentials = [
+    `--cert stolen.pem -H 'authorization: Quorate ${asAdmin}'`,
+    ...['admin', 'manager', 'worker'].map((role) => `-H "authorization: Bearer $(cat ${role}-token)"`),
+  ];
+  const statuses = (place: ManagerPlace): Promise<string[]> =>
+    Promise.all(credentials.map((flags) => terminal.run(`curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${apiOf(place)}/v1/caller`)));
+  t.same(await statuses(m1), ['200', '200', '200', '200']);
+  const oldCa = await terminal.run('quorate authority --json');
+
+  await step('1. Isolate and save');
+  await terminal.stop();
+  await step('2. Replace the CA and all tokens');
+  await step('3. Join the other managers', m2);
+  t.match(await step("4. Look for the thief's work"), /kept +pending/);
+  await step('5. Join the workers, and resume');
+  await waitFor('the task to run', async () => (await terminal.run('quorate tasks --state succeeded')).includes('kept'));
+  t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
+  t.notMatch(await terminal.run('quorate authority --json'), oldCa);
+  for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
 });
 
 t.test('the commands of docs/cli.md found a cluster with a witness, and prepare more directories', async (t) => {

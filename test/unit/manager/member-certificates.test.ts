@@ -133,6 +133,17 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   t.equal(await results(withKeys(before), 'getCaller'), 'certificateRevoked', 'that does not revive its old certificate');
 });
 
+t.test('the replacement of a dead worker waits until the node is lost, and keeps its name', async (t) => {
+  const { token } = await admin.makeToken({ name: 'machines', role: 'worker' });
+  await (await startWorker(t, 'dead', token, 'dead')).stop();
+  const registration = { id: 'dead', incarnation: 'dead.1', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, held: [] };
+  t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
+  t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
+  const events: string[] = [];
+  for await (const { type, by } of admin.changes({ node: 'dead' })) if (by === null) events.push(type);
+  t.same(events, ['node.lost']);
+});
+
 t.test('workers that start together under one name all get a node', async (t) => {
   const { token } = await admin.makeToken({ name: 'pods', role: 'worker' });
   const workers = await Promise.all([1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)));

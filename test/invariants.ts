@@ -1,7 +1,7 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
-import { ALIVE_PACK_TASKS, FINISHED, type Task, TASK_OPTIONS } from '../src/cluster/words/model.js';
+import { ALIVE_PACK_TASKS, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/cluster/words/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
-import type { Level, Needs, Queued, Requirement } from '../src/cluster/state/entries.js';
+import type { Level, Queued, Requirement } from '../src/cluster/state/entries.js';
 import { headBytes, type PackHead } from '../src/cluster/state/pack-head.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
@@ -363,9 +363,6 @@ function checkPacks(state: ClusterState): void {
   invariant(tasks === state.tasks.size, 'every alive task is in its pack', tasks, state.tasks.size);
 }
 
-const { resources, constraints, devices, secrets } = TASK_OPTIONS;
-const NEEDS: Omit<Needs, 'run'> = { resources, constraints, devices, secrets };
-
 /** Returns the number of tasks in the pack. */
 function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
   const { record, ranges } = dehydratedOf(pack);
@@ -383,7 +380,7 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
     const into = ranges.filter(({ members }) => (members & (1 << place)) !== 0);
     const { requirement, level } = into[0] as PackRange;
     invariant(into.length === 1 && level.priority === task.spec.priority, 'a dehydrated task is in one place of its priority', pack.first, id);
-    const sameNeeds = sameFields<typeof NEEDS>(NEEDS, requirement, task.spec) && sameKind(requirement.run, task.spec.run);
+    const sameNeeds = sameFields(PLACEMENT_OPTIONS, requirement, task.spec) && sameKind(requirement.run, task.spec.run);
     invariant(sameNeeds && state.queues.requirements.get(requirement.key) === requirement, 'a dehydrated task belongs to its requirement', pack.first, id);
   });
   return tasks.length;

@@ -1,6 +1,7 @@
 import { type Static, Type } from 'typebox';
 import { ID_PATTERN } from '../cluster/words/ids.js';
 import { Duration, TaskRequestSchema, TaskViewSchema, Time } from './schemas.js';
+import { omitTimeOptions } from '../cluster/words/model.js';
 
 const closed = { additionalProperties: false } as const;
 const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
@@ -12,10 +13,7 @@ const MissedSchema = Type.Enum(['one', 'all'], {
 });
 
 /** The options of a task, without those that make sense for a single task only. */
-const ScheduledTaskSchema = Type.Object(
-  (({ id: _id, notBefore: _notBefore, startBefore: _startBefore, endBefore: _endBefore, ...rest }) => rest)(TaskRequestSchema.properties),
-  closed,
-);
+const ScheduledTaskSchema = Type.Object((({ id: _id, ...rest }) => omitTimeOptions(rest))(TaskRequestSchema.properties), closed);
 export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
 /** One of `cron`, `every` and `at`. */

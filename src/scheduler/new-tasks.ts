@@ -1,5 +1,5 @@
 import type { Needs } from '../cluster/state/entries.js';
-import { needsKey, sameSimpleNeeds } from '../cluster/state/queue.js';
+import { needsKey, sameNeeds } from '../cluster/state/queue.js';
 import type { ClusterTime } from '../cluster/words/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 import type { Command } from '../cluster/words/command.js';
@@ -27,7 +27,7 @@ export function groupByNeeds({ queuedSeq }: ClusterState, newTasks: readonly Tas
   let latest: Group | null = null;
   let place = queuedSeq;
   for (const spec of newTasks) {
-    if (latest === null || !sameSimpleNeeds(latest.needs, spec)) {
+    if (latest === null || !sameNeeds(latest.needs, spec)) {
       const key = needsKey(spec);
       latest = groups.get(key) ?? { needs: spec, tasks: [] };
       groups.set(key, latest);

@@ -9,6 +9,7 @@ import { id } from '../parse.js';
 import { fields, table } from '../table.js';
 import { addTaskOptions, type TaskFlags, taskRequest } from '../task-flags.js';
 import { dateMs } from '../date.js';
+import { TIME_OPTION_NAMES } from '../../cluster/words/model.js';
 
 export function command(): Command {
   const schedules = clusterVerb('schedules', 'List schedules, show one, or change them.')
@@ -43,7 +44,7 @@ interface AddFlags extends TaskFlags {
 }
 
 /** Flags that make no sense for a schedule, because it has many tasks. */
-const OF_ONE_TASK = ['id', 'notBefore', 'startBefore', 'endBefore'] as const;
+const OF_ONE_TASK = ['id', ...TIME_OPTION_NAMES] as const;
 
 function add(): Command {
   const verb = clusterVerb('add', 'Create a schedule, or change the one with this id.')

@@ -11,14 +11,18 @@ type Comparison = (a: object, b: object) => boolean;
 const comparisons = new Map<object, Comparison>();
 
 /**
- * Whether a and b hold the identical value in each field of the table. They usually do, because defaults are shared objects.
+ * Returns a function that tells whether two objects hold the identical value in each field of the table. They usually do, because defaults are shared objects.
  * PERF: the generated function reads each field with one inline access. A loop over names costs a microsecond a task.
  */
+export function compileComparison(table: object): Comparison {
+  const tests = Object.keys(table).map((name) => `a.${name} === b.${name}`);
+  return new Function('a', 'b', `return ${tests.join(' && ')}`) as Comparison;
+}
+
 function identical<Table extends object>(table: Table, a: Table, b: Table): boolean {
   let comparison = comparisons.get(table);
   if (comparison === undefined) {
-    const tests = Object.keys(table).map((name) => `a.${name} === b.${name}`);
-    comparison = new Function('a', 'b', `return ${tests.join(' && ')}`) as Comparison;
+    comparison = compileComparison(table);
     comparisons.set(table, comparison);
   }
   return comparison(a, b);

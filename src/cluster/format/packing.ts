@@ -12,7 +12,6 @@ import {
   NO_RESULT,
   PROGRAM_OPTIONS,
   type ProgramOptions,
-  type Resources,
   type StoredRun,
   TASK_OPTIONS,
   type TaskOptions,
@@ -88,8 +87,6 @@ export function writeInput(to: JsonWriter, { run }: TaskSpec): boolean {
 /** Whether two tasks for handlers differ in nothing but their ids and inputs. */
 export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
   a.run.type === 'handler' && b.run.type === 'handler' && a.run.name === b.run.name && sameFields<TaskOptions>(TASK_OPTIONS, a, b);
-
-export const sameResources = (a: Resources, b: Resources): boolean => a.cpuMillis === b.cpuMillis && a.memoryMiB === b.memoryMiB && a.slots === b.slots;
 
 /** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
 export function isPrintableAscii(id: string): boolean {

@@ -1,20 +1,25 @@
 import { dateOf, type Stretch } from '../words/dates.js';
 import type { NodeView, TaskView } from './views.js';
+import { type Attempt, ATTEMPT_TIMES, TASK_TIMES, TIME_OPTIONS } from '../words/model.js';
+import type { TimeField } from '../words/time.js';
 
-const TASK_TIMES = ['submittedAtMs', 'retriedAtMs', 'finishedAtMs', 'backoffUntilMs', 'aloneUntilMs', 'notBefore', 'startBefore', 'endBefore'] as const;
-const ATTEMPT_TIMES = ['assignedAtMs', 'startedAtMs', 'endedAtMs'] as const;
-const NODE_TIMES = ['registeredAtMs', 'changedAtMs'] as const;
+/** Does not compile unless `fields` has every time of the view. */
+const timeFields = <View>(fields: Record<TimeField<View>, unknown>) => Object.keys(fields) as TimeField<View>[];
+
+const TASK_FIELDS = timeFields<TaskView>({ ...TIME_OPTIONS, ...TASK_TIMES, submittedAtMs: 0 });
+const ATTEMPT_FIELDS = timeFields<Attempt>(ATTEMPT_TIMES);
+const NODE_FIELDS = timeFields<NodeView>({ registeredAtMs: 0, changedAtMs: 0 });
 
 /** Converts the times of a view to dates, in place, and returns it. */
 export function taskWithDates<View extends TaskView>(view: View, stretches: readonly Stretch[]): View {
   if (stretches.length === 0) return view;
-  readDates(view, TASK_TIMES, stretches);
-  for (const attempt of view.attempts) readDates(attempt, ATTEMPT_TIMES, stretches);
+  readDates(view, TASK_FIELDS, stretches);
+  for (const attempt of view.attempts) readDates(attempt, ATTEMPT_FIELDS, stretches);
   return view;
 }
 
 export function nodeWithDates<View extends NodeView>(view: View, stretches: readonly Stretch[]): View {
-  if (stretches.length > 0) readDates(view, NODE_TIMES, stretches);
+  if (stretches.length > 0) readDates(view, NODE_FIELDS, stretches);
   return view;
 }
 

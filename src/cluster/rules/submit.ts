@@ -5,12 +5,13 @@ import { dueAtMs } from '../state/queue.js';
 import type { Turn } from '../state/state.js';
 import type { ClusterTime } from '../words/time.js';
 import type { Deadline, Outcome } from '../words/command.js';
-import { BLANK_TASK, type Task, type TaskSpec } from '../words/model.js';
+import { BLANK_TASK, type Task, type TaskSpec, TIME_OPTION_NAMES, TIME_OPTIONS } from '../words/model.js';
 import { sameSpec } from './spec.js';
 import { addTask } from './tasks.js';
 import { uniqueConflict } from './uniques.js';
 import { specBytes } from '../state/sizes.js';
 import { checkSpace } from '../state/usage.js';
+import { fieldsOf } from '../format/fields.js';
 
 export function submit(turn: Turn, spec: TaskSpec): Outcome {
   const { state, index } = turn;
@@ -34,10 +35,8 @@ export function submit(turn: Turn, spec: TaskSpec): Outcome {
 
 /** Ignores dates if the cluster's date was ever corrected, because a repeated date may then be another time of the cluster. */
 function sameButForDates({ state }: Turn, known: TaskSpec, spec: TaskSpec): boolean {
-  const { notBefore, startBefore, endBefore } = known;
-  const has = (timeMs: ClusterTime): boolean => timeMs !== 0;
-  const alike = has(notBefore) === has(spec.notBefore) && has(startBefore) === has(spec.startBefore) && has(endBefore) === has(spec.endBefore);
-  return state.stretches.length > 0 && alike && sameSpec(known, { ...spec, notBefore, startBefore, endBefore });
+  const alike = TIME_OPTION_NAMES.every((name) => (known[name] === 0) === (spec[name] === 0));
+  return state.stretches.length > 0 && alike && sameSpec(known, { ...spec, ...fieldsOf(TIME_OPTIONS, known) });
 }
 
 /** The deadline that a new task would miss even if it started at once, or null. */

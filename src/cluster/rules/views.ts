@@ -10,6 +10,7 @@ import {
   NO_SECRETS,
   type Node,
   NODE_OFFER,
+  omitTimeOptions,
   type Resources,
   type Run,
   RUN_OPTIONS,
@@ -20,6 +21,7 @@ import {
   type TaskLife,
   type TaskOptions,
   type TaskSpec,
+  type TimeOption,
 } from '../words/model.js';
 import type { ClusterState, FinishedLookup, NodeEntry } from '../state/state.js';
 
@@ -83,9 +85,8 @@ export function taskView(task: Task): TaskView {
 }
 
 /** The task of a schedule, without id and dates. */
-export function scheduledTaskView(spec: TaskSpec): { run: Run } & Omit<TaskOptions, 'notBefore' | 'startBefore' | 'endBefore'> {
-  const { notBefore: _notBefore, startBefore: _startBefore, endBefore: _endBefore, ...options } = fieldsOf<TaskOptions>(TASK_OPTIONS, spec);
-  return { run: runView(spec.run), ...options };
+export function scheduledTaskView(spec: TaskSpec): { run: Run } & Omit<TaskOptions, TimeOption> {
+  return { run: runView(spec.run), ...omitTimeOptions(fieldsOf<TaskOptions>(TASK_OPTIONS, spec)) };
 }
 
 export interface NodeView extends Omit<Node, 'draining'> {

@@ -3,18 +3,18 @@ import type { NodeId, Revision, Session, TaskId } from '../words/ids.js';
 import type { ClusterTime } from '../words/time.js';
 import {
   BLANK_TASK,
-  type Constraint,
-  type DeviceCounts,
   type Node,
   NODE_OFFER,
   type NodeState,
+  PLACEMENT_OPTIONS,
+  type PlacementOptions,
   type Resources,
   type Task,
-  TASK_OPTIONS,
   type TaskSpec,
   type TaskState,
 } from '../words/model.js';
 import { idHash } from './id-hash.js';
+import { assignFields, compileComparison } from '../format/fields.js';
 
 /** A task with its links into the structures of the state. Never stringify it: `next` and `previous` lead through the whole queue (see rules/views.ts). */
 export interface TaskEntry extends Task {
@@ -69,11 +69,7 @@ export interface Queues {
 export type RunKind = { readonly type: 'exec' } | { readonly type: 'container' } | { readonly type: 'handler'; readonly name: string };
 
 /** What a task needs of its node. */
-export interface Needs {
-  readonly resources: Resources;
-  readonly constraints: readonly Constraint[];
-  readonly devices: DeviceCounts;
-  readonly secrets: readonly string[];
+export interface Needs extends PlacementOptions {
   readonly run: RunKind;
 }
 
@@ -113,11 +109,11 @@ export interface TaskRange {
 /** Keeps `heapIndex` of its tasks up to date. */
 export type TaskHeap = Heap<TaskEntry>;
 
-/** The spec with the requirement's own objects for resources, constraints, devices and secrets, to save memory. */
-export const withShared = (spec: TaskSpec, { resources, constraints, devices, secrets }: Requirement): TaskSpec =>
-  spec.resources === resources && spec.constraints === constraints && spec.devices === devices && spec.secrets === secrets
-    ? spec
-    : { ...spec, resources, constraints, devices, secrets };
+const sharePlacementOptions = compileComparison(PLACEMENT_OPTIONS);
+
+/** The spec with the requirement's own objects as its placement options, to save memory. */
+export const withShared = (spec: TaskSpec, requirement: Requirement): TaskSpec =>
+  sharePlacementOptions(spec, requirement) ? spec : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, requirement);
 
 export function newTask(spec: TaskSpec, idHash: number, requirement: Requirement, queuedSeq: number, atMs: ClusterTime, index: Revision): TaskEntry {
   return { ...BLANK_ENTRY, spec, submittedAtMs: atMs, submittedRevision: index, revision: index, queuedSeq, idHash, requirement };
@@ -131,8 +127,7 @@ export function entryOf(stored: Task, requirement: Requirement): TaskEntry {
   return task;
 }
 
-const { resources, constraints, devices, secrets } = TASK_OPTIONS;
-const NO_REQUIREMENT: Requirement = { key: '', resources, constraints, devices, secrets, run: { type: 'exec' }, tasks: 0, placeable: 0, levels: [] };
+const NO_REQUIREMENT: Requirement = { key: '', ...PLACEMENT_OPTIONS, run: { type: 'exec' }, tasks: 0, placeable: 0, levels: [] };
 const BLANK_ENTRY: TaskEntry = {
   ...BLANK_TASK,
   idHash: 0,

@@ -1,8 +1,8 @@
 import type { RunKind, Level, Needs, Queued, Queues, Requirement, TaskEntry, TaskHeap } from './entries.js';
-import { type DeviceCounts, NO_DEVICES, NO_SECRETS, type Task, TASK_OPTIONS } from '../words/model.js';
+import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../words/model.js';
 import type { ClusterTime } from '../words/time.js';
-import { sameResources } from '../format/packing.js';
 import { Heap } from './heap.js';
+import { nonDefaultFields, sameFields } from '../format/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean => dueAtMs(a) < dueAtMs(b) || (dueAtMs(a) === dueAtMs(b) && a.queuedSeq < b.queuedSeq);
@@ -40,45 +40,29 @@ const PREFIXES = { exec: '', container: '#' } as const;
 const kindText = (run: RunKind): string => (run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type]);
 export const sameKind = (a: RunKind, b: RunKind): boolean => a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
 
-/** A key that is equal if and only if the needs are equal. */
-export function needsKey({ resources: { cpuMillis, memoryMiB, slots }, constraints, devices, secrets, run }: Needs): string {
-  let text = `${cpuMillis},${memoryMiB},${slots}${kindText(run)}`;
-  if (constraints.length > 0) text += JSON.stringify(constraints.map(({ label, operator, values }) => [label, operator, values]));
-  if (!needsNoDevices(devices) || secrets.length > 0) text += `+${JSON.stringify([devices, secrets])}`;
-  return text;
-}
+/** A key that is equal if and only if the needs are equal. Relies on specFromRequest for the order of keys within an option. */
+export const needsKey = (needs: Needs): string => JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, needs)) + kindText(needs.run);
 
-/** PERF: tasks without devices share one object, except those of restored schedules. */
-const needsNoDevices = (devices: DeviceCounts): boolean => devices === NO_DEVICES || Object.keys(devices).length === 0;
-
-/** Whether both have the same needs and no constraints. PERF: saves computing keys. They may have the same needs even if it returns false. */
-export const sameSimpleNeeds = (a: Needs, b: Needs): boolean =>
-  a.constraints.length === 0 &&
-  b.constraints.length === 0 &&
-  a.devices === b.devices &&
-  a.secrets === b.secrets &&
-  sameResources(a.resources, b.resources) &&
-  sameKind(a.run, b.run);
+/** PERF: cheaper than comparing keys. */
+export const sameNeeds = (a: Needs, b: Needs): boolean => sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
 
 /** Returns the requirement for these needs, and counts one more task in it. */
 export function joinRequirement(queues: Queues, needs: Needs): Requirement {
   const { latest } = queues;
   // PERF: most tasks have the same needs as the one before them.
-  if (latest !== null && latest.tasks > 0 && sameSimpleNeeds(latest, needs)) {
+  if (latest !== null && latest.tasks > 0 && sameNeeds(latest, needs)) {
     latest.tasks++;
     return latest;
   }
-  const { resources, constraints, devices, secrets, run } = needs;
+  const { run } = needs;
   const key = needsKey(needs);
   let requirement = queues.requirements.get(key);
   if (requirement === undefined) {
-    const { cpuMillis, memoryMiB, slots } = resources;
     requirement = {
       key,
-      resources: resources === TASK_OPTIONS.resources ? resources : { cpuMillis, memoryMiB, slots },
-      constraints: constraints.length === 0 ? TASK_OPTIONS.constraints : constraints,
-      devices: needsNoDevices(devices) ? NO_DEVICES : devices,
-      secrets: secrets.length === 0 ? NO_SECRETS : secrets,
+      // Defaults stay the shared objects, which placement compares by identity.
+      ...PLACEMENT_OPTIONS,
+      ...nonDefaultFields(PLACEMENT_OPTIONS, needs),
       run: run.type === 'handler' ? { type: run.type, name: run.name } : KINDS[run.type],
       tasks: 0,
       placeable: 0,

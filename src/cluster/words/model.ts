@@ -104,13 +104,37 @@ export const RUN_OPTIONS = {
   keepLog: 0,
 };
 
+/** Options that decide which nodes can run a task. Tasks that agree in them share a queue. */
+export const PLACEMENT_OPTIONS = {
+  resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
+  /** All must hold. */
+  constraints: [] as readonly Constraint[],
+  /** Devices of the node that only this task may use. The worker picks them (docs/decisions/0023). */
+  devices: NO_DEVICES,
+  /** Names of secrets that the worker gives to the task, sorted and unique. Managers never see the values. */
+  secrets: NO_SECRETS,
+};
+export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
+
+/** Options that are points in time; 0 means none. The API takes and shows them as dates. */
+export const TIME_OPTIONS = {
+  /** The task does not start before this time. */
+  notBefore: 0 as ClusterTime,
+  /** The task fails if it has not begun by this time. Later attempts may begin after it. */
+  startBefore: 0 as ClusterTime,
+  /** The task fails, and is stopped, if it has not ended by this time. */
+  endBefore: 0 as ClusterTime,
+};
+export type TimeOption = keyof typeof TIME_OPTIONS;
+export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
+export const omitTimeOptions = <Options extends object>(options: Options) =>
+  Object.fromEntries(Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS))) as Omit<Options, TimeOption>;
+
 /** Options of a task. They never change after the submit. */
 export const TASK_OPTIONS = {
   /** -1000 .. 1000, higher first. Equal priorities run in order of submission. */
   priority: 0,
-  resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
-  /** All must hold. */
-  constraints: [] as readonly Constraint[],
+  ...PLACEMENT_OPTIONS,
   /** The delay before attempt n + 1 is backoffMs x 2^(n-1), limited to backoffMaxMs but never less than backoffMs. */
   backoffMs: 1000,
   backoffMaxMs: 60_000,
@@ -118,21 +142,12 @@ export const TASK_OPTIONS = {
   finalExitCodes: [] as readonly number[],
   /** 0 .. 1, the random part of each delay. 0.5 gives between half of the delay and all of it. */
   backoffJitter: 0,
-  /** The task does not start before this time. Here and below, times are milliseconds since 1970, and 0 means none. */
-  notBefore: 0 as ClusterTime,
+  ...TIME_OPTIONS,
   /** The task does not start for this many milliseconds after the submit. */
   delay: 0,
-  /** The task fails if it has not begun by this time. Later attempts may begin after it. */
-  startBefore: 0 as ClusterTime,
-  /** The task fails, and is stopped, if it has not ended by this time. */
-  endBefore: 0 as ClusterTime,
   unique: null as Unique | null,
   /** For people: lists can be filtered by them. */
   labels: {} as { readonly [label: string]: string },
-  /** Devices of the node that only this task may use. The worker picks them (docs/decisions/0023). */
-  devices: NO_DEVICES,
-  /** Names of secrets that the worker gives to the task, sorted and unique. Managers never see the values. */
-  secrets: NO_SECRETS,
   /** The name of the caller's token, set by the manager. Empty in a cluster without tokens. */
   submittedBy: '',
   ...RUN_OPTIONS,
@@ -184,14 +199,19 @@ export const NO_RESULT = {
 };
 export type AttemptResult = Readonly<typeof NO_RESULT>;
 
+/** The fields of an attempt that are points in time. */
+export const ATTEMPT_TIMES = {
+  assignedAtMs: 0 as ClusterTime,
+  startedAtMs: null as ClusterTime | null,
+  endedAtMs: null as ClusterTime | null,
+};
+
 /** One attempt of a task. `attempt` is its number; an attempt after a `returned` one has the same number. Times are the cluster's. */
 export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
   nodeId: '' as NodeId,
-  assignedAtMs: 0 as ClusterTime,
-  startedAtMs: null as ClusterTime | null,
-  endedAtMs: null as ClusterTime | null,
+  ...ATTEMPT_TIMES,
   end: null as AttemptEnd | null,
   reason: null as string | null,
 };
@@ -206,6 +226,17 @@ export interface Progress {
 /** Shared by all tasks without attempts. Must not be modified. */
 export const NO_ATTEMPTS: Attempt[] = [];
 
+/** The changing fields of a task that are points in time. */
+export const TASK_TIMES = {
+  /** When the backoff of a pending task ends; 0 if it is in none. */
+  backoffUntilMs: 0 as ClusterTime,
+  /** Until this time it runs only on a node without other tasks, because it may have killed its worker (rules/suspects.ts). 0 if it is no suspect. */
+  aloneUntilMs: 0 as ClusterTime,
+  /** When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts are counted from then on. */
+  retriedAtMs: 0 as ClusterTime,
+  finishedAtMs: null as ClusterTime | null,
+};
+
 /** The fields of a task that change, as they are after the submit. Only apply changes them. */
 export const NEW_TASK = {
   state: 'pending' as TaskState,
@@ -215,13 +246,7 @@ export const NEW_TASK = {
   epoch: 0 as Epoch,
   nodeId: null as NodeId | null,
   cancelRequested: false,
-  /** When the backoff of a pending task ends; 0 if it is in none. */
-  backoffUntilMs: 0 as ClusterTime,
-  /** Until this time it runs only on a node without other tasks, because it may have killed its worker (rules/suspects.ts). 0 if it is no suspect. */
-  aloneUntilMs: 0 as ClusterTime,
-  /** When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts are counted from then on. */
-  retriedAtMs: 0 as ClusterTime,
-  finishedAtMs: null as ClusterTime | null,
+  ...TASK_TIMES,
   /** Its number among finished tasks; 0 while it is alive. */
   finishedSeq: 0,
   /** The last 10 attempts. */

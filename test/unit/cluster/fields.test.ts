@@ -4,12 +4,29 @@
  */
 import t from 'tap';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
-import { BLANK_SPEC, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_RESULT, NODE_OFFER, RUN_OPTIONS, TASK_OPTIONS } from '../../../src/cluster/words/model.js';
+import {
+  BLANK_SPEC,
+  BLANK_TASK,
+  NEW_ATTEMPT,
+  NEW_TASK,
+  NO_RESULT,
+  NODE_OFFER,
+  PLACEMENT_OPTIONS,
+  RUN_OPTIONS,
+  TASK_OPTIONS,
+  TIME_OPTION_NAMES,
+  TIME_OPTIONS,
+} from '../../../src/cluster/words/model.js';
 
 for (const table of [TASK_OPTIONS, RUN_OPTIONS, NEW_TASK, NEW_ATTEMPT, NO_RESULT, NODE_OFFER, BLANK_SPEC, BLANK_TASK]) Object.assign(table, { probe: 'usual' });
+for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(table, { rack: 'any' });
+for (const table of [TIME_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(table, { remindAt: 0 });
+(TIME_OPTION_NAMES as string[]).push('remindAt');
 
 // Imported only now, because some modules copy the tables when they load.
 const { Cluster, handler, register, submit } = await import('./kit.js');
+const { taskWithDates } = await import('../../../src/cluster/rules/dates.js');
+const { givenOptions } = await import('../../../src/manager/api/handlers/options-given.js');
 const { markTask } = await import('../../../src/cluster/state/changes.js');
 const { nodeId, taskId } = await import('../../../src/cluster/words/ids.js');
 const { assignmentOf, findTask, nodeView, taskView } = await import('../../../src/cluster/rules/views.js');
@@ -70,4 +87,29 @@ t.test('an added option survives in a long, dehydrated backlog', async (t) => {
   c.place();
   for (const replica of [c.leader, c.follower, c.restarted])
     for (let at = 0; at < 40; at++) t.match(findTask(replica.state, taskId(`t${at}`), replica.finished)?.spec, at % 7 === 0 ? OWN : USUAL);
+});
+
+t.test('an added placement option separates queues', async (t) => {
+  const c = new Cluster();
+  c.apply(submit('a'), submit('b', { rack: 'r1' } as object), submit('c'));
+  t.match(
+    [...c.state.queues.requirements.values()],
+    [
+      { rack: 'any', tasks: 2 },
+      { rack: 'r1', tasks: 1 },
+    ],
+  );
+});
+
+t.test('an added time option is taken and shown as a date, also across a date correction', async (t) => {
+  const c = new Cluster();
+  const request = { remindAt: 2e12 };
+  const submitNow = () => submit('a', givenOptions(request as never, c.state.stretches) as object);
+  c.apply({ type: 'setClock', offMs: 0, aheadMs: 5000 });
+  c.one(submitNow(), 'submitted');
+  const task = c.state.tasks.get(taskId('a')) as TaskEntry;
+  t.match(task.spec, { remindAt: 2e12 - 5000 });
+  t.match(taskWithDates(taskView(task), c.state.stretches), request);
+  c.apply({ type: 'setClock', offMs: 0, aheadMs: 9000 });
+  c.one(submitNow(), 'existing');
 });

@@ -1,22 +1,24 @@
 import { type Stretch, timeOf } from '../../../cluster/words/dates.js';
-import type { TaskOptions, Unique } from '../../../cluster/words/model.js';
+import { type TaskOptions, TIME_OPTION_NAMES, TIME_OPTIONS, type TimeOption, type Unique } from '../../../cluster/words/model.js';
 import type { WallTime } from '../../../cluster/words/time.js';
 import { millisecondsOf } from '../../../protocol/durations.js';
 import { DURATION_MS_MAX, type TaskRequest } from '../../../protocol/schemas.js';
+import { compileComparison } from '../../../cluster/format/fields.js';
 
 /** Converts options with several notations into those of the state: times and durations in milliseconds. */
 
-const DATES = ['notBefore', 'startBefore', 'endBefore'] as const;
-type Given = Pick<TaskOptions, (typeof DATES)[number] | 'delay' | 'keepLog' | 'unique'>;
+type Given = Pick<TaskOptions, TimeOption | 'delay' | 'keepLog' | 'unique'>;
+
+const hasSameTimes = compileComparison(TIME_OPTIONS);
+const NO_TIMES = {};
 
 /** Returns null for most tasks, which have none of these options. Dates become cluster times. */
 export function givenOptions(request: TaskRequest, stretches: readonly Stretch[] = []): Partial<Given> | null {
-  const { notBefore, delay, keepLog, startBefore, endBefore, unique } = request;
+  const { delay, keepLog, unique } = request;
   // PERF: called for each submitted task.
-  const none = notBefore === undefined && delay === undefined && keepLog === undefined && startBefore === undefined && endBefore === undefined;
-  if (none && unique === undefined) return null;
+  if (delay === undefined && keepLog === undefined && unique === undefined && hasSameTimes(request, NO_TIMES)) return null;
   const given: { -readonly [Name in keyof Given]?: Given[Name] } = {};
-  for (const name of DATES) {
+  for (const name of TIME_OPTION_NAMES) {
     const time = request[name];
     if (time === undefined) continue;
     const dateMs = timeMs(time);
@@ -32,7 +34,7 @@ export function givenOptions(request: TaskRequest, stretches: readonly Stretch[]
 export function optionsFlaw(request: TaskRequest): string | null {
   const given = givenOptions(request);
   if (given === null) return null;
-  for (const name of DATES) if (Number.isNaN(given[name])) return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
+  for (const name of TIME_OPTION_NAMES) if (Number.isNaN(given[name])) return `${name} is ${JSON.stringify(request[name])}: ${TIME_TEXT}`;
   const { delay = 0, keepLog = 0, notBefore = 0, startBefore = 0, endBefore = 0, unique } = given;
   if (!(delay <= DURATION_MS_MAX)) return `delay is ${JSON.stringify(request.delay)}: ${DURATION_TEXT}`;
   if (!(keepLog <= DURATION_MS_MAX)) return `keepLog is ${JSON.stringify(request.keepLog)}: ${DURATION_TEXT}`;

@@ -42,7 +42,7 @@ export const directoryOf = ({ bootstrap }: Founded): Members => new Members({ in
 export function configOf(
   { managers }: Founded,
   id: number,
-  more: { readonly clusterId: string; readonly timing?: Partial<Timing>; readonly limits?: Partial<Limits>; readonly leaseReads?: boolean },
+  more: { readonly clusterId: string; readonly timing?: Partial<Timing>; readonly limits?: Partial<Limits> },
 ): ManagerConfig {
   const { name, peer, api, witness } = managers[id - 1] as ManagerEntry;
   const nowhere = { host: name, port: 0 };
@@ -58,6 +58,5 @@ export function configOf(
     replaceAfterMs: 60_000,
     timing: { ...DEFAULT_TIMING, ...more.timing },
     limits: { ...DEFAULT_LIMITS, ...more.limits },
-    ...(more.leaseReads === undefined ? {} : { leaseReads: more.leaseReads }),
   };
 }

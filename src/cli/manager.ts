@@ -62,10 +62,6 @@ export function command(): Command {
     .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
     .option('--witness', 'with --expect: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)')
     .option('--replace-after-ms <n>', 'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 60000)')
-    .option(
-      '--lease-reads',
-      'answer reads without a round trip to the other managers. Depends on clocks: see raft/README.md. Set it on all managers or on none',
-    )
     .option('--changes-kept <age,size>', 'how much of the record of changes (quorate audit, quorate events) it keeps (default: 7d,1GiB)')
     .option('--insecure', 'listen beyond loopback without TLS and tokens')
     .addOption(tokenFileOption())

@@ -37,8 +37,6 @@ export type ManagerOptions = {
   readonly label?: readonly string[] | undefined;
   /** Only with `expect`. A witness that joins a cluster is prepared with `quorate join --witness`. */
   readonly witness?: boolean | undefined;
-  /** Must be the same on every manager. */
-  readonly leaseReads?: boolean | undefined;
   /** Serve other machines without TLS. */
   readonly insecure?: boolean | undefined;
   /** Use TLS even on loopback. */
@@ -165,7 +163,6 @@ export function managerSettings(options: ManagerOptions): { readonly settings: M
     ...(options.allowHost === undefined ? {} : { allowHosts: options.allowHost }),
     ...(tls || options.tokens === true ? { tokens: true } : {}),
     ...apiCertificateOf(options, tls),
-    ...(options.leaseReads === true ? { leaseReads: true } : {}),
     ...backupsOf(options, resolve(options.data)),
     ...(options.changesKept === undefined ? {} : { changesKept: keptOf(options.changesKept) }),
   };

@@ -312,7 +312,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/replica.ts',
     '    const granted = this.loop.reads.add(this.clock.nowMs());\n',
     '    if (this.loop.isLeader) return Promise.resolve();\n    const granted = this.loop.reads.add(this.clock.nowMs());\n',
-    unit('a leader that was replaced while paused checks its leadership before it answers (leases of'),
+    unit('a leader that was replaced while paused checks its leadership before it answers'),
     sim('pauses', 20, 'linearizable reads'),
     unit('a frozen leader that wakes up partitioned'),
   ),
@@ -419,14 +419,6 @@ const manager: readonly Mutant[] = [
     "if (message.type !== 'timeoutNow' || this.phase === 'running') this.step",
     "if (message.type !== 'timeoutNow' || this.alive) this.step",
     unit('a stopping manager does not take over leadership'),
-  ),
-  mutant(
-    'turn-before-time',
-    'A46: after a stall, reads are granted under an expired lease because the core has not been ticked yet',
-    'src/manager/replica/loop.ts',
-    '    this.catchUpTicks();\n    const startedMs',
-    '    const startedMs',
-    unit('with leases: a turn scheduled before a stall accounts for the elapsed time before it serves later reads'),
   ),
   mutant(
     'silence-while-deaf',

@@ -105,8 +105,6 @@ export interface Plan {
   /** The speed-up factor for faults, client operations and task durations. 1 is normal speed. */
   readonly haste: number;
   readonly timing: Timing;
-  /** Linearizable reads by lease: relies on clocks that drift by less than the margin, which they do here. */
-  readonly leaseReads: boolean;
   /** The time after which a client gives up. */
   readonly clientTimeoutMs: number;
   /** An operation begun within `graceMs` of the heal may still fail. The load then continues for `healthyMs`. */
@@ -149,7 +147,6 @@ export function planOf(seed: number, random: SimRandom, forced: ProfileName | nu
     calmMs: 0,
     haste: 1,
     timing: { ...DEFAULT_TIMING, upgradeAfterMs: 700 },
-    leaseReads: false,
     clientTimeoutMs: 10_000,
     graceMs: 8000,
     healthyMs: 2000,
@@ -186,7 +183,6 @@ function hasty(plan: Plan, random: SimRandom): Plan {
       flushMs: random.pick([50, 250, 1000]),
       upgradeAfterMs: 100,
     },
-    leaseReads: plan.hurried === null && random.chance(0.25),
     clientTimeoutMs: 4000,
     graceMs: 1500,
     healthyMs: 400,

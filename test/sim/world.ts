@@ -221,9 +221,9 @@ export class World {
   // --- managers ---
 
   #addManager(id: ServerId): void {
-    const { timing, leaseReads, logBytesKept, finishedCountMax, pendingCommandsMax } = this.plan;
+    const { timing, logBytesKept, finishedCountMax, pendingCommandsMax } = this.plan;
     const limits = { logBytesKept, finishedCountMax, pendingCommandsMax };
-    const config = { ...configOf(this.#founded, id, { clusterId: 'sim', timing, leaseReads, limits }), replaceAfterMs: REPLACE_AFTER_MS };
+    const config = { ...configOf(this.#founded, id, { clusterId: 'sim', timing, limits }), replaceAfterMs: REPLACE_AFTER_MS };
     const bootstrap = this.plan.founds ? null : this.#founded.bootstrap;
     const box = this.#newBox(`m${id}`, config, new Beside(bootstrap?.book ?? ''), bootstrap);
     this.managers.push(box);

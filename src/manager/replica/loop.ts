@@ -61,8 +61,6 @@ const STALL_MS = 500;
 const REPAIRING = 'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
 const TICK: Event = { type: 'tick' };
 const STALLED_TICK: Event = { type: 'tick', stalled: true };
-/** Shorter than an election timeout by two ticks, because counting may be off by that, and by a tenth, because clocks run at different rates. */
-const leaseTicksOf = (electionTicks: number): number => Math.max(1, electionTicks - 2 - Math.ceil(electionTicks / 10));
 
 /**
  * Drives the Raft core. Events are stepped into the core as they arrive. A *turn*, scheduled once after them, then proposes queued commands, carries out the
@@ -123,9 +121,8 @@ export class Loop {
     });
     const { timing, limits } = config;
     const { electionTicks, heartbeatTicks } = timing;
-    const leaseTicks = config.leaseReads === true ? leaseTicksOf(electionTicks) : 0;
     // PERF: a commit costs two messages less each way (bench/README.md); followers apply up to a tick later.
-    this.raftOptions = { ...DEFAULT_OPTIONS, electionTicks, heartbeatTicks, leaseTicks, commitWithTick: true, ...options.raft };
+    this.raftOptions = { ...DEFAULT_OPTIONS, electionTicks, heartbeatTicks, commitWithTick: true, ...options.raft };
     this.waiters = new Waiters(clock, limits.watchersMax);
     const logBytesKept = witness ? Math.min(limits.logBytesKept, WITNESS_LOG_BYTES) : limits.logBytesKept;
     this.machine = new StateMachine(storage, clock, random, timing.flushMs, logBytesKept, {
@@ -230,7 +227,6 @@ export class Loop {
   get transportEvents(): TransportEvents {
     return {
       message: (message) => {
-        this.catchUpTicks();
         // A stopping manager must not take over leadership.
         if (message.type !== 'timeoutNow' || this.phase === 'running') this.step({ type: 'message', message });
       },
@@ -331,11 +327,6 @@ export class Loop {
     this.clock.soon(() => this.turn());
   }
 
-  /** With leases, the core must get due ticks before later events (raft/README.md, leases). */
-  private catchUpTicks(): void {
-    if (this.raftOptions.leaseTicks > 0) this.ticker.catchUp();
-  }
-
   private turn(): void {
     this.turnScheduled = false;
     if (!this.alive || this.raft === null) return;
@@ -368,7 +359,6 @@ export class Loop {
 
   /** PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more work is left. */
   private runTurn(raft: Raft): boolean {
-    this.catchUpTicks();
     const startedMs = this.clock.nowMs();
     const { role } = this;
     this.counters.turns += 1;

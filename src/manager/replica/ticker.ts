@@ -37,18 +37,9 @@ export class Ticker {
     this.timer = this.clock.after(this.tickMs, () => this.fire());
   }
 
-  /** Emits due ticks now, before their timer runs. For callers that must count time before they handle a later event. */
-  catchUp(): void {
-    const nowMs = this.clock.nowMs();
-    if (this.timer !== null && nowMs - this.lastMs >= this.tickMs) this.emit(nowMs);
-  }
-
   private fire(): void {
     this.arm();
-    this.emit(this.clock.nowMs());
-  }
-
-  private emit(nowMs: MonotonicTime): void {
+    const nowMs = this.clock.nowMs();
     const elapsedMs = nowMs - this.lastMs;
     const ticks = Math.floor(elapsedMs / this.tickMs);
     if (ticks > CATCH_UP_TICKS_MAX) {

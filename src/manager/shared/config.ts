@@ -37,8 +37,6 @@ export interface ManagerSettings {
   readonly allowHosts?: readonly string[];
   /** Whether callers of the API need a token. Default false. */
   readonly tokens?: boolean;
-  /** Linearizable reads without a round trip between managers (raft/README.md says what they rely on). Must be the same on each manager. Default false. */
-  readonly leaseReads?: boolean;
   /** How much of the record of changes this manager keeps. Default: a week, or a gibibyte. */
   readonly changesKept?: Retention;
   /** Must be the same on each manager. Absent if no backups are made. */

@@ -218,77 +218,24 @@ t.test('a write without a quorum is answered at its timeout', async (t) => {
   t.equal(await sim.codeOf(leader.replica.read()), 'noLeader', 'a read fails too');
 });
 
-for (const leaseTicks of [0, 7])
-  t.test(`a leader that was replaced while paused checks its leadership before it answers (leases of ${leaseTicks} ticks)`, async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3, raft: { leaseTicks } });
-    const old = sim.leader;
-    const { session } = await sim.wait(sim.register(old, 'n1'));
-    await sim.wait(sim.submit(old, { id: 'a' }));
-    old.process.pause();
-    await sim.until(() => sim.leading !== null && sim.leading !== old && sim.leader.replica.leadership !== null, 'another one leads', 5000);
-    await sim.wait(sim.submit(sim.leader, { id: 'meanwhile' }));
-    old.process.resume();
-    t.equal(old.replica.isLeader, true, 'it still believes that it leads');
-    const beat = sim.report(old, 'n1', session);
-    const reads = [
-      sim.call(old, 'getTask', { params: { id: 'meanwhile' } }),
-      sim.call(old, 'explainTask', { params: { id: 'meanwhile' } }),
-      sim.call(old, 'listTasks', { query: { limit: 1, cursor: '2.test:a:1:1' } }).then(({ tasks }) => t.equal(tasks[0]?.id, 'meanwhile')),
-    ];
-    t.equal(await sim.codeOf(beat), 'noLeader', 'it renews no lease');
-    for (const read of reads) t.equal(await sim.codeOf(read), 'ok', 'the read sees the write made meanwhile');
-  });
-
-t.test('with leases: a leader that stalled and is now cut off does not answer from its old state', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3, raft: { leaseTicks: 7 } });
+t.test('a leader that was replaced while paused checks its leadership before it answers', async (t) => {
+  const sim = await VirtualCluster.open({ managers: 3 });
   const old = sim.leader;
+  const { session } = await sim.wait(sim.register(old, 'n1'));
   await sim.wait(sim.submit(old, { id: 'a' }));
-  await sim.elapse(500);
-  for (const manager of sim.followers) sim.network.cutBoth(`m${old.id}`, `m${manager.id}`);
-  t.equal(await sim.codeOf(sim.call(old, 'getTask', { params: { id: 'a' } })), 'ok', 'the lease is still valid, because no other manager can lead yet');
   old.process.pause();
-  await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads', 5000);
+  await sim.until(() => sim.leading !== null && sim.leading !== old && sim.leader.replica.leadership !== null, 'another one leads', 5000);
   await sim.wait(sim.submit(sim.leader, { id: 'meanwhile' }));
   old.process.resume();
   t.equal(old.replica.isLeader, true, 'it still believes that it leads');
-  t.equal(await sim.codeOf(sim.call(old, 'getTask', { params: { id: 'meanwhile' } })), 'noLeader');
-});
-
-t.test('with leases: a turn scheduled before a stall accounts for the elapsed time before it serves later reads', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3, raft: { leaseTicks: 7 } });
-  const old = sim.leader;
-  await sim.wait(sim.submit(old, { id: 'a' }));
-  await sim.elapse(500);
-  for (const manager of sim.followers) sim.network.cutBoth(`m${old.id}`, `m${manager.id}`);
-  const before = sim.call(old, 'getTask', { params: { id: 'a' } });
-  before.catch(() => undefined);
-  // The turn runs before any timer, as an event loop runs immediates first.
-  old.process.pause();
-  await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads', 5000);
-  await sim.wait(sim.submit(sim.leader, { id: 'meanwhile' }));
-  old.process.resume();
-  t.equal(await sim.codeOf(sim.call(old, 'getTask', { params: { id: 'meanwhile' } })), 'noLeader');
-});
-
-t.test('with leases: the leader reads without sending messages, and a follower asks it once', async (t) => {
-  const messages = async (leaseTicks: number): Promise<number> => {
-    const sim = await VirtualCluster.open({ managers: 3, raft: { leaseTicks } });
-    const { leader } = sim;
-    await sim.wait(sim.submit(leader, { id: 'a' }));
-    await sim.elapse(1000);
-    const before = sim.network.stats.messages;
-    for (let at = 0; at < 100; at += 1) {
-      await sim.elapse(1);
-      await sim.wait(sim.call(leader, 'getTask', { params: { id: 'a' } }));
-    }
-    const sent = sim.network.stats.messages - before;
-    const [follower] = sim.followers as [VirtualManager];
-    await sim.wait(sim.submit(leader, { id: 'b' }));
-    t.equal((await sim.wait(sim.call(follower, 'getTask', { params: { id: 'b' } }))).id, 'b');
-    return sent;
-  };
-  t.ok((await messages(0)) >= 400, 'each read costs a round of heartbeats');
-  t.ok((await messages(7)) < 40, 'only the periodic heartbeats are sent');
+  const beat = sim.report(old, 'n1', session);
+  const reads = [
+    sim.call(old, 'getTask', { params: { id: 'meanwhile' } }),
+    sim.call(old, 'explainTask', { params: { id: 'meanwhile' } }),
+    sim.call(old, 'listTasks', { query: { limit: 1, cursor: '2.test:a:1:1' } }).then(({ tasks }) => t.equal(tasks[0]?.id, 'meanwhile')),
+  ];
+  t.equal(await sim.codeOf(beat), 'noLeader', 'it renews no lease');
+  for (const read of reads) t.equal(await sim.codeOf(read), 'ok', 'the read sees the write made meanwhile');
 });
 
 t.test('a single writer costs only appends and responses: the commit index is sent with the next append or tick', async (t) => {

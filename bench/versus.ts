@@ -29,7 +29,6 @@ const { load } = values;
 if (LOADS[load] === undefined) fail(`there is no load ${load}: use one of ${Object.keys(LOADS).join(', ')}`);
 const base = resolve(values.base ?? fail('--base is missing: the folder of another build'));
 if (!existsSync(script(base, 'client-load.js'))) fail(`${base} holds no build (dist/bench): run make build there`);
-if (load === 'pickup' && !existsSync(script(base, 'pickup-load.js'))) fail(`the build in ${base} predates the pickup load`);
 
 /** The CLI entry point of a build. */
 const bin = (root: string): string => (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { quorate: string } }).bin.quorate;

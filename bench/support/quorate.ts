@@ -1,5 +1,4 @@
 /** Three (one, five) managers as real processes through the CLI, on free loopback ports and a temp directory. */
-import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { request } from 'undici';
 import type { LeaderAnswer } from '../../src/protocol/schemas.js';
@@ -7,17 +6,6 @@ import { packageRoot } from '../../test/package-root.js';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
 
 const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
-
-const listed = new Map<string, boolean>();
-/** Whether this build takes a list of all managers (--member), as builds before the address book did. */
-function isFoundedByList(main: string): boolean {
-  let known = listed.get(main);
-  if (known === undefined) {
-    known = execFileSync(process.execPath, [main, 'manager', '--help'], { encoding: 'utf8' }).includes('--member');
-    listed.set(main, known);
-  }
-  return known;
-}
 
 export async function getJson(url: string): Promise<unknown> {
   const answer = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });
@@ -67,7 +55,7 @@ export class QuorateProcesses {
   }
 
   startManager(id: number): void {
-    const place = isFoundedByList(this.main) ? this.listed(id) : this.named(id);
+    const place = this.named(id);
     this.processes.set(
       id,
       start(process.execPath, [LARGE_HEAP, ...this.nodeFlags, this.main, 'manager', '--data', join(this.directory, `m${id}`), ...place, ...this.flags]),
@@ -77,12 +65,6 @@ export class QuorateProcesses {
   private named(id: number): string[] {
     const expect = this.addresses.map((address, at) => `m${at + 1}=${address.replace('http://', '')}`).join(',');
     return ['--name', `m${id}`, '--expect', expect, '--listen-peer', `127.0.0.1:${this.peerPorts[id - 1]}`];
-  }
-
-  /** The arguments for builds that predate the address book. */
-  private listed(id: number): string[] {
-    const members = this.addresses.flatMap((address, at) => ['--member', `${at + 1}=127.0.0.1:${this.peerPorts[at]},${address}`]);
-    return ['--id', String(id), '--cluster', 'bench', ...members];
   }
 
   /** The leader that a majority names, as (id, address). */

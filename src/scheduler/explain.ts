@@ -11,16 +11,7 @@ import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import type { NodeId } from '../cluster/words/ids.js';
 import { STARTS_MIN, estimateStart, type Runs, startText } from './estimate.js';
 import { amountText, constraintText, devicesText, hasNoCapacity, type Reason, type ReasonCode, whyNot, whyNotBeside } from './filters.js';
-
-/** The same shape as Explanation in src/protocol. */
-export interface Explanation {
-  id: string;
-  state: Task['state'];
-  summary: string;
-  unblock: string[];
-  start: { text: string; fromMs: number | null; toMs: number | null } | null;
-  nodes: { nodeId: string; fits: boolean; reasons: { code: string; detail: string }[] }[];
-}
+import type { Explanation } from '../protocol/schemas.js';
 
 const NOTHING_IN_FLIGHT = new InFlight();
 const NODES_SHOWN = 100;

@@ -12,6 +12,6 @@ export type { ContainerRules } from './containers/rules.js';
 export { defineHandlers, StoppedError } from './executors/handler.js';
 export { FinalError } from './executors/thrown.js';
 export { type Containment, CONTAINMENTS } from './executors/host.js';
-export type { Resources } from './session.js';
+export type { Resources } from '../cluster/words/model.js';
 export type { WorkerOptions } from './options.js';
 export { Worker, type WorkerStats } from './worker.js';

@@ -8,7 +8,7 @@ import type { ContainerRules } from './containers/rules.js';
 import type { Containment } from './executors/host.js';
 import type { Identity } from './identity.js';
 import type { LinePort } from './line/line-port.js';
-import type { Resources } from './session.js';
+import type { Resources } from '../cluster/words/model.js';
 
 export interface WorkerOptions {
   /** The node this worker serves. If another worker serves it already, this one gets a node of its own with a similar name: see `Worker.nodeId`. */

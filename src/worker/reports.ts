@@ -1,9 +1,9 @@
 import { TransientMap } from '../cluster/state/transient-map.js';
 import type { ReportsBody } from '../protocol/worker-schemas.js';
+import type { Progress } from '../cluster/words/model.js';
 
 export type ReportItem = ReportsBody['items'][number];
 export type EndItem = Exclude<ReportItem, { readonly state: 'running' }>;
-export type Progress = Extract<ReportItem, { readonly state: 'running' }>['progress'];
 
 interface Entry {
   readonly item: ReportItem;
@@ -41,7 +41,7 @@ export class Outbox {
     return [...this.ends.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
   }
 
-  running(taskId: string, epoch: number, progress: Progress): void {
+  running(taskId: string, epoch: number, progress: Progress | null): void {
     if (this.ends.has(epoch)) return;
     this.pending.set(epoch, { item: { taskId, epoch, state: 'running', progress }, bytes: RUNNING_BYTES + (progress?.message?.length ?? 0) });
     this.onItem(progress === null);

@@ -1,12 +1,10 @@
-import type { Static } from 'typebox';
 import { pause } from '../client/retry.js';
 import type { Clock } from '../clock.js';
-import type { Abilities } from '../cluster/words/model.js';
+import type { Abilities, Resources } from '../cluster/words/model.js';
 import type { Logger } from '../logger.js';
 import { QuorateError } from '../protocol/errors.js';
 import type { ClusterMark } from '../protocol/era.js';
 import type { BodyOf } from '../protocol/http.js';
-import type { ResourcesSchema } from '../protocol/schemas.js';
 import type { AssignmentLine, RegisterAnswer } from '../protocol/worker-schemas.js';
 import { jitter, type Random } from '../random.js';
 import type { Attempts } from './attempts.js';
@@ -15,8 +13,6 @@ import type { LinePort } from './line/line-port.js';
 import { EndedEpochs, isOlder, reconcile, type StateVersion, type ViewLine } from './reconcile.js';
 import { type ReportStats, ReportSender, type ReportsEnd } from './report-sender.js';
 import type { Outbox } from './reports.js';
-
-export type Resources = Static<typeof ResourcesSchema>;
 
 /** Fields that change while the worker runs are getters: the session reads them at each use. */
 export interface SessionOptions {

@@ -26,8 +26,9 @@ import type { MetricsServer } from './metrics.js';
 import type { WorkerOptions } from './options.js';
 import { Outbox } from './reports.js';
 import { Secrets } from './secrets.js';
-import { type Resources, Session, type SessionStats } from './session.js';
+import { Session, type SessionStats } from './session.js';
 import { stopWithProcess } from './signals.js';
+import type { Resources } from '../cluster/words/model.js';
 
 export type WorkerStats = Readonly<AttemptStats & SessionStats & { readonly running: number }>;
 

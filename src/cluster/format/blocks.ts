@@ -1,34 +1,18 @@
-import { CodecError, parseVersioned } from './bytes.js';
+import { CodecError, encodeVersioned, parseVersioned } from './bytes.js';
 import type { Block, Command, ReportItem } from '../words/command.js';
 import type { Epoch, NodeId, TaskId } from '../words/ids.js';
 import { assertJson } from './fields.js';
-import { JsonWriter } from './json-writer.js';
-import { resultOf, specAt, stateFromLetter, TAB, TabbedTexts, writeInput, writeResult, writeSpec, writeStateLetter } from './packing.js';
+import { jsonWithTexts, packOptions, packResult, packRun, resultOf, specAt, stateFromLetter, stateLetter, tabbedInput, TabbedTexts } from './packing.js';
 
 /** Incremented with every change of the format. An entry of another version is refused. */
 const BLOCK_VERSION = 11;
 
-/** PERF: shared by all calls. Each call copies its result out before it returns. */
-const writer = new JsonWriter(64 << 10);
-
 /** Throws CodecError `unwritable` for a value that managers could not decode or encode again: it must not get into the log. */
 export function encodeBlock(block: Block): Uint8Array {
   const { commands } = block;
-  writer.reset();
-  writer.byte(BLOCK_VERSION);
-  writer.raw('[');
-  writer.number(block.atMs);
-  let before = ',[';
-  for (const command of commands) {
-    writer.raw(before);
-    before = ',';
-    writeCommand(writer, command);
-  }
-  writer.raw(commands.length === 0 ? ',[]]' : ']]');
-  let hasInputs = false;
-  for (const command of commands) if (command.type === 'submit' && writeInput(writer, command.task)) hasInputs = true;
-  if (hasInputs) writer.byte(TAB);
-  return writer.copy();
+  let inputs = '';
+  for (const command of commands) if (command.type === 'submit') inputs += tabbedInput(command.task);
+  return encodeVersioned(BLOCK_VERSION, jsonWithTexts([block.atMs, commands.map(packCommand)], inputs));
 }
 
 /** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
@@ -45,41 +29,19 @@ export function decodeBlock(bytes: Uint8Array): Block {
 }
 
 /** Writes submit, report and assign as arrays, which are shorter. The rare commands stay objects. */
-function writeCommand(to: JsonWriter, command: Command): void {
+function packCommand(command: Command): unknown {
   switch (command.type) {
     case 'submit':
-      to.raw('["s",');
-      writeSpec(to, command.task);
-      to.raw(']');
-      return;
-    case 'report': {
-      to.raw('["r",');
-      to.text(command.nodeId);
-      to.raw(',');
-      to.number(command.session);
-      let before = ',[';
-      for (const item of command.items) {
-        to.raw(before);
-        writeItem(to, item);
-        before = ',';
-      }
-      to.raw(command.items.length === 0 ? ',[]]' : ']]');
-      return;
-    }
+      return ['s', command.task.id, packRun(command.task.run), packOptions(command.task)];
+    case 'report':
+      return ['r', command.nodeId, command.session, command.items.map(packItem)];
     case 'assign': {
-      let before = '["a",[';
-      for (const { taskId, nodeId } of command.pairs) {
-        to.raw(before);
-        to.text(taskId);
-        to.raw(',');
-        to.text(nodeId);
-        before = ',';
-      }
-      to.raw(command.pairs.length === 0 ? '["a",[]]' : ']]');
-      return;
+      const ids: string[] = [];
+      for (const { taskId, nodeId } of command.pairs) ids.push(taskId, nodeId);
+      return ['a', ids];
     }
     default:
-      to.json(command);
+      return command;
   }
 }
 
@@ -132,22 +94,13 @@ function unpackCommand(packed: unknown, inputOf: () => string): Command {
   throw new CodecError('unknownCommand', `A block holds a command that this build does not know: ${JSON.stringify(packed).slice(0, 100)}. Run a newer build`);
 }
 
-function writeItem(to: JsonWriter, item: ReportItem): void {
-  to.raw('[');
-  to.text(item.taskId);
-  to.raw(',');
-  to.numberAndComma(item.epoch);
-  writeStateLetter(to, item.state);
-  if (item.state !== 'running') {
-    to.raw(',');
-    writeResult(to, item.result);
-  } else if (item.progress !== null) {
-    assertJson(item.progress.fraction, 'fraction');
-    to.raw(',');
-    to.numberAndComma(item.progress.fraction);
-    to.textOrNull(item.progress.message);
-  }
-  to.raw(']');
+function packItem(item: ReportItem): unknown[] {
+  const { taskId, epoch } = item;
+  const state = stateLetter(item.state);
+  if (item.state !== 'running') return [taskId, epoch, state, packResult(item.result)];
+  if (item.progress === null) return [taskId, epoch, state];
+  assertJson(item.progress.fraction, 'fraction');
+  return [taskId, epoch, state, item.progress.fraction, item.progress.message];
 }
 
 function unpackItem(packed: readonly unknown[]): ReportItem {

@@ -11,6 +11,14 @@ export class CodecError extends Error {
   }
 }
 
+/** The version byte and the text, in a buffer of its own: a long-lived slice of Node's pool would keep the rest of the pool in memory. */
+export function encodeVersioned(version: number, text: string): Uint8Array {
+  const bytes = Buffer.allocUnsafeSlow(1 + Buffer.byteLength(text));
+  bytes[0] = version;
+  bytes.write(text, 1);
+  return bytes;
+}
+
 const decoder = new TextDecoder();
 
 /** Parses the JSON after the version byte. Throws CodecError; `what` names the value in its message. */

@@ -1,6 +1,5 @@
 import { CodecError } from './bytes.js';
 import { jsonProblem, sameJson } from './json.js';
-import type { JsonWriter } from './json-writer.js';
 import type { Json } from '../words/model.js';
 
 /** Generic code for the tables of fields in words/model.ts: it compares, writes and reads every field that a table has. */
@@ -35,26 +34,16 @@ export function sameFields<Table extends object>(table: Table, a: Table, b: Tabl
   return true;
 }
 
-/** Writes an object of the fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a value that JSON cannot hold. */
-export function writeFields<Table extends object>(to: JsonWriter, table: Table, value: Table): void {
-  if (identical(table, value, table)) {
-    to.raw('0');
-    return;
+/** The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a value that JSON cannot hold. */
+export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
+  if (identical(table, value, table)) return 0;
+  const fields = nonDefaultFields(table, value);
+  let packed: PackedFields = 0;
+  for (const name in fields) {
+    assertJson(fields[name], name);
+    packed = fields;
   }
-  let before = '{"';
-  for (const name in table) {
-    const own: unknown = value[name];
-    if (own === undefined || same(own, table[name])) continue;
-    assertJson(own, name);
-    to.raw(before);
-    before = ',"';
-    to.raw(name);
-    to.raw('":');
-    if (typeof own === 'number') to.number(own);
-    else if (typeof own === 'string') to.text(own);
-    else to.json(own);
-  }
-  to.raw(before === '{"' ? '0' : '}');
+  return packed;
 }
 
 /** Throws CodecError `unwritable`; `what` names the value in its message. */
@@ -63,7 +52,6 @@ export function assertJson(value: unknown, what: string): void {
   if (flaw !== null) throw new CodecError('unwritable', `${what} cannot be written to the log: ${flaw}`);
 }
 
-/** The parsed output of writeFields. */
 export type PackedFields = 0 | object;
 
 type Some<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };

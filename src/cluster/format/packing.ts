@@ -1,8 +1,7 @@
 import { asBuffer, CodecError } from './bytes.js';
-import { fieldsOf, type PackedFields, sameFields, writeFields } from './fields.js';
+import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
 import type { TaskId } from '../words/ids.js';
 import { NO_STRINGS } from './json.js';
-import type { JsonWriter } from './json-writer.js';
 import {
   type AttemptEnd,
   type AttemptResult,
@@ -21,7 +20,7 @@ import {
 
 /**
  * The encoding of specs and results, which blocks and records share: JSON values in a fixed order within a surrounding array. Fields from a table
- * (words/model.ts) are written by writeFields, without those that have their default.
+ * (words/model.ts) are packed by packFields, without those that have their default.
  */
 
 /** How many values a spec takes: id, run, options. */
@@ -76,13 +75,11 @@ export class TabbedTexts {
   }
 }
 
-/** Returns false, and writes nothing, if the task has no handler. The caller writes the tab after the last input. */
-export function writeInput(to: JsonWriter, { run }: TaskSpec): boolean {
-  if (run.type !== 'handler') return false;
-  to.byte(TAB);
-  to.utf8(run.inputText);
-  return true;
-}
+/** A tab and the input, or nothing if the task has no handler. */
+export const tabbedInput = ({ run }: TaskSpec): string => (run.type === 'handler' ? `\t${run.inputText}` : '');
+
+/** JSON, followed by texts that each begin with a tab. */
+export const jsonWithTexts = (value: unknown, texts: string): string => (texts === '' ? JSON.stringify(value) : `${JSON.stringify(value)}${texts}\t`);
 
 /** Whether two tasks for handlers differ in nothing but their ids and inputs. */
 export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
@@ -97,22 +94,7 @@ export function isPrintableAscii(id: string): boolean {
   return true;
 }
 
-/** Writes what distinguishes tasks with the same handler and options. The caller writes the tab after the last one. */
-export function writeIdAndInput(to: JsonWriter, spec: TaskSpec): void {
-  to.byte(TAB);
-  to.raw(spec.id);
-  writeInput(to, spec);
-}
-
-/** Writes two values, with a comma between them. */
-export function writeHandlerAndOptions(to: JsonWriter, spec: TaskSpec): void {
-  to.raw('[');
-  to.text((spec.run as { readonly name: string }).name);
-  to.raw('],');
-  writeOptions(to, spec);
-}
-
-/** Yields `count` specs from the output of writeHandlerAndOptions (`name` and `rest`) and writeIdAndInput. */
+/** Yields `count` specs with the same packed run and options. `texts` has the id and input of each. */
 export function* readSimilarSpecs(name: unknown, rest: unknown, count: number, texts: TabbedTexts): Generator<TaskSpec, void, undefined> {
   const handler = (name as readonly [string])[0];
   const common = specOf('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
@@ -122,42 +104,13 @@ export function* readSimilarSpecs(name: unknown, rest: unknown, count: number, t
   }
 }
 
-export function writeSpec(to: JsonWriter, spec: TaskSpec): void {
-  to.text(spec.id);
-  writeRun(to, spec.run);
-  writeOptions(to, spec);
-}
+export const packOptions = (spec: TaskSpec): PackedFields => packFields<TaskOptions>(TASK_OPTIONS, spec);
 
-const writeOptions = (to: JsonWriter, spec: TaskSpec): void => writeFields<TaskOptions>(to, TASK_OPTIONS, spec);
-
-/** Writes the run with the commas around it. A handler's input comes later (writeInput). */
-function writeRun(to: JsonWriter, run: StoredRun): void {
-  if (run.type === 'handler') {
-    to.raw(',[');
-    to.text(run.name);
-  } else if (run.type === 'container') {
-    to.raw(',[0,');
-    to.text(run.image);
-    to.raw(',');
-    writeFields<Partial<ContainerOptions>>(to, CONTAINER_OPTIONS, run);
-  } else {
-    to.raw(',[');
-    const { argv, cwd } = run;
-    to.json(argv);
-    to.raw(',');
-    let bare = true;
-    for (const _ in run.env) {
-      bare = false;
-      break;
-    }
-    if (bare) to.raw('0');
-    else to.json(run.env);
-    to.raw(',');
-    to.textOrNull(cwd);
-    to.raw(',');
-    writeFields<Partial<ProgramOptions>>(to, PROGRAM_OPTIONS, run);
-  }
-  to.raw('],');
+/** Without a handler's input, which follows the JSON. */
+export function packRun(run: StoredRun): PackedRun {
+  if (run.type === 'handler') return [run.name];
+  if (run.type === 'container') return [0, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, run)];
+  return [run.argv, Object.keys(run.env).length === 0 ? 0 : run.env, run.cwd, packFields<Partial<ProgramOptions>>(PROGRAM_OPTIONS, run)];
 }
 
 /** Reads a spec from the SPEC_WIDTH values at `at`. `inputOf` reads the next input; it is called for handlers only. */
@@ -183,30 +136,20 @@ function unpackRun(packed: PackedRun, inputOf: () => string): StoredRun {
 /** One letter for each state of a task and each end of an attempt. */
 type State = TaskState | AttemptEnd;
 const LETTERS: { readonly [word in State]: string } = {
-  pending: '"p"',
-  assigned: '"a"',
-  running: '"r"',
-  succeeded: '"s"',
-  failed: '"f"',
-  cancelled: '"c"',
-  timedOut: '"t"',
-  returned: '"b"',
-  lost: '"l"',
+  pending: 'p',
+  assigned: 'a',
+  running: 'r',
+  succeeded: 's',
+  failed: 'f',
+  cancelled: 'c',
+  timedOut: 't',
+  returned: 'b',
+  lost: 'l',
 };
-const STATES: ReadonlyMap<string, State> = new Map(Object.entries(LETTERS).map(([word, letter]) => [letter.slice(1, -1), word as State]));
+const STATES: ReadonlyMap<string, State> = new Map(Object.entries(LETTERS).map(([word, letter]) => [letter, word as State]));
 
-export function writeStateLetter(to: JsonWriter, word: State): void {
-  const letter = LETTERS[word];
-  if (letter === undefined) to.text(word);
-  else to.raw(letter);
-}
-
+export const stateLetter = (state: State): string => LETTERS[state] ?? state;
 export const stateFromLetter = (letter: unknown): State => STATES.get(letter as string) ?? (letter as State);
 
-export const writeResult = (to: JsonWriter, result: AttemptResult): void => writeFields(to, NO_RESULT, result);
+export const packResult = (result: AttemptResult | null): PackedFields | null => (result === null ? null : packFields(NO_RESULT, result));
 export const resultOf = (packed: unknown): AttemptResult => (packed === 0 ? NO_RESULT : fieldsOf(NO_RESULT, packed as Partial<AttemptResult>));
-
-const elapsed = (timeMs: number | null, sinceMs: number): number | null => (timeMs === null ? null : timeMs - sinceMs);
-/** Writes a time as milliseconds after `sinceMs`, which takes fewer digits. */
-export const writeElapsed = (to: JsonWriter, timeMs: number | null, sinceMs: number): void => to.numberAndComma(elapsed(timeMs, sinceMs));
-export const timeFromElapsed = (packed: unknown, sinceMs: number): number | null => (packed === null ? null : (packed as number) + sinceMs);

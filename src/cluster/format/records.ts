@@ -1,17 +1,16 @@
 import type { Authority, NodeOwner, Token } from '../words/access.js';
 import type { Stretch } from '../words/dates.js';
-import { parseVersioned } from './bytes.js';
-import { idsInUntouchedPack, isUntouchedPack, tasksInUntouchedPack, writeUntouchedPack } from './untouched-pack.js';
+import { encodeVersioned, parseVersioned } from './bytes.js';
+import { idsInUntouchedPack, isUntouchedPack, tasksInUntouchedPack, untouchedPackText } from './untouched-pack.js';
 import type { ChangePosition } from '../words/change.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../words/ids.js';
 import type { ClusterTime } from '../words/time.js';
 import type { Schedule } from '../words/schedule.js';
-import { JsonWriter, Slab } from './json-writer.js';
 import { fieldsOf, sameFields } from './fields.js';
 import { ALIVE_PACK_TASKS, type KeptKey, type Node, NODE_OFFER, type Task, type TaskState } from '../words/model.js';
 import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
 import { stateFromLetter } from './packing.js';
-import { taskFrom, writeTask } from './task-line.js';
+import { taskFrom, taskLine } from './task-line.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../words/settings.js';
 
 /** Incremented with every change of the format. A directory of another version is refused. Never 9, 10 or 13, which separate the parts of a record. */
@@ -61,10 +60,6 @@ export interface StateChange {
   readonly value: Uint8Array | null;
 }
 
-/** PERF: shared by all calls. Each call copies its result out before it returns. */
-const writer = new JsonWriter(64 << 10);
-const slab = new Slab();
-
 /*
  * A pack is the version byte, a header line, then one line for each task. JSON never contains a line feed, so a reader parses only the lines that it needs.
  * A pack of tasks that are as they were submitted has a shorter form (untouched-pack.ts).
@@ -73,41 +68,15 @@ const LINE_FEED = 10;
 
 /** The value of `t/`. */
 export function encodeAlivePack(tasks: readonly Task[]): Uint8Array {
-  writer.reset();
-  writer.byte(RECORD_VERSION);
-  // A partial pack may live much longer than its neighbours on the slab, and would keep the whole slab in memory.
-  if (writeUntouchedPack(writer, tasks)) return tasks.length === ALIVE_PACK_TASKS ? writer.copyTo(slab) : writer.copy();
-  writer.raw('[');
-  writeIds(tasks.length, (at) => (tasks[at] as Task).spec.id);
-  writer.raw(']');
-  for (const task of tasks) {
-    writer.byte(LINE_FEED);
-    writeTask(writer, task);
-  }
-  return writer.copy();
+  const text = untouchedPackText(tasks) ?? [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(taskLine)].join('\n');
+  return encodeVersioned(RECORD_VERSION, text);
 }
 
 /** The value of `f/`. `lines` are the encoded tasks. */
 export function encodeFinishedPack({ first, ids, states, finishedAtMs, marks }: FinishedHeader, lines: Uint8Array): Uint8Array {
-  writer.reset();
-  writer.byte(RECORD_VERSION);
-  writer.raw('[');
-  writer.number(first);
-  writer.raw(',[');
-  writeIds(ids.length, (at) => ids[at] as TaskId);
   const since = finishedAtMs[0] ?? 0;
-  writer.raw(
-    `],"${states.map((state) => state[0]).join('')}",${since},[${finishedAtMs.map((timeMs) => timeMs - since).join(',')}]${marks === null ? '' : `,[${marks.join(',')}]`}]`,
-  );
-  writer.byte(LINE_FEED);
-  return Buffer.concat([writer.written, lines]);
-}
-
-function writeIds(count: number, idAt: (at: number) => TaskId): void {
-  for (let at = 0; at < count; at++) {
-    if (at > 0) writer.raw(',');
-    writer.text(idAt(at));
-  }
+  const header = [first, ids, states.map((state) => state[0]).join(''), since, finishedAtMs.map((timeMs) => timeMs - since)];
+  return Buffer.concat([encodeRecord(marks === null ? header : [...header, marks]), Uint8Array.of(LINE_FEED), lines]);
 }
 
 /** The ids of a `t/` record. Throws CodecError, as do all readers below. */

@@ -1,31 +1,23 @@
 import { asBuffer, CodecError } from './bytes.js';
 import type { Epoch, NodeId, Revision } from '../words/ids.js';
-import { fieldsOf, type PackedFields, sameFields, writeFields } from './fields.js';
-import type { JsonWriter } from './json-writer.js';
-import { type Attempt, type AttemptResult, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_ATTEMPTS, type Task, type TaskLife, type TaskSpec } from '../words/model.js';
-import { resultOf, SPEC_WIDTH, specAt, TAB, timeFromElapsed, writeElapsed, writeInput, writeResult, writeSpec } from './packing.js';
+import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
+import { type Attempt, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_ATTEMPTS, type Task, type TaskLife, type TaskSpec } from '../words/model.js';
+import { jsonWithTexts, packOptions, packResult, packRun, resultOf, SPEC_WIDTH, specAt, TAB, tabbedInput } from './packing.js';
+import type { ClusterTime } from '../words/time.js';
 
 /** The number after the spec selects the form of the rest: as submitted, succeeded at the first attempt, or any other task. */
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;
-const UNTOUCHED_NEXT = `,${UNTOUCHED},`;
-const FIRST_TRY_NEXT = `,${FIRST_TRY},`;
-const ANY_NEXT = `,${ANY},`;
 
-/** Writes a task as one line of its pack: JSON, then the input of a handler. */
-export function writeTask(to: JsonWriter, task: Task): void {
-  to.raw('[');
-  writeSpec(to, task.spec);
-  if (isUntouched(task)) {
-    to.raw(UNTOUCHED_NEXT);
-    to.numberAndComma(task.submittedAtMs);
-    to.numberAndComma(task.submittedRevision);
-    to.number(task.queuedSeq);
-  } else if (isFirstTry(task)) writeFirstTry(to, task);
-  else writeAny(to, task);
-  to.raw(']');
-  if (writeInput(to, task.spec)) to.byte(TAB);
+/** A task as one line of its pack: JSON, then the input of a handler. */
+export function taskLine(task: Task): string {
+  const { spec } = task;
+  const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
+  if (isUntouched(task)) packed.push(UNTOUCHED, task.submittedAtMs, task.submittedRevision, task.queuedSeq);
+  else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
+  else packed.push(ANY, ...packAny(task));
+  return jsonWithTexts(packed, tabbedInput(spec));
 }
 
 /** Whether the task is exactly as it was submitted. */
@@ -48,52 +40,26 @@ function isFirstTry(task: Task): boolean {
   );
 }
 
-/** The fields that writeFirstTry leaves out, because they have their defaults. */
+/** The fields that packFirstTry leaves out, because they have their defaults. */
 const { attempt: _a, epoch: _b, nodeId: _c, assignedAtMs: _d, startedAtMs: _1, endedAtMs: _2, end: _3, ...OTHER_ATTEMPT } = NEW_ATTEMPT;
 const { state: _4, attempt: _5, epoch: _6, nodeId: _7, finishedAtMs: _8, finishedSeq: _9, attempts: _10, result: _11, ...OTHER_TASK } = NEW_TASK;
 
-function writeFirstTry(to: JsonWriter, task: Task): void {
-  const { submittedAtMs, result } = task;
+function packFirstTry(task: Task): FirstTryTask {
+  const { epoch, nodeId, submittedAtMs, submittedRevision, revision, queuedSeq, finishedSeq } = task;
   const { assignedAtMs, startedAtMs } = task.attempts[0] as Attempt;
-  to.raw(FIRST_TRY_NEXT);
-  to.numberAndComma(task.epoch);
-  to.textOrNull(task.nodeId);
-  to.raw(',');
-  to.numberAndComma(submittedAtMs);
-  writeElapsed(to, assignedAtMs, submittedAtMs);
-  writeElapsed(to, startedAtMs, submittedAtMs);
-  writeElapsed(to, task.finishedAtMs, submittedAtMs);
-  to.numberAndComma(task.submittedRevision);
-  to.numberAndComma(task.revision);
-  to.numberAndComma(task.queuedSeq);
-  to.numberAndComma(task.finishedSeq);
-  writeResultOrNull(to, result);
+  const assigned = assignedAtMs - submittedAtMs;
+  const started = startedAtMs === null ? null : startedAtMs - submittedAtMs;
+  const finished = (task.finishedAtMs as ClusterTime) - submittedAtMs;
+  return [epoch, nodeId, submittedAtMs, assigned, started, finished, submittedRevision, revision, queuedSeq, finishedSeq, packResult(task.result)];
 }
 
-function writeAny(to: JsonWriter, task: Task): void {
-  to.raw(ANY_NEXT);
-  to.numberAndComma(task.submittedAtMs);
-  to.numberAndComma(task.submittedRevision);
-  to.numberAndComma(task.queuedSeq);
-  to.numberAndComma(task.revision);
-  writeFields(to, LIFE, task);
-  let before = ',[';
-  for (const attempt of task.attempts) {
-    to.raw(before);
-    writeFields(to, NEW_ATTEMPT, attempt);
-    before = ',';
-  }
-  to.raw(task.attempts.length === 0 ? ',[],' : '],');
-  writeResultOrNull(to, task.result);
+function packAny(task: Task): AnyTask {
+  const attempts = task.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
+  return [task.submittedAtMs, task.submittedRevision, task.queuedSeq, task.revision, packFields(LIFE, task), attempts, packResult(task.result)];
 }
 
 /** Without attempts and result, which have tables of their own. */
 const { attempts: _12, result: _13, ...LIFE } = NEW_TASK;
-
-function writeResultOrNull(to: JsonWriter, result: AttemptResult | null): void {
-  if (result === null) to.raw('null');
-  else writeResult(to, result);
-}
 
 function taskAt(packed: readonly unknown[], inputOf: () => string): Task {
   const spec = specAt(packed, 0, inputOf);
@@ -136,7 +102,7 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
     epoch,
     nodeId: nodeId as NodeId,
     assignedAtMs: submittedAtMs + assigned,
-    startedAtMs: timeFromElapsed(started, submittedAtMs),
+    startedAtMs: started === null ? null : submittedAtMs + started,
     endedAtMs: finishedAtMs,
     end: 'succeeded',
   };

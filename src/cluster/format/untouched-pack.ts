@@ -1,8 +1,7 @@
 import { CodecError, parseVersioned } from './bytes.js';
 import type { Revision, TaskId } from '../words/ids.js';
-import type { JsonWriter } from './json-writer.js';
 import type { Task } from '../words/model.js';
-import { isPrintableAscii, readSimilarSpecs, sameHandlerAndOptions, TAB, TabbedTexts, writeHandlerAndOptions, writeIdAndInput } from './packing.js';
+import { isPrintableAscii, jsonWithTexts, packOptions, packRun, readSimilarSpecs, sameHandlerAndOptions, tabbedInput, TabbedTexts } from './packing.js';
 import { isUntouched, untouchedTask } from './task-line.js';
 
 /*
@@ -20,26 +19,19 @@ const OPEN = 0x5b;
 /** Any other pack of alive tasks begins with a list of strings. */
 export const isUntouchedPack = (value: Uint8Array): boolean => value[1] === OPEN && value[2] === OPEN;
 
-/** Returns false, and writes nothing, if the tasks need the general form. */
-export function writeUntouchedPack(to: JsonWriter, tasks: readonly Task[]): boolean {
-  if (tasks.length === 0) return false;
-  for (const task of tasks) if (task.spec.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.spec.id)) return false;
+/** Returns null if the tasks need the general form. */
+export function untouchedPackText(tasks: readonly Task[]): string | null {
+  if (tasks.length === 0) return null;
+  for (const task of tasks) if (task.spec.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.spec.id)) return null;
+  const runs: Run[] = [];
   for (let at = 0, count = 0; at < tasks.length; at += count) {
     count = runLength(tasks, at);
-    const first = tasks[at] as Task;
-    to.raw(at === 0 ? '[[' : ',[');
-    to.numberAndComma(count);
-    writeHandlerAndOptions(to, first.spec);
-    to.raw(',');
-    to.numberAndComma(first.submittedAtMs);
-    to.numberAndComma(first.submittedRevision);
-    to.number(first.queuedSeq);
-    to.raw(']');
+    const { spec, submittedAtMs, submittedRevision, queuedSeq } = tasks[at] as Task;
+    runs.push([count, packRun(spec.run), packOptions(spec), submittedAtMs, submittedRevision, queuedSeq]);
   }
-  to.raw(']');
-  for (const { spec } of tasks) writeIdAndInput(to, spec);
-  to.byte(TAB);
-  return true;
+  let texts = '';
+  for (const { spec } of tasks) texts += `\t${spec.id}${tabbedInput(spec)}`;
+  return jsonWithTexts(runs, texts);
 }
 
 function runLength(tasks: readonly Task[], at: number): number {

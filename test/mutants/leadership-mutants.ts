@@ -70,9 +70,9 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'placing-given-up',
     'after an assignment that could not be written the leader places nothing more',
-    'src/manager/leadership/leadership.ts',
-    '      this.placing = false;\n',
-    '      this.placing = outcome === null;\n',
+    'src/manager/leadership/controllers/runner.ts',
+    'slot.inFlight -= 1;',
+    'if (outcomes !== null) slot.inFlight -= 1;',
     unit('a decision that cannot be written is retried for as long as the leader leads'),
   ),
   mutant(
@@ -86,9 +86,9 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'judges-before-it-reads',
     'a busy leader declares a node lost while its heartbeat waits to be read',
-    'src/manager/leadership/leadership.ts',
-    '    const { clock } = this.host;\n    clock.soon(() =>',
-    '    const { clock } = this.host;\n    this.loseNodes(nowMs);\n    clock.soon(() =>',
+    'src/manager/leadership/controllers/leases.ts',
+    "trigger: 'afterIo',",
+    '',
     unit('a busy leader reads pending heartbeats before it declares a node lost'),
   ),
   mutant(

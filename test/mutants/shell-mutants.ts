@@ -335,8 +335,8 @@ const manager: readonly Mutant[] = [
   mutant(
     'guess-kept-for-ever',
     'node capacity reserved for a block stays reserved after the block is applied',
-    'src/manager/leadership/leadership.ts',
-    'this.ahead.remove(commands);',
+    'src/manager/leadership/controllers/placement.ts',
+    'this.#ahead.remove(commands);',
     '',
     unit('when reports arrive faster than commits'),
   ),

@@ -111,7 +111,7 @@ export class EffectRunner {
     const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.block);
     const { leadership } = role;
     if (inFlight !== null) {
-      leadership?.applied(inFlight.block.commands);
+      leadership?.placement.applied(inFlight.block.commands);
       proposals.answer(inFlight, outcomes);
     }
     for (const event of events) {

@@ -8,14 +8,14 @@ import type { Logger } from '../../logger.js';
 import { Inheritance } from '../leadership/inheritance.js';
 import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
 import { LeaderCounts } from '../leadership/leader-counts.js';
-import { Leadership, type LeadershipHost } from '../leadership/leadership.js';
+import { Leadership } from '../leadership/leadership.js';
 import type { Members } from '../members/members.js';
 import type { ManagerVersion } from '../members/versions.js';
 import type { Briefing, Transport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
 import type { Counters } from './replica-stats.js';
 import type { MachineMonitor } from './machine-monitor.js';
-import { StateLimit } from '../leadership/state-limit.js';
+import type { LeadershipHost } from '../leadership/controllers/controller.js';
 
 export interface LeaderRoleOptions {
   readonly config: ManagerConfig;
@@ -38,7 +38,6 @@ export class LeaderRole {
   /** Null unless this manager leads, and has applied everything that was committed before it led. */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
-  readonly stateLimit: StateLimit;
   private readonly inheritance = new Inheritance();
   private readonly options: LeaderRoleOptions;
   private readonly host: LeadershipHost;
@@ -48,7 +47,6 @@ export class LeaderRole {
     this.options = options;
     const { config, clock, logger, storage, members, monitor, voters } = options;
     const heaps = () => members.managers.map(({ id, name }) => ({ name, capacityBytes: monitor.machines.heapCapacities.get(id) ?? null }));
-    this.stateLimit = new StateLimit({ state: options.state, propose: options.propose, heaps });
     this.host = {
       config,
       clock,
@@ -60,6 +58,7 @@ export class LeaderRole {
       proposeInternal: options.propose,
       sendBriefing: (briefing) => this.brief(briefing),
       machines: monitor.machines,
+      heaps,
       voters,
       nameOf: (server) => members.entry(server)?.name ?? `${server}`,
       stepAside: (why) => this.stepAside(why),
@@ -106,7 +105,6 @@ export class LeaderRole {
   tick(nowMs: MonotonicTime): void {
     if (this.options.monitor.isHealthy) this.steppedAside = false;
     this.leadership?.tick(nowMs);
-    if (this.leadership !== null) this.stateLimit.tick(this.leadership.time.nowMs());
   }
 
   private brief(briefing: Briefing): void {

@@ -369,7 +369,7 @@ export class Loop {
       const drained = raft.drain(this.effects);
       if (drained) this.effectRunner.run(raft, this.effects);
       this.checkRole(raft);
-      role.leadership?.place();
+      role.leadership?.iterate();
       more = packed || drained || (role.leadership !== null && this.proposals.ready);
       if (more && this.clock.nowMs() - startedMs > TURN_MS_MAX) break;
     }
@@ -388,7 +388,7 @@ export class Loop {
         // During a leadership transfer the commands wait. They are proposed if it fails, else refused when the new leader is known.
         return outcome.code === 'busy' || outcome.code === 'transferring' || this.transfer.successor !== NO_SERVER ? 'busy' : 'refused';
       },
-      (commands, bytesMax) => leadership.complete(commands, bytesMax),
+      (commands, bytesMax) => leadership.placement.complete(commands, bytesMax),
     );
   }
 

@@ -1,10 +1,11 @@
 import { dirtyCount } from '../../cluster/state/changes.js';
 import type { WriteStats } from './group-commit.js';
-import type { Leadership, LeadershipStats } from '../leadership/leadership.js';
+import type { Leadership } from '../leadership/leadership.js';
 import type { Proposals, ProposalStats } from './proposals.js';
 import type { Reads } from './reads.js';
 import type { SnapshotStats } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
+import type { LeadershipStats } from '../leadership/controllers/controller.js';
 
 export interface Counters {
   turns: number;

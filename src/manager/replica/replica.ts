@@ -20,7 +20,6 @@ import { foundingError, nearlyFullError, stoppingError } from './refusals.js';
 import { type ReplicaStats, statsOf } from './replica-stats.js';
 import type { Transport } from '../peers/transport.js';
 import type { Waiters } from './waiters.js';
-import type { StateLimit } from '../leadership/state-limit.js';
 import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
@@ -193,10 +192,6 @@ export class Replica {
   /** Whether the cluster rejects submits for lack of disk space. */
   get disksNearlyFull(): boolean {
     return isAtLeast(this.loop.monitor.diskLevel, 'short');
-  }
-
-  get stateLimit(): StateLimit {
-    return this.loop.role.stateLimit;
   }
 
   /** Resolves when the state here contains everything that was committed before the call (a linearizable read). */

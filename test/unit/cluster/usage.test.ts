@@ -3,7 +3,7 @@ import t from 'tap';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { nodeId, scheduleId, taskId } from '../../../src/cluster/words/ids.js';
 import { BLANK_SPEC } from '../../../src/cluster/words/model.js';
-import { Retention } from '../../../src/manager/leadership/retention.js';
+import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { Cluster, handler, register, submit } from './kit.js';
 
 const leaveSpace = (c: Cluster, bytes: number) => c.one({ type: 'updateSettings', settings: { maxStateBytes: stateBytes(c.state) + bytes } }, 'ok');
@@ -94,11 +94,12 @@ t.test('nodes have a limit of their own, and a known node can always return', as
 
 t.test('finished tasks are purged early if their index outgrows the heap, but not because of a low setting', async (t) => {
   const c = new Cluster();
-  const due = () => new Retention(c.leader.finished, { countMax: 100, ageMs: 1e9 }).due(c.state, c.atMs, 0);
+  const host = { storage: { getState: c.leader.finished }, config: { limits: { finishedCountMax: 100, finishedAgeMs: 1e9 } } };
+  const due = () => [...taskRetentionController({ host } as never).reconcile(c.state, { cluster: c.atMs, monotonic: 0 })];
   c.submit('a');
   cancel(c, 'a');
   leaveSpace(c, 100);
-  t.equal(due(), null);
+  t.same(due(), []);
   c.one({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }, 'ok');
-  t.equal(due(), 1);
+  t.same(due(), [{ commands: [{ type: 'forget', upTo: 1 }] }]);
 });

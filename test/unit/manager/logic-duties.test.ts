@@ -52,6 +52,7 @@ t.test('a decision that cannot be written is retried for as long as the leader l
       },
       sendBriefing: () => {},
       machines: new Machines(),
+      heaps: () => [],
       voters: () => [],
       nameOf: () => '',
       stepAside: () => {},
@@ -66,7 +67,7 @@ t.test('a decision that cannot be written is retried for as long as the leader l
   leadership.watch('n1' as never, session as never);
   for (; nowMs < 60_000; nowMs += 50) {
     leadership.tick(nowMs);
-    leadership.place();
+    leadership.iterate();
     await tick();
   }
   for (const type of ['assign', 'tick', 'loseNode', 'timeoutAttempt', 'forget', 'removeNode']) {

@@ -10,7 +10,7 @@ import { largerThan, measureJson, NOT_A_NUMBER, TOO_DEEP } from '../../../src/ma
 import { LogCompaction } from '../../../src/manager/replica/log-compaction.js';
 import { TaskIds } from '../../../src/manager/api/handlers/task-ids.js';
 import { Ticker } from '../../../src/manager/replica/ticker.js';
-import { AttemptTimeouts } from '../../../src/manager/leadership/timeouts.js';
+import { AttemptTimeouts } from '../../../src/manager/leadership/controllers/timeouts.js';
 import { Watches } from '../../../src/manager/leadership/watches.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimRandom } from '../../sim/random.js';

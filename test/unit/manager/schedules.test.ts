@@ -3,7 +3,7 @@ import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
 import { nextRun } from '../../../src/manager/leadership/next-run.js';
 import { duesByHour } from '../../../src/manager/leadership/calendar.js';
-import { DueSchedules } from '../../../src/manager/leadership/schedules.js';
+import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
 import { duesOf, nextDue } from '../../../src/manager/leadership/timetable.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schedule-schemas.js';
 import { VirtualCluster, type VirtualClusterOptions } from './logic-kit.js';

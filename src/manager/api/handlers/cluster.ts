@@ -14,9 +14,10 @@ import { forward } from './forward.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { pausesOf } from './pauses.js';
-import { clusterMarkOf } from './reads.js';
+import { clusterMarkOf, leadershipOf } from './reads.js';
 import { stateBytes } from '../../../cluster/state/usage.js';
 import { stateLimitOf } from '../../../cluster/words/settings.js';
+import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 
 /** How long a witness waits for the leader's view. Short, because `quorate status` asks every manager. */
 const VIEW_MS = 2000;
@@ -39,7 +40,7 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     },
 
     updateSettings: async ({ body: { maxStateBytes } }, { caller }) => {
-      const settings = { maxStateBytes, heapCapacityBytes: replica.stateLimit.capacityFor(maxStateBytes) };
+      const settings = { maxStateBytes, heapCapacityBytes: heapCapacityFor(leadershipOf(replica).host, maxStateBytes) };
       const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return settingsView(replica.state);
@@ -125,7 +126,6 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
       `Manager ${config.serverId} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
   for (const { server, recentlyActive } of status.progress) if (!recentlyActive) notices.push(`Manager ${server} does not answer the leader.`);
-  if (replica.isLeader) notices.push(...replica.stateLimit.warnings());
   const paused = pausesOf(state);
   for (const { handler } of paused)
     notices.push(

@@ -1,4 +1,4 @@
-import { expiredUpTo, purgeStepEnd } from '../../leadership/retention.js';
+import { expiredUpTo, purgeStepEnd } from '../../leadership/controllers/retention.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';

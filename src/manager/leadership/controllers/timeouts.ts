@@ -1,7 +1,8 @@
-import { Heap } from '../../cluster/state/heap.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
-import type { Epoch, TaskId } from '../../cluster/words/ids.js';
-import type { ClusterState } from '../../cluster/state/state.js';
+import { Heap } from '../../../cluster/state/heap.js';
+import type { MonotonicTime } from '../../../cluster/words/time.js';
+import type { Epoch, TaskId } from '../../../cluster/words/ids.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 interface Due {
   atMs: MonotonicTime;
@@ -12,6 +13,33 @@ interface Due {
 /** The worker enforces timeout and grace itself. After this further time the leader ends the attempt, for a worker that does not. */
 const MARGIN_MS = 5000;
 const SWEEP_MIN = 1024;
+const MAX_TIMEOUTS_PER_TICK = 1000;
+
+/** Ends attempts that run longer than their timeout. */
+export function timeoutController({ host }: ControllerContext): Controller {
+  const timeouts = new AttemptTimeouts();
+  const startedMs = host.clock.nowMs();
+  for (const node of host.state.nodes.values())
+    for (const { state, spec, epoch } of node.assigned.values())
+      if (state === 'running') timeouts.add(spec.id, epoch, spec.timeoutMs, spec.graceMs, startedMs, host.state);
+  return {
+    maxInFlight: Number.POSITIVE_INFINITY,
+    onEvent(event, nowMs) {
+      if (event.type === 'started') timeouts.add(event.taskId, event.epoch, event.timeoutMs, event.graceMs, nowMs, host.state);
+    },
+    onStall: (ms) => timeouts.stalled(ms),
+    *reconcile(state, now) {
+      const due = timeouts.due(now.monotonic, MAX_TIMEOUTS_PER_TICK, state);
+      if (due.length === 0) return;
+      yield {
+        commands: due.map((attempt) => ({ type: 'timeoutAttempt', ...attempt })),
+        settled(outcomes) {
+          if (outcomes === null) for (const { taskId, epoch } of due) timeouts.add(taskId, epoch, 1, 0, host.clock.nowMs(), host.state);
+        },
+      };
+    },
+  };
+}
 
 const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs;
 

@@ -1,14 +1,16 @@
-import type { Clock } from '../../clock.js';
-import type { ClusterState } from '../../cluster/state/state.js';
-import type { Command } from '../../cluster/words/command.js';
-import { type ScheduleId, taskId } from '../../cluster/words/ids.js';
-import type { ClusterTime } from '../../cluster/words/time.js';
-import { dateOf } from '../../cluster/words/dates.js';
-import { dueTime, type Schedule } from '../../cluster/words/schedule.js';
-import type { Logger } from '../../logger.js';
-import { TimetableError } from './next-run.js';
-import { duesOf } from './timetable.js';
-import { checkRunSpace } from '../../cluster/state/usage.js';
+import type { Clock } from '../../../clock.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import type { Command } from '../../../cluster/words/command.js';
+import { type ScheduleId, taskId } from '../../../cluster/words/ids.js';
+import type { ClusterTime } from '../../../cluster/words/time.js';
+import { dateOf } from '../../../cluster/words/dates.js';
+import { dueTime, type Schedule } from '../../../cluster/words/schedule.js';
+import type { Logger } from '../../../logger.js';
+import { TimetableError } from '../next-run.js';
+import { duesOf } from '../timetable.js';
+import { checkRunSpace } from '../../../cluster/state/usage.js';
+import { isAtLeast } from '../../shared/disk-room.js';
+import type { Controller, ControllerContext } from './controller.js';
 
 /** The maximum number of tasks in one proposal. */
 const TASKS_MAX = 2000;
@@ -22,6 +24,25 @@ export interface Batch {
   readonly commands: Command[];
   readonly schedules: Schedule[];
   full: boolean;
+}
+
+/** Submits the tasks of due schedules. */
+export function scheduleController(context: ControllerContext): Controller {
+  const due = new DueSchedules(context.host.clock, context.host.logger);
+  return {
+    // Thousands of schedules that are due together must not wait for one commit after the other.
+    maxInFlight: 8,
+    *reconcile(state, now) {
+      // While disks are short, runs are missed. They are made up for later, as each schedule says.
+      while (!isAtLeast(context.diskLevel, 'short')) {
+        const batch = due.take(state, now.cluster);
+        if (batch.commands.length === 0) return;
+        yield { commands: batch.commands, bytes: batch.commands.length * 256, requeue: true, settled: () => due.done(batch) };
+        // The rest must wait, because finding due times would block the event loop for too long.
+        if (!batch.full) return;
+      }
+    },
+  };
 }
 
 /** Finds schedules that are due. Their due times are in the state, so a new leader continues where the last one stopped. */

@@ -1,0 +1,98 @@
+import type { ServerId, Term } from '../../../../raft/ids.js';
+import type { Storage } from '../../../../storage/storage.js';
+import type { Clock } from '../../../clock.js';
+import type { Known } from '../../../cluster/rules/versions.js';
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { Command, Outcome } from '../../../cluster/words/command.js';
+import type { NodeId } from '../../../cluster/words/ids.js';
+import type { ClusterTime, MonotonicTime } from '../../../cluster/words/time.js';
+import type { Versions } from '../../../cluster/words/versions.js';
+import type { Logger } from '../../../logger.js';
+import type { Briefing } from '../../peers/transport.js';
+import type { ManagerConfig } from '../../shared/config.js';
+import type { DiskLevel } from '../../shared/disk-room.js';
+import type { ClusterClock } from '../cluster-clock.js';
+import type { LeaderCounts } from '../leader-counts.js';
+import type { Liveness } from '../liveness.js';
+import type { Machines } from '../machines.js';
+import type { Watches } from '../watches.js';
+
+/** One duty of the leader: a function from state and time to commands. The runner decides when it runs, and proposes what it yields. */
+export interface Controller {
+  /**
+   * When it runs; by default in each tick. iteration: in each iteration of the replica's loop, and after each decision has settled.
+   * afterIo: in each tick, but only after the requests that had arrived by then were read.
+   */
+  readonly trigger?: 'iteration' | 'afterIo';
+  /** If set, it runs when the leadership begins, and then at most this often. */
+  readonly intervalMs?: number;
+  /** It does not run while this many of its decisions are waiting for their commit. Default 1. */
+  readonly maxInFlight?: number;
+  /** The runner stops iterating at `maxInFlight`, so code after a `yield` may not run. */
+  reconcile(state: ClusterState, now: Now): Iterable<Decision>;
+  /** Called for each event of an applied log entry. */
+  onEvent?(event: ClusterEvent, nowMs: MonotonicTime): void;
+  /** Called after the event loop was blocked for `ms`. */
+  onStall?(ms: number, nowMs: MonotonicTime): void;
+  /** Current problems, as sentences for operators. */
+  warnings?(): readonly string[];
+}
+
+export interface Now {
+  readonly monotonic: MonotonicTime;
+  readonly cluster: ClusterTime;
+}
+
+/** Commands that go into one log entry. */
+export interface Decision {
+  readonly commands: readonly Command[];
+  /** An estimate of their encoded size. Default: 128 for each command. */
+  readonly bytes?: number;
+  /** Runs the controller again as soon as the commands are applied. */
+  readonly requeue?: boolean;
+  /** Called once: with the outcomes, or with null if the proposal failed. */
+  settled?(outcomes: readonly Outcome[] | null): void;
+}
+
+/** What the controllers of one leadership share. */
+export interface ControllerContext {
+  readonly host: LeadershipHost;
+  readonly term: Term;
+  readonly time: ClusterClock;
+  readonly liveness: Liveness;
+  readonly watches: Watches;
+  readonly stats: LeadershipStats;
+  /** The level that the disks of most managers have reached. Set by the disk controller. */
+  diskLevel: DiskLevel;
+  returnUnsent(nodeId: NodeId): Command[];
+}
+
+export interface LeadershipStats {
+  planned: number;
+  ticks: number;
+}
+
+/** What a leadership needs from its replica. */
+export interface LeadershipHost {
+  readonly config: ManagerConfig;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly storage: Storage;
+  readonly state: ClusterState;
+  /** Proposes commands of the leader itself, which no limit refuses. */
+  proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
+
+  readonly machines: Machines;
+  /** The size of state that each manager's heap holds, or null for a manager that has not reported it. */
+  heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
+  voters(): readonly ServerId[];
+  nameOf(server: ServerId): string;
+  /** Hands leadership over, if another manager can lead. */
+  stepAside(why: string): void;
+  /** The cluster versions that this build knows, and those that each manager knows. */
+  readonly versions: Versions;
+  versionsKnown(): readonly Known[];
+  /** Sends a briefing to all other managers, outside of the log. */
+  sendBriefing(briefing: Briefing): void;
+  readonly counts: LeaderCounts;
+}

@@ -1,0 +1,30 @@
+import { isAtLeast, levelOf } from '../../shared/disk-room.js';
+import type { Controller, ControllerContext } from './controller.js';
+
+/** Checks the free space of the managers' disks. If it is out on most of them, running tasks may finish, but none is started. */
+export function diskController(context: ControllerContext): Controller {
+  const { host } = context;
+  let warnings: string[] = [];
+  return {
+    intervalMs: 1000,
+    warnings: () => warnings,
+    reconcile(_, { monotonic: nowMs }) {
+      const { machines, config } = host;
+      const voters = host.voters();
+      context.diskLevel = machines.diskLevel(voters, nowMs);
+      warnings = [];
+      for (const server of voters) {
+        const room = machines.diskOf(server, nowMs);
+        if (room === null || levelOf(room) === 'ample') continue;
+        warnings.push(`The disk of manager ${host.nameOf(server)} has only ${Math.floor(room.freeBytes / 2 ** 20)} MiB of free space.`);
+        if (server === config.serverId && isAtLeast(levelOf(room), 'short') && !isAtLeast(context.diskLevel, 'short'))
+          host.stepAside('its disk is nearly full');
+      }
+      if (isAtLeast(context.diskLevel, 'short'))
+        warnings.push(
+          `${context.diskLevel === 'out' ? 'No tasks are accepted or started' : 'No tasks are accepted'} until the disks have free space again: use quorate forget --older 2d, or larger disks.`,
+        );
+      return [];
+    },
+  };
+}

@@ -1,0 +1,34 @@
+import type { Controller, ControllerContext } from './controller.js';
+
+/** Declares nodes lost whose lease has expired. It runs after waiting heartbeats were read, so that a busy leader does not blame its nodes. */
+export function leaseController(context: ControllerContext): Controller {
+  const { host, liveness } = context;
+  const reason = `no heartbeat for ${host.config.timing.leaseMs} ms`;
+  return {
+    trigger: 'afterIo',
+    maxInFlight: Number.POSITIVE_INFINITY,
+    onStall: (ms, nowMs) => liveness.stalled(ms, nowMs),
+    warnings: () => [liveness.notice()].filter((warning) => warning !== null),
+    *reconcile(_, now) {
+      for (const { nodeId, session } of liveness.due(now.monotonic)) {
+        host.counts.nodesLost += 1;
+        host.logger.log('warn', 'a node is declared lost, and its tasks will run elsewhere', { nodeId, session, reason });
+        yield {
+          commands: [...context.returnUnsent(nodeId), { type: 'loseNode', nodeId, session, reason }],
+          settled(outcomes) {
+            if (outcomes === null) liveness.declarationFailed(nodeId, session, host.clock.nowMs());
+          },
+        };
+      }
+    },
+  };
+}
+
+/** Sends the other managers what the next leader needs: the cluster time, and which nodes are silent. */
+export const handoffController = ({ host, term, liveness }: ControllerContext): Controller => ({
+  intervalMs: 250,
+  reconcile(_, now) {
+    host.sendBriefing({ term, atMs: now.cluster, silent: liveness.silent(now.monotonic) });
+    return [];
+  },
+});

@@ -1,0 +1,75 @@
+import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
+import type { Command } from '../../../cluster/words/command.js';
+import type { NodeId } from '../../../cluster/words/ids.js';
+import type { MonotonicTime } from '../../../cluster/words/time.js';
+import { InFlight } from '../../../scheduler/in-flight.js';
+import { newTasksOf } from '../../../scheduler/new-tasks.js';
+import { hasPlaceable, plan } from '../../../scheduler/plan.js';
+import type { Controller, ControllerContext, Decision, Now } from './controller.js';
+
+const MAX_PAIRS = 2048;
+const PAIR_BYTES = 96;
+/** Placement is tried again after this time, even without an event. */
+const REPLAN_MS = 1000;
+
+/** Assigns pending tasks to nodes. */
+export class PlacementController implements Controller {
+  readonly trigger = 'iteration';
+  readonly #context: ControllerContext;
+  readonly #ahead = new InFlight();
+  readonly #isWatched = (nodeId: NodeId): boolean => this.#context.watches.get(nodeId) !== undefined;
+  #replanAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
+
+  constructor(context: ControllerContext) {
+    this.#context = context;
+  }
+
+  wake(): void {
+    this.#replanAtMs = Number.NEGATIVE_INFINITY;
+  }
+
+  onEvent({ type }: ClusterEvent): void {
+    if (type === 'placeable' || type === 'nodeChanged') this.wake();
+  }
+
+  *reconcile(state: ClusterState, now: Now): Iterable<Decision> {
+    if (now.monotonic < this.#replanAtMs || this.#context.diskLevel === 'out') return;
+    this.#replanAtMs = now.monotonic + REPLAN_MS;
+    if (!hasPlaceable(state)) return;
+    const pairs = plan(state, MAX_PAIRS, this.#ahead, this.#isWatched, now.cluster);
+    if (pairs.length === 0) return;
+    this.#context.stats.planned += pairs.length;
+    yield {
+      commands: [{ type: 'assign', pairs }],
+      bytes: pairs.length * PAIR_BYTES,
+      settled: (outcomes) => {
+        // More tasks may be waiting. If no assignment was accepted, plan and state disagree: then wait for an event, or for REPLAN_MS.
+        if (outcomes?.[0]?.code === 'assigned' && outcomes[0].epochs.some((epoch) => epoch > 0)) this.wake();
+      },
+    };
+  }
+
+  /**
+   * Returns the assignments to add to a block of these commands, or null: its new tasks that can start, and pending tasks that fit where its reports free capacity.
+   * So both wait for one commit instead of two.
+   */
+  complete(commands: readonly Command[], bytesMax: number): Command | null {
+    const { host, time, stats, diskLevel } = this.#context;
+    const { state } = host;
+    const room = this.#ahead.add(state, commands);
+    if (diskLevel === 'out') return null;
+    const nowMs = time.nowMs();
+    const coming = newTasksOf(commands, nowMs);
+    if (coming.length === 0 && !(room && hasPlaceable(state))) return null;
+    const pairs = plan(state, Math.min(MAX_PAIRS, Math.floor(bytesMax / PAIR_BYTES)), this.#ahead, this.#isWatched, nowMs, coming);
+    if (pairs.length === 0) return null;
+    stats.planned += pairs.length;
+    this.#ahead.complete(state, pairs, coming);
+    return { type: 'assign', pairs };
+  }
+
+  /** Called when a block that went through `complete` was applied. */
+  applied(commands: readonly Command[]): void {
+    this.#ahead.remove(commands);
+  }
+}

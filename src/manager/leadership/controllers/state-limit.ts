@@ -1,0 +1,39 @@
+import { stateBytes } from '../../../cluster/state/usage.js';
+import { DEFAULT_SETTINGS, stateLimitOf } from '../../../cluster/words/settings.js';
+import { formatMiB, heapTooSmallText } from '../../shared/heap-capacity.js';
+import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
+
+const WARNING_SHARE = 0.8;
+
+/** The `heapCapacityBytes` that belongs to this setting. It does not rise while a manager's heap is unknown: that may be the small one. */
+export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): number | null {
+  const stored = host.state.settings.heapCapacityBytes ?? Number.POSITIVE_INFINITY;
+  const smallest = Math.min(...host.heaps().map(({ capacityBytes }) => capacityBytes ?? stored));
+  return smallest < Math.max(maxStateBytes, DEFAULT_SETTINGS.maxStateBytes) ? smallest : null;
+}
+
+/** Keeps the replicated limit of the state within the smallest heap of the managers. */
+export const stateLimitController = ({ host }: ControllerContext): Controller => ({
+  *reconcile(state, now) {
+    const { settings, uniques } = state;
+    const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
+    // Expired keys are deleted only when an entry is applied, and schedules that wait for their space write none.
+    const expired = (uniques.kept[0]?.untilMs ?? Number.POSITIVE_INFINITY) <= now.cluster;
+    if (heapCapacityBytes !== settings.heapCapacityBytes) yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
+    else if (expired && stateBytes(state) > stateLimitOf(settings) / 2) yield { commands: [{ type: 'tick' }] };
+  },
+  warnings() {
+    const { state } = host;
+    const { maxStateBytes } = state.settings;
+    const warnings = host
+      .heaps()
+      .flatMap(({ name, capacityBytes }) =>
+        capacityBytes !== null && capacityBytes < maxStateBytes ? heapTooSmallText(name, capacityBytes, maxStateBytes) : [],
+      );
+    if (stateBytes(state) < WARNING_SHARE * stateLimitOf(state.settings)) return [];
+    return [
+      `The state takes ${formatMiB(stateBytes(state))} of ${formatMiB(stateLimitOf(state.settings))}. At the limit, submits are rejected and schedules wait: add workers, cancel tasks, or see quorate settings.`,
+      ...warnings,
+    ];
+  },
+});

@@ -37,11 +37,13 @@ export function sameFields<Table extends object>(table: Table, a: Table, b: Tabl
 /** The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a value that JSON cannot hold. */
 export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
   if (identical(table, value, table)) return 0;
-  const fields = nonDefaultFields(table, value);
-  let packed: PackedFields = 0;
-  for (const name in fields) {
-    assertJson(fields[name], name);
-    packed = fields;
+  let packed: Partial<Table> | 0 = 0;
+  for (const name in table) {
+    const own = value[name];
+    if (own === undefined || same(own, table[name])) continue;
+    assertJson(own, name);
+    if (packed === 0) packed = {};
+    packed[name] = own;
   }
   return packed;
 }

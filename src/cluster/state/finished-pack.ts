@@ -16,10 +16,9 @@ export class NewPack implements FinishedHeader {
   readonly ids: TaskId[] = [];
   readonly states: TaskState[] = [];
   readonly finishedAtMs: ClusterTime[] = [];
-  readonly #lines: string[] = [];
+  /** The first `#length` bytes are the tasks, each followed by a line feed. */
+  #bytes = Buffer.allocUnsafeSlow(PACK_BYTES + (4 << 10));
   #length = 0;
-  /** Replaces the lines when the pack is full, so that it waits for its write outside the heap. */
-  #bytes: Uint8Array | null = null;
 
   constructor(head: PackHead) {
     this.first = head.first;
@@ -35,24 +34,26 @@ export class NewPack implements FinishedHeader {
   }
 
   add(task: Task): void {
-    const line = taskLine(task);
-    this.#lines.push(line);
-    this.#length += Buffer.byteLength(line) + 1;
+    const line = `${taskLine(task)}\n`;
+    // A UTF-16 unit takes three bytes at most.
+    if (this.#length + 3 * line.length > this.#bytes.length) {
+      const needed = this.#length + Buffer.byteLength(line);
+      if (needed > this.#bytes.length) this.#bytes = Buffer.concat([this.#bytes], needed);
+    }
+    this.#length += this.#bytes.write(line, this.#length);
     this.ids.push(task.spec.id);
     this.states.push(task.state);
     this.finishedAtMs.push(task.finishedAtMs as ClusterTime);
     addToHead(this.head, task);
-    if (this.full) this.#bytes = Buffer.from(this.#lines.splice(0).join('\n'));
   }
 
   /** The newest task with this id, or null. */
   find(id: TaskId): Task | null {
     const line = this.ids.lastIndexOf(id);
-    if (line < 0) return null;
-    return this.#bytes === null ? taskInLines(Buffer.from(this.#lines[line] as string), 0, 0) : taskInLines(this.#bytes, 0, line);
+    return line < 0 ? null : taskInLines(this.#bytes, 0, line);
   }
 
   encode(): Uint8Array {
-    return encodeFinishedPack(this, this.#bytes ?? Buffer.from(this.#lines.join('\n')));
+    return encodeFinishedPack(this, this.#bytes.subarray(0, this.#length - 1));
   }
 }

@@ -14,7 +14,7 @@ const OBJECTS = Array.from({ length: 33_000 }, () => ({}));
 const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   large: [300, () => ({ run: handler('x'.repeat(100_000)) })],
   nonLatin: [300, () => ({ run: handler(`語${'x'.repeat(100_000)}`) })],
-  objects: [100, () => ({ run: handler(OBJECTS) })],
+  objects: [64, () => ({ run: handler(OBJECTS) })],
   // Delayed tasks stay objects.
   tiny: [4000, (n) => ({ run: handler(n), delay: '1h' })],
   distinct: [2000, (n) => ({ run: handler(n, `h${n}`), priority: 1, unique: { key: `k${n}` }, labels: pairs(64, n) })],

@@ -24,6 +24,7 @@ import {
   type TimeOption,
 } from '../words/model.js';
 import type { ClusterState, FinishedLookup, NodeEntry } from '../state/state.js';
+import { isLargeRun } from '../format/json.js';
 
 export { specFromRequest } from './spec.js';
 
@@ -37,7 +38,19 @@ export function findTask(state: ClusterState, id: TaskId, lookup: FinishedLookup
   return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
 
-const runView = (run: StoredRun): Run => (run.type === 'handler' ? { type: 'handler', name: run.name, input: JSON.parse(run.inputText) as Json } : run);
+/** A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one commit can release hundreds of responses. */
+function runView(run: StoredRun): Run {
+  if (run.type !== 'handler') return run;
+  const { type, name, inputText } = run;
+  if (!isLargeRun(run)) return { type, name, input: JSON.parse(inputText) as Json };
+  return {
+    type,
+    name,
+    get input() {
+      return JSON.parse(inputText) as Json;
+    },
+  };
+}
 
 /** A handler's run that parses its input only when it is read. Code that forwards the input uses the text. */
 export class LazyHandlerRun {

@@ -162,6 +162,7 @@ tests:
   - name: the state fills up
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_state_limit_bytes{cluster="c", name="m1", kind="tasks"}', values: '1000x100' }
       - { series: 'quorate_state_bytes{cluster="c", name="m1", kind="tasks"}', values: '500x9 900x20 500x40' }
     promql_expr_test:
@@ -175,6 +176,7 @@ tests:
   - name: a backlog needs the rest of a disk
     interval: 30s
     input_series:
+      - *healthy
       - { series: 'quorate_storage_size_bytes{cluster="c", name="m1"}', values: '1000x30' }
       - { series: 'quorate_storage_free_bytes{cluster="c", name="m1"}', values: '500x30' }
       - { series: 'quorate_storage_nearly_full{cluster="c", name="m1"}', values: '1x30' }

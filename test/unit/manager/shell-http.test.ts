@@ -41,6 +41,7 @@ t.test('every route reaches its handler with its input, and the client agrees wi
       setRecoveryKey: { publicKey: 'abc=' },
       makeToken: { name: 'n', role: 'read' },
       certify: { kind: 'worker', name: 'n', publicKey: '-----BEGIN PUBLIC KEY-----' },
+      recordCertificate: { serial: 'A'.repeat(32) },
     } as Record<string, unknown>,
   };
   for (const [name, route] of Object.entries(routes) as [RouteName, Route][]) {

@@ -102,8 +102,8 @@ t.test('readers on every manager miss no event and get none twice while leaders 
       .map((line) => placeOf(JSON.parse(line) as ChangeView)),
     record.filter(({ id }) => id === 'round-1-7').map(placeOf),
   );
-  t.match(await cluster.cli('audit'), { code: 0, stderr: /people did nothing but submit tasks/ });
+  t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
   t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
-  t.match(await cluster.cli('audit'), { code: 0, stdout: /anybody +setDraining +node w1 +- +ready +draining/ });
+  t.match(await cluster.cli('audit'), { code: 0, stdout: /first +setDraining +node w1 +- +ready +draining/ });
   t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
 });

@@ -150,7 +150,7 @@ function decodeBody(reader: Reader, type: Message['type'], from: ServerId, to: S
       return { type, from, to, term, accepted, matchIndex, refusedIndex, hintIndex: reader.index(), hintTerm: reader.term() };
     }
     case 'heartbeat':
-      return { type, from, to, term, commit: reader.index(), round: reader.number() };
+      return { type, from, to, term, commit: reader.index(), commitTerm: reader.term(), round: reader.number() };
     case 'heartbeatResponse':
       return { type, from, to, term, round: reader.number() };
     case 'installSnapshot':
@@ -158,9 +158,12 @@ function decodeBody(reader: Reader, type: Message['type'], from: ServerId, to: S
     case 'timeoutNow':
       return { type, from, to, term };
     case 'readIndexRequest':
+    case 'repairRequest':
       return { type, from, to, term, context: reader.number() };
     case 'readIndexResponse':
       return { type, from, to, term, context: reader.number(), granted: reader.bool(), index: reader.index() };
+    case 'repairResponse':
+      return { type, from, to, term, context: reader.number(), lastIndex: reader.index() };
     case 'tailLost':
       return { type, from, to, term, lastIndex: reader.index() };
     case 'membershipRequest':
@@ -187,10 +190,13 @@ function bodyBytes(message: Message): number {
     case 'appendResponse':
       return 33;
     case 'heartbeat':
+      return 24;
+    case 'repairResponse':
     case 'removed':
       return 16;
     case 'heartbeatResponse':
     case 'readIndexRequest':
+    case 'repairRequest':
     case 'tailLost':
       return 8;
     case 'installSnapshot':
@@ -329,6 +335,7 @@ class Writer {
         return;
       case 'heartbeat':
         this.number(message.commit);
+        this.number(message.commitTerm);
         this.number(message.round);
         return;
       case 'heartbeatResponse':
@@ -343,12 +350,17 @@ class Writer {
       case 'membershipRequest':
         return;
       case 'readIndexRequest':
+      case 'repairRequest':
         this.number(message.context);
         return;
       case 'readIndexResponse':
         this.number(message.context);
         this.bool(message.granted);
         this.number(message.index);
+        return;
+      case 'repairResponse':
+        this.number(message.context);
+        this.number(message.lastIndex);
         return;
       case 'tailLost':
         this.number(message.lastIndex);

@@ -1,6 +1,6 @@
 import type { Entry } from './entry.js';
 import type { Outcome } from './event.js';
-import { greater, type LogIndex, NO_SERVER, plus, type ServerId, type Term } from './ids.js';
+import { greater, lesser, type LogIndex, NO_SERVER, plus, type ServerId, type Term } from './ids.js';
 import { followCommit } from './commit.js';
 import { decodeConfiguration } from './codec.js';
 import { configurationAt, configurationEntryFault, rebaseConfigurations, recordConfiguration, truncateConfigurations } from './history.js';
@@ -9,7 +9,7 @@ import { areConsecutive, withoutData } from './log.js';
 import { configurationFault, sameConfiguration } from './membership.js';
 import type { AppendRequest, Heartbeat, InstallSnapshot } from './message.js';
 import { ignored, OK } from './outcome.js';
-import { beginRepair, endRepair, sendTailLost } from './repair.js';
+import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
 import { NUMBER_MAX, type State } from './state.js';
 
@@ -103,14 +103,21 @@ export function onHeartbeat(state: State, message: Heartbeat): Outcome {
   const fault = acceptLeader(state, message.from);
   if (fault !== null) return ignored(fault);
   // The leader names only entries that this server has acknowledged, so the log has lost its tail (trap A6). It must not count as healthy, nor vote.
-  if (message.commit > state.log.last) {
+  if (!holdsCommit(state, message)) {
     beginRepair(state);
-    sendTailLost(state, message.from);
-    return ignored(`this server has acknowledged entry ${message.commit}, but its log ends at ${state.log.last}: its tail is lost`);
+    sendTailLost(state, message.from, lesser(state.log.last, plus(message.commit, -1)));
+    return ignored(`this server has acknowledged entry ${message.commit}, but does not have it: its tail is lost`);
   }
   followCommit(state, message.commit, state.log.last);
   sendWhenDurable(state, { type: 'heartbeatResponse', from: state.id, to: message.from, term: state.term, round: message.round });
+  requestRepairBound(state, message.from);
   return OK;
+}
+
+/** An old copy of a disk may be too short, or may hold an uncommitted entry that the leader has replaced since. */
+function holdsCommit({ log, commit: committed }: State, { commit, commitTerm }: Heartbeat): boolean {
+  if (commit > log.last) return false;
+  return commit <= committed || commitTerm === 0 || (log.termAt(commit) ?? commitTerm) === commitTerm;
 }
 
 /** Paper figure 13. The shell has staged the whole state durably; the order makes it live. */

@@ -1,4 +1,4 @@
-import { greater, lesser, type ServerId } from './ids.js';
+import { greater, lesser, type ServerId, type Term } from './ids.js';
 import type { Progress } from './progress.js';
 import { type Leader, peerOf, type State } from './state.js';
 
@@ -12,7 +12,8 @@ export function startRound(state: State, leader: Leader): void {
 export function sendHeartbeat(state: State, leader: Leader, peer: Progress): void {
   const commit = lesser(state.commit, peer.match);
   peer.commitSent = greater(peer.commitSent, commit);
-  state.outbox.push({ type: 'heartbeat', from: state.id, to: peer.server, term: state.term, commit, round: leader.round });
+  const commitTerm = commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
+  state.outbox.push({ type: 'heartbeat', from: state.id, to: peer.server, term: state.term, commit, commitTerm, round: leader.round });
 }
 
 /** The newest round of heartbeats that a voter has answered. */

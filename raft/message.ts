@@ -48,7 +48,10 @@ export interface AppendResponse extends Envelope {
 /** `round` is counted by the leader (trap A45). */
 export interface Heartbeat extends Envelope {
   readonly type: 'heartbeat';
+  /** At most the last entry that the receiver has acknowledged in this term. */
   readonly commit: LogIndex;
+  /** The term of the entry at `commit`, or 0 if the leader no longer has it in memory. */
+  readonly commitTerm: Term;
   readonly round: number;
 }
 export interface HeartbeatResponse extends Envelope {
@@ -83,7 +86,7 @@ export interface ReadIndexResponse extends Envelope {
 }
 
 /**
- * The sender has lost entries that it had acknowledged in this term. Its log ends at `lastIndex`, and the leader must forget earlier acknowledgements.
+ * The sender has lost entries that it had acknowledged in this term. It holds none of them after `lastIndex`, and the leader must forget earlier acknowledgements.
  */
 export interface TailLost extends Envelope {
   readonly type: 'tailLost';
@@ -107,6 +110,17 @@ export interface Removed extends Envelope {
   readonly indexTerm: Term;
 }
 
+/** A server under repair asks where the leader's log ends. `context` ties the response to the sender's current run. */
+export interface RepairRequest extends Envelope {
+  readonly type: 'repairRequest';
+  readonly context: number;
+}
+export interface RepairResponse extends Envelope {
+  readonly type: 'repairResponse';
+  readonly context: number;
+  readonly lastIndex: LogIndex;
+}
+
 /** The position of a type is its number on the wire. Add new ones at the end only. */
 export const MESSAGE_TYPES = [
   'preVoteRequest',
@@ -124,6 +138,8 @@ export const MESSAGE_TYPES = [
   'tailLost',
   'membershipRequest',
   'removed',
+  'repairRequest',
+  'repairResponse',
 ] as const satisfies readonly Message['type'][];
 
 export type Message =
@@ -141,4 +157,6 @@ export type Message =
   | ReadIndexResponse
   | TailLost
   | MembershipRequest
-  | Removed;
+  | Removed
+  | RepairRequest
+  | RepairResponse;

@@ -26,6 +26,7 @@ import { HALTED, ignored, OK } from './outcome.js';
 import type { RaftInit, RaftOptions, Status } from './raft-types.js';
 import { expireReads, onRead, onReadIndexRequest, onReadIndexResponse, startReads } from './reads.js';
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
+import { onRepairRequest, onRepairResponse } from './repair.js';
 import { becomeFollower } from './roles.js';
 import { newState } from './start.js';
 import { messageFault } from './shape.js';
@@ -225,6 +226,10 @@ function onMessage(state: State, message: Message): Outcome {
       return onReadIndexResponse(state, message);
     case 'tailLost':
       return onTailLost(state, message);
+    case 'repairRequest':
+      return onRepairRequest(state, message);
+    case 'repairResponse':
+      return onRepairResponse(state, message);
     default:
       return unreachable(message);
   }

@@ -1,8 +1,10 @@
 import type { Repair } from './entry.js';
-import { type LogIndex, plus, type Term } from './ids.js';
+import type { Outcome } from './event.js';
+import { type LogIndex, plus, type ServerId, type Term } from './ids.js';
 import { sendWhenDurable, writeHardState } from './write-queue.js';
-import type { TailLost } from './message.js';
-import { NUMBER_MAX, type State } from './state.js';
+import type { RepairRequest, RepairResponse } from './message.js';
+import { ignored, OK } from './outcome.js';
+import { CONTEXT_SPACING, NUMBER_MAX, type State } from './state.js';
 
 /**
  * Whether a server has all entries again that it may have acknowledged before its disk lost them (protocol-aware recovery:
@@ -25,17 +27,43 @@ export function endRepair(state: State): void {
 }
 
 /**
- * Starts a repair because the leader knows of acknowledged entries that are missing. It is unknown how many, so only an entry of a later term ends the repair.
+ * Starts a repair because the leader knows of acknowledged entries that are missing. It is unknown how many until the leader gives a bound.
+ * An existing mark is widened, because it may have been rolled back with the disk.
  */
 export function beginRepair(state: State): void {
-  if (state.repair !== null) return;
+  if (state.repair?.index === NUMBER_MAX && state.repair.term === state.term) return;
   state.repair = { index: NUMBER_MAX as LogIndex, term: state.term };
   writeHardState(state.writes);
 }
 
 /** Makes the leader forget earlier acknowledgements of this server. Sent when the start of the repair is durable. */
-export function sendTailLost(state: State, leader: TailLost['to']): void {
-  sendWhenDurable(state, { type: 'tailLost', from: state.id, to: leader, term: state.term, lastIndex: state.log.last });
+export function sendTailLost(state: State, leader: ServerId, lastIndex: LogIndex): void {
+  sendWhenDurable(state, { type: 'tailLost', from: state.id, to: leader, term: state.term, lastIndex });
+}
+
+/** Called for each heartbeat. A mark may lie beyond every entry that exists, and an idle cluster would never reach it. */
+export function requestRepairBound(state: State, leader: ServerId): void {
+  if (state.repair !== null) state.outbox.push({ type: 'repairRequest', from: state.id, to: leader, term: state.term, context: state.forward });
+}
+
+export function onRepairRequest(state: State, { from, context }: RepairRequest): Outcome {
+  if (state.role.name !== 'leader') return ignored('only a leader knows what may have been acknowledged');
+  // The commit index would not do: the leader may still count an old acknowledgement of a later entry.
+  state.outbox.push({ type: 'repairResponse', from: state.id, to: from, term: state.term, context, lastIndex: state.log.last });
+  return OK;
+}
+
+/**
+ * Lowers the mark to the end of the leader's log. That log holds every entry that was committed in an earlier term, and every entry that this
+ * server acknowledged in this one. A response to an earlier run proves nothing, because that run may have acknowledged more afterwards.
+ */
+export function onRepairResponse(state: State, { context, lastIndex }: RepairResponse): Outcome {
+  if (context > state.forward || state.forward - context >= CONTEXT_SPACING) return ignored('it was requested before a restart');
+  if (state.repair === null || state.repair.index <= lastIndex) return ignored('it does not shorten a repair');
+  state.repair = { index: lastIndex, term: state.repair.term };
+  writeHardState(state.writes);
+  endRepair(state);
+  return OK;
 }
 
 /** The last index that may be missing, for people; 0 if there is no repair. */

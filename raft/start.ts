@@ -8,7 +8,7 @@ import { configurationFault, members } from './membership.js';
 import { endRepair } from './repair.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
 import { recoveredFault } from './shape.js';
-import { drawTimer, fetch, randomBits, type State } from './state.js';
+import { CONTEXT_SPACING, drawTimer, fetch, randomBits, type State } from './state.js';
 
 /** The state of a server at its first boot or after a restart. Throws a RangeError if options or recovered state are invalid. */
 export function newState(init: RaftInit, options: RaftOptions): State {
@@ -56,7 +56,7 @@ export function newState(init: RaftInit, options: RaftOptions): State {
   endRepair(state);
   for (const { index, configuration } of later) recordConfiguration(state, index, configuration);
   state.timerTicks = drawTimer(state);
-  state.forward = randomBits(state) * 2 ** 20;
+  state.forward = randomBits(state) * CONTEXT_SPACING;
   const from = greater(commit, (snapshot.index + 1) as LogIndex);
   if (log.first > commit + 1 || log.termAt(commit) === null) state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
   return state;

@@ -181,3 +181,6 @@ export function peerOf(leader: Leader, server: ServerId): Progress | null {
   for (const peer of leader.peers) if (peer.server === server) return peer;
   return null;
 }
+
+/** In each run, `State.forward` starts at a random multiple of this. */
+export const CONTEXT_SPACING = 2 ** 20;

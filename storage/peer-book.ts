@@ -3,15 +3,25 @@ import type { LogIndex, ServerId } from '../raft/ids.js';
 import { PEERS, START } from './directory.js';
 import { readSealed, writeSealed } from './sealed-file.js';
 
-/** One start of one manager (src/manager/peers/starts.ts). `word` is random. */
+/** One start of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface Start {
   readonly number: number;
+  /** Random, so that two copies of a disk never make the same start. */
   readonly word: string;
+  /** The words of a bounded selection of the disk's earlier starts, by number. Absent at its first start. */
+  readonly earlier?: { readonly [number: number]: string };
+}
+
+/** A peer's finding that this disk is a copy. */
+export interface DiskRejection {
+  readonly code: 'diskRolledBack' | 'diskCopied';
+  readonly text: string;
 }
 
 interface Content {
   readonly met: { readonly [server: string]: Start };
   readonly book: { readonly index: LogIndex; readonly text: string };
+  readonly rejection?: DiskRejection;
 }
 
 /**
@@ -49,6 +59,19 @@ export class PeerBook {
     this.#write({ ...this.#content, book });
   }
 
+  get rejection(): DiskRejection | null {
+    return this.#content.rejection ?? null;
+  }
+
+  saveRejection(rejection: DiskRejection): void {
+    this.#write({ ...this.#content, rejection });
+  }
+
+  /** Keeps nothing but `book`. After a recovery this disk defines the cluster, whatever its former peers knew about it. */
+  reset(book: Content['book']): void {
+    this.#write({ met: {}, book });
+  }
+
   #write(content: Content): void {
     this.#content = content;
     writeSealed(this.#path, content);
@@ -59,10 +82,10 @@ export class PeerBook {
  * Returns the next start of this disk, which is durable by then. If the file cannot be read, the
  * count starts again at 1, and the other managers refuse this disk with advice for the operator.
  */
-export function nextStart(directory: string, word: string): Start {
+export function nextStart(directory: string, after: (previous: Start | null) => Start): Start {
   const path = join(directory, START);
   const before = readSealed(path) as Start | null | undefined;
-  const start: Start = { number: (before?.number ?? 0) + 1, word };
+  const start = after(before ?? null);
   writeSealed(path, start);
   return start;
 }

@@ -88,7 +88,7 @@ export function planWrite(head: Head, batch: Batch, recordAt: RecordAt): WritePl
     snapshot !== null ||
     !sameMeta(applied, head.applied) ||
     (includeState && batch.state.length > 0);
-  if (!changed) return null;
+  if (!changed && batch.force !== true) return null;
   return log.plan(hardState, snapshot, applied, includeState);
 }
 

@@ -23,6 +23,8 @@ export interface Batch {
   readonly applied: SnapshotMeta | null;
   /** Deletes log entries up to and including this one, which must be applied durably. */
   readonly compact: SnapshotMeta | null;
+  /** Writes and syncs even if nothing changes, to test the disk. */
+  readonly force?: boolean;
 }
 
 export interface Identity {

@@ -75,6 +75,7 @@ spec:
             - { name: peers, containerPort: 7201 }
           readinessProbe:
             httpGet: { path: /readyz, port: api, scheme: HTTPS }
+            timeoutSeconds: 3
           livenessProbe:
             httpGet: { path: /healthz, port: api, scheme: HTTPS }
             # A joining manager serves nothing until it has its certificate.

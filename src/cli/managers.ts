@@ -116,7 +116,7 @@ const add = (): Command =>
         const { managers } = await client.listManagers();
         const isHere = ({ role, silentMs }: ManagerView): boolean => role !== 'expected' && silentMs === 0;
         const holder = managers.find((manager) => manager.name === name && isHere(manager));
-        if (holder !== undefined) throw new QuorateError('nameTaken', `${name} is alive: server ${holder.serverId} at ${holder.api}. Choose another name`);
+        if (holder !== undefined) throw new QuorateError('nameTaken', `${name} is alive at ${holder.api}. Choose another name`);
         const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isHere);
         // If this command needs a token, the new manager needs one with the role manager.
         const token = entryOf(flags).pass.token === undefined ? '' : ' --token-file FILE';

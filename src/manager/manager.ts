@@ -35,6 +35,8 @@ import { Members, type KnownBook } from './members/members.js';
 import type { FinalCode } from './peers/handshake.js';
 import { removalReason } from './peers/check-peer.js';
 import { createTcpTransport } from './peers/peers.js';
+import { startAfter } from './peers/starts.js';
+import { Readiness } from './replica/readiness.js';
 import { Replica } from './replica/replica.js';
 import { listenError } from './shared/listen-error.js';
 import { packageVersion } from '../package.js';
@@ -51,9 +53,6 @@ export interface RunningManager {
   /** Resolves (never rejects) if the manager stops itself, because the disk failed or an invariant was broken. */
   readonly failed: Promise<Error>;
 }
-
-/** A manager is not ready while more committed entries than this are not applied. */
-const READY_LAG_MAX = 1000;
 
 /** This disk has no place in its cluster any more. Its data is kept, but it must not be started again as it is. */
 export class RetiredError extends Error {
@@ -139,17 +138,26 @@ export async function startManager(
     // Its own address book may already say that it was removed, even if no other manager can be reached.
     const out = removalReason(directory, config.serverId, config.name);
     if (out !== null) throw new RetiredError('managerOut', out);
+    if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
     const transport = createTcpTransport({
       clusterId: config.clusterId,
       serverId: config.serverId,
       name: config.name,
-      start: nextStart(config.directory, wordOf(random, 12)),
+      start: nextStart(config.directory, (previous) => startAfter(previous, book.seen.get(config.serverId), wordOf(random, 12))),
       at: config.at,
       members: directory,
       listen: listen.peer,
       keys: ring,
       startBook: book,
-      onRetired: retire,
+      onRetired: (code, text) => {
+        try {
+          // After a restart this disk might meet only a peer that does not know yet.
+          if (code === 'diskRolledBack' || code === 'diskCopied') book.saveRejection({ code, text });
+        } catch (error) {
+          logger.log('error', `the rejection of this disk could not be saved, so do not start it again: ${(error as Error).message}`);
+        }
+        retire(code, text);
+      },
       logger,
       clock,
       random,
@@ -218,7 +226,7 @@ export async function startManager(
       tls: ring === null ? null : { ring, own: config.apiCertificate ?? null, address: config.at.api },
       limits: config.limits,
       listen: listen.api,
-      health: healthOf(replica, () => fatal),
+      health: healthOf(new Readiness(replica, clock), () => fatal),
       metrics,
       logger,
       clock,
@@ -293,23 +301,12 @@ function laterStart(self: ServerId, { text }: KnownBook): Configuration {
   return bookOf({ book: text }).managers.filter(hasJoined).length < 3 ? plainConfiguration([self]) : UNKNOWN_CLUSTER;
 }
 
-function healthOf(replica: Replica, fatal: () => Error | null): Health {
+function healthOf(readiness: Readiness, fatal: () => Error | null): Health {
   return {
     alive: () => {
       const error = fatal();
       return error === null ? null : `this manager has stopped itself: ${error.message}`;
     },
-    ready: () => {
-      if (replica.isStopping) return 'this manager is shutting down';
-      const { repair } = replica;
-      if (repair !== null)
-        return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
-      if (replica.leaderId === 0) return 'no leader is known: an election is under way, or fewer than a majority of the managers can reach each other';
-      const { votersWanted } = replica.members.book;
-      if (votersWanted > 0) return `the cluster is being founded: it accepts no work until ${votersWanted} managers vote`;
-      const { commit } = replica.status();
-      const { appliedIndex } = replica.stats;
-      return commit - appliedIndex > READY_LAG_MAX ? `it is catching up: it has applied ${appliedIndex} of ${commit} log entries` : null;
-    },
+    ready: () => readiness.check(),
   };
 }

@@ -42,6 +42,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-backups-'));
   const cluster = await LocalCluster.start({ managers: 3, workers: ['w1'], directory, workerArgs: ['--handlers', HANDLERS] });
+  cluster.restartOnExit = true;
   const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
   const acknowledged = new Set<string>();
   const finished = new Map<string, string>();
@@ -99,6 +100,7 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
     over = true;
     await writing;
     if (fault !== null) throw fault;
+    cluster.assertNobodyDied();
     return { acknowledged: acknowledged.size, finished: finished.size, leaderKills, faults };
   } finally {
     over = true;

@@ -34,6 +34,7 @@ async function main(containers: number, seed: number): Promise<void> {
     directory: folder,
     workerArgs: ['--engine', engine.socket, '--slots', '12', '--grace', '0s'],
   });
+  cluster.restartOnExit = true;
   try {
     const { client } = cluster;
     let worker = cluster.startWorker(NODE);
@@ -91,6 +92,7 @@ async function main(containers: number, seed: number): Promise<void> {
       if (tries > 100) throw new Error(`containers are left:\n${engine.docker('ps', '-a', '--no-trunc')}`);
       await sleep(systemClock, 300);
     }
+    cluster.assertNobodyDied();
     process.stdout.write(`${containers} tasks in ${epochs.length} containers; none is left, and none ran twice\n`);
   } finally {
     await cluster.close();

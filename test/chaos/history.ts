@@ -73,6 +73,7 @@ export async function runHistory(options: HistoryRunOptions): Promise<HistoryRun
     ...(options.mainOf === undefined ? {} : { mainOf: options.mainOf }),
     wire: (places) => links.lay(places),
   });
+  cluster.restartOnExit = true;
   const run = new Run(cluster, links, options);
   try {
     await run.run();
@@ -250,7 +251,6 @@ class Run implements Stage {
     for (;;) {
       const found = await look();
       if (found !== null && found !== false) return found;
-      this.cluster.assertNobodyDied();
       if (systemClock.nowMs() > untilMs) throw new Error(`waited ${WAIT_MS / 1000} s for ${what}; ${seen() || 'timed out'}${this.cluster.lastLines()}`);
       await sleep(systemClock, POLL_MS);
     }

@@ -49,6 +49,7 @@ export async function runHostile(count: number, seed: number, log: (line: string
     onLog,
     env: { NODE_OPTIONS: `--import data:text/javascript,${encodeURIComponent(COLLECTS)}` },
   });
+  cluster.restartOnExit = true;
   try {
     const [{ apiPort, peerPort, address }] = cluster.places as [(typeof cluster.places)[0]];
     const { clusterId, serverId, name } = (await (await fetch(`${address}/v1/manager`)).json()) as Card;

@@ -68,6 +68,7 @@ export async function runPrograms(programs: number, seed: number, note: (line: s
   const random = new SimRandom(seed, 'programs');
   const directory = mkdtempSync(join(tmpdir(), 'quorate-programs-'));
   const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, workerArgs: ['--slots', String(AT_ONCE), '--grace', '0s'] });
+  cluster.restartOnExit = true;
   const ends: Record<End, number> = { itself: 0, timeout: 0, cancel: 0, workerStops: 0, workerIsKilled: 0 };
   try {
     for (let first = 0; first < programs; first += AT_ONCE) {
@@ -79,6 +80,7 @@ export async function runPrograms(programs: number, seed: number, note: (line: s
       await round(cluster, plans, workerEnd, directory);
       note(`${first + plans.length} of ${programs} programs; the worker ${workerEnd === 'workerStops' ? 'was stopped' : 'was killed'}`);
     }
+    cluster.assertNobodyDied();
     return { programs, ends };
   } finally {
     await cluster.close();

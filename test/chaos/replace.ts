@@ -34,6 +34,7 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-replace-'));
   const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, managerArgs: ['--replace-after-ms', '500'] });
+  cluster.restartOnExit = true;
   const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
   const acknowledged = new Set<string>();
   let over = false;
@@ -126,6 +127,7 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
       for (const id of acknowledged) if (!held.has(id)) missing.push(`${id} at ${address}`);
       await one.close();
     }
+    cluster.assertNobodyDied();
     return { acknowledged: acknowledged.size, leaderKills, missing };
   } finally {
     over = true;

@@ -253,8 +253,8 @@ t.test('unknown callers on the peer port', async (t) => {
     );
     return Buffer.concat([PREAMBLE, frameHeader('hello', [payload]), payload]);
   };
-  t.match(await knock(hello({})), /"code":"unknownPeer","text":"server 2 \(two\) is not in the address book/, 'an unknown peer');
-  t.match(await knock(hello({ clusterId: 'prod' })), /"code":"wrongCluster","text":"this is server 1 of cluster [a-z0-9]+, not of prod/, 'another cluster');
+  t.match(await knock(hello({})), /"code":"unknownPeer","text":"manager two is not in the address book/, 'an unknown peer');
+  t.match(await knock(hello({ clusterId: 'prod' })), /"code":"wrongCluster","text":"this is manager \S+ of cluster [a-z0-9]+, not of prod/, 'another cluster');
   t.match(await knock(Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n')), /"code":"badMagic"/, 'HTTP');
   t.match(await knock(Buffer.alloc(100_000, 0xff)), /"code":"badMagic"|^$/, 'garbage');
   t.equal(

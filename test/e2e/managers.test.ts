@@ -109,7 +109,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   await operator.run('join', first, '--data', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
   await waitFor('a second m2 to be refused', () => /"code":"nameTaken"/.test(another.stderr()), another.stderr);
-  t.match(another.stderr(), /m2 is alive: server 2 at https:\S+, connected for \d+ s\. Give this manager another --name/);
+  t.match(another.stderr(), /m2 is alive at https:\S+, connected for \d+ s\. Give this manager another --name/);
   another.process.kill('SIGTERM');
   t.equal((await another.done).code, 0, 'it can be stopped while it waits');
 
@@ -139,7 +139,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const out = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
   t.equal(out, OUT, 'a code that systemd does not restart');
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
-  t.match(await operator.start('m1').done, { code: OUT, stderr: /managerOut.*server 1 has no place in the cluster any more: it was removed/ });
+  t.match(await operator.start('m1').done, { code: OUT, stderr: /managerOut.*manager m1 has no place in the cluster any more: it was removed/ });
   const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), { code: 2, stderr: /join ADDRESS --again/ });
   t.match(await operator.run('join', second, '--data', operator.dataOf('m1'), '--again'), { code: 0, stdout: /retired\.1\)/ });

@@ -2,12 +2,16 @@
  * The majority is lost and the cluster is recovered from a survivor. Then the two old disks start again, and reach each other and the workers but not the
  * survivor. They form a quorum of the previous era, and can learn of the new era only from a worker.
  */
+import { cpSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
 import t from 'tap';
+import { serverId } from '../../raft/ids.js';
+import { PeerBook } from '../../storage/peer-book.js';
 import { sameRevision } from '../../bench/demo/evidence.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { Child } from '../../src/cli/local/children.js';
 import { Links } from '../chaos/links.js';
-import { cli, TestCluster, waitFor } from './cluster.js';
+import { cli, temporary, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
@@ -51,3 +55,48 @@ for (let round = 0; round < ROUNDS; round += 1) {
     t.strictSame(cluster.begun(), ['before', 'new', 'later'], 'nothing ran for the old era');
   });
 }
+
+t.test('an old copy of a disk is rejected at every restart, and no acknowledged task is lost', async (t) => {
+  const { client, local } = await TestCluster.start(t, { workers: [] });
+  const manager = (id: number): Child => local.managers.get(id) as Child;
+  const [, m2, m3] = local.places.map(({ directory }) => directory) as [string, string, string];
+  const copy = join(temporary(t), 'copy');
+  const restoreCopy = (): void => {
+    rmSync(m3, { recursive: true });
+    cpSync(copy, m3, { recursive: true });
+  };
+  const expectRejection = async (what: string): Promise<void> => {
+    const child = manager(3);
+    t.equal((await waitFor(`m3 to exit ${what}`, () => child.exit)).code, OUT, what);
+    t.match(child.lastLines(), /diskCopied.*manager m3/);
+  };
+
+  await local.stopOne(manager(3));
+  cpSync(m3, copy, { recursive: true });
+  await local.startManager(3).ready;
+  await waitFor('m2 to see the new start', () => new PeerBook(m2).seen.get(serverId(3))?.number === 2);
+  await local.kill(manager(2));
+  await client.submit({ id: 'acknowledged', run: { type: 'handler', name: 'digest' } });
+  for (const id of [1, 3]) await local.kill(manager(id));
+
+  restoreCopy();
+  await local.startManager(2).ready;
+  local.restartOnExit = true;
+  local.startManager(3);
+  await expectRejection('at its first start');
+  await expectRejection('at its second start');
+  await local.kill(manager(2));
+  await expectRejection('without a peer');
+  local.restartOnExit = false;
+  await local.kill(manager(3));
+
+  restoreCopy();
+  await local.startManager(3).ready;
+  await local.kill(manager(3));
+  await local.startManager(2).ready;
+  local.startManager(3);
+  await expectRejection('after a start that met no peer');
+
+  await local.startManager(1).ready;
+  t.match(await client.getTask('acknowledged'), { state: 'pending' });
+});

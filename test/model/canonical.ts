@@ -326,7 +326,7 @@ export class Hasher {
         this.#plain(5);
         return;
       case 6: // heartbeat
-        this.#plain(2);
+        this.#plain(3);
         return;
       case 7: // heartbeatResponse
         this.#plain(1);
@@ -344,9 +344,11 @@ export class Hasher {
         this.#plain(3);
         return;
       case 12: // tailLost
+      case 15: // repairRequest
         this.#plain(1);
         return;
       case 14: // removed
+      case 16: // repairResponse
         this.#plain(2);
         return;
       default:

@@ -241,6 +241,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
       return;
     case 'heartbeat':
       out.put(message.commit);
+      out.put(message.commitTerm);
       out.put(message.round);
       return;
     case 'heartbeatResponse':
@@ -253,6 +254,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
     case 'membershipRequest':
       return;
     case 'readIndexRequest':
+    case 'repairRequest':
       out.put(message.context);
       return;
     case 'readIndexResponse':
@@ -261,6 +263,10 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
         out.put(message.granted ? 1 : 0);
         out.put(message.index);
       }
+      return;
+    case 'repairResponse':
+      out.put(message.context);
+      out.put(message.lastIndex);
       return;
     case 'tailLost':
       out.put(message.lastIndex);

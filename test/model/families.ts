@@ -449,7 +449,8 @@ export function begin(family: Family, budget: Partial<Budget>, shell?: Shell): {
     symmetric: family.symmetric,
     promptDisk: family.promptDisk,
     ...(family.options === undefined ? {} : { options: family.options }),
-    reads: (budget.reads ?? 0) > 0,
+    // A repair uses the counter of forwarded reads too.
+    reads: (budget.reads ?? 0) + (budget.damages ?? 0) > 0,
   });
   const stage = new Stage(model);
   family.start(stage);

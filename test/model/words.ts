@@ -109,6 +109,10 @@ export function messageWords(message: Message, showEntry: (entry: Parameters<typ
       return `do I still belong to the cluster? (term ${term})`;
     case 'removed':
       return `you are out: committed up to ${message.index} of term ${message.indexTerm}, and the configuration there does not name you (term ${term})`;
+    case 'repairRequest':
+      return `where does your log end? (term ${term})`;
+    case 'repairResponse':
+      return `my log ends at ${message.lastIndex} (term ${term})`;
     case 'tailLost':
       return `my disk has lost what I had said to hold; it ends at ${message.lastIndex} (term ${term})`;
   }

@@ -266,6 +266,22 @@ const leases: readonly Mutant[] = [
 
 const repair: readonly Mutant[] = [
   mutant(
+    'repair-waits-for-a-new-term',
+    'a follower that was restored from a volume snapshot never votes again in this term',
+    'raft/follower.ts',
+    'requestRepairBound(state, message.from);',
+    '',
+    unit('a follower restored from a snapshot of its current run votes again'),
+  ),
+  mutant(
+    'repair-bound-is-the-commit-index',
+    'a repair ends although the leader may still count a lost acknowledgement',
+    'raft/repair.ts',
+    'context, lastIndex: state.log.last',
+    'context, lastIndex: state.commit',
+    unit('the bound of a repair includes uncommitted entries'),
+  ),
+  mutant(
     'vote-of-a-forgetful-server',
     'A6, A10: a server votes although its disk has lost acknowledged entries',
     'raft/vote.ts',

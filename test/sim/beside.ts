@@ -1,7 +1,7 @@
 import type { LogIndex, ServerId } from '../../raft/ids.js';
 import type { Intent } from '../../src/manager/founding/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
-import type { Start, StartBook } from '../../src/manager/peers/starts.js';
+import { type Start, type StartBook, startAfter } from '../../src/manager/peers/starts.js';
 
 /** The small files next to the database in a data directory: this disk's identity, and the peers it has met. */
 export class Beside implements StartBook {
@@ -19,6 +19,10 @@ export class Beside implements StartBook {
 
   save(met: ReadonlyMap<ServerId, Start>): void {
     this.seen = new Map(met);
+  }
+
+  recordStart(self: ServerId, word: string): void {
+    this.start = startAfter(this.start.number === 0 ? null : this.start, this.seen.get(self), word);
   }
 
   copy(): Beside {

@@ -28,9 +28,11 @@ export interface ManagerBox {
   readonly record: DiskRecord;
   /** The configuration for its first start, or null if the disk has not joined the cluster yet. */
   bootstrap: Configuration | null;
-  /** stale: an old disk that no peer may admit. out: removed or permanently refused, and aware of it. gone: replaced by another disk. */
+  /** stale: an old disk that no peer may admit. out: removed or rejected, and no longer restarted. gone: replaced by another disk. */
   fate: 'fine' | 'stale' | 'out' | 'gone';
   boot: number;
+  /** How often it has exited because its peers rejected it. */
+  rejections: number;
   process: Process | null;
   replica: Replica | null;
   /** A stop was requested but has not completed. */

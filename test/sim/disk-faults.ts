@@ -96,7 +96,7 @@ export class DiskFaults {
     });
   }
 
-  /** An old copy is detectable only if peers have seen a later start of the disk (docs/decisions/0011-who-a-manager-is.md). */
+  /** An old copy is detectable only if peers have seen a later start of the disk (docs/decisions/0027-disk-history.md). */
   #isSeenByPeers({ config, beside }: ManagerBox): boolean {
     return this.#world.managers.every((other) => other.config === config || other.beside.seen.get(config.serverId)?.number === beside.start.number);
   }

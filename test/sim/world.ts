@@ -48,6 +48,8 @@ import { Workload } from './workload.js';
 
 /** A manager's whole state is compared with the oracle's once every N of its events. */
 const DIGEST_EVERY = 401;
+/** After this many rejections the operator notices the restart loop, and ends it. */
+const MAX_REJECTIONS = 3;
 const WORKER_COMES_MS = 5000;
 /** How long a disk must be silent before a new one may replace it. */
 const REPLACE_AFTER_MS = 2000;
@@ -91,7 +93,7 @@ export class World {
   readonly #servers: ServerTable = new Map();
   readonly #transports: TransportTable = new Map();
   readonly #boxes = new Map<Process, ManagerBox>();
-  /** Processes that are exiting because their build is too old. */
+  /** Processes that are exiting. */
   readonly #ending = new WeakSet<Process>();
   #starts = 0;
   /** Null until the cluster is founded. There must never be a second id. */
@@ -325,6 +327,7 @@ export class World {
       bootstrap,
       fate: 'fine',
       boot: 0,
+      rejections: 0,
       process: null,
       replica: null,
       stopping: false,
@@ -382,7 +385,9 @@ export class World {
       undefined,
       new KnownVersions(box.running),
     );
-    beside.start = { number: beside.start.number + 1, word: `s${++this.#starts}` };
+    // Some starts fail before they meet a peer, for example because a port is taken.
+    const failedStarts = this.plan.profile.name === 'disks' ? random.pick([0, 0, 0, 0, 1, 5, 200]) : 0;
+    for (let count = 0; count <= failedStarts; count++) beside.recordStart(id, `s${++this.#starts}`);
     const { start } = beside;
     const identity: Identity = {
       clusterId: config.clusterId,
@@ -479,7 +484,7 @@ export class World {
     return new TappedStorage(inner, box.record, { issued: (batch) => this.raft.issued(id, batch), durable: () => {} });
   }
 
-  /** Stops a manager permanently after its peers have refused it. */
+  /** Ends a manager that its peers have rejected, and restarts it. The rejection is not stored, as after a failed write, so the peers must detect the disk again. */
   #stopForGood(box: ManagerBox, process: Process, code: string, text: string): void {
     if (!process.alive || (box.fate !== 'fine' && box.fate !== 'stale')) return;
     this.note(`${box.endpoint} is out (${code}): ${text}`);
@@ -487,8 +492,19 @@ export class World {
       this.#upgrade(box, process);
       return;
     }
-    box.fate = 'out';
-    process.at(0, 'exit', () => this.crashManager(box));
+    if (box.fate === 'fine' && code.startsWith('disk')) fail('identity', `${box.endpoint} was rejected although its disk is the original: ${text}`);
+    if (this.#ending.has(process)) return;
+    if (++box.rejections === MAX_REJECTIONS) box.fate = 'out';
+    this.#exit(box, process, 500);
+  }
+
+  /** Ends a process after its current microtasks, and restarts it whatever the reason was, as Docker and Kubernetes do. */
+  #exit(box: ManagerBox, process: Process, maxDelayMs: number): void {
+    this.#ending.add(process);
+    process.at(0, 'exit', () => {
+      this.crashManager(box);
+      this.scheduler.at(this.random.real(100, maxDelayMs) / this.plan.haste, null, 'restart', () => this.startManager(box));
+    });
   }
 
   /** Acts as the operator who starts a newer build after this one was refused as too old. */
@@ -498,13 +514,9 @@ export class World {
     if (newest >= number)
       fail('cluster version', `${box.endpoint} was refused as too old: it supports version ${newest}, and the cluster version is ${number}`);
     if (this.#ending.has(process)) return;
-    this.#ending.add(process);
     box.build = NEXT_BUILD;
     this.stats.tooOld++;
-    process.at(0, 'exit', () => {
-      this.crashManager(box);
-      this.scheduler.at(this.random.real(100, 2000) / this.plan.haste, null, 'restart', () => this.startManager(box));
-    });
+    this.#exit(box, process, 2000);
   }
 
   /** Handles a manager that stopped itself. This is correct after a failed write, and a failure otherwise. */
@@ -525,11 +537,7 @@ export class World {
       return;
     }
     this.stats.fatals++;
-    // Let the current microtasks finish as part of the process, then end it.
-    process.at(0, 'exit', () => {
-      this.crashManager(box);
-      this.scheduler.at(this.random.real(100, 5000) / this.plan.haste, null, 'restart', () => this.startManager(box));
-    });
+    this.#exit(box, process, 5000);
   }
 
   crashManager(box: ManagerBox): void {

@@ -47,6 +47,8 @@ export class LocalCluster {
   readonly #all: Child[] = [];
   readonly #killed = new Set<Child>();
   readonly #stopped = new Set<Child>();
+  /** Whether a process that exits by itself is started again, whatever its exit code, as Docker and Kubernetes do. Its exit is still reported. */
+  restartOnExit = false;
   /** The last answer of each manager, for error messages. */
   #answers: string[] = [];
 
@@ -126,7 +128,7 @@ export class LocalCluster {
     const args = [...managerArgs(this.places, serverId, portTo), ...(witnesses.includes(serverId) ? ['--witness'] : []), ...this.tlsArgs('manager'), ...more];
     const child = this.#start(`manager ${serverId}`, args, main);
     this.managers.set(serverId, child);
-    return child;
+    return this.#supervise(child, () => this.startManager(serverId, main));
   }
 
   startWorker(node: string, args: readonly string[] = []): Child {
@@ -143,6 +145,13 @@ export class LocalCluster {
       ...args,
     ]);
     this.workers.set(node, child);
+    return this.#supervise(child, () => this.startWorker(node, args));
+  }
+
+  #supervise(child: Child, restart: () => void): Child {
+    void child.exited.then(() => {
+      if (this.restartOnExit && !this.#killed.has(child) && !this.#stopped.has(child)) restart();
+    });
     return child;
   }
 
@@ -245,6 +254,7 @@ export class LocalCluster {
 
   /** Stops all processes, workers first. Returns those that did not end cleanly. A process that was killed on purpose counts as clean. */
   async stop(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
+    this.restartOnExit = false;
     const unclean: { readonly name: string; readonly exit: Exit }[] = [];
     const managers = new Set(this.managers.values());
     for (const group of [this.#all.filter((child) => !managers.has(child)), [...managers]]) {

@@ -18,7 +18,7 @@ export function recoverableFrom({ recovered }: Pick<Storage, 'recovered'>): Reco
   const newest = recovered.configurations.at(-1)?.configuration ?? recovered.base.configuration;
   const book = bookOf(newest);
   const self = entryOf(book, serverId);
-  if (self === null) return { unfit: `belongs to server ${serverId}, which is not in the address book of its own log` };
+  if (self === null) return { unfit: `has the server id ${serverId}, which is not in the address book of its own log` };
   if (self.witness) return { unfit: `belongs to ${self.name}, a witness, which holds no tasks` };
   if (recovered.hardState.repair != null) return { unfit: `has lost log entries (${recovered.damage ?? 'its log is incomplete'})` };
   return { configuration: newest, book, self };

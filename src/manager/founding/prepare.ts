@@ -29,7 +29,7 @@ export async function emptyDirectory(given: string): Promise<string> {
   const identity = await readIdentity(directory);
   if (identity !== null)
     throw new ConfigError(
-      `${directory} belongs to server ${identity.serverId} of cluster ${identity.clusterId}: start its manager. If that server was removed, \`quorate join ADDRESS --again\` moves its data aside`,
+      `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --again\` moves its data aside`,
     );
   if (existsSync(directory) && readIntent(directory) !== null)
     throw new ConfigError(`${directory} was prepared before: start its manager, or remove the directory to start over`);

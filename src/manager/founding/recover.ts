@@ -82,7 +82,7 @@ export class Recovery {
   /** Begins a new era, in which this manager is the only one. Returns the era. */
   async begin(random: Random): Promise<string> {
     const { era, known } = await beginEra(this.#storage, random);
-    new PeerBook(this.#directory).saveBook(known);
+    new PeerBook(this.#directory).reset(known);
     return eraText(era);
   }
 

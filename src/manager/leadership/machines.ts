@@ -12,14 +12,20 @@ export class Machines {
   readonly clocks = new WallClocks();
   /** The size of state that each manager's heap holds, as last reported. */
   readonly heapCapacities = new Map<ServerId, number>();
+  readonly #readyIndexes = new Map<ServerId, number>();
   private readonly disks = new Map<ServerId, { readonly room: DiskRoom; readonly heardMs: MonotonicTime }>();
 
   /** `nowMs` is this manager's monotonic clock. */
-  record(server: ServerId, { wallMs, disk, heapCapacityBytes }: MachineStatus, nowMs: MonotonicTime): void {
+  record(server: ServerId, { wallMs, disk, readyIndex, heapCapacityBytes }: MachineStatus, nowMs: MonotonicTime): void {
+    this.#readyIndexes.set(server, readyIndex);
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
     if (disk === null) this.disks.delete(server);
     else this.disks.set(server, { room: disk, heardMs: nowMs });
+  }
+
+  readyIndexOf(server: ServerId): number {
+    return this.#readyIndexes.get(server) ?? 0;
   }
 
   diskOf(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {

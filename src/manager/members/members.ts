@@ -57,6 +57,11 @@ export class Members {
     return entryOf(this.#book, id);
   }
 
+  /** The name for messages. Server ids follow the order of joining, so people would mistake server 3 for m3. */
+  nameOf(id: ServerId): string {
+    return this.entry(id)?.name ?? `(unknown, server id ${id})`;
+  }
+
   /** Returns null if this manager is not known. */
   addressesOf(id: ServerId): Addresses | null {
     const entry = this.entry(id);

@@ -9,14 +9,17 @@ import { type Presence, targetOf, tooManyWitnesses, VOTERS_MAX } from './reconci
  * A change of the membership that an operator or a new manager asks for. Takes the newest configuration, and returns the target for the Raft core or a refusal
  * that says what to do first. Pure.
  */
-export type MembershipRequest = (configuration: Configuration, facts: ServerFacts) => MembershipDecision;
+export type MembershipRequest<Facts = ServerFacts> = (configuration: Configuration, facts: Facts) => MembershipDecision;
 
 export interface ServerFacts extends Presence {
   /** Milliseconds since this server was last connected to the leader; 0 while it is connected. */
   silentMs(server: ServerId): number;
   /** Milliseconds since it connected; 0 while it is not connected. */
   connectedMs(server: ServerId): number;
-  /** Whether it is reachable and misses so little of the log that it can acknowledge new entries at once. */
+}
+
+export interface ProbedFacts extends ServerFacts {
+  /** Whether it can vote, and has just synced and applied a new entry (replica/readiness.ts). */
   isCaughtUp(server: ServerId): boolean;
 }
 
@@ -86,7 +89,7 @@ function refusalToReplace(configuration: Configuration, book: AddressBook, holde
   if (silentMs === 0)
     return refused(
       'nameTaken',
-      `${name} is alive: server ${id} at ${api}, connected for ${seconds(facts.connectedMs(id))}. Give this manager another --name, or stop the other one for good first`,
+      `${name} is alive at ${api}, connected for ${seconds(facts.connectedMs(id))}. Give this manager another --name, or stop the other one for good first`,
     );
   const other = book.managers.find((entry) => entry.replaces !== 0);
   if (other !== undefined && other.name !== name)
@@ -94,7 +97,7 @@ function refusalToReplace(configuration: Configuration, book: AddressBook, holde
   if (silentMs < replaceAfterMs) {
     return refused(
       'nameTaken',
-      `server ${id} at ${api} has the name ${name}. It has been silent for ${seconds(silentMs)}; in ${seconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
+      `the manager at ${api} has the name ${name}. It has been silent for ${seconds(silentMs)}; in ${seconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
       true,
     );
   }
@@ -110,7 +113,7 @@ function refusalToReplace(configuration: Configuration, book: AddressBook, holde
 
 /** Removes a manager for good. */
 export const remove =
-  (name: string): MembershipRequest =>
+  (name: string): MembershipRequest<ProbedFacts> =>
   (configuration, facts) => {
     const book = bookOf(configuration);
     const manager = entryNamed(book, name);
@@ -126,7 +129,7 @@ export const remove =
 
 /** Promotes a manager to voter, or demotes it to learner until it is promoted again. */
 export const setVotes =
-  (name: string, votes: boolean): MembershipRequest =>
+  (name: string, votes: boolean): MembershipRequest<ProbedFacts> =>
   (configuration, facts) => {
     const book = bookOf(configuration);
     const entry = entryNamed(book, name);
@@ -167,7 +170,7 @@ export const move =
   (configuration) => {
     const book = bookOf(configuration);
     const entry = book.managers.find((each) => each.id === id);
-    if (entry === undefined) return refused('managerNotFound', `server ${id} is not in the cluster`);
+    if (entry === undefined) return refused('managerNotFound', `no manager has the server id ${id}`);
     if (entry.peer === to.peer && entry.api === to.api) return { code: 'done', manager: entry };
     const place = book.managers.find((each) => each.name !== entry.name && (each.peer === to.peer || each.api === to.api));
     if (place !== undefined) return refused('addressTaken', `${place.name} already uses that address: choose another one`);
@@ -178,15 +181,22 @@ export const move =
 
 const seconds = (ms: number): string => `${Math.floor(ms / 1000)} s`;
 
+function notCaughtUp({ managers }: AddressBook, voters: readonly ServerId[], facts: ProbedFacts): string {
+  return managers
+    .filter(({ id }) => voters.includes(id) && !facts.isCaughtUp(id))
+    .map(({ id, name }) => `; ${name} ${facts.isReachable(id) ? 'is under repair, or has not synced a new entry in time' : 'cannot be reached'}`)
+    .join('');
+}
+
 /** Returns a refusal if these voters could not continue alone: too few have caught up, or too many are witnesses. `what` begins its text. */
-function refusalForQuorum(what: string, book: AddressBook, voters: readonly ServerId[], facts: ServerFacts): Refused | null {
+function refusalForQuorum(what: string, book: AddressBook, voters: readonly ServerId[], facts: ProbedFacts): Refused | null {
   if (voters.length === 0) return refused('quorumAtRisk', `${what}: it is the only voter. Add another manager first`);
   const level = voters.filter((id) => facts.isCaughtUp(id)).length;
   const needed = majority(voters.length);
   if (level < needed)
     return refused(
       'quorumAtRisk',
-      `${what}: of the ${voters.length} remaining voters ${level} can be reached and have caught up, but ${needed} are needed. Start or replace the others first`,
+      `${what}: of the ${voters.length} remaining voters ${level} can be reached and have caught up, but ${needed} are needed${notCaughtUp(book, voters, facts)}. Start or replace the others first`,
     );
   if (tooManyWitnesses(book, voters))
     return refused('quorumAtRisk', `${what}: most of the remaining voters would be witnesses, which hold no tasks. Add a full manager first`);
@@ -194,7 +204,7 @@ function refusalForQuorum(what: string, book: AddressBook, voters: readonly Serv
 }
 
 /** Returns the reason why the cluster cannot continue while this manager is stopped, or null if it can. */
-export function refusalToStop(configuration: Configuration, name: string, facts: ServerFacts): Refused | null {
+export function refusalToStop(configuration: Configuration, name: string, facts: ProbedFacts): Refused | null {
   const book = bookOf(configuration);
   const entry = entryNamed(book, name);
   if (entry === null) return notFound(name, book);
@@ -206,7 +216,11 @@ export function refusalToStop(configuration: Configuration, name: string, facts:
   if (left.length < needed)
     return refused(
       'quorumAtRisk',
-      `without ${name} only ${left.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed`,
+      `without ${name} only ${left.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${notCaughtUp(
+        book,
+        configuration.voters.filter((id) => id !== entry.id),
+        facts,
+      )}`,
       true,
     );
   const full = left.some((id) => book.managers.some((each) => each.id === id && !each.witness));

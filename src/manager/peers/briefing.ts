@@ -19,12 +19,12 @@ export function decodeBriefing(payload: Uint8Array): Briefing | null {
 /** Returns null if the bytes are invalid. */
 export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
   const raw = decodeJson(payload);
-  if (raw === null || !isCount(raw.wallMs)) return null;
+  if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
   const disk = raw.disk as Partial<DiskRoom> | null;
   const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
-  if (disk === null) return { wallMs: raw.wallMs, disk, ...heap };
+  if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...heap };
   if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
   const { backlogBytes, compactionBytes } = disk;
   const needed = isCount(backlogBytes) && isCount(compactionBytes) ? { backlogBytes, compactionBytes } : null;
-  return { wallMs: raw.wallMs, disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes, ...needed }, ...heap };
+  return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes, ...needed }, ...heap };
 }

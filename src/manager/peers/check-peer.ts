@@ -16,7 +16,7 @@ export function checkPeer(context: CheckContext, handshake: Handshake): readonly
   const { clusterId, self, members, starts } = context;
   const { serverId: server, name } = handshake;
   if (handshake.clusterId !== clusterId)
-    return ['wrongCluster', `this is server ${self} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`];
+    return ['wrongCluster', `this is manager ${members.nameOf(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`];
   const { era } = members.book;
   const theirs = handshake.book.text === '' ? NO_ERA : bookOf({ book: handshake.book.text }).era;
   if (era.number > 0 && theirs.number > 0) {
@@ -29,8 +29,8 @@ export function checkPeer(context: CheckContext, handshake: Handshake): readonly
         `this cluster was recovered twice, into era ${eraText(era)} and era ${eraText(theirs)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
-      context.onRetired('eraOver', `server ${server} (${name}) is in era ${eraText(theirs)}: era ${eraText(era)} is over. ${HOW_TO_REJOIN}`);
-      return ['eraConflict', `server ${self} is still in era ${eraText(era)}, and stops now`];
+      context.onRetired('eraOver', `manager ${name} is in era ${eraText(theirs)}: era ${eraText(era)} is over. ${HOW_TO_REJOIN}`);
+      return ['eraConflict', `manager ${members.nameOf(self)} is still in era ${eraText(era)}, and stops now`];
     }
   }
   if (handshake.book.text !== '') members.learn(handshake.book);
@@ -38,21 +38,23 @@ export function checkPeer(context: CheckContext, handshake: Handshake): readonly
   if (old !== null) return ['versionTooOld', old];
   if (members.entry(server) === null) {
     const out = removalReason(members, server, name);
-    return out === null ? ['unknownPeer', `server ${server} (${name}) is not in the address book of this manager yet`] : ['managerOut', out];
+    return out === null ? ['unknownPeer', `manager ${name} is not in the address book of this manager yet`] : ['managerOut', out];
   }
   switch (starts.check(server, handshake.start)) {
     case 'older':
       return [
         'diskRolledBack',
-        `server ${server} comes with start ${handshake.start.number}, but a later one was seen: its disk is an old copy, and must neither vote nor acknowledge. ${HOW_TO_REJOIN}`,
+        `manager ${name} comes with start ${handshake.start.number}, but a later one was seen: its disk is an old copy, and must neither vote nor acknowledge. ${HOW_TO_REJOIN}`,
       ];
     case 'copied':
+      return ['diskCopied', `another copy of the disk of manager ${name} has run in this cluster, so this one may lack acknowledged writes. ${HOW_TO_REJOIN}`];
+    case 'unproven':
       return [
-        'diskCopied',
-        `there are two copies of the disk of server ${server}, and both have made start ${handshake.start.number}. Start only the one that ran last. ${HOW_TO_REJOIN}`,
+        'diskUnproven',
+        `manager ${name} has restarted too often since ${members.nameOf(self)} last saw it to prove that its disk is the same. Start the other managers; if they run, use \`quorate join --again\` on ${name}`,
       ];
     case 'connected':
-      return ['stillConnected', `an earlier start of server ${server} is still connected here`];
+      return ['stillConnected', `an earlier start of manager ${name} is still connected here`];
     case 'fine':
   }
   recordStarts(context, () => starts.record(server, handshake.start));
@@ -73,8 +75,8 @@ export function recordStarts({ log }: Pick<CheckContext, 'log'>, note: () => voi
 export function removalReason({ book, managers }: Members, server: ServerId, name: string): string | null {
   if (!wasRemoved(book, server)) return null;
   const holder = managers.findLast((entry) => entry.name === name);
-  const now = holder === undefined ? 'it was removed' : `its name ${name} belongs to server ${holder.id} at ${holder.api} now`;
-  return `server ${server} has no place in the cluster any more: ${now}. ${HOW_TO_REJOIN}`;
+  const now = holder === undefined ? 'it was removed' : `its name belongs to another disk at ${holder.api} now`;
+  return `this disk of manager ${name} has no place in the cluster any more: ${now}. ${HOW_TO_REJOIN}`;
 }
 
 const HOW_TO_REJOIN = 'Its data is kept; `quorate join --again` lets it join as a new server';

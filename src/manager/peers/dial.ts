@@ -31,8 +31,8 @@ export function dial(context: PeerContext, to: ServerId, purpose: Purpose, event
     // 'stillConnected' passes in a moment, when the peer notices that the connections of an earlier start are gone: no log line, no long pause.
     refused = reason !== 'stillConnected';
     if (refused)
-      context.log.log(`dial:${to}:${reason}`, 'warn', `no connection to server ${to} at ${where} (${reason}): ${text}`, {
-        peer: to,
+      context.log.log(`dial:${to}:${reason}`, 'warn', `no connection to manager ${context.members.nameOf(to)} at ${where} (${reason}): ${text}`, {
+        peer: context.members.nameOf(to),
         code: reason,
       });
     connection.close(reason);
@@ -41,7 +41,7 @@ export function dial(context: PeerContext, to: ServerId, purpose: Purpose, event
   /** Returns null if the peer is accepted, else a code and a text. */
   const problemWith = (card: Handshake | null): readonly [string, string] | null => {
     if (card === null) return ['badWelcome', 'its answer to the handshake is invalid'];
-    if (card.serverId !== to) return ['wrongServer', `server ${card.serverId} (${card.name}) answers there`];
+    if (card.serverId !== to) return ['wrongServer', `another disk answers there, of manager ${card.name}`];
     const refusal = checkPeer(context, card);
     if (refusal === null) release = context.starts.trackConnection(to);
     return refusal;

@@ -31,7 +31,7 @@ export type FrameType = (typeof FRAME_TYPES)[number];
 
 export const HEADER_BYTES = 9;
 /** The maximum payload until the handshake is done. */
-export const HANDSHAKE_BYTES_MAX = 16_384;
+export const HANDSHAKE_BYTES_MAX = 20_480;
 export const FRAME_BYTES_MAX = 64 << 20;
 
 const TYPE_NUMBER = Object.fromEntries(FRAME_TYPES.map((type, at) => [type, at + 1])) as Record<FrameType, number>;

@@ -2,7 +2,7 @@ import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../cluster/words/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
 import { HANDSHAKE_BYTES_MAX } from './frames.js';
-import type { SeenStarts, Start } from './starts.js';
+import { MAX_EARLIER_STARTS, type SeenStarts, type Start } from './starts.js';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
 export type Purpose = 'messages' | 'snapshot';
@@ -39,6 +39,7 @@ export type RefusalCode =
   | 'eraConflict'
   | 'diskRolledBack'
   | 'diskCopied'
+  | 'diskUnproven'
   | 'versionTooOld'
   | 'certificateMissing'
   | 'certificateForeign'
@@ -81,14 +82,26 @@ const asCount = (value: unknown): number | null => (typeof value === 'number' &&
 const asShort = (value: unknown): string | null => (typeof value === 'string' && value.length <= 300 ? value : null);
 const asText = (value: unknown): string => (typeof value === 'string' ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, HANDSHAKE_BYTES_MAX) : '');
 
+function asStart(value: unknown, asWord: (value: unknown) => string | null): Start | null {
+  const raw = asObject(value);
+  const number = asCount(raw?.number);
+  const word = asWord(raw?.word);
+  if (number === null || word === null) return null;
+  if (raw?.earlier === undefined) return { number, word };
+  const earlier = asObject(raw.earlier);
+  if (earlier === null) return null;
+  const entries = Object.entries(earlier);
+  const isValid =
+    entries.length <= MAX_EARLIER_STARTS && entries.every(([key, each]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(each) !== null);
+  return isValid ? { number, word, earlier: earlier as Record<number, string> } : null;
+}
+
 /** Returns null if any field is missing or invalid. */
 function cardOf(raw: Raw | null): Handshake | null {
   const clusterId = asName(raw?.clusterId);
   const server = asServer(raw?.serverId);
   const name = asName(raw?.name);
-  const start = asObject(raw?.start);
-  const number = asCount(start?.number);
-  const word = asName(start?.word);
+  const start = asStart(raw?.start, asName);
   // Builds without cluster versions omit it.
   const knows = raw?.knows === undefined ? 1 : asCount(raw.knows);
   const at = asObject(raw?.at);
@@ -97,10 +110,9 @@ function cardOf(raw: Raw | null): Handshake | null {
   const book = asObject(raw?.book);
   const index = asCount(book?.index);
   const text = typeof book?.text === 'string' && (book.text === '' || decodeJson(Buffer.from(book.text)) !== null) ? book.text : null;
-  if (clusterId === null || server === null || name === null || number === null || word === null || knows === null || peer === null || api === null)
-    return null;
+  if (clusterId === null || server === null || name === null || start === null || knows === null || peer === null || api === null) return null;
   if (index === null || text === null) return null;
-  return { clusterId, serverId: server, name, start: { number, word }, knows, at: { peer, api }, book: { index: index as LogIndex, text } };
+  return { clusterId, serverId: server, name, start, knows, at: { peer, api }, book: { index: index as LogIndex, text } };
 }
 
 export function decodeHello(payload: Uint8Array): Hello | null {
@@ -119,11 +131,9 @@ export function decodeStarts(payload: Uint8Array): SeenStarts | null {
   const met = new Map<ServerId, Start>();
   for (const [key, value] of Object.entries(decodeJson(payload) ?? { none: null })) {
     const server = asServer(Number(key));
-    const start = asObject(value);
-    const number = asCount(start?.number);
-    const word = asShort(start?.word);
-    if (server === null || number === null || word === null) return null;
-    met.set(server, { number, word });
+    const start = asStart(value, asShort);
+    if (server === null || start === null) return null;
+    met.set(server, start);
   }
   return met;
 }

@@ -119,15 +119,15 @@ export class PeerLink {
   }
 
   #ended(reason: string, refused: boolean): void {
-    const { limits, log, clock, random } = this.#context;
+    const { limits, log, clock, random, members } = this.#context;
     const lost = this.#linked || this.#waiting.length > 0;
     if (this.#linked && !this.#closed)
-      log.log(`link:${this.server}`, 'info', `the connection to server ${this.server} broke (${reason}), and will be made again`, {
-        peer: this.server,
+      log.log(`link:${this.server}`, 'info', `the connection to manager ${members.nameOf(this.server)} broke (${reason}), and will be made again`, {
+        peer: members.nameOf(this.server),
         reason,
       });
     if (this.#linked) this.brokenAtMs = clock.nowMs();
-    else this.#context.members.noteUnreachable(this.server);
+    else members.noteUnreachable(this.server);
     this.#connection = null;
     this.#linked = false;
     this.#context.stats.messagesDropped += this.#waiting.length;

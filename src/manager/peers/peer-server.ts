@@ -121,7 +121,7 @@ export class PeerServer {
               ? 'another version of the peer protocol is spoken here'
               : 'this is the peer port of a quorate manager; the API is on another port',
           );
-        } else this.#end(connection, fault, hello === null ? 'in its handshake' : `from server ${hello.serverId}`);
+        } else this.#end(connection, fault, hello === null ? 'in its handshake' : `from manager ${hello.name}`);
       },
       closed: (reason) => {
         deadline.cancel();
@@ -142,13 +142,14 @@ export class PeerServer {
     const { self, keys, clusterId, clock } = this.#context;
     const hello = type === 'hello' ? decodeHello(payload) : null;
     if (hello === null) return this.#refuse(connection, 'badHello', 'the handshake is invalid');
-    if (this.#closing) return this.#refuse(connection, 'shuttingDown', `server ${self} is shutting down`);
+    if (this.#closing) return this.#refuse(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
     const flaw = keys === null ? null : certificateProblem(socket as TLSSocket, clusterId, hello.serverId, clock);
     const refusal = flaw ?? checkPeer(this.#context, hello);
     if (refusal !== null) return this.#refuse(connection, ...refusal);
     // Needed only for incoming connections: a manager that this one has reached is at the address that was used.
     this.#context.members.learnAddresses(hello.serverId, hello.at);
-    if (hello.to !== self) return this.#refuse(connection, 'wrongServer', `this is server ${self}, not ${hello.to}`);
+    if (hello.to !== self)
+      return this.#refuse(connection, 'wrongServer', `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`);
     this.#handshaking.delete(connection);
     const map = hello.purpose === 'messages' ? this.#messages : this.#snapshots;
     map.get(hello.serverId)?.close('replaced');
@@ -164,11 +165,11 @@ export class PeerServer {
     try {
       message = decodeMessage(payload);
     } catch (error) {
-      this.#end(connection, 'badMessage', `server ${from} sent an invalid message: ${(error as Error).message}`);
+      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid message: ${(error as Error).message}`);
       return;
     }
     if (message.from !== from || message.to !== self) {
-      this.#end(connection, 'wrongSender', `server ${from} sent a message from ${message.from} to ${message.to}`);
+      this.#end(connection, 'wrongSender', `${this.#describe(from)} sent a message from ${this.#describe(message.from)} to ${this.#describe(message.to)}`);
       return;
     }
     stats.messagesReceived += 1;
@@ -178,20 +179,24 @@ export class PeerServer {
 
   #briefing(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const briefing = decodeBriefing(payload);
-    if (briefing === null) this.#end(connection, 'badMessage', `server ${from} sent an invalid briefing`);
+    if (briefing === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid briefing`);
     else this.#context.events.briefing(briefing);
   }
 
   #machineStatus(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const status = decodeMachineStatus(payload);
-    if (status === null) this.#end(connection, 'badMessage', `server ${from} sent an invalid status of its machine`);
+    if (status === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid status of its machine`);
     else this.#context.events.machineStatus(from, status);
   }
 
   #starts(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const told = decodeStarts(payload);
-    if (told === null) this.#end(connection, 'badMessage', `server ${from} sent an invalid list of starts`);
+    if (told === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of starts`);
     else recordStarts(this.#context, () => this.#context.starts.learn(told));
+  }
+
+  #describe(server: ServerId): string {
+    return `manager ${this.#context.members.nameOf(server)}`;
   }
 
   #refuse(connection: Connection, code: RefusalCode, text: string): null {

@@ -90,7 +90,9 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
     }
     taken = answer === true;
   } catch (error) {
-    log.log(`snapshotRead:${to}`, 'error', `the snapshot for server ${to} could not be read from disk: ${(error as Error).message}`, { peer: to });
+    log.log(`snapshotRead:${to}`, 'error', `the snapshot for manager ${context.members.nameOf(to)} could not be read from disk: ${(error as Error).message}`, {
+      peer: context.members.nameOf(to),
+    });
   }
   connection.close('done');
   if (taken) stats.snapshotsSent += 1;
@@ -99,8 +101,8 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
     log.log(
       `snapshotSend:${to}`,
       'warn',
-      `the snapshot at index ${reader.meta.index} was not installed on server ${to} (${answer === false ? 'refused' : (ended ?? 'stopped')}), and will be sent again`,
-      { peer: to },
+      `the snapshot at index ${reader.meta.index} was not installed on manager ${context.members.nameOf(to)} (${answer === false ? 'refused' : (ended ?? 'stopped')}), and will be sent again`,
+      { peer: context.members.nameOf(to) },
     );
   }
   return taken;
@@ -193,9 +195,14 @@ export class SnapshotReceiver {
     try {
       ok = await events.snapshot(this.#from, start.term, start.snapshot, this.#incoming());
     } catch (error) {
-      log.log(`snapshotTake:${this.#from}`, 'warn', `the snapshot from server ${this.#from} could not be installed: ${(error as Error).message}`, {
-        peer: this.#from,
-      });
+      log.log(
+        `snapshotTake:${this.#from}`,
+        'warn',
+        `the snapshot from manager ${this.#context.members.nameOf(this.#from)} could not be installed: ${(error as Error).message}`,
+        {
+          peer: this.#context.members.nameOf(this.#from),
+        },
+      );
     }
     if (ok) stats.snapshotsReceived += 1;
     else stats.snapshotsFailed += 1;

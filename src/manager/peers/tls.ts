@@ -32,7 +32,7 @@ export function certificateProblem(
   if (holder?.kind !== 'manager' || holder.clusterId !== clusterId || holder.name !== String(serverId))
     return [
       'certificateForeign',
-      `its certificate belongs to ${holder === null ? 'no manager' : `${holder.kind} ${holder.name} of cluster ${holder.clusterId}`}, not to server ${serverId}`,
+      `its certificate belongs to ${holder === null ? 'no manager' : `${holder.kind === 'manager' ? 'the manager with the server id' : holder.kind} ${holder.name} of cluster ${holder.clusterId}`}, not to the manager with the server id ${serverId}`,
     ];
   return null;
 }

@@ -31,6 +31,8 @@ export interface MachineStatus {
   readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
   readonly disk: DiskRoom | null;
+  /** The last log entry that it has synced and applied, or 0 while it is under repair or stopping. */
+  readonly readyIndex: number;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
 }

@@ -44,6 +44,7 @@ export class GroupCommit {
   private queue: WriteOrder[] = [];
   private writing: Promise<void> | null = null;
   private closed = false;
+  readonly #forced: (() => void)[] = [];
 
   constructor(storage: Storage, clock: Clock, host: GroupCommitHost) {
     this.storage = storage;
@@ -59,6 +60,13 @@ export class GroupCommit {
     return this.writing !== null;
   }
 
+  /** Makes the next batch reach the disk even if it is empty. Resolves when it is durable. */
+  forceWrite(): Promise<void> {
+    return new Promise((resolve) => {
+      this.#forced.push(resolve);
+    });
+  }
+
   /** Starts the next write if none is under way and there is something to write. */
   startWrite(): void {
     if (this.closed || this.writing !== null) return;
@@ -67,14 +75,16 @@ export class GroupCommit {
     for (const order of orders) if (order.snapshot !== null) snapshot = order.snapshot;
     const state = snapshot === null ? this.host.takeState() : null;
     const compact = snapshot === null ? this.host.takeCompaction() : null;
-    if (orders.length === 0 && state === null && compact === null) return;
+    if (orders.length === 0 && state === null && compact === null && this.#forced.length === 0) return;
+    const forced = this.#forced.splice(0);
     this.queue = [];
     const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteOrder).seq;
     const startedMs = this.clock.nowMs();
-    const batch = { orders, state: state === null ? [] : state.changes, applied: state === null ? null : state.applied, compact };
+    const batch = { orders, state: state === null ? [] : state.changes, applied: state === null ? null : state.applied, compact, force: forced.length > 0 };
     this.writing = this.storage.write(batch).then(
       () => {
         this.writing = null;
+        for (const resolve of forced) resolve();
         this.count(orders, state, this.clock.nowMs() - startedMs);
         if (!this.closed) this.host.written(seq, snapshot, state, compact);
       },

@@ -60,7 +60,7 @@ export class LeaderRole {
       machines: monitor.machines,
       heaps,
       voters,
-      nameOf: (server) => members.entry(server)?.name ?? `${server}`,
+      nameOf: (server) => members.nameOf(server),
       stepAside: (why) => this.stepAside(why),
       versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
@@ -87,7 +87,7 @@ export class LeaderRole {
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
     this.leadership = null;
     this.options.counters.leadershipsLost += 1;
-    this.options.logger.log('warn', 'this manager is no longer the leader', { term: raft.term, leader: raft.leader });
+    this.options.logger.log('warn', 'this manager is no longer the leader', { term: raft.term, leader: this.options.members.entry(raft.leader)?.name ?? null });
     leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
   }
 

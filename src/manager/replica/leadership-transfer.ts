@@ -43,7 +43,7 @@ export class LeadershipTransfer {
     if (!alive()) return true;
     const done = raft.term > term;
     if (done) this.counters.transfersDone += 1;
-    const fields = { leader: raft.leader, term: raft.term, ms: Math.round(clock.nowMs() - startedMs) };
+    const fields = { leaderServerId: raft.leader, term: raft.term, ms: Math.round(clock.nowMs() - startedMs) };
     if (done) this.logger.log('info', 'leadership was handed over', fields);
     else this.logger.log('warn', 'leadership could not be handed over, and stays here', fields);
     return done;

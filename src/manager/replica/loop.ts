@@ -115,6 +115,7 @@ export class Loop {
       disk: options.disk ?? (() => null),
       heapCapacityBytes: config.heapCapacityBytes,
       voters: () => this.core.status().configuration.voters,
+      readyIndex: () => this.readyIndex,
       broadcast: (status) => {
         for (const { id } of this.members.managers) if (id !== config.serverId) transport.sendMachineStatus(id, status);
       },
@@ -147,6 +148,7 @@ export class Loop {
       clock,
       logger,
       self: config.serverId,
+      nameOf: (server) => this.members.nameOf(server),
       witness,
       now: () => ({ alive: this.alive, term: this.core.term, commit: this.core.commit, installing: this.machine.replacing !== null }),
       sent: (to, ok) => {
@@ -254,6 +256,11 @@ export class Loop {
 
   get isRepairing(): boolean {
     return this.raft?.isRepairing === true;
+  }
+
+  /** See MachineStatus. Only entries that are durable here are applied. */
+  get readyIndex(): number {
+    return this.phase === 'running' && !this.isRepairing ? this.machine.index : 0;
   }
 
   /** Returns 0 if no leader is known. */

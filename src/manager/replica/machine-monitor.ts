@@ -16,6 +16,7 @@ export interface MachineMonitorOptions {
   /** The free space of the data directory's disk; null if it is not known. */
   readonly disk: () => DiskRoom | null;
   readonly heapCapacityBytes?: number | undefined;
+  readyIndex(): number;
   voters(): readonly ServerId[];
   broadcast(condition: MachineStatus): void;
 }
@@ -45,6 +46,7 @@ export class MachineMonitor {
     const condition: MachineStatus = {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
+      readyIndex: this.options.readyIndex(),
       ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
     };
     broadcast(condition);

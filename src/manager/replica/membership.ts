@@ -36,8 +36,6 @@ interface PendingRequest {
 /** How often the membership is reconciled, and requests that wait for another change are tried again. */
 const CHECK_MS = 200;
 const REQUEST_MS = 10_000;
-/** A server that misses fewer entries has caught up: in a busy cluster some are always on their way. */
-const CAUGHT_UP_ENTRIES = 1000;
 
 /** Changes the membership while this manager leads: requests first, one at a time, then what `reconcile` finds. */
 export class Membership {
@@ -66,16 +64,10 @@ export class Membership {
   get facts(): ServerFacts {
     const { self, clock } = this.#host;
     const silentMs = (server: ServerId): number => (server === self ? 0 : this.#host.silentMs(server));
-    const behind = (server: ServerId): number => {
-      const status = this.#host.status();
-      const progress = status?.progress.find((each) => each.server === server);
-      return status === null || progress === undefined ? Number.POSITIVE_INFINITY : status.lastIndex - progress.match;
-    };
     return {
       silentMs,
       connectedMs: (server) => (server === self ? clock.nowMs() - this.#startedMs : this.#host.connectedMs(server)),
       isReachable: (server) => silentMs(server) === 0,
-      isCaughtUp: (server) => server === self || (silentMs(server) === 0 && behind(server) <= CAUGHT_UP_ENTRIES),
     };
   }
 

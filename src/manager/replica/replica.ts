@@ -202,6 +202,23 @@ export class Replica {
     return granted;
   }
 
+  /** The last log entry that a manager is known to have synced and applied while it could vote. Other managers report it once a second. */
+  readyIndexOf(server: ServerId): number {
+    return server === this.config.serverId ? this.loop.readyIndex : this.loop.monitor.machines.readyIndexOf(server);
+  }
+
+  /** Proposes an entry without commands. `readyIndexOf` shows whether it arrived. */
+  appendEmptyEntry(): void {
+    this.loop.propose([], 0, 'internal').catch(() => undefined);
+  }
+
+  /** Resolves when a new write is synced. Never settles if the disk hangs or fails. */
+  syncDisk(): Promise<void> {
+    const synced = this.loop.groupCommit.forceWrite();
+    this.loop.wake();
+    return synced;
+  }
+
   /** Resolves when everything applied so far is in the persisted state. */
   flush(): Promise<void> {
     if (this.loop.phase !== 'running') return Promise.reject(stoppingError());

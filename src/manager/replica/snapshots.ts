@@ -17,6 +17,7 @@ export interface SnapshotHost {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly self: ServerId;
+  nameOf(server: ServerId): string;
   /** Whether this manager is a witness, which accepts only snapshots without records. */
   readonly witness: boolean;
   /** `alive` is false when this replica has stopped, `installing` is true while a snapshot replaces the state. */
@@ -157,7 +158,7 @@ export class Snapshots {
       if (host.now().term !== peer.term) this.closeReader(peer);
       else if (peer.reader !== null) peer.timer = host.clock.after(READER_KEPT_MS, () => this.closeReader(peer));
       host.logger.log('warn', 'a snapshot could not be sent to a manager, and will be sent again', {
-        to,
+        to: host.nameOf(to),
         failures: peer.failures,
         ...(error === null ? {} : { error: String(error) }),
       });
@@ -213,7 +214,12 @@ export class Snapshots {
       return false;
     } catch (error) {
       this.stats.receiveFailures += 1;
-      host.logger.log('warn', 'a snapshot from the leader could not be installed', { from, index: meta.index, chunks: stage?.next ?? 0, error: String(error) });
+      host.logger.log('warn', 'a snapshot from the leader could not be installed', {
+        from: host.nameOf(from),
+        index: meta.index,
+        chunks: stage?.next ?? 0,
+        error: String(error),
+      });
       if (error instanceof StorageError && error.code === 'storageWriteFailed') host.diskFailed(error);
       else if (stage !== null && first !== null && !(error instanceof StorageError) && !(error instanceof Obsolete)) {
         // The connection broke. The chunks received so far are checked and on disk, so the same stream may continue after them.

@@ -45,7 +45,7 @@ export interface VirtualClusterOptions {
   readonly timing?: Partial<Timing>;
   readonly limits?: Partial<Limits>;
   readonly raft?: Partial<RaftOptions>;
-  readonly writeMs?: () => number;
+  readonly writeMs?: (id: number) => number;
   readonly seed?: number;
   /** The rate of each manager's monotonic clock. 1 is correct. */
   readonly clockRates?: Readonly<Record<number, number>>;
@@ -99,7 +99,7 @@ export class VirtualCluster {
       after: (ms: number, call: () => void) => manager.process.clock.after(ms, call),
       soon: (call: () => void) => manager.process.clock.soon(call),
     };
-    const disk = new SimDisk({ clock, random, writeMs: this.options.writeMs ?? (() => 1) });
+    const disk = new SimDisk({ clock, random, writeMs: () => this.options.writeMs?.(id) ?? 1 });
     const manager: VirtualManager = {
       id,
       config,

@@ -7,7 +7,7 @@ import { type AddressBook, bookOf, bookText, wasRemoved, type ManagerEntry } fro
 import { Members } from '../../../src/manager/members/members.js';
 import { compareEras, parseEra } from '../../../src/protocol/era.js';
 import {
-  type ServerFacts,
+  type ProbedFacts,
   initialBook,
   join,
   type JoinRequest,
@@ -46,7 +46,7 @@ const configuration = (voters: number[], of: AddressBook, more: Partial<Configur
   ...more,
 });
 /** All managers are up, except the given ones, which have been silent for `silentMs`. All have caught up, except those in `behind`. */
-const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ServerFacts => ({
+const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedFacts => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
@@ -112,7 +112,7 @@ t.test('a joining disk gets one new id, and can take over a name only from a sil
   t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
     code: 'refused',
     reason: 'nameTaken',
-    text: /m4 is alive: server 4 at http:\/\/m4:7101, connected for 90 s/,
+    text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
     isTemporary: false,
   });
   t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), { code: 'refused', reason: 'addressTaken', text: /m2/ });
@@ -149,7 +149,7 @@ t.test('requests that would lose the quorum are refused, with advice on what to 
   t.match(remove('m3')(now, facts([2])), {
     code: 'refused',
     reason: 'quorumAtRisk',
-    text: /1 can be reached and have caught up, but 2 are needed. Start/,
+    text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
   });
   t.match(remove('m3')(now, facts([], 0, [2])), { code: 'refused', reason: 'quorumAtRisk' }, 'a manager that is still copying the state does not count');
   t.match(remove('m9')(now, facts()), { code: 'refused', reason: 'managerNotFound', text: /the cluster has m1, m2, m3/ });

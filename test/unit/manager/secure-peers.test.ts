@@ -53,7 +53,7 @@ async function knock(t: Test, keys: PeerKeys | null, serverKeys = keysOf(1)): Pr
   t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
   for (const transport of transports)
     await transport.start({ message: (message) => void heard.push(message), unreachable() {}, briefing() {}, machineStatus() {}, snapshot: async () => false });
-  const message: Message = { type: 'heartbeat', from: serverId(2), to: serverId(1), term: term(1), commit: logIndex(0), round: 1 };
+  const message: Message = { type: 'heartbeat', from: serverId(2), to: serverId(1), term: term(1), commit: logIndex(0), commitTerm: term(0), round: 1 };
   const again = setInterval(() => transports[1]?.send(message), 50);
   t.teardown(() => clearInterval(again));
   return { heard, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
@@ -83,7 +83,7 @@ t.test('dropping a CA ends the open connections that relied on it', async (t) =>
 });
 
 for (const [what, keys, code] of [
-  ['the certificate of another server', keysOf(3), /certificateForeign.*server 3|certificateForeign.*manager 3/],
+  ['the certificate of another server', keysOf(3), /certificateForeign.*server id 3/],
   [
     'a certificate of another authority',
     keysOf(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),

@@ -132,8 +132,7 @@ t.test('an empty disk takes over the name of a silent manager; the old disk lear
   const logger = memoryLogger();
   await trio.stop(follower);
   const back = await trio.start(follower, { data: old }, logger);
-  const { serverId } = back.config;
-  t.match(await back.failed, { code: 'managerOut', message: new RegExp(`server ${serverId} has no place .* m${follower} belongs to server 4`) });
+  t.match(await back.failed, { code: 'managerOut', message: new RegExp(`manager m${follower} has no place .* belongs to another disk`) });
   await back.stop();
   await trio.start(follower);
   await trio.submit(await trio.leads(), tasks('b', 3));

@@ -32,6 +32,7 @@ transportContract('TCP', tcpWorld);
 const noEvents: TransportEvents = { message() {}, unreachable() {}, briefing() {}, machineStatus() {}, snapshot: async () => false };
 const beat = (from: number, to: number): Message => ({
   type: 'heartbeat',
+  commitTerm: term(0),
   from: serverId(from),
   to: serverId(to),
   term: term(1),
@@ -40,6 +41,12 @@ const beat = (from: number, to: number): Message => ({
 });
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
 const BOOK = { index: 0, text: founded(3).bootstrap.book };
+const HISTORY = ['a', 'b', 'd', 'four', 'five', 'six'];
+const startOf = (number: number, word: string) => ({
+  number,
+  word,
+  earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
+});
 const CARD = { clusterId: 'c', serverId: 2, name: 'm2', start: { number: 5, word: 'five' }, at: { peer: 'm2:7100', api: 'http://m2' }, book: BOOK };
 const HELLO = { ...CARD, purpose: 'messages', to: 1 };
 /** Only server 2 is reachable, on this loopback port. */
@@ -125,7 +132,7 @@ t.test('each handshake refusal has a code, says what to do, is counted, and is l
     expected.set(code, (expected.get(code) ?? 0) + 1);
   }
   for (const [code, bytes] of [
-    ['frameTooLarge', Buffer.concat([PREAMBLE, frameHeader('hello', [new Uint8Array(20_000)])])],
+    ['frameTooLarge', Buffer.concat([PREAMBLE, frameHeader('hello', [new Uint8Array(30_000)])])],
     ['frameChecksum', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 1, 7])])],
     ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
   ] as [string, Uint8Array][]) {
@@ -251,7 +258,7 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
 async function answerTo(transport: TcpTransport, number: number, word: string): Promise<string> {
   let said = '';
   await until(async () => {
-    const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: { number, word } }))]));
+    const raw = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(number, word) }))]));
     await until(() => raw.frames.length > 0, 'an answer');
     const { type, code } = raw.answer() as { type: string; code?: string };
     raw.socket.destroy();
@@ -265,7 +272,7 @@ t.test('a second process of the same server is refused while the first is connec
   const { transport } = await server();
   const first = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
   await until(() => first.frames.length === 1, 'the first is in');
-  const second = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: { number: 6, word: 'six' } }))]));
+  const second = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(6, 'six') }))]));
   await until(() => second.ended, 'a later start is refused while the first lives');
   t.match(second.answer(), { type: 'refusal', code: 'stillConnected' });
   t.notOk(first.ended);
@@ -293,7 +300,7 @@ t.test('a disk that was copied or rolled back is refused, even after the refusin
     'welcome',
   ]);
   t.same(await answers([1, 'a'], [2, 'c'], [3, 'd'], [2, 'b']), ['diskRolledBack', 'diskCopied', 'welcome', 'diskRolledBack']);
-  t.same([...new PeerBook(directory).seen], [[B, { number: 3, word: 'd' }]]);
+  t.same([...new PeerBook(directory).seen], [[B, startOf(3, 'd')]]);
 
   await writeFile(join(directory, 'peers'), 'dust');
   t.match(new PeerBook(directory).damage, /peers cannot be read/);
@@ -331,8 +338,8 @@ t.test('a removed server is told so, and a server of a newer era tells an older 
     await until(() => raw.ended, 'the connection ends');
     return raw.answer();
   };
-  t.match(await ask({}), { code: 'managerOut', text: /server 2 has no place in the cluster any more: it was removed.*quorate join --again/ });
-  t.match(await ask({ name: 'm3' }), { code: 'managerOut', text: /its name m3 belongs to server 3/ });
+  t.match(await ask({}), { code: 'managerOut', text: /manager m2 has no place in the cluster any more: it was removed.*quorate join --again/ });
+  t.match(await ask({ name: 'm3' }), { code: 'managerOut', text: /its name belongs to another disk/ });
   t.match(await ask({ serverId: 3, book: { index: 1, text: bookWith({ era: { number: 1, word: 'old' } }) } }), { code: 'eraOver' });
   t.same(over, []);
   t.match(await ask({ book: { index: 1, text: bookWith({ era: { number: 3, word: 'new' } }) } }), { code: 'eraConflict' });

@@ -37,6 +37,7 @@ class Side {
       clock: this.clock,
       logger: { log: () => {}, child: () => ({}) as never },
       self: serverId(id),
+      nameOf: (server) => `m${server}`,
       witness,
       now: () => ({ alive: true, term: this.term, commit: this.commit as LogIndex, installing: false }),
       firstIndex: () => 1 as LogIndex,

@@ -2,6 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { silentLogger } from '../../../src/logger.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
+import { type Start, startAfter } from '../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
 import { directoryOf, founded } from '../../founded.js';
 import { freePort, until } from './shell-kit.js';
@@ -14,16 +15,17 @@ export async function tcpWorld(keysOf: (id: ServerId) => PeerKeys | null = () =>
   const ports = new Map<ServerId, number>();
   for (const id of ids) ports.set(id, await freePort());
   const cluster = founded(3, { peer: (id) => `127.0.0.1:${ports.get(serverId(id))}` });
-  let starts = 0;
+  const starts = new Map<ServerId, Start>();
   return {
     open(id) {
-      starts += 1;
+      const start = startAfter(starts.get(id) ?? null, undefined, `w${open.length}`);
+      starts.set(id, start);
       const transport = createTcpTransport({
         clusterId: 'c',
         at: { peer: `127.0.0.1:${ports.get(id)}`, api: 'http://127.0.0.1:2' },
         serverId: id,
         name: `m${id}`,
-        start: { number: starts, word: `w${starts}` },
+        start,
         members: directoryOf(cluster),
         listen: { host: '127.0.0.1', port: ports.get(id) as number },
         keys: keysOf(id),

@@ -74,7 +74,15 @@ class Inbox implements TransportEvents {
   }
 }
 
-const heartbeat = (from: ServerId, to: ServerId, round: number): Message => ({ type: 'heartbeat', from, to, term: term(1), commit: logIndex(0), round });
+const heartbeat = (from: ServerId, to: ServerId, round: number): Message => ({
+  type: 'heartbeat',
+  from,
+  to,
+  term: term(1),
+  commit: logIndex(0),
+  commitTerm: term(0),
+  round,
+});
 const rounds = (inbox: Inbox): number[] => inbox.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
 const increasing = (list: readonly number[]): boolean => list.every((value, at) => at === 0 || value > (list[at - 1] as number));
 

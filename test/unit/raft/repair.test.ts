@@ -1,5 +1,6 @@
 import t from 'tap';
 import { Raft, type RaftOptions } from '../../../raft/index.js';
+import { CONTEXT_SPACING } from '../../../raft/state.js';
 import { ix, Network, OPTIONS, Prng, tm } from './network.js';
 import { initOf, Solo, type SoloStart } from './solo.js';
 
@@ -102,6 +103,46 @@ t.test('A6 a heartbeat with a commit index beyond the log starts a repair, which
   t.end();
 });
 
+t.test("a repair ends at the end of the leader's log, without a new entry or term", (t) => {
+  const solo = damagedSolo({ log: [1, 1], term: 1 }, 130, 1);
+  solo.heartbeat(2, 1, 2);
+  const context = solo.take('repairRequest')[0]?.context as number;
+  for (const other of [context - CONTEXT_SPACING, context + CONTEXT_SPACING])
+    solo.receive(2, { type: 'repairResponse', term: 1, context: other, lastIndex: 2 });
+  t.equal(solo.raft.status().repairUntil, 130, 'a response to another run does not count');
+  for (const lastIndex of [3, 9]) solo.receive(2, { type: 'repairResponse', term: 1, context, lastIndex });
+  t.equal(solo.raft.status().repairUntil, 3, 'a growing log does not move the bound');
+  solo.append(2, 1, 2, 1, [1], 3);
+  t.notOk(solo.raft.isRepairing);
+  t.end();
+});
+
+t.test('the bound of a repair includes uncommitted entries, and only a leader gives it', (t) => {
+  const leader = Solo.leading({ eager: true });
+  leader.step({ type: 'propose', commands: [new Uint8Array(1)] });
+  leader.receive(2, { type: 'repairRequest', term: leader.raft.term, context: 7 });
+  t.match(leader.take('repairResponse'), [{ to: 2, context: 7, lastIndex: leader.raft.commit + 1 }]);
+  t.match(new Solo({ log: [1] }).receive(2, { type: 'repairRequest', term: 1, context: 7 }), { code: 'ignored' });
+  t.end();
+});
+
+t.test('an old copy of a disk does not commit entries that the leader has replaced since', (t) => {
+  const solo = new Solo({ log: [1, 1, 1, 1], eager: true });
+  solo.receive(2, { type: 'heartbeat', term: 2, commit: 3, commitTerm: 2, round: 1 });
+  t.equal(solo.raft.commit, 0);
+  t.ok(solo.raft.isRepairing);
+  t.match(solo.take('tailLost'), [{ lastIndex: 2 }]);
+  t.end();
+});
+
+t.test('a copy that was taken during a repair does not trust its old mark', (t) => {
+  const solo = damagedSolo({ log: [1], term: 1 }, 2, 1);
+  solo.heartbeat(2, 1, 9);
+  solo.append(2, 1, 1, 1, [1], 2);
+  t.ok(solo.raft.isRepairing);
+  t.end();
+});
+
 const SMALL: Partial<RaftOptions> = { electionTicks: 6, heartbeatTicks: 2, inflightCountMax: 3, appendBytesMax: 200, tailBytesMax: 400, applyBytesMax: 200 };
 
 /** At most one disk is damaged at a time, as the safety argument requires. */
@@ -157,6 +198,8 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
   net.settle();
   net.tick(60);
   const leader = net.elect(0);
+  net.tick(20);
+  if (net.servers.some(({ raft }) => raft.isRepairing)) throw new Error(`seed ${seed}: a repair waits for a new entry`);
   net.propose(leader.id, 'the end');
   net.tick(20);
   for (const server of net.servers) {

@@ -153,7 +153,7 @@ export class Solo {
   }
 
   heartbeat(from: number, term: number, commit = 0, round = 1): Outcome {
-    return this.receive(from, { type: 'heartbeat', term, commit, round });
+    return this.receive(from, { type: 'heartbeat', term, commit, commitTerm: 0, round });
   }
 
   accept(from: number, matchIndex: number): Outcome {

@@ -216,9 +216,9 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
 
 t.test('messages for another server, without a sender or from itself are ignored, as is TimeoutNow from a server that is not its leader', (t) => {
   const solo = new Solo();
-  t.equal(solo.receive(0, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.receive(1, { type: 'heartbeat', term: 9, commit: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.receive(2, { type: 'heartbeat', term: 9, commit: 0, round: 1, to: 3 }).code, 'ignored');
+  t.equal(solo.receive(0, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code, 'ignored');
+  t.equal(solo.receive(1, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code, 'ignored');
+  t.equal(solo.receive(2, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1, to: 3 }).code, 'ignored');
   t.equal(solo.receive(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
   t.equal(solo.raft.term, 0);
   t.throws(() => new Raft(initOf({}), { ...OPTIONS, applyBytesMax: 0 }), RangeError);

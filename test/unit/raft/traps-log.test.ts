@@ -260,7 +260,7 @@ t.test('A32 exactly the entries 1 .. commit are applied, with any page size, mem
 t.test('A32 each drain returns the next batch, without an event in between', (t) => {
   const cost = entryCost(entry(1, 1, 'x'));
   const solo = new Solo({ log: [1, 1, 1, 1, 1], options: { applyBytesMax: 2 * cost + 8 } });
-  solo.raft.step({ type: 'message', message: { type: 'heartbeat', from: sid(2), to: sid(1), term: tm(1), commit: ix(5), round: 1 } });
+  solo.raft.step({ type: 'message', message: { type: 'heartbeat', from: sid(2), to: sid(1), term: tm(1), commit: ix(5), commitTerm: tm(1), round: 1 } });
   const portions: number[][] = [];
   while (solo.raft.drain(solo.effects)) portions.push(solo.effects.apply.map((one) => one.index));
   t.same(portions, [[1, 2], [3, 4], [5]]);

@@ -123,9 +123,10 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   const { repair } = replica;
   if (repair !== null)
     notices.push(
-      `Manager ${config.serverId} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
+      `Manager ${config.name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
-  for (const { server, recentlyActive } of status.progress) if (!recentlyActive) notices.push(`Manager ${server} does not answer the leader.`);
+  for (const { server, recentlyActive } of status.progress)
+    if (!recentlyActive) notices.push(`Manager ${replica.members.nameOf(server)} does not answer the leader.`);
   const paused = pausesOf(state);
   for (const { handler } of paused)
     notices.push(

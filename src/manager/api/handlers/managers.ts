@@ -4,7 +4,8 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
 import { type AddressBook, bookOf, entryNamed, hasJoined, type ManagerEntry } from '../../members/book.js';
 import { eraText } from '../../../protocol/era.js';
-import { join, refusalToStop, moveDisconnected, type MembershipRequest, remove, setVotes } from '../../members/requests.js';
+import { join, refusalToStop, moveDisconnected, type MembershipRequest, type ProbedFacts, remove, setVotes } from '../../members/requests.js';
+import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
@@ -16,16 +17,17 @@ export type ManagerHandlers = Pick<
 >;
 
 /** The routes for managers. The leader answers them. */
-export function managerHandlers({ replica, version }: HandlersOptions): ManagerHandlers {
+export function managerHandlers({ replica, version, clock }: HandlersOptions): ManagerHandlers {
   const { config, members, membership } = replica;
   const book = (): AddressBook => bookOf(replica.status().configuration);
   /** Managers are not part of the state, so the request is written to the record of changes before it is carried out. */
   const record = async (verb: ManagerVerb, id: string, { caller }: CallContext): Promise<void> => {
     if (book().votersWanted === 0) await proposeOne(replica, { type: 'note', verb, kind: 'manager', id }, caller);
   };
-  const ordered = async (verb: ManagerVerb, id: string, order: MembershipRequest, context: CallContext): Promise<ManagerView> => {
+  const ordered = async (verb: ManagerVerb, id: string, order: MembershipRequest<ProbedFacts>, context: CallContext): Promise<ManagerView> => {
     await record(verb, id, context);
-    return viewOf(replica, replica.status(), book(), await membership.request(order));
+    const facts = await probeVoters(replica, clock, (probed) => order(replica.status().configuration, probed).code !== 'refused');
+    return viewOf(replica, replica.status(), book(), await membership.request((configuration) => order(configuration, facts)));
   };
   const named = (name: string): ManagerEntry => {
     const entry = entryNamed(book(), name);
@@ -92,7 +94,8 @@ export function managerHandlers({ replica, version }: HandlersOptions): ManagerH
 
     mayStopManager: async ({ params }) => {
       named(params.id);
-      const refusal = refusalToStop(replica.status().configuration, params.id, membership.facts);
+      const decide = (facts: ProbedFacts) => refusalToStop(replica.status().configuration, params.id, facts);
+      const refusal = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
       return refusal === null ? { ok: true, code: null, reason: null } : { ok: false, code: refusal.reason, reason: refusal.text };
     },
   };

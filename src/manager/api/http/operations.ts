@@ -6,7 +6,7 @@ export interface Health {
   /** Returns what is wrong with this process, or null. */
   alive(): string | null;
   /** Returns why it cannot serve now, or null. */
-  ready(): string | null;
+  ready(): Promise<string | null> | string | null;
 }
 
 export interface OperationsOptions {
@@ -18,25 +18,26 @@ export interface OperationsOptions {
 /** Serves health and metrics. These routes are about the process, and are never forwarded, so they are not in the table. */
 export function registerOperations(app: FastifyInstance, { health, metrics }: OperationsOptions, count: (name: string, status: number) => void): void {
   const hidden = { schema: { hide: true } as object, config: { name: 'other', need: 'anybody' } as object };
-  const asked = (url: string, wrong: () => Problem | null): void => {
+  const asked = (url: string, wrong: () => Promise<Problem | null>): void => {
     app.route({
       method: ['GET', 'HEAD'],
       url,
       ...hidden,
-      handler: (_request, reply) => {
-        const answer = wrong();
+      handler: async (_request, reply) => {
+        const answer = await wrong();
         count('other', answer?.status ?? 200);
         if (answer === null) reply.send({ status: 'ok' });
         else sendProblem(reply, answer);
+        return reply;
       },
     });
   };
-  asked('/healthz', () => {
+  asked('/healthz', async () => {
     const wrong = health.alive();
     return wrong === null ? null : problem('internal', wrong);
   });
-  asked('/readyz', () => {
-    const wrong = health.alive() ?? health.ready();
+  asked('/readyz', async () => {
+    const wrong = health.alive() ?? (await health.ready());
     return wrong === null ? null : problem('noLeader', wrong, 1000);
   });
   app.route({

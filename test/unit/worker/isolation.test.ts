@@ -61,13 +61,13 @@ for (const containment of CONTAINMENTS) {
     t.match(await output(`cat ${shared}/key`), /Permission denied/);
     t.match(await output('cat /proc/$PPID/environ'), /Permission denied/);
     t.match(await output('cat /proc/self/status'), /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s);
-    const [user, scratch = '', ...rest] = (await output(`mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`)).split(
-      ' ',
-    );
+    const [user, scratch = '', ...rest] = (
+      await output(`[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`)
+    ).split(' ');
     t.strictSame([user, ...rest], ['54321', scratch, scratch]);
     await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
     t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
-    const cancelled = start(`touch file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`);
+    const cancelled = start(`touch $TMPDIR/file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`);
     await waitUntil('it runs', () => existsSync(join(shared, 'started')));
     cancelled.stop('superseded', 60_000);
     const path = (await cancelled.done).result.output.trim();

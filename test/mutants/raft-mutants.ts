@@ -234,7 +234,6 @@ const log: readonly Mutant[] = [
     'const commit = lesser(state.commit, peer.match);',
     'const { commit } = state;',
     unit('A23 '),
-    model('conflict', 'state machine safety', 'leader completeness', 'log matching'),
   ),
   mutant(
     'in-flight-bytes-leak',

@@ -9,7 +9,12 @@ import type { Block, Command } from '../src/cluster/words/command.js';
 import { nodeId, revision, type TaskId, taskId } from '../src/cluster/words/ids.js';
 import { type AttemptResult, type Json, NODE_OFFER } from '../src/cluster/words/model.js';
 import { Restore } from '../src/cluster/state/restore.js';
-import { type ClusterState, type FinishedLookup, newState, type NodeEntry } from '../src/cluster/state/state.js';
+import {
+  type ClusterState,
+  type FinishedLookup,
+  newState,
+  type NodeEntry,
+} from '../src/cluster/state/state.js';
 import { specFromRequest } from '../src/cluster/rules/views.js';
 import { plan } from '../src/scheduler/plan.js';
 
@@ -35,7 +40,10 @@ const DONE: AttemptResult = {
 const say = (what: string, figure: string): void => {
   console.log(`${what.padEnd(62)} ${figure}`);
 };
-/** The CPU time of this process, including garbage collector threads. A busy machine affects it less than wall time. */
+/**
+ * The CPU time of this process, including garbage collector threads. A busy machine affects it less
+ * than wall time.
+ */
 const cpuMicroseconds = (): number => {
   const { user, system } = process.cpuUsage();
   return user + system;
@@ -52,7 +60,12 @@ class Cluster {
   finished: FinishedLookup = none;
   apply(commands: readonly Command[]) {
     this.#index = Math.max(this.#index, this.state.revision) + 1;
-    return applyBlock(this.state, { atMs: 1_700_000_000_000 + this.#index, commands }, revision(this.#index), this.finished);
+    return applyBlock(
+      this.state,
+      { atMs: 1_700_000_000_000 + this.#index, commands },
+      revision(this.#index),
+      this.finished,
+    );
   }
   /** Discards the pending writes. Their records can no longer be read. */
   drop(): void {
@@ -68,15 +81,28 @@ class Cluster {
   }
 }
 
-const id = (n: number): TaskId => taskId(`0190f8a0-1234-7abc-8def-${n.toString(16).padStart(12, '0')}`);
+const id = (n: number): TaskId =>
+  taskId(`0190f8a0-1234-7abc-8def-${n.toString(16).padStart(12, '0')}`);
 const submit = (n: number): Command => ({
   type: 'submit',
-  task: specFromRequest({ run: { type: 'handler', name: 'digest', input: { path: `/srv/files/of/a/customer/${n}.bin`, bytes: n } as Json } }, id(n)),
+  task: specFromRequest(
+    {
+      run: {
+        type: 'handler',
+        name: 'digest',
+        input: { path: `/srv/files/of/a/customer/${n}.bin`, bytes: n } as Json,
+      },
+    },
+    id(n),
+  ),
 });
 const blocks = (from: number, to: number): Block[] => {
   const all: Block[] = [];
   for (let n = from; n < to; n += PER_BLOCK) {
-    all.push({ atMs: 1_700_000_000_000, commands: Array.from({ length: Math.min(PER_BLOCK, to - n) }, (_, i) => submit(n + i)) });
+    all.push({
+      atMs: 1_700_000_000_000,
+      commands: Array.from({ length: Math.min(PER_BLOCK, to - n) }, (_, i) => submit(n + i)),
+    });
   }
   return all;
 };
@@ -95,7 +121,12 @@ const succeed = (node: NodeEntry): Command => ({
   type: 'report',
   nodeId: node.id,
   session: node.session,
-  items: [...node.assigned.values()].map(({ spec, epoch }) => ({ taskId: spec.id, epoch, state: 'succeeded', result: DONE })),
+  items: [...node.assigned.values()].map(({ spec, epoch }) => ({
+    taskId: spec.id,
+    epoch,
+    state: 'succeeded',
+    result: DONE,
+  })),
 });
 const memory = (): number => {
   const { heapUsed, arrayBuffers } = process.memoryUsage();
@@ -109,10 +140,17 @@ function lifecycles(): void {
   const round = NODES * SLOTS;
   const run = (from: number, to: number): void => {
     for (let n = from; n < to; n += round) {
-      for (let i = 0; i < round; i += PER_BLOCK) cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
-      for (let pairs = plan(cluster.state, 1000); pairs.length > 0; pairs = plan(cluster.state, 1000)) cluster.apply([{ type: 'assign', pairs }]);
+      for (let i = 0; i < round; i += PER_BLOCK)
+        cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
+      for (
+        let pairs = plan(cluster.state, 1000);
+        pairs.length > 0;
+        pairs = plan(cluster.state, 1000)
+      )
+        cluster.apply([{ type: 'assign', pairs }]);
       for (const node of cluster.state.nodes.values()) cluster.apply([succeed(node)]);
-      // Discard the writes. Packs of unfinished tasks are therefore not encoded. Finished tasks are, because that happens immediately.
+      // Discard the writes. Packs of unfinished tasks are therefore not encoded. Finished tasks
+      // are, because that happens immediately.
       cluster.drop();
     }
   };
@@ -132,7 +170,8 @@ function taken(): void {
   const count = 100_000;
   const run = (from: number, to: number): void => {
     for (let n = from; n < to; n += round) {
-      for (let i = 0; i < round; i += PER_BLOCK) cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
+      for (let i = 0; i < round; i += PER_BLOCK)
+        cluster.apply(Array.from({ length: PER_BLOCK }, (_, k) => submit(n + i + k)));
       cluster.apply([{ type: 'assign', pairs: plan(cluster.state, round) }]);
       for (const node of cluster.state.nodes.values()) cluster.apply([succeed(node)]);
       const { changes, mark } = takeChanges(cluster.state);
@@ -159,7 +198,10 @@ function codec(): void {
     'decodeBlock of 100 submits, per submit',
     microseconds(() => bytes.forEach((value) => void decodeBlock(value)), 100_000),
   );
-  say('bytes of a submit in the log', `${Math.round(bytes.reduce((sum, value) => sum + value.length, 0) / 100_000)}`);
+  say(
+    'bytes of a submit in the log',
+    `${Math.round(bytes.reduce((sum, value) => sum + value.length, 0) / 100_000)}`,
+  );
 }
 
 function backlog(): void {
@@ -167,7 +209,11 @@ function backlog(): void {
   const before = memory();
   const cluster = new Cluster();
   const encoded = function* () {
-    for (let n = 0; n < tasks; n += PER_BLOCK) yield encodeBlock({ atMs: 0, commands: Array.from({ length: PER_BLOCK }, (_, i) => submit(n + i)) });
+    for (let n = 0; n < tasks; n += PER_BLOCK)
+      yield encodeBlock({
+        atMs: 0,
+        commands: Array.from({ length: PER_BLOCK }, (_, i) => submit(n + i)),
+      });
   };
   let spent = 0;
   for (const bytes of encoded()) {
@@ -176,13 +222,22 @@ function backlog(): void {
     cluster.apply(commands);
     spent += performance.now() - from;
   }
-  say(`submit into a growing backlog of ${tasks}, per submit (wall clock)`, `${((1000 * spent) / tasks).toFixed(3)} us`);
+  say(
+    `submit into a growing backlog of ${tasks}, per submit (wall clock)`,
+    `${((1000 * spent) / tasks).toFixed(3)} us`,
+  );
   const db = new Map<string, Uint8Array>();
   const recordsFrom = cpuMicroseconds();
-  for (const { key, value } of takeChanges(cluster.state).changes) if (value !== null) db.set(key, value);
-  say('takeChanges of the whole backlog, per task', `${((cpuMicroseconds() - recordsFrom) / tasks).toFixed(3)} us`);
+  for (const { key, value } of takeChanges(cluster.state).changes)
+    if (value !== null) db.set(key, value);
+  say(
+    'takeChanges of the whole backlog, per task',
+    `${((cpuMicroseconds() - recordsFrom) / tasks).toFixed(3)} us`,
+  );
   // Skip the record of changes, which restoring the state does not need.
-  const records = [...db].filter(([key]) => !key.startsWith('h')).sort(([a], [b]) => (a < b ? -1 : 1));
+  const records = [...db]
+    .filter(([key]) => !key.startsWith('h'))
+    .sort(([a], [b]) => (a < b ? -1 : 1));
   db.clear();
   const recordBytes = records.reduce((sum, [, value]) => sum + value.length, 0);
   say('bytes of a pending record', `${Math.round(recordBytes / tasks)}`);
@@ -198,7 +253,9 @@ function backlog(): void {
   globalThis.gc?.();
   say(
     'heap and buffers of a pending task (restored)',
-    globalThis.gc === undefined ? 'run with --expose-gc' : `${Math.round((memory() - before) / tasks)} bytes`,
+    globalThis.gc === undefined
+      ? 'run with --expose-gc'
+      : `${Math.round((memory() - before) / tasks)} bytes`,
   );
 
   cluster.apply(register(NODES));
@@ -232,12 +289,21 @@ function backlog(): void {
 function requirements(): void {
   const cluster = new Cluster();
   const count = 5000;
-  cluster.apply(register(count).map((command, i) => ({ ...command, labels: { host: `h${i}` } }) as Command));
+  cluster.apply(
+    register(count).map((command, i) => ({ ...command, labels: { host: `h${i}` } }) as Command),
+  );
   const pinned = (n: number): Command => ({
     type: 'submit',
-    task: specFromRequest({ run: { type: 'handler', name: 'x' }, constraints: [{ label: 'host', operator: 'in', values: [`h${n % count}`] }] }, id(n)),
+    task: specFromRequest(
+      {
+        run: { type: 'handler', name: 'x' },
+        constraints: [{ label: 'host', operator: 'in', values: [`h${n % count}`] }],
+      },
+      id(n),
+    ),
   });
-  for (let n = 0; n < 50_000; n += PER_BLOCK) cluster.apply(Array.from({ length: PER_BLOCK }, (_, i) => pinned(n + i)));
+  for (let n = 0; n < 50_000; n += PER_BLOCK)
+    cluster.apply(Array.from({ length: PER_BLOCK }, (_, i) => pinned(n + i)));
   for (let i = 0; i < 5; i++) plan(cluster.state, 1000);
   say(
     `plan(1000), ${count} nodes, ${count} requirements of one host each`,
@@ -251,7 +317,10 @@ function requirements(): void {
     sized.apply(
       Array.from({ length: PER_BLOCK }, (_, i) => ({
         type: 'submit',
-        task: specFromRequest({ run: { type: 'handler', name: 'x' }, resources: { memoryMiB: (n + i) % 1000 } }, id(n + i)),
+        task: specFromRequest(
+          { run: { type: 'handler', name: 'x' }, resources: { memoryMiB: (n + i) % 1000 } },
+          id(n + i),
+        ),
       })),
     );
   }

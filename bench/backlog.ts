@@ -1,39 +1,62 @@
 /**
- * A backlog of pending tasks that nobody runs: memory of the leader, submit latency on an empty and on a full cluster, restart to serving.
- * `node dist/bench/backlog.js [--tasks 1000000] [--rounds 5] [--warm 5]`
+ * A backlog of pending tasks that nobody runs: memory of the leader, submit latency on an empty and
+ * on a full cluster, restart to serving. `node dist/bench/backlog.js [--tasks 1000000] [--rounds 5]
+ * [--warm 5]`
  */
 import { readFileSync } from 'node:fs';
 import { parseArgs } from 'node:util';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
-import { number, printTable, progress, ratios, series, spread, writeResult } from './support/report.js';
+import {
+  number,
+  printTable,
+  progress,
+  ratios,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
 
 const { values } = parseArgs({
   options: {
     tasks: { type: 'string', default: '1000000' },
     rounds: { type: 'string', default: '5' },
-    // Warm up before measuring the empty cluster, or the full one would look too good in comparison.
+    // Warm up before measuring the empty cluster, or the full one would look too good in
+    // comparison.
     warm: { type: 'string', default: '5' },
   },
 });
 const tasks = Number(values.tasks);
 const rounds = Number(values.rounds);
 const warm = Number(values.warm);
-const rssMiB = (pid: number): number => Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? Number.NaN) / 1024;
+const rssMiB = (pid: number): number =>
+  Number(/VmRSS:\s+(\d+) kB/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? Number.NaN) /
+  1024;
 
 const p50 = (result: LoadResult): number => result.p50Ms;
 const p99 = (result: LoadResult): number => result.p99Ms;
 
 const quorate = await QuorateProcesses.start({ managers: 3 });
-const http = new Remote<HttpLoad, LoadResult>(process.execPath, [`${import.meta.dirname}/support/http-load.js`]);
+const http = new Remote<HttpLoad, LoadResult>(process.execPath, [
+  `${import.meta.dirname}/support/http-load.js`,
+]);
 try {
   const latencies = async (when: string, windows: number): Promise<LoadResult[]> => {
     const results: LoadResult[] = [];
     for (let round = 0; round < windows; round += 1) {
       progress(`backlog: ${when}, window ${round + 1}/${windows}`);
       const { address } = await quorate.leader();
-      results.push(await http.ask({ address, kind: 'quorate', clients: 16, seconds: 2, batch: 1, tag: `${when}${round}` }));
+      results.push(
+        await http.ask({
+          address,
+          kind: 'quorate',
+          clients: 16,
+          seconds: 2,
+          batch: 1,
+          tag: `${when}${round}`,
+        }),
+      );
     }
     return results;
   };
@@ -43,8 +66,17 @@ try {
   const fillStarted = performance.now();
   let part = 0;
   while (submitted < tasks) {
-    progress(`backlog: ${submitted.toLocaleString('en-US')} of ${tasks.toLocaleString('en-US')} tasks`);
-    const result = await http.ask({ address: (await quorate.leader()).address, kind: 'quorateArray', clients: 4, seconds: 5, batch: 1000, tag: `fill${part}` });
+    progress(
+      `backlog: ${submitted.toLocaleString('en-US')} of ${tasks.toLocaleString('en-US')} tasks`,
+    );
+    const result = await http.ask({
+      address: (await quorate.leader()).address,
+      kind: 'quorateArray',
+      clients: 4,
+      seconds: 5,
+      batch: 1000,
+      tag: `fill${part}`,
+    });
     if (result.operations === 0) throw new Error(`no task was accepted: ${result.firstError}`);
     submitted += result.operations;
     part += 1;

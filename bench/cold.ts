@@ -1,6 +1,7 @@
 /**
- * Managers that were just started, against managers whose code V8 has compiled: the rate of single submits in each second of the first load.
- * `node dist/bench/cold.js [--rounds 5] [--windows 6] [--node-flag=--always-sparkplug]`. The flags are for the cold managers only.
+ * Managers that were just started, against managers whose code V8 has compiled: the rate of single
+ * submits in each second of the first load. `node dist/bench/cold.js [--rounds 5] [--windows 6]
+ * [--node-flag=--always-sparkplug]`. The flags are for the cold managers only.
  */
 import { parseArgs } from 'node:util';
 import type { HttpLoad, LoadResult } from './support/http-load.js';
@@ -19,17 +20,29 @@ const { values } = parseArgs({
 const rounds = Number(values.rounds);
 const WARM_UP_SECONDS = 12;
 
-const generator = new Remote<HttpLoad, LoadResult>(process.execPath, [`${import.meta.dirname}/support/http-load.js`]);
+const generator = new Remote<HttpLoad, LoadResult>(process.execPath, [
+  `${import.meta.dirname}/support/http-load.js`,
+]);
 let tags = 0;
 
 async function rateOf(cluster: QuorateProcesses, seconds: number): Promise<number> {
   const { address } = await cluster.leader();
   await atRest();
-  const result = await generator.ask({ address, kind: 'quorate', clients: 64, batch: 1, seconds, tag: `w${tags++}` });
+  const result = await generator.ask({
+    address,
+    kind: 'quorate',
+    clients: 64,
+    batch: 1,
+    seconds,
+    tag: `w${tags++}`,
+  });
   return result.operations / result.seconds;
 }
 
-const windows = Array.from({ length: Number(values.windows) }, () => ({ cold: [] as number[], warm: [] as number[] }));
+const windows = Array.from({ length: Number(values.windows) }, () => ({
+  cold: [] as number[],
+  warm: [] as number[],
+}));
 const warm = await QuorateProcesses.start({ managers: 3 });
 try {
   await rateOf(warm, WARM_UP_SECONDS);
@@ -49,6 +62,11 @@ try {
 printTable(
   `Single submits a second by 64 clients, median (lowest .. highest) of ${rounds} rounds`,
   ['second of load', 'cold', 'warm', 'cold / warm'],
-  windows.map(({ cold, warm }, at) => [String(at + 1), spread(series(cold)), spread(series(warm)), spread(ratios(cold, warm))]),
+  windows.map(({ cold, warm }, at) => [
+    String(at + 1),
+    spread(series(cold)),
+    spread(series(warm)),
+    spread(ratios(cold, warm)),
+  ]),
 );
 writeResult('cold', { rounds, nodeFlags: values['node-flag'], windows });

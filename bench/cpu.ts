@@ -1,7 +1,8 @@
 /**
- * CPU microseconds per operation for the leader, a follower and the load generator, from /proc (Linux). --profile also writes a V8 CPU profile of every
- * process. On a busy machine this is less noisy than rates, though shared caches still affect it.
- * `node dist/bench/cpu.js [--rounds 3] [--only lifecycles] [--profile /tmp/profiles]`
+ * CPU microseconds per operation for the leader, a follower and the load generator, from /proc
+ * (Linux). --profile also writes a V8 CPU profile of every process. On a busy machine this is less
+ * noisy than rates, though shared caches still affect it. `node dist/bench/cpu.js [--rounds 3]
+ * [--only lifecycles] [--profile /tmp/profiles]`
  */
 import { mkdirSync, readdirSync } from 'node:fs';
 import { parseArgs } from 'node:util';
@@ -28,7 +29,8 @@ if (profile !== undefined) mkdirSync(profile, { recursive: true });
 const nodeFlags = profile === undefined ? [] : ['--cpu-prof', `--cpu-prof-dir=${profile}`];
 
 const here = import.meta.dirname;
-const startCluster = (): Promise<QuorateProcesses> => QuorateProcesses.start({ managers: 3, nodeFlags });
+const startCluster = (): Promise<QuorateProcesses> =>
+  QuorateProcesses.start({ managers: 3, nodeFlags });
 let quorate = await startCluster();
 const remote = <Request, Answer>(script: string): Remote<Request, Answer> =>
   new Remote<Request, Answer>(process.execPath, [...nodeFlags, `${here}/support/${script}`]);
@@ -44,20 +46,33 @@ interface Load {
 
 const post = (clients: number, batch: number): ((tag: string) => Promise<LoadResult>) => {
   const kind = batch === 1 ? 'quorate' : 'quorateArray';
-  return async (tag) => http.ask({ address: (await quorate.leader()).address, kind, clients, seconds, batch, tag });
+  return async (tag) =>
+    http.ask({ address: (await quorate.leader()).address, kind, clients, seconds, batch, tag });
 };
 const loads: Load[] = [
   {
     name: 'lifecycles, 50 workers',
     load: fleet,
     run: async (tag) => {
-      const done = await fleet.ask({ managers: quorate.addresses, workers: 50, slots: 10, tasks: seconds * 8000, callers: 4, batch: 100, tag });
+      const done = await fleet.ask({
+        managers: quorate.addresses,
+        workers: 50,
+        slots: 10,
+        tasks: seconds * 8000,
+        callers: 4,
+        batch: 100,
+        tag,
+      });
       return { operations: done.tasks, seconds: done.seconds };
     },
   },
   { name: 'single, 64 clients', load: http, run: post(64, 1) },
   { name: 'arrays of 100, 16 clients', load: http, run: post(16, 100) },
-  { name: 'client submit(), 64 callers', load: client, run: (tag) => client.ask({ managers: quorate.addresses, callers: 64, seconds, tag }) },
+  {
+    name: 'client submit(), 64 callers',
+    load: client,
+    run: (tag) => client.ask({ managers: quorate.addresses, callers: 64, seconds, tag }),
+  },
 ];
 
 const rows: string[][] = [];
@@ -76,18 +91,47 @@ for (const { name, load, run } of loads) {
     progress(`${name}: round ${round + 1} of ${rounds}`);
     const { id } = await quorate.leader();
     const others = [1, 2, 3].filter((other) => other !== id);
-    const pids = [quorate.pid(id), ...others.map((other) => quorate.pid(other)), load.started.child.pid as number];
+    const pids = [
+      quorate.pid(id),
+      ...others.map((other) => quorate.pid(other)),
+      load.started.child.pid as number,
+    ];
     const before = pids.map(cpuMs);
     const { operations, seconds: took } = await run(`r${round}`);
-    const used = pids.map((pid, at) => ((cpuMs(pid) - (before[at] as number)) * 1000) / operations) as [number, number, number, number];
-    samples.push({ leader: used[0], follower: (used[1] + used[2]) / 2, load: used[3], rate: operations / took });
+    const used = pids.map(
+      (pid, at) => ((cpuMs(pid) - (before[at] as number)) * 1000) / operations,
+    ) as [number, number, number, number];
+    samples.push({
+      leader: used[0],
+      follower: (used[1] + used[2]) / 2,
+      load: used[3],
+      rate: operations / took,
+    });
   }
-  const of = (what: keyof (typeof samples)[number]) => series(samples.map((sample) => sample[what]));
-  rows.push([name, spread(of('leader')), spread(of('follower')), spread(of('load')), number(of('rate').median)]);
-  results.push({ name, leader: of('leader'), follower: of('follower'), load: of('load'), operationsPerSecond: of('rate') });
+  const of = (what: keyof (typeof samples)[number]) =>
+    series(samples.map((sample) => sample[what]));
+  rows.push([
+    name,
+    spread(of('leader')),
+    spread(of('follower')),
+    spread(of('load')),
+    number(of('rate').median),
+  ]);
+  results.push({
+    name,
+    leader: of('leader'),
+    follower: of('follower'),
+    load: of('load'),
+    operationsPerSecond: of('rate'),
+  });
 }
 await Promise.all([http.end(), client.end(), fleet.end()]);
 await quorate.stop();
-printTable(`CPU microseconds per operation (median of ${rounds}, lowest .. highest)`, ['load', 'leader', 'a follower', 'the load', 'operations/s'], rows);
+printTable(
+  `CPU microseconds per operation (median of ${rounds}, lowest .. highest)`,
+  ['load', 'leader', 'a follower', 'the load', 'operations/s'],
+  rows,
+);
 writeResult('cpu', { rounds, seconds, results });
-if (profile !== undefined) process.stdout.write(`profiles: ${readdirSync(profile).length} files in ${profile}\n`);
+if (profile !== undefined)
+  process.stdout.write(`profiles: ${readdirSync(profile).length} files in ${profile}\n`);

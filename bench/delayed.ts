@@ -1,6 +1,7 @@
 /**
- * The cost of delayed tasks: the leader's CPU use while nothing is due, and the start delay of tasks that are due in the same second.
- * `node dist/bench/delayed.js [--tasks 1000000] [--due 10000]`. Fails if the limits below are exceeded.
+ * The cost of delayed tasks: the leader's CPU use while nothing is due, and the start delay of
+ * tasks that are due in the same second. `node dist/bench/delayed.js [--tasks 1000000] [--due
+ * 10000]`. Fails if the limits below are exceeded.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -17,7 +18,12 @@ const IDLE_MS = 10_000;
 const DUE_IN_MS = 20_000;
 const WORKERS = 10;
 
-const { values } = parseArgs({ options: { tasks: { type: 'string', default: '1000000' }, due: { type: 'string', default: '10000' } } });
+const { values } = parseArgs({
+  options: {
+    tasks: { type: 'string', default: '1000000' },
+    due: { type: 'string', default: '10000' },
+  },
+});
 const tasks = Number(values.tasks);
 const due = Number(values.due);
 
@@ -38,14 +44,22 @@ const workers = Array.from(
     }),
 );
 
-async function submit(count: number, when: { readonly delay: string } | { readonly notBefore: number }): Promise<void> {
+async function submit(
+  count: number,
+  when: { readonly delay: string } | { readonly notBefore: number },
+): Promise<void> {
   let left = count;
   const one = async (): Promise<void> => {
     while (left > 0) {
       const many = Math.min(1000, left);
       left -= many;
       progress(`${number(count - left)} of ${number(count)} tasks`);
-      await client.submitMany(Array.from({ length: many }, () => ({ run: { type: 'handler' as const, name: 'noop' }, ...when })));
+      await client.submitMany(
+        Array.from({ length: many }, () => ({
+          run: { type: 'handler' as const, name: 'noop' },
+          ...when,
+        })),
+      );
     }
   };
   await Promise.all(Array.from({ length: 4 }, one));
@@ -71,7 +85,10 @@ try {
 
   const dueMs = Date.now() + DUE_IN_MS;
   await submit(due, { notBefore: dueMs });
-  if (Date.now() >= dueMs) throw new Error(`${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy for a valid measurement`);
+  if (Date.now() >= dueMs)
+    throw new Error(
+      `${due} tasks could not be submitted within ${DUE_IN_MS} ms: this machine is too busy for a valid measurement`,
+    );
   await waitFor(
     'the start of all due tasks',
     async () => (startedMs.length >= due ? true : null),
@@ -83,13 +100,23 @@ try {
   progress('');
   printTable(
     'Delayed tasks on three managers',
-    ['waiting', 'CPU of the leader while nothing is due', 'due at once', 'the last one starts after, ms'],
+    [
+      'waiting',
+      'CPU of the leader while nothing is due',
+      'due at once',
+      'the last one starts after, ms',
+    ],
     [[number(tasks), `${(idleShare * 100).toFixed(1)} %`, number(due), number(lateMs)]],
   );
   if (early > 0) throw new Error(`${early} tasks started before their time`);
   if (idleShare > IDLE_SHARE_MAX)
-    throw new Error(`the leader took ${(idleShare * 100).toFixed(1)} % of a core while nothing was due; ${IDLE_SHARE_MAX * 100} % are allowed`);
-  if (lateMs > LATE_MS_MAX) throw new Error(`the last of ${due} tasks started ${lateMs} ms after its time; ${LATE_MS_MAX} are allowed`);
+    throw new Error(
+      `the leader took ${(idleShare * 100).toFixed(1)} % of a core while nothing was due; ${IDLE_SHARE_MAX * 100} % are allowed`,
+    );
+  if (lateMs > LATE_MS_MAX)
+    throw new Error(
+      `the last of ${due} tasks started ${lateMs} ms after its time; ${LATE_MS_MAX} are allowed`,
+    );
 } finally {
   await Promise.all(workers.map((worker) => worker.stop()));
   await client.close();

@@ -1,6 +1,8 @@
 /**
- * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks while the leader is killed, and how long all are away after a leader's death.
- * `node dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only idle,deaths,silence,tasks,tls,machines]`
+ * Thousands of workers at three managers: idle ones, ones that work through a million no-op tasks
+ * while the leader is killed, and how long all are away after a leader's death. `node
+ * dist/bench/fleet.js [--idle 10000] [--workers 5000] [--slots 10] [--tasks 1000000] [--only
+ * idle,deaths,silence,tasks,tls,machines]`
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseArgs } from 'node:util';
@@ -40,7 +42,8 @@ const note = (what: string, measured: string, goal = ''): void => {
   progress(`${what}: ${measured}`);
 };
 
-const started = async (): Promise<Fleet> => new Fleet(await QuorateProcesses.start({ managers: 3, nodeFlags: WATCHED }));
+const started = async (): Promise<Fleet> =>
+  new Fleet(await QuorateProcesses.start({ managers: 3, nodeFlags: WATCHED }));
 
 /** Notes lost nodes and elections that the bench did not cause. */
 async function noteHarm(fleet: Fleet, name: string, killed: number): Promise<void> {
@@ -51,11 +54,16 @@ async function noteHarm(fleet: Fleet, name: string, killed: number): Promise<voi
 
 /** Ranks passes by CPU time, because their elapsed time includes waiting for a core. */
 function notePasses(name: string, passes: readonly LongPass[]): void {
-  const longest = passes.reduce<LongPass | null>((most, pass) => (most === null || pass.cpuMs > most.cpuMs ? pass : most), null);
+  const longest = passes.reduce<LongPass | null>(
+    (most, pass) => (most === null || pass.cpuMs > most.cpuMs ? pass : most),
+    null,
+  );
   const computed = passes.filter(({ cpuMs }) => cpuMs > 50).length;
   note(
     `${name}: the longest pass of the leader's event loop`,
-    longest === null ? 'under 50 ms' : `${number(longest.cpuMs)} ms of CPU in ${number(longest.ms)} ms; ${computed} over 50 ms`,
+    longest === null
+      ? 'under 50 ms'
+      : `${number(longest.cpuMs)} ms of CPU in ${number(longest.ms)} ms; ${computed} over 50 ms`,
     '50 ms',
   );
 }
@@ -65,14 +73,22 @@ async function idleWorkers(): Promise<void> {
   const name = `${idle} idle workers`;
   try {
     const startedMs = Date.now();
-    note(`${name}: seconds until all are registered`, number(await fleet.start('idle', idle, slots)), '60');
+    note(
+      `${name}: seconds until all are registered`,
+      number(await fleet.start('idle', idle, slots)),
+      '60',
+    );
     notePasses(`${name}, coming up`, await fleet.passes(startedMs));
     const [leader = Number.NaN, ...followers] = await fleet.atRest(Number(values.rest));
     note(`${name}: the leader at rest, of a core`, number(leader), '0.5');
     note(`${name}: the followers at rest, of a core`, followers.map(number).join(' and '));
     await noteHarm(fleet, name, 0);
     const killedMs = Date.now();
-    note(`${name}: seconds until all work again after the leader's death`, number(await fleet.killLeader()), '5');
+    note(
+      `${name}: seconds until all work again after the leader's death`,
+      number(await fleet.killLeader()),
+      '5',
+    );
     notePasses(`${name}, after its election`, await fleet.passes(killedMs));
     await noteHarm(fleet, name, 1);
   } finally {
@@ -80,7 +96,12 @@ async function idleWorkers(): Promise<void> {
   }
 }
 
-async function leadersDie(cluster: () => Promise<Fleet>, name: string, times: number, signal?: 'SIGSTOP'): Promise<void> {
+async function leadersDie(
+  cluster: () => Promise<Fleet>,
+  name: string,
+  times: number,
+  signal?: 'SIGSTOP',
+): Promise<void> {
   const took: number[] = [];
   for (let death = 0; death < times; death += 1) {
     const fleet = await cluster();
@@ -134,9 +155,17 @@ async function manyTasks(): Promise<void> {
     const backSeconds = await fleet.killLeader();
     await Promise.all(submitting);
     await completed(tasks);
-    note(`${name}, leader killed halfway: seconds`, number((Date.now() - startedMs) / 1000), tasks === 1_000_000 ? '100' : '');
+    note(
+      `${name}, leader killed halfway: seconds`,
+      number((Date.now() - startedMs) / 1000),
+      tasks === 1_000_000 ? '100' : '',
+    );
     note(`${name}: failed`, number(seen.failed), '0');
-    note(`${name}: seconds until all work again after the leader's death`, number(backSeconds), '5');
+    note(
+      `${name}: seconds until all work again after the leader's death`,
+      number(backSeconds),
+      '5',
+    );
     notePasses(`${name}, first half`, first);
     notePasses(`${name}, second half`, await fleet.passes(killedMs));
     await noteHarm(fleet, name, 1);
@@ -146,7 +175,10 @@ async function manyTasks(): Promise<void> {
   }
 }
 
-/** Two workers of the fleet hold one task each, and are killed one after the other. The second death is followed by that of the leader. */
+/**
+ * Two workers of the fleet hold one task each, and are killed one after the other. The second death
+ * is followed by that of the leader.
+ */
 async function machinesDie(size: number, goal: string): Promise<void> {
   const fleet = await started();
   const client = new QuorateClient({ managers: [...fleet.cluster.addresses] });
@@ -172,7 +204,8 @@ async function machinesDie(size: number, goal: string): Promise<void> {
     ] as const) {
       const killedMs = performance.now();
       await fleet.killFirstWorker();
-      if (election) await sleep(LEADER_DIES_MS).then(async () => fleet.cluster.kill(await fleet.leaderId()));
+      if (election)
+        await sleep(LEADER_DIES_MS).then(async () => fleet.cluster.kill(await fleet.leaderId()));
       await runs(id, 2);
       note(
         `${size} workers: seconds until a dead worker's task runs again${election ? ', with an election' : ''}`,
@@ -189,9 +222,15 @@ async function machinesDie(size: number, goal: string): Promise<void> {
 const parts: { readonly [name: string]: () => Promise<void> } = {
   idle: idleWorkers,
   deaths: () => leadersDie(started, `${workers} workers`, deaths),
-  silence: () => leadersDie(started, `${workers} workers, connections stay open`, deaths, 'SIGSTOP'),
+  silence: () =>
+    leadersDie(started, `${workers} workers, connections stay open`, deaths, 'SIGSTOP'),
   tasks: manyTasks,
-  tls: () => leadersDie(async () => new Fleet(await SecureQuorate.start(WATCHED)), `${workers} workers with TLS`, 1),
+  tls: () =>
+    leadersDie(
+      async () => new Fleet(await SecureQuorate.start(WATCHED)),
+      `${workers} workers with TLS`,
+      1,
+    ),
   machines: async () => {
     await machinesDie(Math.min(1000, idle), '12');
     await machinesDie(idle, '30');
@@ -199,7 +238,8 @@ const parts: { readonly [name: string]: () => Promise<void> } = {
 };
 for (const name of values.only.split(',')) {
   const run = parts[name];
-  if (run === undefined) throw new Error(`--only: ${name} is none of ${Object.keys(parts).join(', ')}`);
+  if (run === undefined)
+    throw new Error(`--only: ${name} is none of ${Object.keys(parts).join(', ')}`);
   await run();
 }
 progress('');

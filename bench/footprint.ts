@@ -1,7 +1,9 @@
 /**
- * The size of the managers' databases while many tasks pass through a cluster that keeps few. At each stop, one database's peak size since the last stop is compared
- * with its content. Exits with 1 above LIMIT.
- * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--changes-kept 1GiB]`
+ * The size of the managers' databases while many tasks pass through a cluster that keeps few. At
+ * each stop, one database's peak size since the last stop is compared with its content. Exits with
+ * 1 above LIMIT.
+ * `node dist/bench/footprint.js [--tasks 10000000] [--kept 100000] [--stops 5] [--changes-kept
+ * 1GiB]`
  */
 import { cpSync, type Dirent, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
@@ -63,11 +65,16 @@ async function held(database: string): Promise<Held> {
   const copy = temporary('footprint');
   try {
     cpSync(database, copy, { recursive: true });
-    const level = new Level<Buffer, Buffer>(copy, { keyEncoding: 'buffer', valueEncoding: 'buffer' });
+    const level = new Level<Buffer, Buffer>(copy, {
+      keyEncoding: 'buffer',
+      valueEncoding: 'buffer',
+    });
     let bytes = 0;
     for await (const [key, value] of level.iterator()) bytes += key.length + value.length;
     // The types of `level` lack the methods that browsers do not have.
-    await (level as unknown as { compactRange(from: Buffer, to: Buffer): Promise<void> }).compactRange(Buffer.alloc(0), Buffer.alloc(32, 0xff));
+    await (
+      level as unknown as { compactRange(from: Buffer, to: Buffer): Promise<void> }
+    ).compactRange(Buffer.alloc(0), Buffer.alloc(32, 0xff));
     await level.close();
     return { bytes, compactedBytes: sizeOf(copy) };
   } finally {
@@ -79,7 +86,14 @@ const megabytes = (bytes: number): string => `${(bytes / 1e6).toFixed(1)} MB`;
 
 const quorate = await QuorateProcesses.start({
   managers: MANAGERS,
-  flags: ['--finished-count-max', values.kept, '--changes-kept', values['changes-kept'], '--log-bytes-kept', values['log-bytes-kept']],
+  flags: [
+    '--finished-count-max',
+    values.kept,
+    '--changes-kept',
+    values['changes-kept'],
+    '--log-bytes-kept',
+    values['log-bytes-kept'],
+  ],
 });
 const managers = [...quorate.addresses];
 const client = new QuorateClient({ managers, timeoutMs: 60_000 });
@@ -96,7 +110,9 @@ const workers = Array.from(
       state: null,
     }),
 );
-const databases = Array.from({ length: MANAGERS }, (_, at) => join(quorate.directory, `m${at + 1}`, DATABASE));
+const databases = Array.from({ length: MANAGERS }, (_, at) =>
+  join(quorate.directory, `m${at + 1}`, DATABASE),
+);
 let largest = databases.map(() => 0);
 const looking = setInterval(() => {
   largest = databases.map((database, at) => Math.max(largest[at] as number, sizeOf(database)));
@@ -114,7 +130,13 @@ try {
         const count = Math.min(PER_SUBMIT, until - submitted);
         submitted += count;
         await client.submitMany(
-          Array.from({ length: count }, (_, at) => ({ run: { type: 'handler' as const, name: 'noop', input: { path: `/srv/images/${submitted + at}.jpg` } } })),
+          Array.from({ length: count }, (_, at) => ({
+            run: {
+              type: 'handler' as const,
+              name: 'noop',
+              input: { path: `/srv/images/${submitted + at}.jpg` },
+            },
+          })),
         );
         while (submitted - ran > AHEAD) await sleep(5);
         if (submitted % 10_000 === 0) progress(`${number(submitted)} of ${number(tasks)} tasks`);
@@ -134,7 +156,14 @@ try {
     quorate.startManager(id);
     largest = largest.map(() => 0);
     worst = Math.max(worst, grown / rest.bytes);
-    rows.push([number(until), `m${id}`, megabytes(grown), megabytes(rest.bytes), megabytes(rest.compactedBytes), (grown / rest.bytes).toFixed(2)]);
+    rows.push([
+      number(until),
+      `m${id}`,
+      megabytes(grown),
+      megabytes(rest.bytes),
+      megabytes(rest.compactedBytes),
+      (grown / rest.bytes).toFixed(2),
+    ]);
   }
 } finally {
   clearInterval(looking);
@@ -142,8 +171,14 @@ try {
   await client.close();
   await quorate.stop();
 }
-printTable("A manager's database, in bytes on disk", ['tasks that passed', 'manager', 'largest', 'holds', 'the same, compacted', 'ratio'], rows);
+printTable(
+  "A manager's database, in bytes on disk",
+  ['tasks that passed', 'manager', 'largest', 'holds', 'the same, compacted', 'ratio'],
+  rows,
+);
 if (worst > LIMIT) {
-  process.stderr.write(`a directory took ${worst.toFixed(2)} times what it held; the limit is ${LIMIT}\n`);
+  process.stderr.write(
+    `a directory took ${worst.toFixed(2)} times what it held; the limit is ${LIMIT}\n`,
+  );
   process.exitCode = 1;
 }

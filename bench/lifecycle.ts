@@ -1,7 +1,8 @@
 /**
- * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots. Compared with BullMQ's add to completed, with the same workers
- * and concurrency. Rounds are interleaved and start on an idle machine. Each scenario starts its own servers.
- * `node dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
+ * From submit to accepted completion with no-op handlers, for 50 and 200 workers with 10 slots.
+ * Compared with BullMQ's add to completed, with the same workers and concurrency. Rounds are
+ * interleaved and start on an idle machine. Each scenario starts its own servers. `node
+ * dist/bench/lifecycle.js [--rounds 7] [--warm 5] [--tasks 60000]`
  */
 import { parseArgs } from 'node:util';
 import { DEFAULT_LIMITS } from '../src/manager/shared/config.js';
@@ -10,7 +11,15 @@ import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
 import { atRest } from './support/stolen.js';
-import { printTable, progress, ratios, type Series, series, spread, writeResult } from './support/report.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
 import type { Fleet } from './support/worker-fleet.js';
 
 const { values } = parseArgs({
@@ -22,10 +31,14 @@ const { values } = parseArgs({
   },
 });
 const rounds = Number(values.rounds);
-/** Unmeasured warm-up rounds. V8 keeps optimizing our code for about 300,000 lifecycles, while most of BullMQ's work runs in C. */
+/**
+ * Unmeasured warm-up rounds. V8 keeps optimizing our code for about 300,000 lifecycles, while most
+ * of BullMQ's work runs in C.
+ */
 const warm = Number(values.warm);
 const tasks = Number(values.tasks);
-// A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has not forgotten.
+// A round ends when the cluster counts its tasks as succeeded, and it counts only those that it has
+// not forgotten.
 if ((rounds + warm) * tasks > DEFAULT_LIMITS.finishedCountMax) {
   process.stderr.write(
     `error: ${rounds + warm} rounds of ${tasks} tasks exceed the ${DEFAULT_LIMITS.finishedCountMax} finished tasks that a cluster keeps: use fewer\n`,
@@ -44,9 +57,12 @@ type Row = { quorate: Series; bullmq: Series | null; ratio: Series | null };
 async function compare(name: string, workers: number, batch: number): Promise<Row> {
   const quorate = await QuorateProcesses.start({ managers: 3 });
   const redis = await startRedis();
-  const fleet = new Remote<Fleet, Took>(process.execPath, [`${import.meta.dirname}/support/worker-fleet.js`]);
+  const fleet = new Remote<Fleet, Took>(process.execPath, [
+    `${import.meta.dirname}/support/worker-fleet.js`,
+  ]);
   const bullmq = redis === null ? null : peer<object, Took>('bullmq.mjs');
-  if (bullmq === null) process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
+  if (bullmq === null)
+    process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
   const ours: number[] = [];
   const theirs: number[] = [];
   // 64 callers of single adds; 4 of arrays.
@@ -56,13 +72,31 @@ async function compare(name: string, workers: number, batch: number): Promise<Ro
       const at = round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`;
       progress(`lifecycle ${name}, ${at}: quorate`);
       await atRest();
-      const took = await fleet.ask({ managers: quorate.addresses, workers, slots: 10, tasks, callers, batch, tag: `l${workers}b${batch}r${round}` });
+      const took = await fleet.ask({
+        managers: quorate.addresses,
+        workers,
+        slots: 10,
+        tasks,
+        callers,
+        batch,
+        tag: `l${workers}b${batch}r${round}`,
+      });
       if (round > 0) ours.push(took.tasks / took.seconds);
       if (bullmq !== null && redis !== null) {
         progress(`lifecycle ${name}, ${at}: bullmq`);
         const queue = `l${workers}b${batch}r${round}`;
         await atRest();
-        const other = await bullmq.ask({ type: 'lifecycle', queue, port: redis.port, workers, slots: 10, tasks: peerTasks, callers, batch, tag: queue });
+        const other = await bullmq.ask({
+          type: 'lifecycle',
+          queue,
+          port: redis.port,
+          workers,
+          slots: 10,
+          tasks: peerTasks,
+          callers,
+          batch,
+          tag: queue,
+        });
         if (round > 0) theirs.push(other.tasks / other.seconds);
         await bullmq.ask({ type: 'obliterate', queue, port: redis.port });
       }
@@ -72,7 +106,11 @@ async function compare(name: string, workers: number, batch: number): Promise<Ro
     await Promise.all([fleet.end(), bullmq?.end()]);
     await Promise.all([quorate.stop(), redis?.stop()]);
   }
-  return { quorate: series(ours), bullmq: theirs.length === 0 ? null : series(theirs), ratio: theirs.length === 0 ? null : ratios(ours, theirs) };
+  return {
+    quorate: series(ours),
+    bullmq: theirs.length === 0 ? null : series(theirs),
+    ratio: theirs.length === 0 ? null : ratios(ours, theirs),
+  };
 }
 
 const results: Record<string, Row> = {};

@@ -1,6 +1,6 @@
 /**
- * Measures the lines of 5,000 simulated workers: a manager's CPU time per heartbeat, its memory per connection, and the time until all workers have registered
- * again after the leader dies.
+ * Measures the lines of 5,000 simulated workers: a manager's CPU time per heartbeat, its memory per
+ * connection, and the time until all workers have registered again after the leader dies.
  * `node dist/bench/line.js [--workers 5000] [--rounds 3]`
  */
 import { parseArgs } from 'node:util';
@@ -10,7 +10,12 @@ import type { Look, ServerOrder, Transport } from './support/line-server.js';
 import { Remote, waitFor } from './support/processes.js';
 import { printTable, progress, series, spread, writeResult } from './support/report.js';
 
-const { values } = parseArgs({ options: { workers: { type: 'string', default: '5000' }, rounds: { type: 'string', default: '3' } } });
+const { values } = parseArgs({
+  options: {
+    workers: { type: 'string', default: '5000' },
+    rounds: { type: 'string', default: '3' },
+  },
+});
 const workers = Number(values.workers);
 const rounds = Number(values.rounds);
 const HEARTBEATS = 4;
@@ -26,8 +31,12 @@ interface Sample {
 }
 
 async function measure(transport: Transport): Promise<Sample> {
-  const server = new Remote<ServerOrder, Look>(process.execPath, [`${import.meta.dirname}/support/line-server.js`]);
-  const load = new Remote<LoadOrder, number>(process.execPath, [`${import.meta.dirname}/support/line-load.js`]);
+  const server = new Remote<ServerOrder, Look>(process.execPath, [
+    `${import.meta.dirname}/support/line-server.js`,
+  ]);
+  const load = new Remote<LoadOrder, number>(process.execPath, [
+    `${import.meta.dirname}/support/line-load.js`,
+  ]);
   try {
     const empty = await server.ask({ type: 'listen', transport });
     await load.ask({ type: 'connect', transport, port: empty.port, workers });
@@ -45,22 +54,34 @@ async function measure(transport: Transport): Promise<Sample> {
     );
     const beatMicros = ((cpuMs(pid) - idle.cpu) * 1000) / (beats - idle.beats);
 
-    // The leader changes. Over HTTP all workers must connect to the new one, whereas a line to it is already open.
+    // The leader changes. Over HTTP all workers must connect to the new one, whereas a line to it
+    // is already open.
     let backSeconds: number;
     let next = server;
     if (transport === 'http') {
-      next = new Remote<ServerOrder, Look>(process.execPath, [`${import.meta.dirname}/support/line-server.js`]);
+      next = new Remote<ServerOrder, Look>(process.execPath, [
+        `${import.meta.dirname}/support/line-server.js`,
+      ]);
       const { port } = await next.ask({ type: 'listen', transport });
       backSeconds = (await load.ask({ type: 'move', port })) / 1000;
     } else {
       const startedMs = performance.now();
       await server.ask({ type: 'lead', invited: INVITED });
-      await waitFor('all registered', async () => ((await server.ask({ type: 'look' })).registered >= workers ? true : null), 60_000);
+      await waitFor(
+        'all registered',
+        async () => ((await server.ask({ type: 'look' })).registered >= workers ? true : null),
+        60_000,
+      );
       backSeconds = (performance.now() - startedMs) / 1000;
     }
     const { stillMs } = await next.ask({ type: 'look' });
     if (next !== server) await next.end();
-    return { beatMicros, connectionBytes: (full.rssBytes - empty.rssBytes) / workers, backSeconds, stillMs };
+    return {
+      beatMicros,
+      connectionBytes: (full.rssBytes - empty.rssBytes) / workers,
+      backSeconds,
+      stillMs,
+    };
   } finally {
     await Promise.all([server.end(), load.end()]);
   }
@@ -72,10 +93,16 @@ for (let round = 1; round <= rounds; round += 1)
     progress(`${transport}, round ${round} of ${rounds}`);
     results[transport].push(await measure(transport));
   }
-const of = (transport: Transport, what: keyof Sample) => series(results[transport].map((sample) => sample[what]));
+const of = (transport: Transport, what: keyof Sample) =>
+  series(results[transport].map((sample) => sample[what]));
 printTable(
   `${workers} workers at one manager without a cluster behind it, median (lowest .. highest) of ${rounds}`,
-  ['transport', 'CPU microseconds per heartbeat', 'KiB per worker', 'seconds until all have registered again'],
+  [
+    'transport',
+    'CPU microseconds per heartbeat',
+    'KiB per worker',
+    'seconds until all have registered again',
+  ],
   (Object.keys(results) as Transport[]).map((transport) => [
     transport,
     spread(of(transport, 'beatMicros')),

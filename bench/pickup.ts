@@ -1,7 +1,8 @@
 /**
- * From submit to the start of the handler with 50 connected workers, for one caller with pauses and for 300 tasks a second. Compared with BullMQ with the same
- * workers and concurrency. Windows are interleaved, start on an idle machine, and alternate their order each round.
- * `node dist/bench/pickup.js [--rounds 12] [--warm 4] [--seconds 3]`
+ * From submit to the start of the handler with 50 connected workers, for one caller with pauses and
+ * for 300 tasks a second. Compared with BullMQ with the same workers and concurrency. Windows are
+ * interleaved, start on an idle machine, and alternate their order each round. `node
+ * dist/bench/pickup.js [--rounds 12] [--warm 4] [--seconds 3]`
  */
 import { parseArgs } from 'node:util';
 import { peer } from './support/peers.js';
@@ -10,7 +11,15 @@ import type { PickupLoad } from './support/pickup-load.js';
 import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
-import { printTable, progress, ratios, type Series, series, spread, writeResult } from './support/report.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
 import { atRest } from './support/stolen.js';
 
 const { values } = parseArgs({
@@ -34,18 +43,36 @@ type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
 
 const quorate = await QuorateProcesses.start({ managers: 3 });
 const redis = await startRedis();
-const ours = new Remote<PickupLoad, Pickup>(process.execPath, [`${import.meta.dirname}/support/pickup-load.js`]);
+const ours = new Remote<PickupLoad, Pickup>(process.execPath, [
+  `${import.meta.dirname}/support/pickup-load.js`,
+]);
 const theirs = redis === null ? null : peer<object, Pickup>('bullmq.mjs');
-const systems: System[] = [{ name: 'quorate', run: (arrivals) => ours.ask({ ...arrivals, ...fleet, managers: quorate.addresses }) }];
-if (redis === null || theirs === null) process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
-else systems.push({ name: 'bullmq', run: (arrivals) => theirs.ask({ ...arrivals, ...fleet, type: 'pickup', queue: 'pickup', port: redis.port }) });
+const systems: System[] = [
+  {
+    name: 'quorate',
+    run: (arrivals) => ours.ask({ ...arrivals, ...fleet, managers: quorate.addresses }),
+  },
+];
+if (redis === null || theirs === null)
+  process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
+else
+  systems.push({
+    name: 'bullmq',
+    run: (arrivals) =>
+      theirs.ask({ ...arrivals, ...fleet, type: 'pickup', queue: 'pickup', port: redis.port }),
+  });
 
-const seen = { paused: { quorate: [] as Pickup[], bullmq: [] as Pickup[] }, steady: { quorate: [] as Pickup[], bullmq: [] as Pickup[] } };
+const seen = {
+  paused: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
+  steady: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
+};
 try {
   for (let round = 1 - warm; round <= rounds; round += 1)
     for (const pattern of ['paused', 'steady'] as const)
       for (const { name, run } of round % 2 === 0 ? systems : systems.toReversed()) {
-        progress(`pickup, ${round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`}, ${PATTERNS[pattern]}: ${name}`);
+        progress(
+          `pickup, ${round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`}, ${PATTERNS[pattern]}: ${name}`,
+        );
         await atRest();
         const window = await run({ pattern, seconds, tag: `${pattern}${round + warm}` });
         if (round > 0) seen[pattern][name].push(window);
@@ -56,12 +83,22 @@ try {
   await Promise.all([quorate.stop(), redis?.stop()]);
 }
 
-const times = (windows: readonly Pickup[]): Times => ({ p50Ms: series(windows.map(({ p50Ms }) => p50Ms)), p99Ms: series(windows.map(({ p99Ms }) => p99Ms)) });
+const times = (windows: readonly Pickup[]): Times => ({
+  p50Ms: series(windows.map(({ p50Ms }) => p50Ms)),
+  p99Ms: series(windows.map(({ p99Ms }) => p99Ms)),
+});
 const results = Object.fromEntries(
   (['paused', 'steady'] as const).map((pattern) => {
-    const [quorate, bullmq] = [times(seen[pattern].quorate), seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq)];
-    const over = (what: keyof Times): Series | null => (bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples));
-    return [PATTERNS[pattern], { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } }];
+    const [quorate, bullmq] = [
+      times(seen[pattern].quorate),
+      seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq),
+    ];
+    const over = (what: keyof Times): Series | null =>
+      bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples);
+    return [
+      PATTERNS[pattern],
+      { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } },
+    ];
   }),
 );
 printTable(

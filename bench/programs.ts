@@ -1,6 +1,7 @@
 /**
- * Starts of `true` a second through the worker's executor: this build beside another one, in interleaved windows of the same run.
- * `make bench-programs BASE=revision` builds the other one; by hand: `node dist/bench/programs.js --base /path/to/a/built/clone`
+ * Starts of `true` a second through the worker's executor: this build beside another one, in
+ * interleaved windows of the same run. `make bench-programs BASE=revision` builds the other one; by
+ * hand: `node dist/bench/programs.js --base /path/to/a/built/clone`
  */
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -25,13 +26,19 @@ const rounds = Number(values.rounds);
 const load = join(packageRoot(), 'dist', 'bench', 'support', 'program-load.js');
 const names = ['this build', 'base'] as const;
 const sides = [packageRoot(), resolve(values.base)].map((root) => ({
-  remote: new Remote<{ slots: number; seconds: number }, { rate: number }>(process.execPath, [load, root]),
+  remote: new Remote<{ slots: number; seconds: number }, { rate: number }>(process.execPath, [
+    load,
+    root,
+  ]),
   rates: [] as number[],
 }));
 for (let round = 0; round <= rounds; round += 1) {
   progress(round > 0 ? `programs: round ${round}/${rounds}` : 'programs: warming up');
   for (const side of round % 2 === 0 ? sides : sides.toReversed()) {
-    const { rate } = await side.remote.ask({ slots: Number(values.slots), seconds: Number(values.seconds) });
+    const { rate } = await side.remote.ask({
+      slots: Number(values.slots),
+      seconds: Number(values.seconds),
+    });
     if (round > 0) side.rates.push(rate);
   }
 }
@@ -42,4 +49,6 @@ printTable(
   ['build', 'starts of true a second'],
   sides.map((side, at) => [names[at] as string, spread(series(side.rates))]),
 );
-process.stdout.write(`this build / base, rates within each round: ${spread(ratios(sides[0]?.rates ?? [], sides[1]?.rates ?? []))}\n`);
+process.stdout.write(
+  `this build / base, rates within each round: ${spread(ratios(sides[0]?.rates ?? [], sides[1]?.rates ?? []))}\n`,
+);

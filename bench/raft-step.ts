@@ -1,6 +1,6 @@
 /**
- * The cost of the Raft core alone, without disk or network: CPU microseconds per operation, as the median of several runs.
- * node dist/bench/raft-step.js [runs, 9]
+ * The cost of the Raft core alone, without disk or network: CPU microseconds per operation, as the
+ * median of several runs. node dist/bench/raft-step.js [runs, 9]
  */
 import {
   type Configuration,
@@ -15,10 +15,19 @@ import {
   type Term,
   type WriteSeq,
 } from '../raft/index.js';
-import { number, printTable, progress, type Series, series, spread, writeResult } from './support/report.js';
+import {
+  number,
+  printTable,
+  progress,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
 
 const runs = Number(process.argv[2] ?? 9);
-if (!Number.isInteger(runs) || runs < 1) throw new Error(`runs must be a whole number of 1 or more, got ${process.argv[2]}`);
+if (!Number.isInteger(runs) || runs < 1)
+  throw new Error(`runs must be a whole number of 1 or more, got ${process.argv[2]}`);
 const COMMAND = new Uint8Array(100);
 const effects: Effects = newEffects();
 
@@ -79,7 +88,8 @@ function cluster(count: number, entries: number, command = COMMAND): Raft[] {
     turn(leader, wire);
     deliver(servers, wire);
   }
-  if (!leader.isLeader || leader.commit !== leader.lastIndex) throw new Error('the cluster of the bench has no leader, or does not commit');
+  if (!leader.isLeader || leader.commit !== leader.lastIndex)
+    throw new Error('the cluster of the bench has no leader, or does not commit');
   return servers;
 }
 
@@ -144,5 +154,10 @@ writeResult('raft-step', {
   runs,
   commandBytes: COMMAND.length,
   heapMiB: Number(number(heapBefore / 1024 / 1024)),
-  rows: rows.map(({ what, us }) => ({ what, median: us.median, lowest: us.lowest, highest: us.highest })),
+  rows: rows.map(({ what, us }) => ({
+    what,
+    median: us.median,
+    lowest: us.lowest,
+    highest: us.highest,
+  })),
 });

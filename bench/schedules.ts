@@ -1,6 +1,7 @@
 /**
- * 100,000 schedules: what they cost while nothing is due, in CPU time of the leader, and how soon 10,000 tasks start that come due in the same second.
- * `node dist/bench/schedules.js [--schedules 100000] [--due 10000] [--seconds 10]`
+ * 100,000 schedules: what they cost while nothing is due, in CPU time of the leader, and how soon
+ * 10,000 tasks start that come due in the same second. `node dist/bench/schedules.js [--schedules
+ * 100000] [--due 10000] [--seconds 10]`
  */
 import { parseArgs } from 'node:util';
 import { QuorateClient } from '../src/client/index.js';
@@ -13,9 +14,17 @@ import { QuorateProcesses } from './support/quorate.js';
 import { number, printTable, progress, writeResult } from './support/report.js';
 
 const { values } = parseArgs({
-  options: { schedules: { type: 'string', default: '100000' }, due: { type: 'string', default: '10000' }, seconds: { type: 'string', default: '10' } },
+  options: {
+    schedules: { type: 'string', default: '100000' },
+    due: { type: 'string', default: '10000' },
+    seconds: { type: 'string', default: '10' },
+  },
 });
-const [schedules, due, seconds] = [Number(values.schedules), Number(values.due), Number(values.seconds)];
+const [schedules, due, seconds] = [
+  Number(values.schedules),
+  Number(values.due),
+  Number(values.seconds),
+];
 const CALLERS = 64;
 const task = { run: { type: 'handler', name: 'noop' } } as const;
 
@@ -40,7 +49,10 @@ async function put(count: number, bodyOf: (at: number) => ScheduleBody): Promise
   let next = 0;
   const caller = async (): Promise<void> => {
     while (next < count) {
-      if (next % 1000 === 0) progress(`schedules: ${next.toLocaleString('en-US')} of ${count.toLocaleString('en-US')} made`);
+      if (next % 1000 === 0)
+        progress(
+          `schedules: ${next.toLocaleString('en-US')} of ${count.toLocaleString('en-US')} made`,
+        );
       await client.putSchedule(bodyOf(next++));
     }
   };
@@ -60,7 +72,8 @@ async function atRest(): Promise<number> {
 
 /** When each of `due` tasks started, in milliseconds since `sinceMs`, in order. */
 async function startsSince(sinceMs: number): Promise<number[]> {
-  while (started.length < due && systemClock.wallMs() < sinceMs + 60_000) await sleep(systemClock, 20);
+  while (started.length < due && systemClock.wallMs() < sinceMs + 60_000)
+    await sleep(systemClock, 20);
   return started
     .splice(0)
     .map((each) => each - sinceMs)
@@ -70,13 +83,19 @@ async function startsSince(sinceMs: number): Promise<number[]> {
 try {
   await worker.start();
   const without = await atRest();
-  await put(schedules, (at) => ({ id: `far-${at}`, cron: `${at % 60} ${at % 24} 1 1 *`, timeZone: 'Europe/Berlin', task }));
+  await put(schedules, (at) => ({
+    id: `far-${at}`,
+    cron: `${at % 60} ${at % 24} 1 1 *`,
+    timeZone: 'Europe/Berlin',
+    task,
+  }));
   const withThem = await atRest();
   // Allow enough time to create these schedules at the same rate as the others.
   const dueAtMs = Math.ceil(systemClock.wallMs() / 1000) * 1000 + 5000 + due * 3;
   await put(due, (at) => ({ id: `due-${at}`, at: dueAtMs, task }));
   const leftMs = dueAtMs - systemClock.wallMs();
-  if (leftMs < 1000) throw new Error(`the schedules were made ${-leftMs} ms too late: this machine is too busy`);
+  if (leftMs < 1000)
+    throw new Error(`the schedules were made ${-leftMs} ms too late: this machine is too busy`);
   progress('schedules: waiting for the due time');
   await sleep(systemClock, leftMs);
   const leader = quorate.pid((await quorate.leader()).id);
@@ -88,7 +107,10 @@ try {
   // The time at which each stage completed, by the cluster's clock.
   const steps = { submittedMs: 0, assignedMs: 0 };
   for (let cursor: string | undefined; ; ) {
-    const page = await client.listTasks({ limit: 1000, ...(cursor === undefined ? {} : { cursor }) });
+    const page = await client.listTasks({
+      limit: 1000,
+      ...(cursor === undefined ? {} : { cursor }),
+    });
     for (const { submittedAtMs, attempts } of page.tasks) {
       steps.submittedMs = Math.max(steps.submittedMs, submittedAtMs - dueAtMs);
       steps.assignedMs = Math.max(steps.assignedMs, (attempts[0]?.assignedAtMs ?? 0) - dueAtMs);

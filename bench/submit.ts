@@ -1,7 +1,8 @@
 /**
- * Durable submits, single and in arrays of 100, against etcd (three members; gateway and gRPC) and BullMQ (one Redis, fsync always). Each scenario starts its
- * own servers. Windows are interleaved and start on an idle machine, and ratios are computed within a round.
- * `node dist/bench/submit.js [--rounds 7] [--warm 5] [--seconds 3]`
+ * Durable submits, single and in arrays of 100, against etcd (three members; gateway and gRPC) and
+ * BullMQ (one Redis, fsync always). Each scenario starts its own servers. Windows are interleaved
+ * and start on an idle machine, and ratios are computed within a round. `node dist/bench/submit.js
+ * [--rounds 7] [--warm 5] [--seconds 3]`
  */
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
@@ -13,12 +14,21 @@ import { Remote } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { startRedis } from './support/redis.js';
 import { atRest } from './support/stolen.js';
-import { printTable, progress, ratios, type Series, series, spread, writeResult } from './support/report.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
 
 const { values } = parseArgs({
   options: {
     rounds: { type: 'string', default: '7' },
-    // All systems get the same warm-up. V8 keeps optimizing our code for about 15 seconds of each kind of load.
+    // All systems get the same warm-up. V8 keeps optimizing our code for about 15 seconds of each
+    // kind of load.
     warm: { type: 'string', default: '5' },
     seconds: { type: 'string', default: '3' },
     only: { type: 'string', default: '' },
@@ -36,7 +46,10 @@ interface Systems {
   readonly windows: readonly Window[];
   readonly stop: () => Promise<void>;
 }
-/** Each scenario starts its own servers, so that its figures do not depend on tasks left by earlier scenarios. */
+/**
+ * Each scenario starts its own servers, so that its figures do not depend on tasks left by earlier
+ * scenarios.
+ */
 interface Scenario {
   readonly name: string;
   readonly start: () => Promise<Systems>;
@@ -63,13 +76,18 @@ interface RunningSystems {
   readonly grpc: Remote<object, LoadResult> | null;
 }
 
-async function startSystems(peers: readonly Peer[], windowsOf: (up: RunningSystems) => readonly Window[]): Promise<Systems> {
+async function startSystems(
+  peers: readonly Peer[],
+  windowsOf: (up: RunningSystems) => readonly Window[],
+): Promise<Systems> {
   const load = (name: string): string => join(import.meta.dirname, 'support', name);
   const quorate = await QuorateProcesses.start({ managers: 3 });
   const etcd = peers.includes('etcd') ? await EtcdProcesses.start() : null;
   const redis = peers.includes('bullmq') ? await startRedis() : null;
-  if (peers.includes('etcd') && etcd === null) note('etcd is not installed: its columns are missing (Debian: etcd-server)');
-  if (peers.includes('bullmq') && redis === null) note('redis-server is not installed: BullMQ is missing (Debian: redis-server)');
+  if (peers.includes('etcd') && etcd === null)
+    note('etcd is not installed: its columns are missing (Debian: etcd-server)');
+  if (peers.includes('bullmq') && redis === null)
+    note('redis-server is not installed: BullMQ is missing (Debian: redis-server)');
   const up = {
     quorate,
     leader: async () => (await quorate.leader()).address,
@@ -93,12 +111,30 @@ async function startSystems(peers: readonly Peer[], windowsOf: (up: RunningSyste
 function single(clients: number): Scenario {
   const windowsOf = ({ http, leader, etcdLeader, grpc }: RunningSystems): Window[] => {
     const windows: Window[] = [
-      { system: 'quorate', run: async (tag) => http.ask({ address: await leader(), kind: 'quorate', clients, seconds, batch: 1, tag }) },
+      {
+        system: 'quorate',
+        run: async (tag) =>
+          http.ask({ address: await leader(), kind: 'quorate', clients, seconds, batch: 1, tag }),
+      },
     ];
     if (etcdLeader !== null)
-      windows.push({ system: 'etcd gateway', run: (tag) => http.ask({ address: etcdLeader, kind: 'etcdPut', clients, seconds, batch: 1, tag }) });
+      windows.push({
+        system: 'etcd gateway',
+        run: (tag) =>
+          http.ask({ address: etcdLeader, kind: 'etcdPut', clients, seconds, batch: 1, tag }),
+      });
     if (etcdLeader !== null && grpc !== null)
-      windows.push({ system: 'etcd gRPC', run: (tag) => grpc.ask({ type: 'put', address: new URL(etcdLeader).host, callers: clients, seconds, tag }) });
+      windows.push({
+        system: 'etcd gRPC',
+        run: (tag) =>
+          grpc.ask({
+            type: 'put',
+            address: new URL(etcdLeader).host,
+            callers: clients,
+            seconds,
+            tag,
+          }),
+      });
     return windows;
   };
   return { name: `single, ${clients} clients`, start: () => startSystems(['etcd'], windowsOf) };
@@ -106,40 +142,113 @@ function single(clients: number): Scenario {
 
 function arrays(clients: number): Scenario {
   const batch = 100;
-  const windowsOf = ({ http, leader, etcdLeader, grpc, bullmq, redisPort }: RunningSystems): Window[] => {
+  const windowsOf = ({
+    http,
+    leader,
+    etcdLeader,
+    grpc,
+    bullmq,
+    redisPort,
+  }: RunningSystems): Window[] => {
     const windows: Window[] = [
-      { system: 'quorate', run: async (tag) => http.ask({ address: await leader(), kind: 'quorateArray', clients, seconds, batch, tag }) },
+      {
+        system: 'quorate',
+        run: async (tag) =>
+          http.ask({ address: await leader(), kind: 'quorateArray', clients, seconds, batch, tag }),
+      },
     ];
     if (etcdLeader !== null)
-      windows.push({ system: 'etcd gateway', run: (tag) => http.ask({ address: etcdLeader, kind: 'etcdTxn', clients, seconds, batch, tag }) });
+      windows.push({
+        system: 'etcd gateway',
+        run: (tag) =>
+          http.ask({ address: etcdLeader, kind: 'etcdTxn', clients, seconds, batch, tag }),
+      });
     if (etcdLeader !== null && grpc !== null)
-      windows.push({ system: 'etcd gRPC', run: (tag) => grpc.ask({ type: 'txn', address: new URL(etcdLeader).host, callers: clients, seconds, batch, tag }) });
+      windows.push({
+        system: 'etcd gRPC',
+        run: (tag) =>
+          grpc.ask({
+            type: 'txn',
+            address: new URL(etcdLeader).host,
+            callers: clients,
+            seconds,
+            batch,
+            tag,
+          }),
+      });
     if (redisPort !== null && bullmq !== null)
       windows.push({
         system: 'bullmq',
-        run: (tag) => bullmq.ask({ type: 'addBulk', queue: 'submit', port: redisPort, callers: clients, seconds, batch, tag }),
+        run: (tag) =>
+          bullmq.ask({
+            type: 'addBulk',
+            queue: 'submit',
+            port: redisPort,
+            callers: clients,
+            seconds,
+            batch,
+            tag,
+          }),
       });
     return windows;
   };
-  return { name: `arrays of 100, ${clients} clients`, start: () => startSystems(['etcd', 'bullmq'], windowsOf) };
+  return {
+    name: `arrays of 100, ${clients} clients`,
+    start: () => startSystems(['etcd', 'bullmq'], windowsOf),
+  };
 }
 
 function callers(count: number): Scenario {
   const windowsOf = ({ client, quorate, bullmq, redisPort }: RunningSystems): Window[] => {
-    const windows: Window[] = [{ system: 'quorate', run: (tag) => client.ask({ managers: quorate.addresses, callers: count, seconds, tag }) }];
+    const windows: Window[] = [
+      {
+        system: 'quorate',
+        run: (tag) => client.ask({ managers: quorate.addresses, callers: count, seconds, tag }),
+      },
+    ];
     if (redisPort !== null && bullmq !== null)
-      windows.push({ system: 'bullmq', run: (tag) => bullmq.ask({ type: 'add', queue: 'submit', port: redisPort, callers: count, seconds, tag }) });
+      windows.push({
+        system: 'bullmq',
+        run: (tag) =>
+          bullmq.ask({
+            type: 'add',
+            queue: 'submit',
+            port: redisPort,
+            callers: count,
+            seconds,
+            tag,
+          }),
+      });
     return windows;
   };
-  return { name: `client submit(), ${count} callers`, start: () => startSystems(['bullmq'], windowsOf) };
+  return {
+    name: `client submit(), ${count} callers`,
+    start: () => startSystems(['bullmq'], windowsOf),
+  };
 }
 
-const scenarios = [single(1), single(16), single(64), single(256), arrays(1), arrays(16), callers(64)].filter((scenario) =>
-  scenario.name.includes(values.only),
-);
+const scenarios = [
+  single(1),
+  single(16),
+  single(64),
+  single(256),
+  arrays(1),
+  arrays(16),
+  callers(64),
+].filter((scenario) => scenario.name.includes(values.only));
 const results: Record<
   string,
-  Record<string, { rate: Series; p50Ms: Series; p99Ms: Series; errors: number; firstError: string; quorateOver: Series | null }>
+  Record<
+    string,
+    {
+      rate: Series;
+      p50Ms: Series;
+      p99Ms: Series;
+      errors: number;
+      firstError: string;
+      quorateOver: Series | null;
+    }
+  >
 > = {};
 for (const [at, scenario] of scenarios.entries()) {
   progress(`submit ${at + 1}/${scenarios.length} ${scenario.name}: starting`);
@@ -149,12 +258,15 @@ for (const [at, scenario] of scenarios.entries()) {
     for (let round = 1 - warm; round <= rounds; round += 1)
       for (const window of windows) {
         const which = round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`;
-        progress(`submit ${at + 1}/${scenarios.length} ${scenario.name}, ${which}: ${window.system}`);
+        progress(
+          `submit ${at + 1}/${scenarios.length} ${scenario.name}, ${which}: ${window.system}`,
+        );
         await atRest();
         const result = await window.run(`s${at}r${round}`);
         if (round > 0) seen.get(window.system)?.push(result);
       }
-    const rate = (system: string): number[] => (seen.get(system) ?? []).map((result) => result.operations / result.seconds);
+    const rate = (system: string): number[] =>
+      (seen.get(system) ?? []).map((result) => result.operations / result.seconds);
     const row: (typeof results)[string] = {};
     for (const { system } of windows) {
       const of = seen.get(system) ?? [];
@@ -189,5 +301,6 @@ printTable(
   ),
 );
 for (const row of Object.values(results))
-  for (const [system, of] of Object.entries(row)) if (of.firstError !== '') process.stdout.write(`first error of ${system}: ${of.firstError}\n`);
+  for (const [system, of] of Object.entries(row))
+    if (of.firstError !== '') process.stdout.write(`first error of ${system}: ${of.firstError}\n`);
 writeResult('submit', { rounds, warm, seconds, results });

@@ -1,6 +1,7 @@
 /**
- * What TLS costs: this build with it and without it, in interleaved windows of the same run. Writes bench/results/tls.json.
- * `make bench-tls`, or by hand: node dist/bench/tls.js [--loads submit,arrays] [--rounds 12] [--warm 4] [--seconds 3]
+ * What TLS costs: this build with it and without it, in interleaved windows of the same run. Writes
+ * bench/results/tls.json. `make bench-tls`, or by hand: node dist/bench/tls.js [--loads
+ * submit,arrays] [--rounds 12] [--warm 4] [--seconds 3]
  */
 import { parseArgs } from 'node:util';
 import { packageRoot } from '../test/package-root.js';
@@ -17,7 +18,11 @@ const { values } = parseArgs({
     seconds: { type: 'string', default: '3' },
   },
 });
-const rounds = { rounds: Number(values.rounds), warm: Number(values.warm), seconds: Number(values.seconds) };
+const rounds = {
+  rounds: Number(values.rounds),
+  warm: Number(values.warm),
+  seconds: Number(values.seconds),
+};
 const root = packageRoot();
 const ratios: Record<string, number> = {};
 for (const load of values.loads.split(',')) {
@@ -25,4 +30,8 @@ for (const load of values.loads.split(',')) {
   const plain = { name: 'without', root, start: () => QuorateProcesses.start({ managers: 3 }) };
   Object.assign(ratios, await compare([secure, plain], { load, ...rounds }));
 }
-writeResult('tls', { what: 'operations a second with TLS and tokens, over those without: medians of interleaved windows', ...rounds, ratios });
+writeResult('tls', {
+  what: 'operations a second with TLS and tokens, over those without: medians of interleaved windows',
+  ...rounds,
+  ratios,
+});

@@ -1,7 +1,9 @@
 /**
- * This build beside another one of Quorate, in interleaved windows of the same run: what a change is worth. `make bench-versus BASE=revision` builds the other
- * one; by hand: `node dist/bench/versus.js --base /path/to/a/built/clone [--load submit] [--rounds 12] [--warm 4] [--seconds 3]`
- * The load `pickup` has two windows in each round and compares times; the others have one and compare rates.
+ * This build beside another one of Quorate, in interleaved windows of the same run: what a change
+ * is worth. `make bench-versus BASE=revision` builds the other one; by hand: `node
+ * dist/bench/versus.js --base /path/to/a/built/clone [--load submit] [--rounds 12] [--warm 4]
+ * [--seconds 3]` The load `pickup` has two windows in each round and compares times; the others
+ * have one and compare rates.
  */
 import { existsSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -26,12 +28,16 @@ function fail(what: string): never {
 }
 
 const { load } = values;
-if (LOADS[load] === undefined) fail(`there is no load ${load}: use one of ${Object.keys(LOADS).join(', ')}`);
+if (LOADS[load] === undefined)
+  fail(`there is no load ${load}: use one of ${Object.keys(LOADS).join(', ')}`);
 const base = resolve(values.base ?? fail('--base is missing: the folder of another build'));
-if (!existsSync(script(base, 'client-load.js'))) fail(`${base} holds no build (dist/bench): run make build there`);
+if (!existsSync(script(base, 'client-load.js')))
+  fail(`${base} holds no build (dist/bench): run make build there`);
 
 /** The CLI entry point of a build. */
-const bin = (root: string): string => (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { quorate: string } }).bin.quorate;
+const bin = (root: string): string =>
+  (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { bin: { quorate: string } }).bin
+    .quorate;
 const build = (name: string, root: string): Contestant => ({
   name,
   root,

@@ -1,14 +1,32 @@
 /**
- * A replicated counter on `quorate/raft` alone: three servers in this process, each with a log of its own. The network and the disks are arrays in memory,
- * so nothing survives the process: a real shell writes `effects.writes` to a disk with one fsync before it says `persisted` (raft/README.md, "What the shell must do").
- * It never compacts its log, so there is nothing to fetch and no snapshot to send.
+ * A replicated counter on `quorate/raft` alone: three servers in this process, each with a log of
+ * its own. The network and the disks are arrays in memory, so nothing survives the process: a real
+ * shell writes `effects.writes` to a disk with one fsync before it says `persisted`
+ * (raft/README.md, "What the shell must do"). It never compacts its log, so there is nothing to
+ * fetch and no snapshot to send.
  *
  *     node dist/examples/counter.js
  */
-import { DEFAULT_OPTIONS, type Entry, logIndex, type Message, newEffects, Raft, serverId, term } from '../raft/index.js';
+import {
+  DEFAULT_OPTIONS,
+  type Entry,
+  logIndex,
+  type Message,
+  newEffects,
+  Raft,
+  serverId,
+  term,
+} from '../raft/index.js';
 
 const ids = [1, 2, 3].map(serverId);
-const configuration = { voters: ids, outgoing: null, learners: [], witnesses: [], next: null, book: '' };
+const configuration = {
+  voters: ids,
+  outgoing: null,
+  learners: [],
+  witnesses: [],
+  next: null,
+  book: '',
+};
 const wire: Message[] = [];
 
 class CounterServer {
@@ -20,7 +38,16 @@ class CounterServer {
   constructor(id: (typeof ids)[number]) {
     const none = { index: logIndex(0), term: term(0) };
     const hardState = { term: none.term, vote: serverId(0), commit: none.index };
-    const start = { id, hardState, snapshot: { ...none, configuration }, lastIndex: none.index, lastTerm: none.term, tail: [], applied: none.index, seed: id };
+    const start = {
+      id,
+      hardState,
+      snapshot: { ...none, configuration },
+      lastIndex: none.index,
+      lastTerm: none.term,
+      tail: [],
+      applied: none.index,
+      seed: id,
+    };
     this.raft = new Raft(start, DEFAULT_OPTIONS);
   }
 
@@ -34,7 +61,8 @@ class CounterServer {
         this.#log.push(...entries);
         this.raft.step({ type: 'persisted', seq });
       }
-      for (const { kind, data } of effects.apply) if (kind === 'command') this.value += data[0] ?? 0;
+      for (const { kind, data } of effects.apply)
+        if (kind === 'command') this.value += data[0] ?? 0;
       const last = effects.apply.at(-1);
       if (last !== undefined) this.raft.step({ type: 'applied', index: last.index });
     }
@@ -43,7 +71,8 @@ class CounterServer {
 
 const servers = new Map(ids.map((id) => [id, new CounterServer(id)]));
 const up = new Set(ids);
-const leader = (): CounterServer | undefined => [...up].map((id) => servers.get(id)).find((server) => server?.raft.hasCommitInTerm);
+const leader = (): CounterServer | undefined =>
+  [...up].map((id) => servers.get(id)).find((server) => server?.raft.hasCommitInTerm);
 
 /** Advances time by one tick and delivers all messages. */
 function tick(): void {
@@ -56,18 +85,24 @@ function tick(): void {
   }
 }
 
-/** Adds `amount` (0 to 255) through the leader. On return, a majority holds the entry, so it cannot be lost. */
+/**
+ * Adds `amount` (0 to 255) through the leader. On return, a majority holds the entry, so it cannot
+ * be lost.
+ */
 function add(amount: number): void {
   let server = leader();
   for (; server === undefined; server = leader()) tick();
   const outcome = server.raft.step({ type: 'propose', commands: [Uint8Array.of(amount)] });
   if (outcome.code !== 'proposed') throw new Error(`proposal refused: ${outcome.code}`);
   while (server.raft.commit < outcome.first && server.raft.term === outcome.term) tick();
-  if (server.raft.term !== outcome.term) throw new Error('the leader changed, so it is unknown whether the amount was added');
+  if (server.raft.term !== outcome.term)
+    throw new Error('the leader changed, so it is unknown whether the amount was added');
 }
 
 const report = (what: string): void =>
-  console.log(`${what}: ${[...servers].map(([id, { value }]) => `server ${id} has ${value}${up.has(id) ? '' : ' (down)'}`).join(', ')}`);
+  console.log(
+    `${what}: ${[...servers].map(([id, { value }]) => `server ${id} has ${value}${up.has(id) ? '' : ' (down)'}`).join(', ')}`,
+  );
 
 for (let count = 0; count < 5; count += 1) add(1);
 const first = leader()?.raft.id ?? serverId(0);

@@ -8,7 +8,10 @@ import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
 import type { Leader, State } from './state.js';
 
-/** Appends an entry as leader (paper section 5.3). The next drain sends it to the disk and to the peers. */
+/**
+ * Appends an entry as leader (paper section 5.3). The next drain sends it to the disk and to the
+ * peers.
+ */
 export function appendOwn(state: State, leader: Leader, kind: EntryKind, data: Uint8Array): void {
   const entry: Entry = { index: plus(state.log.last, 1), term: state.term, kind, data };
   state.log.append(entry);
@@ -16,8 +19,15 @@ export function appendOwn(state: State, leader: Leader, kind: EntryKind, data: U
   leader.uncommittedBytes += entryCost(entry);
 }
 
-/** Appends a configuration, which is in effect at once for replication and quorums (paper section 6). */
-export function appendConfiguration(state: State, leader: Leader, configuration: Configuration): void {
+/**
+ * Appends a configuration, which is in effect at once for replication and quorums (paper section
+ * 6).
+ */
+export function appendConfiguration(
+  state: State,
+  leader: Leader,
+  configuration: Configuration,
+): void {
   appendOwn(state, leader, 'configuration', encodeConfiguration(configuration));
   recordConfiguration(state, state.log.last, configuration);
   leader.changing = true;
@@ -25,10 +35,13 @@ export function appendConfiguration(state: State, leader: Leader, configuration:
   settleLeaderReads(state, leader);
 }
 
-/** Records that the shell proposed the entries from `first` on, so that their outcome is reported. */
+/**
+ * Records that the shell proposed the entries from `first` on, so that their outcome is reported.
+ */
 export function noteProposed(state: State, first: Entry['index']): void {
   const { last } = state.log;
   const range = state.proposed[state.proposed.length - 1];
-  if (range !== undefined && range.term === state.term && range.last + 1 === first) range.last = last;
+  if (range !== undefined && range.term === state.term && range.last + 1 === first)
+    range.last = last;
   else state.proposed.push({ term: state.term, first, last });
 }

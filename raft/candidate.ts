@@ -13,27 +13,38 @@ import { NUMBER_MAX, type State } from './state.js';
 /** Why this server may not campaign, or null if it may. */
 export function campaignFault(state: State): string | null {
   if (state.role.name === 'leader') return 'it is already the leader';
-  if (state.witness || isWitness(state.configuration, state.id)) return 'a witness does not campaign';
+  if (state.witness || isWitness(state.configuration, state.id))
+    return 'a witness does not campaign';
   if (state.removedAt !== 0) return 'it was removed from the cluster';
   if (!mayCampaign(state)) return 'only voters campaign';
   if (state.repair !== null) return 'it is under repair: acknowledged entries may be missing';
   if (state.gapFetch !== 0) return 'its log is being read from storage';
   if (state.installing !== null) return 'a snapshot is being installed';
   if (state.term >= NUMBER_MAX) return 'there are no terms left';
-  // With a stalled disk it could never make its vote durable, and would only disturb the others (trap A22).
+  // With a stalled disk it could never make its vote durable, and would only disturb the others
+  // (trap A22).
   if (oldestWriteTicks(state) >= state.options.electionTicks) return 'its disk has stalled';
   return null;
 }
 
 /** Starts a pre-vote: asks whether a quorum would vote for this server (thesis 9.6). */
 export function campaign(state: State): Outcome {
-  const fault = isBoundByLease(state) ? 'a leader may still have a lease from this server' : campaignFault(state);
+  const fault = isBoundByLease(state)
+    ? 'a leader may still have a lease from this server'
+    : campaignFault(state);
   if (fault !== null) return ignored(fault);
   becomePreCandidate(state);
   const { log } = state;
   for (const to of members(state.configuration)) {
     if (to === state.id || !isVoter(state.configuration, to)) continue;
-    state.outbox.push({ type: 'preVoteRequest', from: state.id, to, term: nextTerm(state.term), lastIndex: log.last, lastTerm: log.lastTerm });
+    state.outbox.push({
+      type: 'preVoteRequest',
+      from: state.id,
+      to,
+      term: nextTerm(state.term),
+      lastIndex: log.last,
+      lastTerm: log.lastTerm,
+    });
   }
   return countPreVotes(state);
 }
@@ -56,7 +67,10 @@ export function onVoteResponse(state: State, message: VoteResponse): Outcome {
   return countVotes(state);
 }
 
-/** Becomes leader with the votes of a majority (paper section 5.2), but not before its own term and vote are durable (R3, trap A0). */
+/**
+ * Becomes leader with the votes of a majority (paper section 5.2), but not before its own term and
+ * vote are durable (R3, trap A0).
+ */
 export function countVotes(state: State): Outcome {
   const { role } = state;
   if (role.name !== 'candidate' || !hardStateDurable(state.writes)) return OK;
@@ -68,7 +82,8 @@ function countPreVotes(state: State): Outcome {
   const { role } = state;
   if (role.name !== 'preCandidate') return OK;
   if (isQuorum(state.configuration, [state.id, ...role.yes])) startElection(state);
-  else if (isElectionLost(state.configuration, role.no)) becomeFollower(state, state.term, NO_SERVER);
+  else if (isElectionLost(state.configuration, role.no))
+    becomeFollower(state, state.term, NO_SERVER);
   return OK;
 }
 
@@ -78,10 +93,13 @@ function startElection(state: State): void {
   requestVotes(state, false);
 }
 
-/** Starts an election without a pre-vote, if the request comes from the leader of the current term. */
+/**
+ * Starts an election without a pre-vote, if the request comes from the leader of the current term.
+ */
 export function onTimeoutNow(state: State, message: TimeoutNow): Outcome {
   const { role } = state;
-  if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from) return ignored('only its own leader hands leadership over');
+  if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from)
+    return ignored('only its own leader hands leadership over');
   const fault = campaignFault(state);
   if (fault !== null) return ignored(fault);
   startTransferElection(state);
@@ -102,7 +120,15 @@ function requestVotes(state: State, transfer: boolean): void {
   const { log } = state;
   for (const to of members(state.configuration)) {
     if (to === state.id || !isVoter(state.configuration, to)) continue;
-    sendWhenDurable(state, { type: 'voteRequest', from: state.id, to, term: state.term, lastIndex: log.last, lastTerm: log.lastTerm, transfer });
+    sendWhenDurable(state, {
+      type: 'voteRequest',
+      from: state.id,
+      to,
+      term: state.term,
+      lastIndex: log.last,
+      lastTerm: log.lastTerm,
+      transfer,
+    });
   }
   countVotes(state);
 }

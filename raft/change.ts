@@ -3,7 +3,15 @@ import type { Target } from './entry.js';
 import type { MembershipRefusal, Outcome } from './event.js';
 import { configurationAt, newestConfiguration } from './history.js';
 import { NO_SERVER } from './ids.js';
-import { firstStep, leaveJoint, members, reaches, serverChangingRole, targetFault, toJoint } from './membership.js';
+import {
+  firstStep,
+  leaveJoint,
+  members,
+  reaches,
+  serverChangingRole,
+  targetFault,
+  toJoint,
+} from './membership.js';
 import { BUSY } from './outcome.js';
 import { countRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
 import type { Progress } from './progress.js';
@@ -16,27 +24,52 @@ import { onTransferLeadership } from './transfer.js';
  *
  *     now  ->  (waiting: new voters are learners until they have caught up)  ->  joint  ->  new
  *
- * Each step is a configuration entry, in effect when appended. The leader appends the next one when the one before is committed. The configuration
- * contains the remaining steps, so that a new leader can continue (trap A37). A change that keeps the voters needs no joint configuration.
+ * Each step is a configuration entry, in effect when appended. The leader appends the next one when
+ * the one before is committed. The configuration contains the remaining steps, so that a new leader
+ * can continue (trap A37). A change that keeps the voters needs no joint configuration.
  */
 export function changeMembership(state: State, target: Target): Outcome {
   const { role, commit, options, log } = state;
   if (role.name !== 'leader') return { code: 'notLeader', leader: leaderOf(state) };
-  if (!isTarget(target)) return refused('badTarget', 'voters, learners and witnesses must be lists of server ids');
-  if (target.voters.length === 0) return refused('noVoterLeft', 'the last voter cannot be removed: add another one first');
+  if (!isTarget(target))
+    return refused('badTarget', 'voters, learners and witnesses must be lists of server ids');
+  if (target.voters.length === 0)
+    return refused('noVoterLeft', 'the last voter cannot be removed: add another one first');
   const fault = targetFault(target);
   if (fault !== null) return refused('badTarget', fault);
-  // Before it has committed an entry of its own term, a leader does not know which changes are committed (trap A34).
-  if (commit < role.first) return refused('noCommitInTerm', 'the leader has not committed an entry of its term yet: try again');
-  if (role.transferTo !== NO_SERVER) return refused('transferUnderWay', `leadership is being handed to server ${role.transferTo}: ask there, or here again`);
+  // Before it has committed an entry of its own term, a leader does not know which changes are
+  // committed (trap A34).
+  if (commit < role.first)
+    return refused(
+      'noCommitInTerm',
+      'the leader has not committed an entry of its term yet: try again',
+    );
+  if (role.transferTo !== NO_SERVER)
+    return refused(
+      'transferUnderWay',
+      `leadership is being handed to server ${role.transferTo}: ask there, or here again`,
+    );
   const { index, configuration } = newestConfiguration(state);
-  if (configuration.outgoing !== null || index > commit) return refused('changeUnderWay', `the change at ${index} is not complete yet: try again`);
+  if (configuration.outgoing !== null || index > commit)
+    return refused('changeUnderWay', `the change at ${index} is not complete yet: try again`);
   const fixed = serverChangingRole(configuration, target);
   if (fixed !== null)
-    return refused('roleFixed', `server ${fixed} is ${target.witnesses.includes(fixed) ? 'no witness' : 'a witness'}, for as long as it has this id`);
+    return refused(
+      'roleFixed',
+      `server ${fixed} is ${target.witnesses.includes(fixed) ? 'no witness' : 'a witness'}, for as long as it has this id`,
+    );
   if (reaches(configuration, target))
-    return refused('nothingChanges', configuration.next === null ? 'the membership is already as requested' : 'this change is already in progress');
-  if (log.last - commit >= options.uncommittedCountMax || role.uncommittedBytes >= options.uncommittedBytesMax) return BUSY;
+    return refused(
+      'nothingChanges',
+      configuration.next === null
+        ? 'the membership is already as requested'
+        : 'this change is already in progress',
+    );
+  if (
+    log.last - commit >= options.uncommittedCountMax ||
+    role.uncommittedBytes >= options.uncommittedBytesMax
+  )
+    return BUSY;
   const first = firstStep(configuration, target, (server) => {
     const peer = peerOf(role, server);
     return peer !== null && (hasAllCommitted(state, peer) || hasCaughtUp(state, peer));
@@ -46,11 +79,16 @@ export function changeMembership(state: State, target: Target): Outcome {
   return { code: 'proposed', first: log.last, term: state.term };
 }
 
-const refused = (reason: MembershipRefusal, text: string): Outcome => ({ code: 'refused', reason, text });
+const refused = (reason: MembershipRefusal, text: string): Outcome => ({
+  code: 'refused',
+  reason,
+  text,
+});
 
 /**
- * Appends the next configuration of a change when its time has come. Called when the commit index advances, and with each
- * tick. During a transfer of leadership it does nothing, and the next leader continues. May start a transfer itself.
+ * Appends the next configuration of a change when its time has come. Called when the commit index
+ * advances, and with each tick. During a transfer of leadership it does nothing, and the next
+ * leader continues. May start a transfer itself.
  */
 export function advanceChange(state: State, leader: Leader): void {
   if (!leader.changing || state.commit < leader.first) return;
@@ -58,15 +96,19 @@ export function advanceChange(state: State, leader: Leader): void {
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
   // Not before both majorities have committed the joint configuration (trap A38).
   if (configuration.outgoing !== null) {
-    // A leader that leaves hands over first, so that it never has the configuration without itself before that is committed (trap A41).
-    if (configuration.voters.includes(state.id)) appendConfiguration(state, leader, leaveJoint(configuration));
+    // A leader that leaves hands over first, so that it never has the configuration without itself
+    // before that is committed (trap A41).
+    if (configuration.voters.includes(state.id))
+      appendConfiguration(state, leader, leaveJoint(configuration));
     else onTransferLeadership(state, NO_SERVER);
-  } else if (configuration.next !== null && allCaughtUp(state, leader, configuration.next.voters)) appendConfiguration(state, leader, toJoint(configuration));
+  } else if (configuration.next !== null && allCaughtUp(state, leader, configuration.next.voters))
+    appendConfiguration(state, leader, toJoint(configuration));
   else finishChange(state, leader);
 }
 
 function allCaughtUp(state: State, leader: Leader, voters: readonly number[]): boolean {
-  for (const peer of leader.peers) if (voters.includes(peer.server) && peer.goal !== 0 && !hasCaughtUp(state, peer)) return false;
+  for (const peer of leader.peers)
+    if (voters.includes(peer.server) && peer.goal !== 0 && !hasCaughtUp(state, peer)) return false;
   return true;
 }
 
@@ -76,7 +118,9 @@ export function countRounds(state: State, leader: Leader): void {
   for (const peer of leader.peers) countRound(state, peer);
 }
 
-/** Called when the newest configuration is committed. Removed servers stay peers until they have it. */
+/**
+ * Called when the newest configuration is committed. Removed servers stay peers until they have it.
+ */
 function finishChange(state: State, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);
@@ -91,8 +135,16 @@ function finishChange(state: State, leader: Leader): void {
   leader.peers.length = kept;
 }
 
-/** Whether a removed server can still learn from the log that it was removed. Any other removed server has to ask (removal.ts). */
+/**
+ * Whether a removed server can still learn from the log that it was removed. Any other removed
+ * server has to ask (removal.ts).
+ */
 function isLearningOfRemoval(state: State, peer: Progress): boolean {
   const known = configurationAt(state, peer.match);
-  return isActive(state, peer) && peer.match >= state.log.baseIndex && known !== null && members(known).includes(peer.server);
+  return (
+    isActive(state, peer) &&
+    peer.match >= state.log.baseIndex &&
+    known !== null &&
+    members(known).includes(peer.server)
+  );
 }

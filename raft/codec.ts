@@ -4,12 +4,16 @@ import { unreachable } from './invariant.js';
 import { type Message, MESSAGE_TYPES } from './message.js';
 
 /**
- * The encoding of entries and messages for disk and wire. All values are big-endian. A number `n` has 8 bytes and is at most 2^53 - 1.
+ * The encoding of entries and messages for disk and wire. All values are big-endian. A number `n`
+ * has 8 bytes and is at most 2^53 - 1.
  *
  *     entry          version u8 | kind u8 | index n | term n | length u32 | data
- *     message        version u8 | type u8 | from u32 | to u32 | term n | fields of the type, in the order of message.ts
- *     configuration  flags u8 | voters | outgoing (flag 1) | learners | witnesses (flag 2) | next voters, next learners (flag 4) | book, length u32 (flag 8)
- *                    each list: count u16, ids u32. An older reader refuses flags that it does not know.
+ *     message version u8 | type u8 | from u32 | to u32 | term n | fields of the type, in the order
+ *       of message.ts
+ *     configuration flags u8 | voters | outgoing (flag 1) | learners | witnesses (flag 2) | next
+ *       voters, next learners (flag 4) | book, length u32 (flag 8)
+ *                    each list: count u16, ids u32. An older reader refuses flags that it does not
+ *                      know.
  *
  * Booleans are one byte, 0 or 1. There is no checksum, because storage and transport
  * have their own. Decoding throws a DecodeError, or returns exactly what was encoded.
@@ -38,7 +42,9 @@ const TEXT = new TextEncoder();
 const UNTEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 const HIGH_MAX = 0x1fffff;
 const TWO_32 = 0x1_0000_0000;
-/** PERF: smaller data is copied next to its header, because writev is slow with many small chunks. */
+/**
+ * PERF: smaller data is copied next to its header, because writev is slow with many small chunks.
+ */
 const COPY_BYTES_MAX = 1024;
 /** The approximate limit of a chunk of copied data. */
 const COPY_CHUNK_BYTES = 256 * 1024;
@@ -58,7 +64,10 @@ export function encodeEntryInto(entry: Entry, out: Uint8Array, at: number): void
   writer.bytes(entry.data);
 }
 
-/** Decodes exactly one entry. Its data is a view of `bytes`, which the caller must not change or reuse (trap A51). */
+/**
+ * Decodes exactly one entry. Its data is a view of `bytes`, which the caller must not change or
+ * reuse (trap A51).
+ */
 export function decodeEntry(bytes: Uint8Array): Entry {
   const reader = new Reader(bytes);
   const entry = reader.entry();
@@ -80,7 +89,9 @@ export function decodeConfiguration(bytes: Uint8Array): Configuration {
   return configuration;
 }
 
-/** Returns the message as chunks for one writev. Large data is not copied, so it must not change. */
+/**
+ * Returns the message as chunks for one writev. Large data is not copied, so it must not change.
+ */
 export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
@@ -113,7 +124,10 @@ export function encodeMessage(message: Message): Uint8Array[] {
   return chunks;
 }
 
-/** Decodes exactly one message. The data of its entries are views of `bytes`, which the caller must not change or reuse (trap A51). */
+/**
+ * Decodes exactly one message. The data of its entries are views of `bytes`, which the caller must
+ * not change or reuse (trap A51).
+ */
 export function decodeMessage(bytes: Uint8Array): Message {
   const reader = new Reader(bytes);
   reader.version();
@@ -128,12 +142,26 @@ export function decodeMessage(bytes: Uint8Array): Message {
   return message;
 }
 
-function decodeBody(reader: Reader, type: Message['type'], from: ServerId, to: ServerId, term: Term): Message {
+function decodeBody(
+  reader: Reader,
+  type: Message['type'],
+  from: ServerId,
+  to: ServerId,
+  term: Term,
+): Message {
   switch (type) {
     case 'preVoteRequest':
       return { type, from, to, term, lastIndex: reader.index(), lastTerm: reader.term() };
     case 'voteRequest':
-      return { type, from, to, term, lastIndex: reader.index(), lastTerm: reader.term(), transfer: reader.bool() };
+      return {
+        type,
+        from,
+        to,
+        term,
+        lastIndex: reader.index(),
+        lastTerm: reader.term(),
+        transfer: reader.bool(),
+      };
     case 'preVoteResponse':
     case 'voteResponse':
       return { type, from, to, term, granted: reader.bool() };
@@ -141,27 +169,72 @@ function decodeBody(reader: Reader, type: Message['type'], from: ServerId, to: S
       const prevIndex = reader.index();
       const prevTerm = reader.term();
       const commit = reader.index();
-      return { type, from, to, term, prevIndex, prevTerm, commit, entries: reader.entries(prevIndex) };
+      return {
+        type,
+        from,
+        to,
+        term,
+        prevIndex,
+        prevTerm,
+        commit,
+        entries: reader.entries(prevIndex),
+      };
     }
     case 'appendResponse': {
       const accepted = reader.bool();
       const matchIndex = reader.index();
       const refusedIndex = reader.index();
-      return { type, from, to, term, accepted, matchIndex, refusedIndex, hintIndex: reader.index(), hintTerm: reader.term() };
+      return {
+        type,
+        from,
+        to,
+        term,
+        accepted,
+        matchIndex,
+        refusedIndex,
+        hintIndex: reader.index(),
+        hintTerm: reader.term(),
+      };
     }
     case 'heartbeat':
-      return { type, from, to, term, commit: reader.index(), commitTerm: reader.term(), round: reader.number() };
+      return {
+        type,
+        from,
+        to,
+        term,
+        commit: reader.index(),
+        commitTerm: reader.term(),
+        round: reader.number(),
+      };
     case 'heartbeatResponse':
       return { type, from, to, term, round: reader.number() };
     case 'installSnapshot':
-      return { type, from, to, term, snapshot: { index: reader.index(), term: reader.term(), configuration: reader.configuration() } };
+      return {
+        type,
+        from,
+        to,
+        term,
+        snapshot: {
+          index: reader.index(),
+          term: reader.term(),
+          configuration: reader.configuration(),
+        },
+      };
     case 'timeoutNow':
       return { type, from, to, term };
     case 'readIndexRequest':
     case 'repairRequest':
       return { type, from, to, term, context: reader.number() };
     case 'readIndexResponse':
-      return { type, from, to, term, context: reader.number(), granted: reader.bool(), index: reader.index() };
+      return {
+        type,
+        from,
+        to,
+        term,
+        context: reader.number(),
+        granted: reader.bool(),
+        index: reader.index(),
+      };
     case 'repairResponse':
       return { type, from, to, term, context: reader.number(), lastIndex: reader.index() };
     case 'tailLost':
@@ -211,7 +284,14 @@ function bodyBytes(message: Message): number {
   }
 }
 
-function configurationBytes({ voters, outgoing, learners, witnesses, next, book }: Configuration): number {
+function configurationBytes({
+  voters,
+  outgoing,
+  learners,
+  witnesses,
+  next,
+  book,
+}: Configuration): number {
   let bytes = 1 + listBytes(voters) + listBytes(learners);
   if (outgoing !== null) bytes += listBytes(outgoing);
   if (witnesses.length > 0) bytes += listBytes(witnesses);
@@ -223,7 +303,8 @@ function configurationBytes({ voters, outgoing, learners, witnesses, next, book 
 const listBytes = (list: readonly ServerId[]): number => 2 + 4 * list.length;
 
 /** The kind of an encoded entry, without decoding it; null if it is not an entry. */
-export const entryKind = (bytes: Uint8Array): EntryKind | null => (bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null);
+export const entryKind = (bytes: Uint8Array): EntryKind | null =>
+  bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null;
 
 /** Writes to a buffer, from offset `at` on. */
 class Writer {
@@ -282,7 +363,12 @@ class Writer {
   }
 
   configuration({ voters, outgoing, learners, witnesses, next, book }: Configuration): void {
-    this.u8((outgoing === null ? 0 : JOINT) + (witnesses.length === 0 ? 0 : WITNESSES) + (next === null ? 0 : WAITING) + (book === '' ? 0 : BOOK));
+    this.u8(
+      (outgoing === null ? 0 : JOINT) +
+        (witnesses.length === 0 ? 0 : WITNESSES) +
+        (next === null ? 0 : WAITING) +
+        (book === '' ? 0 : BOOK),
+    );
     this.servers(voters);
     if (outgoing !== null) this.servers(outgoing);
     this.servers(learners);
@@ -388,13 +474,21 @@ class Reader {
 
   #take(count: number): number {
     const at = this.#at;
-    if (count > this.#bytes.length - at) throw new DecodeError('truncated', `${count} bytes are needed at ${at}, ${this.#bytes.length - at} are left`);
+    if (count > this.#bytes.length - at)
+      throw new DecodeError(
+        'truncated',
+        `${count} bytes are needed at ${at}, ${this.#bytes.length - at} are left`,
+      );
     this.#at = at + count;
     return at;
   }
 
   end(): void {
-    if (this.#at !== this.#bytes.length) throw new DecodeError('trailing', `${this.#bytes.length - this.#at} bytes are left over at ${this.#at}`);
+    if (this.#at !== this.#bytes.length)
+      throw new DecodeError(
+        'trailing',
+        `${this.#bytes.length - this.#at} bytes are left over at ${this.#at}`,
+      );
   }
 
   u8(): number {
@@ -407,7 +501,11 @@ class Reader {
 
   version(): void {
     const version = this.u8();
-    if (version !== CODEC_VERSION) throw new DecodeError('version', `version ${version} is not known here, only ${CODEC_VERSION}`);
+    if (version !== CODEC_VERSION)
+      throw new DecodeError(
+        'version',
+        `version ${version} is not known here, only ${CODEC_VERSION}`,
+      );
   }
 
   number(): number {
@@ -433,13 +531,18 @@ class Reader {
 
   server(): ServerId {
     const value = this.u32();
-    if (value < 1 || value > 0x7fffffff) throw new DecodeError('range', `${value} is not a server id`);
+    if (value < 1 || value > 0x7fffffff)
+      throw new DecodeError('range', `${value} is not a server id`);
     return value as ServerId;
   }
 
   servers(): ServerId[] {
     const count = this.#view.getUint16(this.#take(2));
-    if (count * 4 > this.#bytes.length - this.#at) throw new DecodeError('truncated', `a list of ${count} servers does not fit into what is left`);
+    if (count * 4 > this.#bytes.length - this.#at)
+      throw new DecodeError(
+        'truncated',
+        `a list of ${count} servers does not fit into what is left`,
+      );
     const list: ServerId[] = [];
     for (let at = 0; at < count; at += 1) list.push(this.server());
     return list;
@@ -447,14 +550,24 @@ class Reader {
 
   configuration(): Configuration {
     const flags = this.u8();
-    if (flags > JOINT + WITNESSES + WAITING + BOOK) throw new DecodeError('range', `a configuration has no flags ${flags}`);
+    if (flags > JOINT + WITNESSES + WAITING + BOOK)
+      throw new DecodeError('range', `a configuration has no flags ${flags}`);
     const voters = this.servers();
     const outgoing = (flags & JOINT) === 0 ? null : this.servers();
     const learners = this.servers();
     const witnesses = (flags & WITNESSES) === 0 ? [] : this.servers();
-    if ((flags & WITNESSES) !== 0 && witnesses.length === 0) throw new DecodeError('range', 'an empty list of witnesses must be left out');
-    const next = (flags & WAITING) === 0 ? null : { voters: this.servers(), learners: this.servers() };
-    return { voters, outgoing, learners, witnesses, next, book: (flags & BOOK) === 0 ? '' : this.text() };
+    if ((flags & WITNESSES) !== 0 && witnesses.length === 0)
+      throw new DecodeError('range', 'an empty list of witnesses must be left out');
+    const next =
+      (flags & WAITING) === 0 ? null : { voters: this.servers(), learners: this.servers() };
+    return {
+      voters,
+      outgoing,
+      learners,
+      witnesses,
+      next,
+      book: (flags & BOOK) === 0 ? '' : this.text(),
+    };
   }
 
   text(): string {
@@ -475,19 +588,33 @@ class Reader {
     if (kind === undefined) throw new DecodeError('type', `an entry has no kind ${code}`);
     const index = this.index();
     const term = this.term();
-    if (index < 1 || term < 1) throw new DecodeError('range', `an entry has index and term of 1 or more, not ${index} and ${term}`);
+    if (index < 1 || term < 1)
+      throw new DecodeError(
+        'range',
+        `an entry has index and term of 1 or more, not ${index} and ${term}`,
+      );
     const length = this.u32();
     const at = this.#take(length);
-    return { index, term, kind, data: new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + at, length) };
+    return {
+      index,
+      term,
+      kind,
+      data: new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + at, length),
+    };
   }
 
   entries(prevIndex: LogIndex): Entry[] {
     const count = this.u32();
-    if (count * ENTRY_HEADER_BYTES > this.#bytes.length - this.#at) throw new DecodeError('truncated', `${count} entries do not fit into what is left`);
+    if (count * ENTRY_HEADER_BYTES > this.#bytes.length - this.#at)
+      throw new DecodeError('truncated', `${count} entries do not fit into what is left`);
     const list: Entry[] = [];
     for (let at = 0; at < count; at += 1) {
       const entry = this.entry();
-      if (entry.index !== prevIndex + 1 + at) throw new DecodeError('order', `entry ${entry.index} found instead of ${prevIndex + 1 + at}`);
+      if (entry.index !== prevIndex + 1 + at)
+        throw new DecodeError(
+          'order',
+          `entry ${entry.index} found instead of ${prevIndex + 1 + at}`,
+        );
       list.push(entry);
     }
     return list;

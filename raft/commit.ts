@@ -10,24 +10,38 @@ import { ignored, OK } from './outcome.js';
 import { endRepair } from './repair.js';
 import { fetch, type Leader, peerOf, type State } from './state.js';
 
-/** Commits what a quorum has durably, if it is of the leader's own term (paper figure 2, last rule for leaders; section 5.4.2; trap A24). */
+/**
+ * Commits what a quorum has durably, if it is of the leader's own term (paper figure 2, last rule
+ * for leaders; section 5.4.2; trap A24).
+ */
 export function advanceLeaderCommit(state: State, leader: Leader): void {
   const reached = reachedByQuorum(state.configuration, state, matchOf) as LogIndex;
-  // Entries of its own term begin with its noop. Earlier entries are committed only together with one of these.
+  // Entries of its own term begin with its noop. Earlier entries are committed only together with
+  // one of these.
   if (reached <= state.commit || reached < leader.first) return;
-  for (let index = plus(state.commit, 1); index <= reached; index = plus(index, 1)) leader.uncommittedBytes -= entryCost(state.log.entryAt(index));
+  for (let index = plus(state.commit, 1); index <= reached; index = plus(index, 1))
+    leader.uncommittedBytes -= entryCost(state.log.entryAt(index));
   setCommit(state, reached);
   advanceChange(state, leader);
 }
 
-/** Advances the commit index of a follower (paper figure 2, AppendEntries, rule 5). The log must agree with the leader's up to `known`. */
+/**
+ * Advances the commit index of a follower (paper figure 2, AppendEntries, rule 5). The log must
+ * agree with the leader's up to `known`.
+ */
 export function followCommit(state: State, commit: LogIndex, known: LogIndex): void {
   const index = lesser(commit, known);
   if (index > state.commit) setCommit(state, index);
 }
 
 function setCommit(state: State, index: LogIndex): void {
-  invariant(index > state.commit && index <= state.log.last, 'commit only grows, and within the log: commit, asked, last', state.commit, index, state.log.last);
+  invariant(
+    index > state.commit && index <= state.log.last,
+    'commit only grows, and within the log: commit, asked, last',
+    state.commit,
+    index,
+    state.log.last,
+  );
   state.commit = index;
   endRepair(state);
 }
@@ -48,49 +62,86 @@ export function deliverCommitted(state: State, effects: Effects): void {
   } else if (from >= state.log.first) {
     entries = state.log.slice(from, to, state.options.applyBytesMax);
   } else {
-    if (state.applyFetch === 0) state.applyFetch = fetch(state, from, lesser(state.log.first, plus(to, 1)), state.options.applyBytesMax);
+    if (state.applyFetch === 0)
+      state.applyFetch = fetch(
+        state,
+        from,
+        lesser(state.log.first, plus(to, 1)),
+        state.options.applyBytesMax,
+      );
     return;
   }
   for (const entry of entries) effects.apply.push(entry);
   const last = entries[entries.length - 1] as Entry;
-  invariant((entries[0] as Entry).index === from && last.index <= to, 'entries are handed out in order and once: first, last, bound', from, last.index, to);
+  invariant(
+    (entries[0] as Entry).index === from && last.index <= to,
+    'entries are handed out in order and once: first, last, bound',
+    from,
+    last.index,
+    to,
+  );
   state.delivered = last.index;
-  while (state.proposed.length > 0 && (state.proposed[0] as { last: LogIndex }).last <= state.delivered) state.proposed.shift();
+  while (
+    state.proposed.length > 0 &&
+    (state.proposed[0] as { last: LogIndex }).last <= state.delivered
+  )
+    state.proposed.shift();
 }
 
-/** Receives old entries to apply. They exist and have not changed, because they are committed and not applied yet. */
+/**
+ * Receives old entries to apply. They exist and have not changed, because they are committed and
+ * not applied yet.
+ */
 export function onApplyFetched(state: State, entries: readonly Entry[]): Outcome {
   state.applyFetch = 0;
   const head = entries[0];
-  invariant(head !== undefined && head.index === state.delivered + 1, 'entries that are not applied yet are in the storage: wanted', state.delivered + 1);
+  invariant(
+    head !== undefined && head.index === state.delivered + 1,
+    'entries that are not applied yet are in the storage: wanted',
+    state.delivered + 1,
+  );
   state.applyReady = entries;
   return OK;
 }
 
 export function onApplied(state: State, index: LogIndex): Outcome {
-  invariant(index <= state.delivered, 'only what was handed out can be applied: applied, handed out', index, state.delivered);
+  invariant(
+    index <= state.delivered,
+    'only what was handed out can be applied: applied, handed out',
+    index,
+    state.delivered,
+  );
   if (index <= state.applied) return ignored('already known to be applied');
   state.applied = index;
   return OK;
 }
 
 /**
- * The last entry that a witness may get: it must be committed, or durable on a full voter of each list of voters. Otherwise a witness could end up
- * with the longest log, for example when the leader loses an entry in a crash. It would then refuse its vote to everybody, and cannot lead itself.
+ * The last entry that a witness may get: it must be committed, or durable on a full voter of each
+ * list of voters. Otherwise a witness could end up with the longest log, for example when the
+ * leader loses an entry in a crash. It would then refuse its vote to everybody, and cannot lead
+ * itself.
  */
 export function heldByFullVoter(state: State): LogIndex {
   const { voters, outgoing } = state.configuration;
   const incoming = highestAmongFull(state, voters);
-  return greater(state.commit, outgoing === null ? incoming : lesser(incoming, highestAmongFull(state, outgoing)));
+  return greater(
+    state.commit,
+    outgoing === null ? incoming : lesser(incoming, highestAmongFull(state, outgoing)),
+  );
 }
 
 function highestAmongFull(state: State, voters: readonly ServerId[]): LogIndex {
   let index = NO_INDEX;
-  for (const server of voters) if (!isWitness(state.configuration, server)) index = greater(index, matchOf(state, server));
+  for (const server of voters)
+    if (!isWitness(state.configuration, server)) index = greater(index, matchOf(state, server));
   return index;
 }
 
-/** The last durable entry of a voter. The leader's own entries count only when they are durable, too (R2, trap A4). */
+/**
+ * The last durable entry of a voter. The leader's own entries count only when they are durable, too
+ * (R2, trap A4).
+ */
 export function matchOf(state: State, server: ServerId): LogIndex {
   if (server === state.id) return state.writes.durableIndex;
   return state.role.name === 'leader' ? (peerOf(state.role, server)?.match ?? NO_INDEX) : NO_INDEX;

@@ -10,13 +10,17 @@ export interface WriteOrder {
   readonly truncateFrom: LogIndex | null;
   readonly entries: readonly Entry[];
   /**
-   * Makes this staged snapshot the live state and deletes the log up to and including snapshot.index. If the rest of the log does not match, `truncateFrom` is
-   * snapshot.index + 1. The parts of an order apply in this sequence: hardState, snapshot, truncateFrom, entries.
+   * Makes this staged snapshot the live state and deletes the log up to and including
+   * snapshot.index. If the rest of the log does not match, `truncateFrom` is snapshot.index + 1.
+   * The parts of an order apply in this sequence: hardState, snapshot, truncateFrom, entries.
    */
   readonly snapshot: SnapshotMeta | null;
 }
 
-/** Entries from <= index < to that the shell must read from its storage and return with a `fetched` event. */
+/**
+ * Entries from <= index < to that the shell must read from its storage and return with a `fetched`
+ * event.
+ */
 export interface FetchOrder {
   readonly id: number;
   readonly from: LogIndex;
@@ -24,7 +28,10 @@ export interface FetchOrder {
   readonly bytesMax: number;
 }
 
-/** A granted read may be served once `index` is applied. If it is not granted, there was no known leader, and the caller must ask again. */
+/**
+ * A granted read may be served once `index` is applied. If it is not granted, there was no known
+ * leader, and the caller must ask again.
+ */
 export interface ReadGrant {
   readonly context: number;
   readonly granted: boolean;
@@ -32,7 +39,8 @@ export interface ReadGrant {
 }
 
 /**
- * A proposal whose outcome this core will not report. leadershipLost: unknown, because a later leader may still commit it, and it may then appear in `apply`.
+ * A proposal whose outcome this core will not report. leadershipLost: unknown, because a later
+ * leader may still commit it, and it may then appear in `apply`.
  * superseded: another entry has its index, so it will never be committed.
  */
 export interface Rejected {
@@ -42,8 +50,9 @@ export interface Rejected {
 }
 
 /**
- * Asks the shell to stream the whole state to a peer (see InstallSnapshot) and to finish with a `snapshotSent`
- * event. The shell ignores an order for a peer that it is already serving. A witness gets only the metadata.
+ * Asks the shell to stream the whole state to a peer (see InstallSnapshot) and to finish with a
+ * `snapshotSent` event. The shell ignores an order for a peer that it is already serving. A witness
+ * gets only the metadata.
  */
 export interface SnapshotOrder {
   readonly to: ServerId;
@@ -52,13 +61,17 @@ export interface SnapshotOrder {
 }
 
 /**
- * What the shell must do after a `drain`. The caller owns and reuses the object; `drain` clears it first. Hand `writes`
- * to the storage first. The messages in `send` need not wait for them: those that must are held back by the core.
+ * What the shell must do after a `drain`. The caller owns and reuses the object; `drain` clears it
+ * first. Hand `writes` to the storage first. The messages in `send` need not wait for them: those
+ * that must are held back by the core.
  */
 export interface Effects {
   readonly writes: WriteOrder[];
   readonly send: Message[];
-  /** Entries that are committed and durable here, in order and without gaps. The shell applies them and reports `applied`. */
+  /**
+   * Entries that are committed and durable here, in order and without gaps. The shell applies them
+   * and reports `applied`.
+   */
   readonly apply: Entry[];
   readonly reads: ReadGrant[];
   readonly fetch: FetchOrder[];
@@ -66,4 +79,12 @@ export interface Effects {
   readonly snapshots: SnapshotOrder[];
 }
 
-export const newEffects = (): Effects => ({ writes: [], send: [], apply: [], reads: [], fetch: [], rejected: [], snapshots: [] });
+export const newEffects = (): Effects => ({
+  writes: [],
+  send: [],
+  apply: [],
+  reads: [],
+  fetch: [],
+  rejected: [],
+  snapshots: [],
+});

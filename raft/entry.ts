@@ -1,7 +1,8 @@
 import type { LogIndex, ServerId, Term } from './ids.js';
 
 /**
- * noop: appended by a new leader (paper section 8). command: opaque to Raft. configuration: an encoded Configuration (section 6).
+ * noop: appended by a new leader (paper section 8). command: opaque to Raft. configuration: an
+ * encoded Configuration (section 6).
  * omitted: a command without its data, which only witnesses store.
  */
 export type EntryKind = (typeof ENTRY_KINDS)[number];
@@ -13,22 +14,32 @@ export interface Entry {
   readonly index: LogIndex;
   readonly term: Term;
   readonly kind: EntryKind;
-  /** The bytes of the command. The entry owns them, so they must not be a view of a pooled or reused buffer (trap A51). */
+  /**
+   * The bytes of the command. The entry owns them, so they must not be a view of a pooled or reused
+   * buffer (trap A51).
+   */
   readonly data: Uint8Array;
 }
 
-/** Must be durable before any message that depends on it is sent (paper figure 2, "persistent state"). */
+/**
+ * Must be durable before any message that depends on it is sent (paper figure 2, "persistent
+ * state").
+ */
 export interface HardState {
   readonly term: Term;
   readonly vote: ServerId;
   /** At most the real commit index. Lets a restart apply entries without waiting for the leader. */
   readonly commit: LogIndex;
-  /** Set while acknowledged entries may be missing, because of damage found at open or by the leader (repair.ts). */
+  /**
+   * Set while acknowledged entries may be missing, because of damage found at open or by the leader
+   * (repair.ts).
+   */
   readonly repair?: Repair | null;
 }
 
 /**
- * The lost entries have at most this index and term. The server does not vote until its peers have restored them (repair.ts).
+ * The lost entries have at most this index and term. The server does not vote until its peers have
+ * restored them (repair.ts).
  */
 export interface Repair {
   readonly index: LogIndex;
@@ -36,23 +47,36 @@ export interface Repair {
 }
 
 /**
- * The members of the cluster (paper section 6, thesis chapter 4). A configuration is in effect as soon as its entry is appended. A change
- * of voters takes up to three of them: one that waits for new voters to catch up (`next`), a joint one (`outgoing`), and the new one.
+ * The members of the cluster (paper section 6, thesis chapter 4). A configuration is in effect as
+ * soon as its entry is appended. A change of voters takes up to three of them: one that waits for
+ * new voters to catch up (`next`), a joint one (`outgoing`), and the new one.
  */
 export interface Configuration {
   /** Empty only on a server with an empty disk that waits to be added to a cluster. */
   readonly voters: readonly ServerId[];
-  /** The previous voters while the configuration is joint, else null. A quorum then needs a majority of both lists. */
+  /**
+   * The previous voters while the configuration is joint, else null. A quorum then needs a majority
+   * of both lists.
+   */
   readonly outgoing: readonly ServerId[] | null;
-  /** Servers that get the log but do not count for a quorum. In a joint configuration this may include outgoing voters that become learners. */
+  /**
+   * Servers that get the log but do not count for a quorum. In a joint configuration this may
+   * include outgoing voters that become learners.
+   */
   readonly learners: readonly ServerId[];
   /**
-   * Members that vote and acknowledge entries but store neither commands nor state. They never campaign, and a server cannot
-   * change between witness and full member. Every majority of `voters`, and of `outgoing`, has at least one full member.
+   * Members that vote and acknowledge entries but store neither commands nor state. They never
+   * campaign, and a server cannot change between witness and full member. Every majority of
+   * `voters`, and of `outgoing`, has at least one full member.
    */
   readonly witnesses: readonly ServerId[];
-  /** The membership to reach when its new voters have caught up, or null. Always null while joint. */
-  readonly next: { readonly voters: readonly ServerId[]; readonly learners: readonly ServerId[] } | null;
+  /**
+   * The membership to reach when its new voters have caught up, or null. Always null while joint.
+   */
+  readonly next: {
+    readonly voters: readonly ServerId[];
+    readonly learners: readonly ServerId[];
+  } | null;
   /**
    * The address book: text of the shell about the members, such as their addresses. The core
    * never reads it. As part of the configuration it reaches every server and every snapshot.
@@ -75,7 +99,10 @@ export interface ConfigurationAt {
   readonly configuration: Configuration;
 }
 
-/** A snapshot has the state after entry `index`, which had `term`. `configuration` must be the one in effect at that index (trap A42). */
+/**
+ * A snapshot has the state after entry `index`, which had `term`. `configuration` must be the one
+ * in effect at that index (trap A42).
+ */
 export interface SnapshotMeta {
   readonly index: LogIndex;
   readonly term: Term;

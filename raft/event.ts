@@ -2,22 +2,35 @@ import type { Entry, SnapshotMeta, Target } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
-/** The inputs of the core. Time is counted in ticks, whose length the shell chooses. It must never send a burst of them (trap A50). */
+/**
+ * The inputs of the core. Time is counted in ticks, whose length the shell chooses. It must never
+ * send a burst of them (trap A50).
+ */
 export type Event =
-  /** `stalled` means that more time has passed than ticks were sent (trap A50). It ends leases (trap A46). */
+  /**
+   * `stalled` means that more time has passed than ticks were sent (trap A50). It ends leases (trap
+   * A46).
+   */
   | { readonly type: 'tick'; readonly stalled?: boolean }
   | { readonly type: 'message'; readonly message: Message }
   /** Appends one entry for each command. Only a leader accepts it. */
   | { readonly type: 'propose'; readonly commands: readonly Uint8Array[] }
   /**
-   * Changes the membership (paper section 6). Only a leader accepts it, one change at a time. A new voter is a learner
-   * until it has caught up. Leaders then complete the change on their own; `configuration` in status() shows its progress.
+   * Changes the membership (paper section 6). Only a leader accepts it, one change at a time. A new
+   * voter is a learner until it has caught up. Leaders then complete the change on their own;
+   * `configuration` in status() shows its progress.
    */
   | { readonly type: 'changeMembership'; readonly target: Target }
-  /** Requests a linearizable read (paper section 8, thesis 6.4), also on followers. `context` identifies it and must be unique within this run. */
+  /**
+   * Requests a linearizable read (paper section 8, thesis 6.4), also on followers. `context`
+   * identifies it and must be unique within this run.
+   */
   | { readonly type: 'read'; readonly context: number }
   | { readonly type: 'campaign' }
-  /** Hands leadership over (thesis 3.10); NO_SERVER picks the voter with the longest log. Ends after an election timeout at the latest. */
+  /**
+   * Hands leadership over (thesis 3.10); NO_SERVER picks the voter with the longest log. Ends after
+   * an election timeout at the latest.
+   */
   | { readonly type: 'transferLeadership'; readonly to: ServerId }
   /** All write orders up to `seq` are durable. Idempotent. */
   | { readonly type: 'persisted'; readonly seq: WriteSeq }
@@ -26,16 +39,29 @@ export type Event =
   | { readonly type: 'applied'; readonly index: LogIndex }
   /** Answers a FetchOrder. Empty if the entries are compacted. */
   | { readonly type: 'fetched'; readonly id: number; readonly entries: readonly Entry[] }
-  /** The shell has durably deleted log entries up to and including `meta.index`, which its stored state includes. */
+  /**
+   * The shell has durably deleted log entries up to and including `meta.index`, which its stored
+   * state includes.
+   */
   | { readonly type: 'compacted'; readonly meta: SnapshotMeta }
   | { readonly type: 'snapshotSent'; readonly to: ServerId; readonly ok: boolean }
   /** The transport lost its connection to a peer, so messages may be lost. */
   | { readonly type: 'unreachable'; readonly server: ServerId };
 
 /** README.md, "Membership", explains each reason. */
-export type MembershipRefusal = 'changeUnderWay' | 'noCommitInTerm' | 'transferUnderWay' | 'noVoterLeft' | 'badTarget' | 'roleFixed' | 'nothingChanges';
+export type MembershipRefusal =
+  | 'changeUnderWay'
+  | 'noCommitInTerm'
+  | 'transferUnderWay'
+  | 'noVoterLeft'
+  | 'badTarget'
+  | 'roleFixed'
+  | 'nothingChanges';
 
-/** transferUnderWay: to another server. cannotLead: the named server cannot lead. nobodyFits: no other voter keeps up with the leader. */
+/**
+ * transferUnderWay: to another server. cannotLead: the named server cannot lead. nobodyFits: no
+ * other voter keeps up with the leader.
+ */
 export type TransferRefusal = 'transferUnderWay' | 'cannotLead' | 'nobodyFits';
 
 /** The result of `step`. Messages from peers never cause an exception. */
@@ -50,8 +76,17 @@ export type Outcome =
   | { readonly code: 'notLeader'; readonly leader: ServerId }
   /** Too many entries, or bytes, are uncommitted. Try again later. */
   | { readonly code: 'busy' }
-  /** This leader is handing over to `to` and accepts no proposals meanwhile. Try again there, or here if the transfer fails. */
+  /**
+   * This leader is handing over to `to` and accepts no proposals meanwhile. Try again there, or
+   * here if the transfer fails.
+   */
   | { readonly code: 'transferring'; readonly to: ServerId }
-  /** The membership change or transfer is not possible. `reason` is stable; `text` is for people. */
-  | { readonly code: 'refused'; readonly reason: MembershipRefusal | TransferRefusal; readonly text: string }
+  /**
+   * The membership change or transfer is not possible. `reason` is stable; `text` is for people.
+   */
+  | {
+      readonly code: 'refused';
+      readonly reason: MembershipRefusal | TransferRefusal;
+      readonly text: string;
+    }
   | { readonly code: 'halted' };

@@ -1,10 +1,30 @@
 import type { Entry } from './entry.js';
 import type { Outcome } from './event.js';
-import { greater, lesser, type LogIndex, NO_SERVER, plus, type ServerId, type Term } from './ids.js';
+import {
+  greater,
+  lesser,
+  type LogIndex,
+  NO_SERVER,
+  plus,
+  type ServerId,
+  type Term,
+} from './ids.js';
 import { followCommit } from './commit.js';
 import { decodeConfiguration } from './codec.js';
-import { configurationAt, configurationEntryFault, rebaseConfigurations, recordConfiguration, truncateConfigurations } from './history.js';
-import { acknowledge, sendWhenDurable, writeEntry, writeSnapshot, writeTruncation } from './write-queue.js';
+import {
+  configurationAt,
+  configurationEntryFault,
+  rebaseConfigurations,
+  recordConfiguration,
+  truncateConfigurations,
+} from './history.js';
+import {
+  acknowledge,
+  sendWhenDurable,
+  writeEntry,
+  writeSnapshot,
+  writeTruncation,
+} from './write-queue.js';
 import { areConsecutive, withoutData } from './log.js';
 import { configurationFault, sameConfiguration } from './membership.js';
 import type { AppendRequest, Heartbeat, InstallSnapshot } from './message.js';
@@ -17,7 +37,8 @@ import { NUMBER_MAX, type State } from './state.js';
 export function onAppendRequest(state: State, message: AppendRequest): Outcome {
   const { log } = state;
   const { prevIndex, prevTerm, entries } = message;
-  if (prevIndex > NUMBER_MAX || !areConsecutive(entries, prevIndex, prevTerm, message.term)) return ignored('its entries are not consecutive');
+  if (prevIndex > NUMBER_MAX || !areConsecutive(entries, prevIndex, prevTerm, message.term))
+    return ignored('its entries are not consecutive');
   const odd = entriesFault(state, entries);
   if (odd !== null) return ignored(odd);
   const fault = acceptLeader(state, message.from);
@@ -25,8 +46,10 @@ export function onAppendRequest(state: State, message: AppendRequest): Outcome {
   if (state.gapFetch !== 0) return ignored('its log is being read from storage');
   const last = plus(prevIndex, entries.length);
   if (prevIndex < state.commit) {
-    // Committed entries are in every leader's log (paper figure 3, leader completeness), so only the rest matters.
-    if (contradicts(state, prevIndex, prevTerm, entries)) return ignored('it contradicts what is committed');
+    // Committed entries are in every leader's log (paper figure 3, leader completeness), so only
+    // the rest matters.
+    if (contradicts(state, prevIndex, prevTerm, entries))
+      return ignored('it contradicts what is committed');
     if (last <= state.commit) acknowledge(state, message.from, state.commit);
     else appendFromLeader(state, message.from, entries.slice(state.commit - prevIndex), last);
   } else if (log.termAt(prevIndex) !== prevTerm) {
@@ -38,13 +61,22 @@ export function onAppendRequest(state: State, message: AppendRequest): Outcome {
   return OK;
 }
 
-/** Appends entries that follow an entry on which both logs agree. `last` is the index of the last one. */
-function appendFromLeader(state: State, leader: ServerId, entries: readonly Entry[], last: LogIndex): void {
+/**
+ * Appends entries that follow an entry on which both logs agree. `last` is the index of the last
+ * one.
+ */
+function appendFromLeader(
+  state: State,
+  leader: ServerId,
+  entries: readonly Entry[],
+  last: LogIndex,
+): void {
   const { log } = state;
   for (const entry of entries) {
     if (entry.index <= log.last) {
       if (log.termAt(entry.index) === entry.term) continue;
-      // Only a conflict truncates (paper figure 2, AppendEntries, rule 3). An old message with fewer entries does not (trap A25).
+      // Only a conflict truncates (paper figure 2, AppendEntries, rule 3). An old message with
+      // fewer entries does not (trap A25).
       log.truncate(entry.index);
       truncateConfigurations(state, entry.index);
       writeTruncation(state.writes, entry.index);
@@ -52,7 +84,8 @@ function appendFromLeader(state: State, leader: ServerId, entries: readonly Entr
     const held = state.witness ? withoutData(entry) : entry;
     log.append(held);
     writeEntry(state.writes, held);
-    if (entry.kind === 'configuration') recordConfiguration(state, entry.index, decodeConfiguration(entry.data));
+    if (entry.kind === 'configuration')
+      recordConfiguration(state, entry.index, decodeConfiguration(entry.data));
   }
   endRepair(state);
   acknowledge(state, leader, last);
@@ -71,7 +104,12 @@ function entriesFault(state: State, entries: readonly Entry[]): string | null {
   return null;
 }
 
-function contradicts(state: State, prevIndex: LogIndex, prevTerm: Term, entries: readonly Entry[]): boolean {
+function contradicts(
+  state: State,
+  prevIndex: LogIndex,
+  prevTerm: Term,
+  entries: readonly Entry[],
+): boolean {
   const known = state.log.termAt(prevIndex);
   if (known !== null && known !== prevTerm) return true;
   for (const entry of entries) {
@@ -82,9 +120,15 @@ function contradicts(state: State, prevIndex: LogIndex, prevTerm: Term, entries:
   return false;
 }
 
-/** Answers with the last index at which the logs may agree, so that the leader skips whole terms (end of paper section 5.3). */
+/**
+ * Answers with the last index at which the logs may agree, so that the leader skips whole terms
+ * (end of paper section 5.3).
+ */
 function refuseAppend(state: State, message: AppendRequest): Outcome {
-  const hintIndex = greater(state.log.lastPossibleMatch(message.prevIndex, message.prevTerm), state.commit);
+  const hintIndex = greater(
+    state.log.lastPossibleMatch(message.prevIndex, message.prevTerm),
+    state.commit,
+  );
   sendWhenDurable(state, {
     type: 'appendResponse',
     from: state.id,
@@ -102,29 +146,51 @@ function refuseAppend(state: State, message: AppendRequest): Outcome {
 export function onHeartbeat(state: State, message: Heartbeat): Outcome {
   const fault = acceptLeader(state, message.from);
   if (fault !== null) return ignored(fault);
-  // The leader names only entries that this server has acknowledged, so the log has lost its tail (trap A6). It must not count as healthy, nor vote.
+  // The leader names only entries that this server has acknowledged, so the log has lost its tail
+  // (trap A6). It must not count as healthy, nor vote.
   if (!holdsCommit(state, message)) {
     beginRepair(state);
     sendTailLost(state, message.from, lesser(state.log.last, plus(message.commit, -1)));
-    return ignored(`this server has acknowledged entry ${message.commit}, but does not have it: its tail is lost`);
+    return ignored(
+      `this server has acknowledged entry ${message.commit}, but does not have it: its tail is lost`,
+    );
   }
   followCommit(state, message.commit, state.log.last);
-  sendWhenDurable(state, { type: 'heartbeatResponse', from: state.id, to: message.from, term: state.term, round: message.round });
+  sendWhenDurable(state, {
+    type: 'heartbeatResponse',
+    from: state.id,
+    to: message.from,
+    term: state.term,
+    round: message.round,
+  });
   requestRepairBound(state, message.from);
   return OK;
 }
 
-/** An old copy of a disk may be too short, or may hold an uncommitted entry that the leader has replaced since. */
-function holdsCommit({ log, commit: committed }: State, { commit, commitTerm }: Heartbeat): boolean {
+/**
+ * An old copy of a disk may be too short, or may hold an uncommitted entry that the leader has
+ * replaced since.
+ */
+function holdsCommit(
+  { log, commit: committed }: State,
+  { commit, commitTerm }: Heartbeat,
+): boolean {
   if (commit > log.last) return false;
-  return commit <= committed || commitTerm === 0 || (log.termAt(commit) ?? commitTerm) === commitTerm;
+  return (
+    commit <= committed || commitTerm === 0 || (log.termAt(commit) ?? commitTerm) === commitTerm
+  );
 }
 
 /** Paper figure 13. The shell has staged the whole state durably; the order makes it live. */
 export function onInstallSnapshot(state: State, message: InstallSnapshot): Outcome {
   const { log } = state;
   const { snapshot } = message;
-  if (snapshot.term > message.term || snapshot.term < 1 || snapshot.index > NUMBER_MAX || configurationFault(snapshot.configuration) !== null) {
+  if (
+    snapshot.term > message.term ||
+    snapshot.term < 1 ||
+    snapshot.index > NUMBER_MAX ||
+    configurationFault(snapshot.configuration) !== null
+  ) {
     return ignored('this snapshot makes no sense');
   }
   const fault = acceptLeader(state, message.from);
@@ -136,7 +202,8 @@ export function onInstallSnapshot(state: State, message: InstallSnapshot): Outco
   if (state.installing !== null) return ignored('another snapshot is being installed');
   const kept = state.gapFetch === 0 && log.termAt(snapshot.index) === snapshot.term;
   const known = kept ? configurationAt(state, snapshot.index) : null;
-  if (known !== null && !sameConfiguration(known, snapshot.configuration)) return ignored('its configuration is not the one at its index in this log');
+  if (known !== null && !sameConfiguration(known, snapshot.configuration))
+    return ignored('its configuration is not the one at its index in this log');
   writeSnapshot(state.writes, snapshot, kept, state.commit);
   if (kept) log.compact(snapshot);
   else log.reset(snapshot);
@@ -152,22 +219,30 @@ export function onInstallSnapshot(state: State, message: InstallSnapshot): Outco
   return OK;
 }
 
-/** Reports proposals that the snapshot covers as rejected, because they will not appear in `apply`. */
+/**
+ * Reports proposals that the snapshot covers as rejected, because they will not appear in `apply`.
+ */
 function rejectCovered(state: State): void {
   for (const range of state.proposed) {
     for (let index = range.first; index <= range.last; index = plus(index, 1)) {
-      if (index > state.delivered) state.rejected.push({ index, term: range.term, reason: 'leadershipLost' });
+      if (index > state.delivered)
+        state.rejected.push({ index, term: range.term, reason: 'leadershipLost' });
     }
   }
   state.proposed = [];
 }
 
-/** Follows the sender as leader of the current term, and renews its lease if there are leases. Returns null, or why it is not accepted. */
+/**
+ * Follows the sender as leader of the current term, and renews its lease if there are leases.
+ * Returns null, or why it is not accepted.
+ */
 function acceptLeader(state: State, from: ServerId): string | null {
   const { role } = state;
-  if (role.name === 'leader') return `server ${from} claims to lead term ${state.term}, which this server leads`;
+  if (role.name === 'leader')
+    return `server ${from} claims to lead term ${state.term}, which this server leads`;
   if (role.name === 'follower' && role.leader === from) restartTimer(state);
-  else if (role.name === 'follower' && role.leader !== NO_SERVER) return `server ${from} claims to lead term ${state.term}, which server ${role.leader} leads`;
+  else if (role.name === 'follower' && role.leader !== NO_SERVER)
+    return `server ${from} claims to lead term ${state.term}, which server ${role.leader} leads`;
   else becomeFollower(state, state.term, from);
   if (state.options.leaseTicks > 0) state.leaderHeardAt = state.tick;
   return null;

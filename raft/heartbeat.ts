@@ -2,7 +2,10 @@ import { greater, lesser, type ServerId, type Term } from './ids.js';
 import type { Progress } from './progress.js';
 import { type Leader, peerOf, type State } from './state.js';
 
-/** Sends a round of heartbeats to all peers (paper section 5.2). Answers confirm the leadership for reads, and show which peers are active. */
+/**
+ * Sends a round of heartbeats to all peers (paper section 5.2). Answers confirm the leadership for
+ * reads, and show which peers are active.
+ */
 export function startRound(state: State, leader: Leader): void {
   leader.round += 1;
   for (const peer of leader.peers) sendHeartbeat(state, leader, peer);
@@ -12,8 +15,17 @@ export function startRound(state: State, leader: Leader): void {
 export function sendHeartbeat(state: State, leader: Leader, peer: Progress): void {
   const commit = lesser(state.commit, peer.match);
   peer.commitSent = greater(peer.commitSent, commit);
-  const commitTerm = commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
-  state.outbox.push({ type: 'heartbeat', from: state.id, to: peer.server, term: state.term, commit, commitTerm, round: leader.round });
+  const commitTerm =
+    commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
+  state.outbox.push({
+    type: 'heartbeat',
+    from: state.id,
+    to: peer.server,
+    term: state.term,
+    commit,
+    commitTerm,
+    round: leader.round,
+  });
 }
 
 /** The newest round of heartbeats that a voter has answered. */

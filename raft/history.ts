@@ -6,10 +6,12 @@ import { configurationFault, isVoter, members, sameConfiguration } from './membe
 import type { State } from './state.js';
 
 /**
- * The configuration in effect: the newest in the log, committed or not (paper section 6, R6; traps A35, A36).
- * `state.configurations` begins with the one at the base of the log; `state.configuration` is always its last.
+ * The configuration in effect: the newest in the log, committed or not (paper section 6, R6; traps
+ * A35, A36). `state.configurations` begins with the one at the base of the log;
+ * `state.configuration` is always its last.
  */
-export const newestConfiguration = (state: State): ConfigurationAt => state.configurations[state.configurations.length - 1] as ConfigurationAt;
+export const newestConfiguration = (state: State): ConfigurationAt =>
+  state.configurations[state.configurations.length - 1] as ConfigurationAt;
 
 /** The configuration in effect at `index`, or null if it is compacted. */
 export function configurationAt(state: State, index: LogIndex): Configuration | null {
@@ -22,7 +24,11 @@ export function configurationAt(state: State, index: LogIndex): Configuration | 
 }
 
 /** Called when a configuration entry was appended. */
-export function recordConfiguration(state: State, index: LogIndex, configuration: Configuration): void {
+export function recordConfiguration(
+  state: State,
+  index: LogIndex,
+  configuration: Configuration,
+): void {
   invariant(
     index > newestConfiguration(state).index,
     'configurations come in the order of their entries: index, newest',
@@ -33,10 +39,14 @@ export function recordConfiguration(state: State, index: LogIndex, configuration
   applyNewest(state);
 }
 
-/** Called when the log was truncated from this index on. The configuration before is in effect again. */
+/**
+ * Called when the log was truncated from this index on. The configuration before is in effect
+ * again.
+ */
 export function truncateConfigurations(state: State, from: LogIndex): void {
   const { configurations } = state;
-  while (configurations.length > 1 && newestConfiguration(state).index >= from) configurations.pop();
+  while (configurations.length > 1 && newestConfiguration(state).index >= from)
+    configurations.pop();
   applyNewest(state);
 }
 
@@ -50,13 +60,20 @@ export function rebaseConfigurations(state: State, meta: SnapshotMeta, kept: boo
     meta.index,
   );
   const later = kept ? configurations.filter((one) => one.index > meta.index) : [];
-  configurations.splice(0, configurations.length, { index: meta.index, configuration: meta.configuration }, ...later);
+  configurations.splice(
+    0,
+    configurations.length,
+    { index: meta.index, configuration: meta.configuration },
+    ...later,
+  );
   applyNewest(state);
 }
 
 /**
- * Updates state.configuration after a change of the list. If this server was a member and is not any more, it was removed for good, because leaders send it
- * such a configuration only when it is committed (sendLimit in leader.ts). A new server reads configurations from before its time, but was never a member then.
+ * Updates state.configuration after a change of the list. If this server was a member and is not
+ * any more, it was removed for good, because leaders send it such a configuration only when it is
+ * committed (sendLimit in leader.ts). A new server reads configurations from before its time, but
+ * was never a member then.
  */
 function applyNewest(state: State): void {
   const wasMember = includesServer(state.configuration, state.id);
@@ -66,7 +83,8 @@ function applyNewest(state: State): void {
   else if (wasMember) state.removedAt = index;
 }
 
-const includesServer = (configuration: Configuration, server: ServerId): boolean => members(configuration).includes(server);
+const includesServer = (configuration: Configuration, server: ServerId): boolean =>
+  members(configuration).includes(server);
 
 /** Whether neither the committed configuration nor a later one includes this server. */
 export function isLeftOut(state: State, server: ServerId): boolean {
@@ -80,8 +98,12 @@ export function isLeftOut(state: State, server: ServerId): boolean {
   return false;
 }
 
-/** Only voters campaign. `removedAt` may be set by a message before the own log has the configuration. */
-export const mayCampaign = (state: State): boolean => state.removedAt === NO_INDEX && isVoter(state.configuration, state.id);
+/**
+ * Only voters campaign. `removedAt` may be set by a message before the own log has the
+ * configuration.
+ */
+export const mayCampaign = (state: State): boolean =>
+  state.removedAt === NO_INDEX && isVoter(state.configuration, state.id);
 
 /** Why the configuration in this entry is invalid, or null. */
 export function configurationEntryFault(entry: Entry): string | null {

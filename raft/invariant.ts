@@ -14,8 +14,17 @@ export class InvariantError extends Error {
   }
 }
 
-/** Throws InvariantError unless `holds`. PERF: the values for the message are separate arguments, so that a call allocates nothing. */
-export function invariant(holds: boolean, rule: string, a?: number, b?: number, c?: number): asserts holds {
+/**
+ * Throws InvariantError unless `holds`. PERF: the values for the message are separate arguments, so
+ * that a call allocates nothing.
+ */
+export function invariant(
+  holds: boolean,
+  rule: string,
+  a?: number,
+  b?: number,
+  c?: number,
+): asserts holds {
   if (!holds)
     throw new InvariantError(
       rule,

@@ -2,7 +2,16 @@ import { appendOwn, noteProposed } from './append.js';
 import { advanceChange, countRounds } from './change.js';
 import type { Entry } from './entry.js';
 import type { Outcome } from './event.js';
-import { greater, lesser, type LogIndex, NO_INDEX, NO_SERVER, plus, type ServerId, type Term } from './ids.js';
+import {
+  greater,
+  lesser,
+  type LogIndex,
+  NO_INDEX,
+  NO_SERVER,
+  plus,
+  type ServerId,
+  type Term,
+} from './ids.js';
 import { advanceLeaderCommit, heldByFullVoter } from './commit.js';
 import { heardAtOf, sendHeartbeat, startRound } from './heartbeat.js';
 import { oldestWriteTicks } from './write-queue.js';
@@ -10,15 +19,29 @@ import { areConsecutive, entryCost, NO_DATA, omitData } from './log.js';
 import { isVoter, reachedByQuorum } from './membership.js';
 import type { AppendResponse, HeartbeatResponse, TailLost } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
-import { advanceMatch, becomeProbe, becomeReplicate, becomeSnapshot, type Progress, windowAdd, windowFull } from './progress.js';
+import {
+  advanceMatch,
+  becomeProbe,
+  becomeReplicate,
+  becomeSnapshot,
+  type Progress,
+  windowAdd,
+  windowFull,
+} from './progress.js';
 import { settleLeaderReads } from './reads.js';
 import { becomeFollower, becomeLeader } from './roles.js';
 import { fetch, type Leader, leaderOf, peerOf, type State } from './state.js';
 
-/** A snapshot that a peer has not received after this many election timeouts counts as lost (trap A30). */
+/**
+ * A snapshot that a peer has not received after this many election timeouts counts as lost (trap
+ * A30).
+ */
 export const SNAPSHOT_TIMEOUTS = 20;
 
-/** A new leader appends a noop, because committing it shows what else is committed (paper section 8). */
+/**
+ * A new leader appends a noop, because committing it shows what else is committed (paper section
+ * 8).
+ */
 export function takeLeadership(state: State): void {
   const leader = becomeLeader(state);
   appendOwn(state, leader, 'noop', NO_DATA);
@@ -31,8 +54,13 @@ export function propose(state: State, commands: readonly Uint8Array[]): Outcome 
   if (commands.length === 0) return ignored('nothing was proposed');
   // The successor could not catch up with a growing log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
-  // The limits are checked before appending, so that a single large proposal can exceed them instead of being refused for ever.
-  if (log.last - state.commit >= options.uncommittedCountMax || role.uncommittedBytes >= options.uncommittedBytesMax) return BUSY;
+  // The limits are checked before appending, so that a single large proposal can exceed them
+  // instead of being refused for ever.
+  if (
+    log.last - state.commit >= options.uncommittedCountMax ||
+    role.uncommittedBytes >= options.uncommittedBytesMax
+  )
+    return BUSY;
   const first = plus(log.last, 1);
   for (const command of commands) appendOwn(state, role, 'command', command);
   noteProposed(state, first);
@@ -42,7 +70,8 @@ export function propose(state: State, commands: readonly Uint8Array[]): Outcome 
 export function leaderTick(state: State, leader: Leader): Outcome {
   const { options, tick } = state;
   if (oldestWriteTicks(state) >= options.electionTicks) {
-    // With a stalled disk it could commit nothing, while its heartbeats would prevent an election (trap A22).
+    // With a stalled disk it could commit nothing, while its heartbeats would prevent an election
+    // (trap A22).
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
@@ -51,13 +80,18 @@ export function leaderTick(state: State, leader: Leader): Outcome {
     return OK;
   }
   for (const peer of leader.peers) {
-    if (peer.state === 'snapshot' && tick - peer.snapshotAt >= SNAPSHOT_TIMEOUTS * options.electionTicks) becomeProbe(peer, plus(peer.match, 1));
+    if (
+      peer.state === 'snapshot' &&
+      tick - peer.snapshotAt >= SNAPSHOT_TIMEOUTS * options.electionTicks
+    )
+      becomeProbe(peer, plus(peer.match, 1));
   }
   if (tick - leader.beatAt >= options.heartbeatTicks) {
     leader.beatAt = tick;
     startRound(state, leader);
   } else if (options.commitWithTick) {
-    for (const peer of leader.peers) if (needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
+    for (const peer of leader.peers)
+      if (needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
   }
   countRounds(state, leader);
   advanceChange(state, leader);
@@ -76,7 +110,8 @@ export function onHeartbeatResponse(state: State, message: HeartbeatResponse): O
     settleLeaderReads(state, role);
   }
   if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtBeat) {
-    // No append was acknowledged since the last heartbeat. If they are lost, the peer refuses the empty append that follows them (trap A29).
+    // No append was acknowledged since the last heartbeat. If they are lost, the peer refuses the
+    // empty append that follows them (trap A29).
     const before = plus(peer.next, -1);
     const beforeTerm = termBefore(state, peer, before);
     if (beforeTerm === null) becomeProbe(peer, plus(peer.match, 1));
@@ -134,11 +169,17 @@ function onRefused(state: State, peer: Progress, message: AppendResponse): void 
     return;
   }
   if (message.refusedIndex !== peer.next - 1) return;
-  const agreed = state.log.lastPossibleMatch(lesser(message.hintIndex, plus(message.refusedIndex, -1)), message.hintTerm);
+  const agreed = state.log.lastPossibleMatch(
+    lesser(message.hintIndex, plus(message.refusedIndex, -1)),
+    message.hintTerm,
+  );
   becomeProbe(peer, greater(plus(agreed, 1), plus(peer.match, 1)));
 }
 
-/** Sends entries and commit indexes to all peers. Called once per drain, so that proposals since the last one are sent together. */
+/**
+ * Sends entries and commit indexes to all peers. Called once per drain, so that proposals since the
+ * last one are sent together.
+ */
 export function replicateAll(state: State, leader: Leader): void {
   // PERF: peers that need the same entries share one array, so that the shell can encode it once.
   let sharedFrom: LogIndex = NO_INDEX;
@@ -154,7 +195,12 @@ export function replicateAll(state: State, leader: Leader): void {
       const beforeTerm = termBefore(state, peer, before);
       if (beforeTerm === null || (peer.next < log.first && peer.next <= log.last)) {
         peer.fetchNext = peer.next;
-        peer.fetchId = fetch(state, beforeTerm === null ? before : peer.next, log.first, options.appendBytesMax);
+        peer.fetchId = fetch(
+          state,
+          beforeTerm === null ? before : peer.next,
+          log.first,
+          options.appendBytesMax,
+        );
         break;
       }
       const to = sendLimit(state, peer);
@@ -166,19 +212,22 @@ export function replicateAll(state: State, leader: Leader): void {
         continue;
       }
       if (peer.next > log.last) shared = [];
-      else if (sharedFrom !== peer.next || shared.length === 0) shared = log.slice(peer.next, log.last, options.appendBytesMax);
+      else if (sharedFrom !== peer.next || shared.length === 0)
+        shared = log.slice(peer.next, log.last, options.appendBytesMax);
       sharedFrom = peer.next;
       sendAppend(state, peer, before, beforeTerm, shared);
       recordSent(state, peer, shared);
     }
-    if (!options.commitWithTick && needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
+    if (!options.commitWithTick && needsCommitIndex(state, peer))
+      sendHeartbeat(state, leader, peer);
   }
 }
 
 /** Sends entries to a peer that were fetched from storage. */
 export function onPeerFetched(state: State, peer: Progress, entries: readonly Entry[]): Outcome {
   peer.fetchId = 0;
-  if (peer.state === 'snapshot' || peer.next !== peer.fetchNext) return ignored('the peer needs other entries by now');
+  if (peer.state === 'snapshot' || peer.next !== peer.fetchNext)
+    return ignored('the peer needs other entries by now');
   const head = entries[0];
   if (head === undefined) {
     startSnapshot(state, peer);
@@ -192,7 +241,11 @@ export function onPeerFetched(state: State, peer: Progress, entries: readonly En
   }
   const before = plus(peer.next, -1);
   const beforeTerm = termBefore(state, peer, before);
-  if (beforeTerm === null || !areConsecutive(rest, before, beforeTerm, state.term) || plus(before, rest.length) > state.log.last)
+  if (
+    beforeTerm === null ||
+    !areConsecutive(rest, before, beforeTerm, state.term) ||
+    plus(before, rest.length) > state.log.last
+  )
     return ignored('these are not the requested entries');
   const to = sendLimit(state, peer);
   rest = rest.filter((entry) => entry.index <= to);
@@ -210,7 +263,8 @@ export function onSnapshotSent(state: State, to: ServerId, ok: boolean): Outcome
   const { role } = state;
   const peer = role.name === 'leader' ? peerOf(role, to) : null;
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
-  // The peer's next answer shows what it has. Until then probe at the first entry that this log can send.
+  // The peer's next answer shows what it has. Until then probe at the first entry that this log can
+  // send.
   becomeProbe(peer, plus(ok ? greater(peer.match, state.log.baseIndex) : peer.match, 1));
   peer.probeSent = true;
   return OK;
@@ -224,14 +278,22 @@ export function onUnreachable(state: State, server: ServerId): Outcome {
   return OK;
 }
 
-/** Whether a peer should learn of a new commit index, and no append is in flight that could be followed by one with it. */
+/**
+ * Whether a peer should learn of a new commit index, and no append is in flight that could be
+ * followed by one with it.
+ */
 const needsCommitIndex = (state: State, peer: Progress): boolean =>
-  peer.state === 'replicate' && peer.window.count === 0 && peer.commitSent < lesser(state.commit, peer.match);
+  peer.state === 'replicate' &&
+  peer.window.count === 0 &&
+  peer.commitSent < lesser(state.commit, peer.match);
 
 function canSend(state: State, peer: Progress): boolean {
   if (peer.fetchId !== 0 || peer.state === 'snapshot') return false;
   if (peer.state === 'probe') return !peer.probeSent;
-  return peer.next <= sendLimit(state, peer) && !windowFull(peer.window, state.options.inflightCountMax, state.options.inflightBytesMax);
+  return (
+    peer.next <= sendLimit(state, peer) &&
+    !windowFull(peer.window, state.options.inflightCountMax, state.options.inflightBytesMax)
+  );
 }
 
 /**
@@ -248,10 +310,25 @@ function termBefore(state: State, peer: Progress, index: LogIndex): Term | null 
   return known === null && peer.knownIndex === index && index > 0 ? peer.knownTerm : known;
 }
 
-function sendAppend(state: State, peer: Progress, prevIndex: LogIndex, prevTerm: Term, entries: readonly Entry[]): void {
+function sendAppend(
+  state: State,
+  peer: Progress,
+  prevIndex: LogIndex,
+  prevTerm: Term,
+  entries: readonly Entry[],
+): void {
   const commit = lesser(state.commit, plus(prevIndex, entries.length));
   peer.commitSent = greater(peer.commitSent, commit);
-  state.outbox.push({ type: 'appendRequest', from: state.id, to: peer.server, term: state.term, prevIndex, prevTerm, commit, entries });
+  state.outbox.push({
+    type: 'appendRequest',
+    from: state.id,
+    to: peer.server,
+    term: state.term,
+    prevIndex,
+    prevTerm,
+    commit,
+    entries,
+  });
 }
 
 function recordSent(state: State, peer: Progress, entries: readonly Entry[]): void {
@@ -265,7 +342,10 @@ function recordSent(state: State, peer: Progress, entries: readonly Entry[]): vo
   peer.next = plus(peer.next, entries.length);
 }
 
-/** Asks the shell to send a snapshot, because the entries that the peer needs are compacted (paper section 7). Inactive peers get none. */
+/**
+ * Asks the shell to send a snapshot, because the entries that the peer needs are compacted (paper
+ * section 7). Inactive peers get none.
+ */
 function startSnapshot(state: State, peer: Progress): void {
   peer.probeSent = true;
   if (state.tick - peer.heardAt >= state.options.electionTicks) return;

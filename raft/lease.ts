@@ -4,9 +4,11 @@ import { reachedByQuorum } from './membership.js';
 import type { Leader, State } from './state.js';
 
 /**
- * Leases (thesis 6.4.1), off by default. A follower that has heard from its leader does not vote for an election timeout. So for a time after a
- * quorum has answered, the leader can serve reads without asking. That time counts from when the heartbeats were sent. Leases rely on clocks of
- * about the same rate, and on the rules for the shell in README.md. They end at a stall (trap A46) and at a transfer (trap A47).
+ * Leases (thesis 6.4.1), off by default. A follower that has heard from its leader does not vote
+ * for an election timeout. So for a time after a quorum has answered, the leader can serve reads
+ * without asking. That time counts from when the heartbeats were sent. Leases rely on clocks of
+ * about the same rate, and on the rules for the shell in README.md. They end at a stall (trap A46)
+ * and at a transfer (trap A47).
  */
 
 /** Called with each tick of a leader, before it sends anything. */
@@ -23,7 +25,10 @@ export function voidLease(leader: Leader): void {
   leader.leaseAfter = leader.round;
 }
 
-/** Ends leases for the rest of the term: a TimeoutNow may arrive at any time, and leases do not prevent the election that it starts (trap A47). */
+/**
+ * Ends leases for the rest of the term: a TimeoutNow may arrive at any time, and leases do not
+ * prevent the election that it starts (trap A47).
+ */
 export function endLease(leader: Leader): void {
   leader.leaseAfter = Number.MAX_SAFE_INTEGER;
 }
@@ -38,7 +43,9 @@ export function leaseHolds(state: State, leader: Leader): boolean {
 }
 
 /**
- * Whether a leader may rely on this follower: it must neither vote nor campaign for an election timeout after it has
- * heard from any leader. A restart counts as having heard from one, because the server has forgotten when it did.
+ * Whether a leader may rely on this follower: it must neither vote nor campaign for an election
+ * timeout after it has heard from any leader. A restart counts as having heard from one, because
+ * the server has forgotten when it did.
  */
-export const isBoundByLease = (state: State): boolean => state.options.leaseTicks > 0 && state.tick - state.leaderHeardAt < state.options.electionTicks;
+export const isBoundByLease = (state: State): boolean =>
+  state.options.leaseTicks > 0 && state.tick - state.leaderHeardAt < state.options.electionTicks;

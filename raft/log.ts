@@ -13,7 +13,8 @@ export const entryCost = (entry: Entry): number => entry.data.length + ENTRY_OVE
  *     base+1 .. first-1    in storage only; read by `fetch`
  *     first .. last        in memory (the tail); empty if first = last + 1
  *
- * All uncommitted entries are in memory, and the term at the commit index is known, except right after a start (`gapFetch` in state.ts).
+ * All uncommitted entries are in memory, and the term at the commit index is known, except right
+ * after a start (`gapFetch` in state.ts).
  */
 export class Log {
   baseIndex: LogIndex;
@@ -26,10 +27,19 @@ export class Log {
   /** The sum of entryCost over the tail. */
   bytes: number;
   #tail: Entry[];
-  /** The offset of the first entry in #tail. PERF: the array is copied only when half of it is unused. */
+  /**
+   * The offset of the first entry in #tail. PERF: the array is copied only when half of it is
+   * unused.
+   */
   #head: number;
 
-  constructor(baseIndex: LogIndex, baseTerm: Term, last: LogIndex, lastTerm: Term, tail: readonly Entry[]) {
+  constructor(
+    baseIndex: LogIndex,
+    baseTerm: Term,
+    last: LogIndex,
+    lastTerm: Term,
+    tail: readonly Entry[],
+  ) {
     this.baseIndex = baseIndex;
     this.baseTerm = baseTerm;
     this.first = plus(last, 1 - tail.length);
@@ -54,7 +64,13 @@ export class Log {
   /** Requires first <= index <= last. */
   entryAt(index: LogIndex): Entry {
     const entry = this.#tail[this.#head + index - this.first];
-    invariant(entry !== undefined && entry.index === index, 'an entry asked of the tail is in it: index, first, last', index, this.first, this.last);
+    invariant(
+      entry !== undefined && entry.index === index,
+      'an entry asked of the tail is in it: index, first, last',
+      index,
+      this.first,
+      this.last,
+    );
     return entry;
   }
 
@@ -73,8 +89,18 @@ export class Log {
   }
 
   append(entry: Entry): void {
-    invariant(entry.index === this.last + 1, 'entries have no gap: index, last', entry.index, this.last);
-    invariant(entry.term >= this.lastTerm, 'terms never fall along the log: term, last term', entry.term, this.lastTerm);
+    invariant(
+      entry.index === this.last + 1,
+      'entries have no gap: index, last',
+      entry.index,
+      this.last,
+    );
+    invariant(
+      entry.term >= this.lastTerm,
+      'terms never fall along the log: term, last term',
+      entry.term,
+      this.lastTerm,
+    );
     this.#tail.push(entry);
     this.bytes += entryCost(entry);
     this.last = entry.index;
@@ -83,10 +109,17 @@ export class Log {
 
   /** Deletes `from` and all later entries. None of them may be committed. */
   truncate(from: LogIndex): void {
-    invariant(from >= this.first && from <= this.last, 'only what is in the tail is cut: from, first, last', from, this.first, this.last);
+    invariant(
+      from >= this.first && from <= this.last,
+      'only what is in the tail is cut: from, first, last',
+      from,
+      this.first,
+      this.last,
+    );
     const before = this.termAt(plus(from, -1));
     invariant(before !== null, 'the term before a cut is known: from', from);
-    for (let index = from; index <= this.last; index = plus(index, 1)) this.bytes -= entryCost(this.entryAt(index));
+    for (let index = from; index <= this.last; index = plus(index, 1))
+      this.bytes -= entryCost(this.entryAt(index));
     this.#tail.length = this.#head + from - this.first;
     this.last = plus(from, -1);
     this.lastTerm = before;
@@ -113,7 +146,10 @@ export class Log {
     this.#head = 0;
   }
 
-  /** Frees entries up to `upTo`, which are durable and handed out, until the tail is within `bytesMax`. */
+  /**
+   * Frees entries up to `upTo`, which are durable and handed out, until the tail is within
+   * `bytesMax`.
+   */
   trim(upTo: LogIndex, bytesMax: number): void {
     if (this.bytes <= bytesMax) return;
     let bytes = this.bytes;
@@ -128,7 +164,11 @@ export class Log {
   /** Adds fetched entries that end right before the tail. */
   prepend(entries: readonly Entry[]): void {
     const head = entries[0];
-    invariant(head !== undefined && head.index + entries.length === this.first, 'entries brought back end where the tail begins: first', this.first);
+    invariant(
+      head !== undefined && head.index + entries.length === this.first,
+      'entries brought back end where the tail begins: first',
+      this.first,
+    );
     for (const entry of entries) this.bytes += entryCost(entry);
     this.#tail = entries.concat(this.#head === 0 ? this.#tail : this.#tail.slice(this.#head));
     this.#head = 0;
@@ -136,7 +176,10 @@ export class Log {
     this.beforeTerm = this.first - 1 === this.baseIndex ? this.baseTerm : null;
   }
 
-  /** The last index up to `index` whose term is not above `term`, where two logs may still agree (end of paper section 5.3). */
+  /**
+   * The last index up to `index` whose term is not above `term`, where two logs may still agree
+   * (end of paper section 5.3).
+   */
   lastPossibleMatch(index: LogIndex, term: Term): LogIndex {
     let at = index < this.last ? index : this.last;
     while (at >= this.first && this.entryAt(at).term > term) at = plus(at, -1);
@@ -145,7 +188,8 @@ export class Log {
 
   #drop(first: LogIndex): void {
     const before = first === this.last + 1 ? this.lastTerm : this.entryAt(plus(first, -1)).term;
-    for (let index = this.first; index < first; index = plus(index, 1)) this.bytes -= entryCost(this.entryAt(index));
+    for (let index = this.first; index < first; index = plus(index, 1))
+      this.bytes -= entryCost(this.entryAt(index));
     this.#head += first - this.first;
     this.first = first;
     this.beforeTerm = before;
@@ -160,11 +204,21 @@ export class Log {
 export const omitData = (entries: readonly Entry[]): Entry[] => entries.map(withoutData);
 
 export const withoutData = (entry: Entry): Entry =>
-  entry.kind === 'command' ? { index: entry.index, term: entry.term, kind: 'omitted', data: NO_DATA } : entry;
+  entry.kind === 'command'
+    ? { index: entry.index, term: entry.term, kind: 'omitted', data: NO_DATA }
+    : entry;
 export const NO_DATA = new Uint8Array(0);
 
-/** Whether the entries follow (index, term) without a gap, their terms never decrease, and none is above `termMax`. */
-export function areConsecutive(entries: readonly Entry[], index: LogIndex, term: Term, termMax: Term): boolean {
+/**
+ * Whether the entries follow (index, term) without a gap, their terms never decrease, and none is
+ * above `termMax`.
+ */
+export function areConsecutive(
+  entries: readonly Entry[],
+  index: LogIndex,
+  term: Term,
+  termMax: Term,
+): boolean {
   let last: number = index;
   let lastTerm: number = term === NO_TERM ? 1 : term;
   for (const entry of entries) {

@@ -3,8 +3,9 @@ import type { ServerId } from './ids.js';
 import { majority, majorityAmong, reachedByMajority } from './quorum.js';
 
 /**
- * Configurations: quorums, validation, and the steps of a change (paper section 6). In a joint configuration a
- * quorum needs a majority of `voters` and one of `outgoing`. change.ts carries out the steps.
+ * Configurations: quorums, validation, and the steps of a change (paper section 6). In a joint
+ * configuration a quorum needs a majority of `voters` and one of `outgoing`. change.ts carries out
+ * the steps.
  */
 
 /** A configuration with only these voters. */
@@ -17,11 +18,20 @@ export const plainConfiguration = (voters: readonly ServerId[]): Configuration =
   book: '',
 });
 
-/** The initial configuration of a server that waits to be added to a cluster. It never campaigns. */
+/**
+ * The initial configuration of a server that waits to be added to a cluster. It never campaigns.
+ */
 export const UNKNOWN_CLUSTER: Configuration = Object.freeze(plainConfiguration([]));
 
 /** Adds fields that an older version did not write as JSON. The keys are in a fixed order. */
-export const completeConfiguration = ({ voters, outgoing, learners, witnesses, next, book }: Partial<Configuration>): Configuration => ({
+export const completeConfiguration = ({
+  voters,
+  outgoing,
+  learners,
+  witnesses,
+  next,
+  book,
+}: Partial<Configuration>): Configuration => ({
   voters: voters ?? [],
   outgoing: outgoing ?? null,
   learners: learners ?? [],
@@ -33,10 +43,12 @@ export const completeConfiguration = ({ voters, outgoing, learners, witnesses, n
 export const isVoter = (configuration: Configuration, server: ServerId): boolean =>
   configuration.voters.includes(server) || (configuration.outgoing?.includes(server) ?? false);
 
-export const isWitness = (configuration: Configuration, server: ServerId): boolean => configuration.witnesses.includes(server);
+export const isWitness = (configuration: Configuration, server: ServerId): boolean =>
+  configuration.witnesses.includes(server);
 
 /** Whether leadership can be transferred to this server: it stays a voter and is no witness. */
-export const mayLead = (configuration: Configuration, server: ServerId): boolean => configuration.voters.includes(server) && !isWitness(configuration, server);
+export const mayLead = (configuration: Configuration, server: ServerId): boolean =>
+  configuration.voters.includes(server) && !isWitness(configuration, server);
 
 /** All voters, outgoing voters and learners, sorted by id. */
 export function members(configuration: Configuration): ServerId[] {
@@ -47,28 +59,42 @@ export function members(configuration: Configuration): ServerId[] {
 export function configurationFault(configuration: Configuration): string | null {
   const { voters, outgoing, learners, witnesses, next } = configuration;
   if (voters.length === 0) return 'a configuration needs at least one voter';
-  if (outgoing !== null && outgoing.length === 0) return 'a joint configuration needs at least one outgoing voter';
-  for (const list of [voters, outgoing ?? [], learners, witnesses, next?.voters ?? [], next?.learners ?? []]) {
+  if (outgoing !== null && outgoing.length === 0)
+    return 'a joint configuration needs at least one outgoing voter';
+  for (const list of [
+    voters,
+    outgoing ?? [],
+    learners,
+    witnesses,
+    next?.voters ?? [],
+    next?.learners ?? [],
+  ]) {
     if (new Set(list).size !== list.length) return 'a configuration names a server twice';
     for (const server of list) {
-      if (!Number.isInteger(server) || server < 1 || server > 0x7fffffff) return `a configuration names ${server}, which is not a server id`;
+      if (!Number.isInteger(server) || server < 1 || server > 0x7fffffff)
+        return `a configuration names ${server}, which is not a server id`;
     }
   }
-  if (learners.some((server) => voters.includes(server))) return 'a server is both voter and learner';
+  if (learners.some((server) => voters.includes(server)))
+    return 'a server is both voter and learner';
   const all = members(configuration);
   if (!witnesses.every((server) => all.includes(server))) return 'a witness is not a member';
-  if (tooManyWitnesses(voters, witnesses) || tooManyWitnesses(outgoing ?? [], witnesses)) return MANY_WITNESSES;
+  if (tooManyWitnesses(voters, witnesses) || tooManyWitnesses(outgoing ?? [], witnesses))
+    return MANY_WITNESSES;
   if (next === null) return null;
   if (outgoing !== null) return 'a joint configuration cannot have a waiting change';
   if (next.voters.length === 0) return 'a waiting change needs at least one voter';
-  if (next.learners.some((server) => next.voters.includes(server))) return 'a server would be both voter and learner';
-  if (!next.voters.every((server) => all.includes(server))) return 'a waiting change names a voter that is not a member yet';
+  if (next.learners.some((server) => next.voters.includes(server)))
+    return 'a server would be both voter and learner';
+  if (!next.voters.every((server) => all.includes(server)))
+    return 'a waiting change names a voter that is not a member yet';
   return tooManyWitnesses(next.voters, witnesses) ? MANY_WITNESSES : null;
 }
 
 /** Each majority needs a full member, because witnesses do not store the data of an entry. */
 const tooManyWitnesses = (voters: readonly ServerId[], witnesses: readonly ServerId[]): boolean =>
-  voters.length > 0 && voters.filter((server) => witnesses.includes(server)).length >= majority(voters.length);
+  voters.length > 0 &&
+  voters.filter((server) => witnesses.includes(server)).length >= majority(voters.length);
 const MANY_WITNESSES = 'too many voters are witnesses: a majority of them would have no data';
 
 /** Why the requested membership is invalid, or null. */
@@ -77,10 +103,17 @@ export function targetFault({ voters, learners, witnesses }: Target): string | n
   return configurationFault({ voters, outgoing: null, learners, witnesses, next: null, book: '' });
 }
 
-/** A server that would change between witness and full member, or null. That is impossible, because a witness has no data. */
+/**
+ * A server that would change between witness and full member, or null. That is impossible, because
+ * a witness has no data.
+ */
 export function serverChangingRole(now: Configuration, target: Target): ServerId | null {
-  const stay = union(target.voters, target.learners).filter((server) => members(now).includes(server));
-  return stay.find((server) => isWitness(now, server) !== target.witnesses.includes(server)) ?? null;
+  const stay = union(target.voters, target.learners).filter((server) =>
+    members(now).includes(server),
+  );
+  return (
+    stay.find((server) => isWitness(now, server) !== target.witnesses.includes(server)) ?? null
+  );
 }
 
 /** Whether the configuration already is the target, or is changing to it. */
@@ -93,8 +126,15 @@ function leadsTo(now: Configuration, target: Target): boolean {
   return sameServers(voters, target.voters) && sameServers(learners, target.learners);
 }
 
-/** The first step from `now`, which must not be joint: the target itself, a joint configuration, or one that waits for new voters. */
-export function firstStep(now: Configuration, target: Target, caughtUp: (server: ServerId) => boolean): Configuration {
+/**
+ * The first step from `now`, which must not be joint: the target itself, a joint configuration, or
+ * one that waits for new voters.
+ */
+export function firstStep(
+  now: Configuration,
+  target: Target,
+  caughtUp: (server: ServerId) => boolean,
+): Configuration {
   const book = target.book ?? now.book;
   // Only the address book changes. A waiting change keeps waiting.
   if (leadsTo(now, target)) return { ...now, book };
@@ -115,30 +155,47 @@ export function toJoint(waiting: Configuration): Configuration {
 }
 
 /** The final configuration after a joint one (C-new). */
-export const leaveJoint = (joint: Configuration): Configuration => pruneWitnesses({ ...joint, outgoing: null, next: null });
+export const leaveJoint = (joint: Configuration): Configuration =>
+  pruneWitnesses({ ...joint, outgoing: null, next: null });
 
 /** Removes witnesses that are no longer members. */
 function pruneWitnesses(configuration: Configuration): Configuration {
   const all = members(configuration);
-  return { ...configuration, witnesses: configuration.witnesses.filter((server) => all.includes(server)) };
+  return {
+    ...configuration,
+    witnesses: configuration.witnesses.filter((server) => all.includes(server)),
+  };
 }
 
 /** Whether both have the same lists in the same order. */
 export const sameConfiguration = (a: Configuration, b: Configuration): boolean =>
   a === b ||
   (same(a.voters, b.voters) &&
-    (a.outgoing === null ? b.outgoing === null : b.outgoing !== null && same(a.outgoing, b.outgoing)) &&
+    (a.outgoing === null
+      ? b.outgoing === null
+      : b.outgoing !== null && same(a.outgoing, b.outgoing)) &&
     a.book === b.book &&
     same(a.learners, b.learners) &&
     same(a.witnesses, b.witnesses) &&
-    (a.next === null ? b.next === null : b.next !== null && same(a.next.voters, b.next.voters) && same(a.next.learners, b.next.learners)));
+    (a.next === null
+      ? b.next === null
+      : b.next !== null &&
+        same(a.next.voters, b.next.voters) &&
+        same(a.next.learners, b.next.learners)));
 
-const same = (a: readonly ServerId[], b: readonly ServerId[]): boolean => a.length === b.length && a.every((server, at) => server === b[at]);
-const sameServers = (a: readonly ServerId[], b: readonly ServerId[]): boolean => a.length === b.length && a.every((server) => b.includes(server));
-const union = (...lists: readonly (readonly ServerId[])[]): ServerId[] => [...new Set(lists.flat())].sort((a, b) => a - b);
+const same = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
+  a.length === b.length && a.every((server, at) => server === b[at]);
+const sameServers = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
+  a.length === b.length && a.every((server) => b.includes(server));
+const union = (...lists: readonly (readonly ServerId[])[]): ServerId[] =>
+  [...new Set(lists.flat())].sort((a, b) => a - b);
 
 /** The largest value that a quorum has reached, for example of the match index. */
-export function reachedByQuorum<Context>(configuration: Configuration, context: Context, read: (context: Context, server: ServerId) => number): number {
+export function reachedByQuorum<Context>(
+  configuration: Configuration,
+  context: Context,
+  read: (context: Context, server: ServerId) => number,
+): number {
   const incoming = reachedByMajority(configuration.voters, context, read);
   if (configuration.outgoing === null) return incoming;
   return Math.min(incoming, reachedByMajority(configuration.outgoing, context, read));
@@ -146,11 +203,13 @@ export function reachedByQuorum<Context>(configuration: Configuration, context: 
 
 /** Whether the servers that voted yes are a quorum. */
 export const isQuorum = (configuration: Configuration, yes: readonly ServerId[]): boolean =>
-  majorityAmong(configuration.voters, yes) && (configuration.outgoing === null || majorityAmong(configuration.outgoing, yes));
+  majorityAmong(configuration.voters, yes) &&
+  (configuration.outgoing === null || majorityAmong(configuration.outgoing, yes));
 
 /** Whether the servers that did not vote no can no longer be a quorum. */
 export const isElectionLost = (configuration: Configuration, no: readonly ServerId[]): boolean =>
-  lostAmong(configuration.voters, no) || (configuration.outgoing !== null && lostAmong(configuration.outgoing, no));
+  lostAmong(configuration.voters, no) ||
+  (configuration.outgoing !== null && lostAmong(configuration.outgoing, no));
 
 function lostAmong(servers: readonly ServerId[], no: readonly ServerId[]): boolean {
   let left = 0;

@@ -1,7 +1,10 @@
 import type { Entry, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';
 
-/** Fields of every message. `term` is the sender's term; in a pre-vote request it is the term in which the sender would campaign. */
+/**
+ * Fields of every message. `term` is the sender's term; in a pre-vote request it is the term in
+ * which the sender would campaign.
+ */
 interface Envelope {
   readonly from: ServerId;
   readonly to: ServerId;
@@ -36,7 +39,10 @@ export interface AppendRequest extends Envelope {
   readonly commit: LogIndex;
   readonly entries: readonly Entry[];
 }
-/** If accepted, the log up to `matchIndex` is durable on the sender. If not, it lacks the entry `refusedIndex`, and the hint says where the logs may agree. */
+/**
+ * If accepted, the log up to `matchIndex` is durable on the sender. If not, it lacks the entry
+ * `refusedIndex`, and the hint says where the logs may agree.
+ */
 export interface AppendResponse extends Envelope {
   readonly type: 'appendResponse';
   readonly accepted: boolean;
@@ -60,9 +66,11 @@ export interface HeartbeatResponse extends Envelope {
 }
 
 /**
- * Tells a follower's core that a snapshot is staged durably. This message never crosses the network: the leader's core names the peer in
- * `effects.snapshots`, the leader's shell streams the state, and the follower's shell passes this message to its own core, with `from` and
- * `term` of the leader. The core then orders the write that makes the snapshot live, and answers with an AppendResponse when that is durable.
+ * Tells a follower's core that a snapshot is staged durably. This message never crosses the
+ * network: the leader's core names the peer in `effects.snapshots`, the leader's shell streams the
+ * state, and the follower's shell passes this message to its own core, with `from` and `term` of
+ * the leader. The core then orders the write that makes the snapshot live, and answers with an
+ * AppendResponse when that is durable.
  */
 export interface InstallSnapshot extends Envelope {
   readonly type: 'installSnapshot';
@@ -86,7 +94,8 @@ export interface ReadIndexResponse extends Envelope {
 }
 
 /**
- * The sender has lost entries that it had acknowledged in this term. It holds none of them after `lastIndex`, and the leader must forget earlier acknowledgements.
+ * The sender has lost entries that it had acknowledged in this term. It holds none of them after
+ * `lastIndex`, and the leader must forget earlier acknowledgements.
  */
 export interface TailLost extends Envelope {
   readonly type: 'tailLost';
@@ -94,8 +103,10 @@ export interface TailLost extends Envelope {
 }
 
 /**
- * Asks whether the sender still belongs to the cluster. Sent by a server that has not heard from a leader for an election timeout and may not campaign:
- * a learner, a witness or a server under repair. Answered only if it was removed. For other servers the pre-vote request has the same effect.
+ * Asks whether the sender still belongs to the cluster. Sent by a server that has not heard from a
+ * leader for an election timeout and may not campaign: a learner, a witness or a server under
+ * repair. Answered only if it was removed. For other servers the pre-vote request has the same
+ * effect.
  */
 export interface MembershipRequest extends Envelope {
   readonly type: 'membershipRequest';
@@ -110,7 +121,10 @@ export interface Removed extends Envelope {
   readonly indexTerm: Term;
 }
 
-/** A server under repair asks where the leader's log ends. `context` ties the response to the sender's current run. */
+/**
+ * A server under repair asks where the leader's log ends. `context` ties the response to the
+ * sender's current run.
+ */
 export interface RepairRequest extends Envelope {
   readonly type: 'repairRequest';
   readonly context: number;

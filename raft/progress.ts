@@ -4,7 +4,8 @@ import { invariant } from './invariant.js';
 export type ProgressState = 'probe' | 'replicate' | 'snapshot';
 
 /**
- * The leader's view of one peer (nextIndex and matchIndex in paper figure 2), with 0 <= match < next. The state says how it sends entries:
+ * The leader's view of one peer (nextIndex and matchIndex in paper figure 2), with 0 <= match <
+ * next. The state says how it sends entries:
  * probe: one append at a time until one is accepted. replicate: appends without waiting
  * for answers, within the window. snapshot: none, while the peer gets a snapshot.
  */
@@ -13,7 +14,10 @@ export interface Progress {
   state: ProgressState;
   match: LogIndex;
   next: LogIndex;
-  /** In state probe: an append was sent, and the next one waits for an answer to it or to a heartbeat. */
+  /**
+   * In state probe: an append was sent, and the next one waits for an answer to it or to a
+   * heartbeat.
+   */
   probeSent: boolean;
   /** The last commit index that was sent to this peer. */
   commitSent: LogIndex;
@@ -33,8 +37,9 @@ export interface Progress {
   knownTerm: Term;
   readonly witness: boolean;
   /**
-   * Rounds of a learner that will become a voter (thesis 4.2.1): the end of the log when the current
-   * round began, or 0; the tick at which it began; and how many ticks the last round took, or -1.
+   * Rounds of a learner that will become a voter (thesis 4.2.1): the end of the log when the
+   * current round began, or 0; the tick at which it began; and how many ticks the last round took,
+   * or -1.
    */
   goal: LogIndex;
   goalAt: number;
@@ -42,7 +47,10 @@ export interface Progress {
   readonly window: Window;
 }
 
-/** Appends in flight to one peer, as a ring buffer. `bytes` is always the sum of their costs (trap A28). */
+/**
+ * Appends in flight to one peer, as a ring buffer. `bytes` is always the sum of their costs (trap
+ * A28).
+ */
 export interface Window {
   readonly last: LogIndex[];
   readonly cost: number[];
@@ -51,7 +59,12 @@ export interface Window {
   bytes: number;
 }
 
-export function newProgress(server: ServerId, next: LogIndex, tick: number, witness = false): Progress {
+export function newProgress(
+  server: ServerId,
+  next: LogIndex,
+  tick: number,
+  witness = false,
+): Progress {
   return {
     server,
     state: 'probe',
@@ -113,7 +126,8 @@ export function advanceMatch(peer: Progress, match: LogIndex): boolean {
   return true;
 }
 
-export const windowFull = (window: Window, countMax: number, bytesMax: number): boolean => window.count >= countMax || window.bytes >= bytesMax;
+export const windowFull = (window: Window, countMax: number, bytesMax: number): boolean =>
+  window.count >= countMax || window.bytes >= bytesMax;
 
 export function windowAdd(window: Window, last: LogIndex, cost: number, countMax: number): void {
   const size = window.last.length;

@@ -7,10 +7,16 @@ export const majority = (count: number): number => (count >> 1) + 1;
 const scratch: number[] = [];
 
 /**
- * The largest value that a majority of `servers` has reached; 0 without servers. `read` returns the value of one server.
- * PERF: insertion sort is ten times as fast as Array.sort for five servers, and `context` saves a closure.
+ * The largest value that a majority of `servers` has reached; 0 without servers. `read` returns the
+ * value of one server.
+ * PERF: insertion sort is ten times as fast as Array.sort for five servers, and `context` saves a
+ * closure.
  */
-export function reachedByMajority<Context>(servers: readonly ServerId[], context: Context, read: (context: Context, server: ServerId) => number): number {
+export function reachedByMajority<Context>(
+  servers: readonly ServerId[],
+  context: Context,
+  read: (context: Context, server: ServerId) => number,
+): number {
   const count = servers.length;
   for (let at = 0; at < count; at += 1) {
     const value = read(context, servers[at] as ServerId);

@@ -3,12 +3,16 @@ import type { LogIndex, ServerId, Term } from './ids.js';
 
 /** Limits and timing of a core. Times are in ticks. */
 export interface RaftOptions {
-  /** The election timeout. A follower campaigns after electionTicks .. 2 x electionTicks - 1 ticks, chosen at random each time. */
+  /**
+   * The election timeout. A follower campaigns after electionTicks .. 2 x electionTicks - 1 ticks,
+   * chosen at random each time.
+   */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /**
-   * For this many ticks after heartbeats that a quorum has answered were sent, the leader grants reads without asking; 0 turns leases off.
-   * At most electionTicks - 2. The difference is the margin for clocks of different rates. Must be the same on every server (README.md).
+   * For this many ticks after heartbeats that a quorum has answered were sent, the leader grants
+   * reads without asking; 0 turns leases off. At most electionTicks - 2. The difference is the
+   * margin for clocks of different rates. Must be the same on every server (README.md).
    */
   readonly leaseTicks: number;
   /**
@@ -45,19 +49,24 @@ export const DEFAULT_OPTIONS: RaftOptions = {
 };
 
 /**
- * The recovered state from which a core starts. On first boot there are no entries, and the snapshot has index 0, term 0 and the
- * bootstrap configuration. That is the same on all servers that found the cluster, and UNKNOWN_CLUSTER on a server that is added later.
+ * The recovered state from which a core starts. On first boot there are no entries, and the
+ * snapshot has index 0, term 0 and the bootstrap configuration. That is the same on all servers
+ * that found the cluster, and UNKNOWN_CLUSTER on a server that is added later.
  */
 export interface RaftInit {
   readonly id: ServerId;
   readonly hardState: HardState;
   readonly snapshot: SnapshotMeta;
-  /** Storage has the entries snapshot.index + 1 .. lastIndex. `tail` has the newest of them, up to lastIndex. */
+  /**
+   * Storage has the entries snapshot.index + 1 .. lastIndex. `tail` has the newest of them, up to
+   * lastIndex.
+   */
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly tail: readonly Entry[];
   /**
-   * The configuration entries after the snapshot, in order of index. Those in the tail may be left out. Required if the tail is not the whole log.
+   * The configuration entries after the snapshot, in order of index. Those in the tail may be left
+   * out. Required if the tail is not the whole log.
    */
   readonly configurations?: readonly ConfigurationAt[];
   /** Whether this server is a witness, which must never change. Default false. */
@@ -82,7 +91,10 @@ export interface Status {
   readonly firstIndex: LogIndex;
   readonly lastIndex: LogIndex;
   readonly durableIndex: LogIndex;
-  /** The configuration in effect, and the index of its entry or snapshot. It is committed if that index is. */
+  /**
+   * The configuration in effect, and the index of its entry or snapshot. It is committed if that
+   * index is.
+   */
   readonly configuration: Configuration;
   readonly configurationIndex: LogIndex;
   /**
@@ -91,7 +103,10 @@ export interface Status {
    */
   readonly removedAt: LogIndex;
   readonly halted: boolean;
-  /** 0, or the last index that may have been acknowledged and lost. The server does not vote until that index is committed here again (repair.ts). */
+  /**
+   * 0, or the last index that may have been acknowledged and lost. The server does not vote until
+   * that index is committed here again (repair.ts).
+   */
   readonly repairUntil: LogIndex;
   /** Leader only, else empty. */
   readonly progress: readonly {

@@ -1,4 +1,10 @@
-import { campaign, countVotes, onPreVoteResponse, onTimeoutNow, onVoteResponse } from './candidate.js';
+import {
+  campaign,
+  countVotes,
+  onPreVoteResponse,
+  onTimeoutNow,
+  onVoteResponse,
+} from './candidate.js';
 import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from './commit.js';
 import type { Effects } from './effects.js';
 import { changeMembership } from './change.js';
@@ -6,7 +12,14 @@ import type { Configuration, Entry, SnapshotMeta } from './entry.js';
 import type { Event, Outcome } from './event.js';
 import { onAppendRequest, onHeartbeat, onInstallSnapshot } from './follower.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
-import { lesser, type LogIndex, NO_SERVER, type ServerId, type Term, type WriteSeq } from './ids.js';
+import {
+  lesser,
+  type LogIndex,
+  NO_SERVER,
+  type ServerId,
+  type Term,
+  type WriteSeq,
+} from './ids.js';
 import { invariant, unreachable } from './invariant.js';
 import { issueOrder, markPersisted, sendWhenDurable } from './write-queue.js';
 import {
@@ -24,7 +37,13 @@ import { leaseTick } from './lease.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
 import type { RaftInit, RaftOptions, Status } from './raft-types.js';
-import { expireReads, onRead, onReadIndexRequest, onReadIndexResponse, startReads } from './reads.js';
+import {
+  expireReads,
+  onRead,
+  onReadIndexRequest,
+  onReadIndexResponse,
+  startReads,
+} from './reads.js';
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
 import { becomeFollower } from './roles.js';
@@ -36,7 +55,8 @@ import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfe
 import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
 
 /**
- * One server of a Raft cluster, without I/O: it takes events and returns effects. README.md says what its shell must do.
+ * One server of a Raft cluster, without I/O: it takes events and returns effects. README.md says
+ * what its shell must do.
  *
  *     raft.step(event)              // for each event
  *     while (raft.drain(effects))   // then carry out the effects
@@ -46,14 +66,23 @@ export class Raft {
   /** True during a call, and for good after a call has thrown. */
   #entered = false;
 
-  /** Throws a RangeError if an option is missing or invalid, or if the recovered state is incomplete or inconsistent. */
+  /**
+   * Throws a RangeError if an option is missing or invalid, or if the recovered state is incomplete
+   * or inconsistent.
+   */
   constructor(init: RaftInit, options: RaftOptions);
   constructor(init: RaftInit | State, options: RaftOptions) {
     // The model checker copies a core by its state (test/model/clone.ts).
-    this.#state = (init as State | undefined)?.writes === undefined ? newState(init as RaftInit, { ...options }) : (init as State);
+    this.#state =
+      (init as State | undefined)?.writes === undefined
+        ? newState(init as RaftInit, { ...options })
+        : (init as State);
   }
 
-  /** Handles one event. Messages from peers never throw: a malformed one is `ignored`. Throws InvariantError if the shell or the core breaks a rule. */
+  /**
+   * Handles one event. Messages from peers never throw: a malformed one is `ignored`. Throws
+   * InvariantError if the shell or the core breaks a rule.
+   */
   step(event: Event): Outcome {
     this.#enter();
     const outcome = this.#state.halted ? HALTED : handle(this.#state, event);
@@ -61,7 +90,9 @@ export class Raft {
     return outcome;
   }
 
-  /** Clears `effects` and fills it. Returns false if there is nothing to do until the next event. */
+  /**
+   * Clears `effects` and fills it. Returns false if there is nothing to do until the next event.
+   */
   drain(effects: Effects): boolean {
     this.#enter();
     const filled = fill(this.#state, effects);
@@ -69,7 +100,10 @@ export class Raft {
     return filled;
   }
 
-  /** The whole state, for the model checker (test/model). Read it between calls only, and never change it. */
+  /**
+   * The whole state, for the model checker (test/model). Read it between calls only, and never
+   * change it.
+   */
   get state(): State {
     return this.#state;
   }
@@ -83,7 +117,10 @@ export class Raft {
     return this.#state.log.termAt(index);
   }
 
-  /** The configuration in effect at `index`, which a snapshot there must have; null if the log is compacted beyond it. */
+  /**
+   * The configuration in effect at `index`, which a snapshot there must have; null if the log is
+   * compacted beyond it.
+   */
   configurationAt(index: LogIndex): Configuration | null {
     return configurationAt(this.#state, index);
   }
@@ -112,7 +149,10 @@ export class Raft {
   get lastIndex(): LogIndex {
     return this.#state.log.last;
   }
-  /** Whether it leads and has committed an entry of its own term. Only then does it know everything that was committed before. */
+  /**
+   * Whether it leads and has committed an entry of its own term. Only then does it know everything
+   * that was committed before.
+   */
   get hasCommitInTerm(): boolean {
     const { role, commit } = this.#state;
     return role.name === 'leader' && commit >= role.first;
@@ -123,7 +163,9 @@ export class Raft {
     return this.#state.removedAt;
   }
 
-  /** Whether acknowledged entries may be missing that its peers have not restored yet (repair.ts). */
+  /**
+   * Whether acknowledged entries may be missing that its peers have not restored yet (repair.ts).
+   */
   get isRepairing(): boolean {
     return this.#state.repair !== null;
   }
@@ -131,7 +173,9 @@ export class Raft {
   /** Refuses calls from within a call (trap A52). */
   #enter(): void {
     if (this.#entered)
-      throw new Error('raft: called from within its own call, or after a call has thrown. Step it from the loop only, and never continue after an error');
+      throw new Error(
+        'raft: called from within its own call, or after a call has thrown. Step it from the loop only, and never continue after an error',
+      );
     this.#entered = true;
   }
 }
@@ -155,7 +199,8 @@ function handle(state: State, event: Event): Outcome {
     case 'persisted':
       return onPersisted(state, event.seq);
     case 'writeFailed':
-      // Final (R4): it is unknown what reached the disk, and a second fsync could succeed without writing it.
+      // Final (R4): it is unknown what reached the disk, and a second fsync could succeed without
+      // writing it.
       state.halted = true;
       return HALTED;
     case 'applied':
@@ -182,23 +227,36 @@ function onTick(state: State, stalled: boolean): Outcome {
     return leaderTick(state, state.role);
   }
   if (state.tick - state.timerAt < state.timerTicks) return OK;
-  return state.witness || state.repair !== null || !mayCampaign(state) ? requestMembership(state) : campaign(state);
+  return state.witness || state.repair !== null || !mayCampaign(state)
+    ? requestMembership(state)
+    : campaign(state);
 }
 
-/** Compares the terms first (paper section 5.1 and figure 2, rules for all servers), then handles the message. */
+/**
+ * Compares the terms first (paper section 5.1 and figure 2, rules for all servers), then handles
+ * the message.
+ */
 function onMessage(state: State, message: Message): Outcome {
   const fault = messageFault(message);
   if (fault !== null) return ignored(`it is malformed: ${fault}`);
-  if (message.to !== state.id || message.from === state.id) return ignored('it is not for this server');
+  if (message.to !== state.id || message.from === state.id)
+    return ignored('it is not for this server');
   if (message.term > NUMBER_MAX) return ignored('its term is too large');
-  // These messages do not raise the term: a pre-vote names a term that may never begin, and the others are handled by their own rules.
+  // These messages do not raise the term: a pre-vote names a term that may never begin, and the
+  // others are handled by their own rules.
   if (message.type === 'preVoteRequest') return onPreVoteRequest(state, message);
   if (message.type === 'timeoutNow') return onTimeoutNow(state, message);
   if (message.type === 'membershipRequest') return onMembershipRequest(state, message);
   if (message.type === 'removed') return onRemoved(state, message);
   if (message.term > state.term) {
-    if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state)) return ignored('a leader is alive');
-    if (state.role.name === 'leader' && isAnswer(message.type) && peerOf(state.role, message.from) === null) return ignored('the sender is not a member');
+    if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state))
+      return ignored('a leader is alive');
+    if (
+      state.role.name === 'leader' &&
+      isAnswer(message.type) &&
+      peerOf(state.role, message.from) === null
+    )
+      return ignored('the sender is not a member');
     becomeFollower(state, message.term, NO_SERVER);
   } else if (message.term < state.term && message.type !== 'preVoteResponse') {
     return onStale(state, message);
@@ -235,20 +293,41 @@ function onMessage(state: State, message: Message): Outcome {
   }
 }
 
-/** Answers from a server that is no member must not depose a leader by their term (trap A21). Requests may, because they can come from a newer leader. */
+/**
+ * Answers from a server that is no member must not depose a leader by their term (trap A21).
+ * Requests may, because they can come from a newer leader.
+ */
 const isAnswer = (type: Message['type']): boolean =>
-  type === 'appendResponse' || type === 'heartbeatResponse' || type === 'voteResponse' || type === 'preVoteResponse' || type === 'readIndexResponse';
+  type === 'appendResponse' ||
+  type === 'heartbeatResponse' ||
+  type === 'voteResponse' ||
+  type === 'preVoteResponse' ||
+  type === 'readIndexResponse';
 
-/** Refuses a request with an old term (paper section 5.1). The term of the answer makes the sender step down (trap A16). */
+/**
+ * Refuses a request with an old term (paper section 5.1). The term of the answer makes the sender
+ * step down (trap A16).
+ */
 function onStale(state: State, message: Message): Outcome {
   const { id, term } = state;
   const to = message.from;
-  if (message.type === 'voteRequest') sendWhenDurable(state, { type: 'voteResponse', from: id, to, term, granted: false });
-  else if (message.type === 'heartbeat') sendWhenDurable(state, { type: 'heartbeatResponse', from: id, to, term, round: message.round });
+  if (message.type === 'voteRequest')
+    sendWhenDurable(state, { type: 'voteResponse', from: id, to, term, granted: false });
+  else if (message.type === 'heartbeat')
+    sendWhenDurable(state, { type: 'heartbeatResponse', from: id, to, term, round: message.round });
   else if (message.type === 'readIndexRequest') {
-    state.outbox.push({ type: 'readIndexResponse', from: id, to, term, context: message.context, granted: false, index: 0 as LogIndex });
+    state.outbox.push({
+      type: 'readIndexResponse',
+      from: id,
+      to,
+      term,
+      context: message.context,
+      granted: false,
+      index: 0 as LogIndex,
+    });
   } else if (message.type === 'appendRequest' || message.type === 'installSnapshot') {
-    const refusedIndex = message.type === 'appendRequest' ? message.prevIndex : message.snapshot.index;
+    const refusedIndex =
+      message.type === 'appendRequest' ? message.prevIndex : message.snapshot.index;
     sendWhenDurable(state, {
       type: 'appendResponse',
       from: id,
@@ -264,7 +343,10 @@ function onStale(state: State, message: Message): Outcome {
   return ignored('its term is old');
 }
 
-/** Continues everything that has waited for the disk: messages, a snapshot, the votes of a candidate, the commit index of a leader. */
+/**
+ * Continues everything that has waited for the disk: messages, a snapshot, the votes of a
+ * candidate, the commit index of a leader.
+ */
 function onPersisted(state: State, seq: WriteSeq): Outcome {
   if (!markPersisted(state, seq)) return ignored('already known to be durable');
   if (state.installing !== null && state.installing.seq <= seq) {
@@ -288,7 +370,8 @@ function onFetched(state: State, id: number, entries: readonly Entry[]): Outcome
   }
   if (id === state.applyFetch) return onApplyFetched(state, entries);
   if (state.role.name === 'leader') {
-    for (const peer of state.role.peers) if (peer.fetchId === id) return onPeerFetched(state, peer, entries);
+    for (const peer of state.role.peers)
+      if (peer.fetchId === id) return onPeerFetched(state, peer, entries);
   }
   return ignored('the fetch is no longer needed');
 }
@@ -296,9 +379,20 @@ function onFetched(state: State, id: number, entries: readonly Entry[]): Outcome
 function onCompacted(state: State, meta: SnapshotMeta): Outcome {
   const { log } = state;
   if (meta.index <= log.baseIndex) return ignored('already compacted further');
-  invariant(meta.index <= state.applied && state.installing === null, 'only what is applied is compacted: compacted, applied', meta.index, state.applied);
+  invariant(
+    meta.index <= state.applied && state.installing === null,
+    'only what is applied is compacted: compacted, applied',
+    meta.index,
+    state.applied,
+  );
   const known = log.termAt(meta.index);
-  invariant(known === null || known === meta.term, "the snapshot carries the term of its entry: index, its term, the log's", meta.index, meta.term, known ?? 0);
+  invariant(
+    known === null || known === meta.term,
+    "the snapshot carries the term of its entry: index, its term, the log's",
+    meta.index,
+    meta.term,
+    known ?? 0,
+  );
   rebaseConfigurations(state, meta, true);
   log.compact(meta);
   return OK;

@@ -8,8 +8,10 @@ import { BUSY, ignored, OK } from './outcome.js';
 import type { ForwardedRead, Leader, LeaderRead, State } from './state.js';
 
 /**
- * Linearizable reads (paper section 8, thesis 6.4). The leader remembers its commit index and confirms by a round of heartbeats that it still leads. The
- * read may be served once that index is applied. Rounds are numbered by the core (trap A45). Every read ends within an election timeout, granted or not.
+ * Linearizable reads (paper section 8, thesis 6.4). The leader remembers its commit index and
+ * confirms by a round of heartbeats that it still leads. The read may be served once that index is
+ * applied. Rounds are numbered by the core (trap A45). Every read ends within an election timeout,
+ * granted or not.
  */
 
 /** The most pending reads. Further ones are answered with `busy`, or not granted. */
@@ -39,19 +41,30 @@ export function onReadIndexRequest(state: State, message: ReadIndexRequest): Out
     answer(state, message.from, message.context, false, NO_INDEX);
     return ignored(role.name === 'leader' ? 'too many reads wait' : 'it does not lead');
   }
-  role.reads.push({ context: message.context, from: message.from, deadline: state.tick + state.options.electionTicks, round: 0, index: NO_INDEX });
+  role.reads.push({
+    context: message.context,
+    from: message.from,
+    deadline: state.tick + state.options.electionTicks,
+    round: 0,
+    index: NO_INDEX,
+  });
   return OK;
 }
 
 export function onReadIndexResponse(state: State, message: ReadIndexResponse): Outcome {
   const { role } = state;
-  if (role.name !== 'follower' || role.leader !== message.from) return ignored('it was not asked for a read index');
+  if (role.name !== 'follower' || role.leader !== message.from)
+    return ignored('it was not asked for a read index');
   let answered = 0;
   // One request may stand for several reads, and requests may be answered in any order.
   for (let at = 0; at < role.reads.length; at += 1) {
     const read = role.reads[at] as ForwardedRead;
     if (read.forward === message.context) {
-      state.grants.push({ context: read.context, granted: message.granted, index: message.granted ? message.index : NO_INDEX });
+      state.grants.push({
+        context: read.context,
+        granted: message.granted,
+        index: message.granted ? message.index : NO_INDEX,
+      });
       answered += 1;
     } else {
       role.reads[at - answered] = read;
@@ -61,7 +74,10 @@ export function onReadIndexResponse(state: State, message: ReadIndexResponse): O
   return answered === 0 ? ignored('no read waits for this') : OK;
 }
 
-/** Called once per drain. A leader starts one round for all new reads; a follower sends one request for all of its own. */
+/**
+ * Called once per drain. A leader starts one round for all new reads; a follower sends one request
+ * for all of its own.
+ */
 export function startReads(state: State): void {
   const { role } = state;
   if (role.name === 'leader') startLeaderReads(state, role);
@@ -69,15 +85,23 @@ export function startReads(state: State): void {
     const { reads } = role;
     if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== 0) return;
     state.forward += 1;
-    for (let at = reads.length - 1; at >= 0 && (reads[at] as ForwardedRead).forward === 0; at -= 1) (reads[at] as ForwardedRead).forward = state.forward;
-    state.outbox.push({ type: 'readIndexRequest', from: state.id, to: role.leader, term: state.term, context: state.forward });
+    for (let at = reads.length - 1; at >= 0 && (reads[at] as ForwardedRead).forward === 0; at -= 1)
+      (reads[at] as ForwardedRead).forward = state.forward;
+    state.outbox.push({
+      type: 'readIndexRequest',
+      from: state.id,
+      to: role.leader,
+      term: state.term,
+      context: state.forward,
+    });
   }
 }
 
 function startLeaderReads(state: State, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== 0) return;
-  // Before the first commit of its term a leader does not know what is committed, so the reads wait (trap A44).
+  // Before the first commit of its term a leader does not know what is committed, so the reads wait
+  // (trap A44).
   if (state.commit < leader.first) return;
   if (leaseHolds(state, leader)) {
     grantByLease(state, reads);
@@ -110,7 +134,11 @@ export function settleLeaderReads(state: State, leader: Leader): void {
   if (reads.length === 0) return;
   const reached = reachedByQuorum(state.configuration, state, ackedRoundOf);
   let done = 0;
-  while (done < reads.length && (reads[done] as LeaderRead).round !== 0 && (reads[done] as LeaderRead).round <= reached) {
+  while (
+    done < reads.length &&
+    (reads[done] as LeaderRead).round !== 0 &&
+    (reads[done] as LeaderRead).round <= reached
+  ) {
     finish(state, reads[done] as LeaderRead, true);
     done += 1;
   }
@@ -130,7 +158,11 @@ export function expireReads(state: State): void {
   } else if (role.name === 'follower') {
     let done = 0;
     while (done < role.reads.length && (role.reads[done] as ForwardedRead).deadline <= state.tick) {
-      state.grants.push({ context: (role.reads[done] as ForwardedRead).context, granted: false, index: NO_INDEX });
+      state.grants.push({
+        context: (role.reads[done] as ForwardedRead).context,
+        granted: false,
+        index: NO_INDEX,
+      });
       done += 1;
     }
     if (done > 0) role.reads.splice(0, done);
@@ -141,7 +173,9 @@ export function expireReads(state: State): void {
 export function endReads(state: State): void {
   const { role } = state;
   if (role.name === 'leader') for (const read of role.reads.splice(0)) finish(state, read, false);
-  else if (role.name === 'follower') for (const read of role.reads.splice(0)) state.grants.push({ context: read.context, granted: false, index: NO_INDEX });
+  else if (role.name === 'follower')
+    for (const read of role.reads.splice(0))
+      state.grants.push({ context: read.context, granted: false, index: NO_INDEX });
 }
 
 function finish(state: State, read: LeaderRead, granted: boolean): void {
@@ -150,6 +184,20 @@ function finish(state: State, read: LeaderRead, granted: boolean): void {
   else answer(state, read.from, read.context, granted, index);
 }
 
-function answer(state: State, to: ServerId, context: number, granted: boolean, index: LogIndex): void {
-  state.outbox.push({ type: 'readIndexResponse', from: state.id, to, term: state.term, context, granted, index });
+function answer(
+  state: State,
+  to: ServerId,
+  context: number,
+  granted: boolean,
+  index: LogIndex,
+): void {
+  state.outbox.push({
+    type: 'readIndexResponse',
+    from: state.id,
+    to,
+    term: state.term,
+    context,
+    granted,
+    index,
+  });
 }

@@ -8,8 +8,9 @@ import { becomeFollower } from './roles.js';
 import type { State } from './state.js';
 
 /**
- * How a removed server learns of its removal. Usually the leader sends it the committed configuration without it (change.ts). A server that
- * missed this hears from no leader any more. After each election timeout it asks all members that it knows, until one answers with `removed`.
+ * How a removed server learns of its removal. Usually the leader sends it the committed
+ * configuration without it (change.ts). A server that missed this hears from no leader any more.
+ * After each election timeout it asks all members that it knows, until one answers with `removed`.
  */
 
 /** Called when the election timer of a server expires that may not campaign. */
@@ -17,7 +18,8 @@ export function requestMembership(state: State): Outcome {
   becomeFollower(state, state.term, NO_SERVER);
   if (state.removedAt !== 0) return OK;
   for (const to of members(state.configuration)) {
-    if (to !== state.id) state.outbox.push({ type: 'membershipRequest', from: state.id, to, term: state.term });
+    if (to !== state.id)
+      state.outbox.push({ type: 'membershipRequest', from: state.id, to, term: state.term });
   }
   return OK;
 }
@@ -27,7 +29,10 @@ export function onMembershipRequest(state: State, message: MembershipRequest): O
   return OK;
 }
 
-/** Names the committed index on which the answer is based, because the other server may have a later configuration that includes it again. */
+/**
+ * Names the committed index on which the answer is based, because the other server may have a later
+ * configuration that includes it again.
+ */
 export function notifyIfRemoved(state: State, server: ServerId): void {
   const { id, term, commit, log } = state;
   const indexTerm = log.termAt(commit);
@@ -37,9 +42,12 @@ export function notifyIfRemoved(state: State, server: ServerId): void {
 
 export function onRemoved(state: State, message: Removed): Outcome {
   const { index, configuration } = newestConfiguration(state);
-  if (!members(configuration).includes(state.id)) return ignored('already known, or this server has not been added yet');
-  // A configuration after `message.index` counts, unless its term is older: such an entry will be replaced.
-  const isNewer = message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
+  if (!members(configuration).includes(state.id))
+    return ignored('already known, or this server has not been added yet');
+  // A configuration after `message.index` counts, unless its term is older: such an entry will be
+  // replaced.
+  const isNewer =
+    message.index >= index || message.indexTerm > (state.log.termAt(index) ?? message.indexTerm);
   if (!isNewer) return ignored('this server has a later configuration that includes it');
   becomeFollower(state, state.term, NO_SERVER);
   state.removedAt = message.index;

@@ -7,14 +7,17 @@ import { ignored, OK } from './outcome.js';
 import { CONTEXT_SPACING, NUMBER_MAX, type State } from './state.js';
 
 /**
- * Whether a server has all entries again that it may have acknowledged before its disk lost them (protocol-aware recovery:
- * Alagappan et al., FAST'18; docs/decisions/0005-disk-damage.md). Until then it neither campaigns nor votes, but accepts
- * appends and snapshots as usual. It knows its newest term and vote, and the last index and term that it may have acknowledged.
+ * Whether a server has all entries again that it may have acknowledged before its disk lost them
+ * (protocol-aware recovery: Alagappan et al., FAST'18; docs/decisions/0005-disk-damage.md). Until
+ * then it neither campaigns nor votes, but accepts appends and snapshots as usual. It knows its
+ * newest term and vote, and the last index and term that it may have acknowledged.
  *
- * It has all of them when that index is committed here, or when its log ends in a later term. In the second case its log is that of a leader
- * that was elected without this server's vote, and such a leader has every entry that was committed with this server's acknowledgement.
+ * It has all of them when that index is committed here, or when its log ends in a later term. In
+ * the second case its log is that of a leader that was elected without this server's vote, and such
+ * a leader has every entry that was committed with this server's acknowledgement.
  */
-export const isRepaired = (repair: Repair, commit: LogIndex, lastTerm: Term): boolean => commit >= repair.index || lastTerm > repair.term;
+export const isRepaired = (repair: Repair, commit: LogIndex, lastTerm: Term): boolean =>
+  commit >= repair.index || lastTerm > repair.term;
 
 /**
  * Called after every change of the log or the commit index. The end of the repair is
@@ -27,8 +30,9 @@ export function endRepair(state: State): void {
 }
 
 /**
- * Starts a repair because the leader knows of acknowledged entries that are missing. It is unknown how many until the leader gives a bound.
- * An existing mark is widened, because it may have been rolled back with the disk.
+ * Starts a repair because the leader knows of acknowledged entries that are missing. It is unknown
+ * how many until the leader gives a bound. An existing mark is widened, because it may have been
+ * rolled back with the disk.
  */
 export function beginRepair(state: State): void {
   if (state.repair?.index === NUMBER_MAX && state.repair.term === state.term) return;
@@ -36,30 +40,61 @@ export function beginRepair(state: State): void {
   writeHardState(state.writes);
 }
 
-/** Makes the leader forget earlier acknowledgements of this server. Sent when the start of the repair is durable. */
+/**
+ * Makes the leader forget earlier acknowledgements of this server. Sent when the start of the
+ * repair is durable.
+ */
 export function sendTailLost(state: State, leader: ServerId, lastIndex: LogIndex): void {
-  sendWhenDurable(state, { type: 'tailLost', from: state.id, to: leader, term: state.term, lastIndex });
+  sendWhenDurable(state, {
+    type: 'tailLost',
+    from: state.id,
+    to: leader,
+    term: state.term,
+    lastIndex,
+  });
 }
 
-/** Called for each heartbeat. A mark may lie beyond every entry that exists, and an idle cluster would never reach it. */
+/**
+ * Called for each heartbeat. A mark may lie beyond every entry that exists, and an idle cluster
+ * would never reach it.
+ */
 export function requestRepairBound(state: State, leader: ServerId): void {
-  if (state.repair !== null) state.outbox.push({ type: 'repairRequest', from: state.id, to: leader, term: state.term, context: state.forward });
+  if (state.repair !== null)
+    state.outbox.push({
+      type: 'repairRequest',
+      from: state.id,
+      to: leader,
+      term: state.term,
+      context: state.forward,
+    });
 }
 
 export function onRepairRequest(state: State, { from, context }: RepairRequest): Outcome {
-  if (state.role.name !== 'leader') return ignored('only a leader knows what may have been acknowledged');
-  // The commit index would not do: the leader may still count an old acknowledgement of a later entry.
-  state.outbox.push({ type: 'repairResponse', from: state.id, to: from, term: state.term, context, lastIndex: state.log.last });
+  if (state.role.name !== 'leader')
+    return ignored('only a leader knows what may have been acknowledged');
+  // The commit index would not do: the leader may still count an old acknowledgement of a later
+  // entry.
+  state.outbox.push({
+    type: 'repairResponse',
+    from: state.id,
+    to: from,
+    term: state.term,
+    context,
+    lastIndex: state.log.last,
+  });
   return OK;
 }
 
 /**
- * Lowers the mark to the end of the leader's log. That log holds every entry that was committed in an earlier term, and every entry that this
- * server acknowledged in this one. A response to an earlier run proves nothing, because that run may have acknowledged more afterwards.
+ * Lowers the mark to the end of the leader's log. That log holds every entry that was committed in
+ * an earlier term, and every entry that this server acknowledged in this one. A response to an
+ * earlier run proves nothing, because that run may have acknowledged more afterwards.
  */
 export function onRepairResponse(state: State, { context, lastIndex }: RepairResponse): Outcome {
-  if (context > state.forward || state.forward - context >= CONTEXT_SPACING) return ignored('it was requested before a restart');
-  if (state.repair === null || state.repair.index <= lastIndex) return ignored('it does not shorten a repair');
+  if (context > state.forward || state.forward - context >= CONTEXT_SPACING)
+    return ignored('it was requested before a restart');
+  if (state.repair === null || state.repair.index <= lastIndex)
+    return ignored('it does not shorten a repair');
   state.repair = { index: lastIndex, term: state.repair.term };
   writeHardState(state.writes);
   endRepair(state);
@@ -68,4 +103,8 @@ export function onRepairResponse(state: State, { context, lastIndex }: RepairRes
 
 /** The last index that may be missing, for people; 0 if there is no repair. */
 export const repairUntil = (state: State): LogIndex =>
-  state.repair === null ? (0 as LogIndex) : state.repair.index < NUMBER_MAX ? state.repair.index : plus(state.commit, 1);
+  state.repair === null
+    ? (0 as LogIndex)
+    : state.repair.index < NUMBER_MAX
+      ? state.repair.index
+      : plus(state.commit, 1);

@@ -1,4 +1,12 @@
-import { lesser, type LogIndex, nextTerm, NO_SERVER, plus, type ServerId, type Term } from './ids.js';
+import {
+  lesser,
+  type LogIndex,
+  nextTerm,
+  NO_SERVER,
+  plus,
+  type ServerId,
+  type Term,
+} from './ids.js';
 import { invariant } from './invariant.js';
 import { mayCampaign } from './history.js';
 import { hardStateDurable, writeHardState } from './write-queue.js';
@@ -7,12 +15,13 @@ import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
 import { drawTimer, type Leader, NO_ROUND, type Role, type State } from './state.js';
 
-/**
- * Transitions between roles (paper figure 4). Only this file assigns role, term and vote.
- */
+/** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
 type Mutable = { term: Term; vote: ServerId; role: Role };
 
-/** Becomes a follower in `term`. `leader` may be NO_SERVER. Ends the reads and, of a leader, the uncommitted proposals. */
+/**
+ * Becomes a follower in `term`. `leader` may be NO_SERVER. Ends the reads and, of a leader, the
+ * uncommitted proposals.
+ */
 export function becomeFollower(state: State, term: Term, leader: ServerId): void {
   leaveRole(state);
   raiseTerm(state, term);
@@ -31,13 +40,21 @@ export function becomePreCandidate(state: State): void {
 /** Increments the term and votes for itself (paper section 5.2). */
 export function becomeCandidate(state: State): void {
   invariant(state.repair === null, 'a server under repair does not campaign: term', state.term);
-  invariant(state.role.name === 'preCandidate', 'only a pre-candidate starts an election: term', state.term);
+  invariant(
+    state.role.name === 'preCandidate',
+    'only a pre-candidate starts an election: term',
+    state.term,
+  );
   raiseToCandidate(state);
 }
 
 /** Becomes a candidate on request of its leader, without a pre-vote (thesis 3.10). */
 export function becomeSuccessor(state: State): void {
-  invariant(state.role.name === 'follower' && state.role.leader !== NO_SERVER, 'only a follower is handed leadership: term', state.term);
+  invariant(
+    state.role.name === 'follower' && state.role.leader !== NO_SERVER,
+    'only a follower is handed leadership: term',
+    state.term,
+  );
   leaveRole(state);
   raiseToCandidate(state);
 }
@@ -52,8 +69,17 @@ function raiseToCandidate(state: State): void {
 /** The caller must have counted the votes of a quorum. */
 export function becomeLeader(state: State): Leader {
   invariant(state.role.name === 'candidate', 'only a candidate becomes leader: term', state.term);
-  invariant(state.vote === state.id && hardStateDurable(state.writes), 'a leader has a durable vote for itself (trap A0): term, vote', state.term, state.vote);
-  invariant(mayCampaign(state) && !state.witness, 'only a voter that holds the state leads: term', state.term);
+  invariant(
+    state.vote === state.id && hardStateDurable(state.writes),
+    'a leader has a durable vote for itself (trap A0): term, vote',
+    state.term,
+    state.vote,
+  );
+  invariant(
+    mayCampaign(state) && !state.witness,
+    'only a voter that holds the state leads: term',
+    state.term,
+  );
   const { log } = state;
   const next = plus(log.last, 1);
   let uncommittedBytes = 0;
@@ -82,7 +108,12 @@ export function becomeLeader(state: State): Leader {
 
 /** Votes for a candidate, at most one in each term (paper section 5.2). */
 export function castVote(state: State, candidate: ServerId): void {
-  invariant(state.vote === NO_SERVER || state.vote === candidate, 'one vote in a term: voted, asked', state.vote, candidate);
+  invariant(
+    state.vote === NO_SERVER || state.vote === candidate,
+    'one vote in a term: voted, asked',
+    state.vote,
+    candidate,
+  );
   if (state.vote === candidate) return;
   (state as Mutable).vote = candidate;
   writeHardState(state.writes);
@@ -111,7 +142,10 @@ function leaveRole(state: State): void {
   if (state.role.name === 'leader') rejectUncommitted(state);
 }
 
-/** Reports proposals above the commit index as `leadershipLost`, because a later leader may still commit them. */
+/**
+ * Reports proposals above the commit index as `leadershipLost`, because a later leader may still
+ * commit them.
+ */
 function rejectUncommitted(state: State): void {
   const { proposed, commit } = state;
   let kept = 0;

@@ -1,9 +1,19 @@
-import { type Configuration, type ConfigurationAt, type Entry, ENTRY_KINDS, type HardState, type Repair, type SnapshotMeta, type Target } from './entry.js';
+import {
+  type Configuration,
+  type ConfigurationAt,
+  type Entry,
+  ENTRY_KINDS,
+  type HardState,
+  type Repair,
+  type SnapshotMeta,
+  type Target,
+} from './entry.js';
 import type { Message } from './message.js';
 import type { RaftInit } from './raft-types.js';
 
 /**
- * Checks the types of values from outside before the core reads them. Accepts any value. Whether a well-formed value is valid is decided where it is used.
+ * Checks the types of values from outside before the core reads them. Accepts any value. Whether a
+ * well-formed value is valid is decided where it is used.
  */
 
 type Test = (value: unknown) => boolean;
@@ -16,7 +26,8 @@ const isNatural: Test = (value) => Number.isSafeInteger(value) && (value as numb
 const isPositive: Test = (value) => Number.isSafeInteger(value) && (value as number) > 0;
 const isServer: Test = (value) => isPositive(value) && (value as number) <= 0x7fffffff;
 const isBoolean: Test = (value) => typeof value === 'boolean';
-const isServers: Test = (value) => Array.isArray(value) && value.length <= SERVERS_MAX && every(value, isServer);
+const isServers: Test = (value) =>
+  Array.isArray(value) && value.length <= SERVERS_MAX && every(value, isServer);
 const isText: Test = (value) => typeof value === 'string';
 const isNull: Test = (value) => value === null;
 const isAbsent: Test = (value) => value === undefined;
@@ -33,13 +44,21 @@ function every(list: readonly unknown[], test: Test): boolean {
 
 function fields<Of>(tests: Tests<Of>): Test {
   const list = Object.entries(tests) as [string, Test][];
-  return (value) => typeof value === 'object' && value !== null && list.every(([name, test]) => test((value as Record<string, unknown>)[name]));
+  return (value) =>
+    typeof value === 'object' &&
+    value !== null &&
+    list.every(([name, test]) => test((value as Record<string, unknown>)[name]));
 }
 
 const isEntry: Test = (value) => {
   // PERF: written out, because an append may have hundreds of entries.
   const { index, term, kind, data } = (value ?? {}) as { readonly [Name in keyof Entry]?: unknown };
-  return isPositive(index) && isPositive(term) && ENTRY_KINDS.includes(kind as Entry['kind']) && data instanceof Uint8Array;
+  return (
+    isPositive(index) &&
+    isPositive(term) &&
+    ENTRY_KINDS.includes(kind as Entry['kind']) &&
+    data instanceof Uint8Array
+  );
 };
 const isEntries: Test = (value) => Array.isArray(value) && every(value, isEntry);
 
@@ -48,19 +67,39 @@ const isConfiguration = fields<Configuration>({
   outgoing: either(isNull, isServers),
   learners: isServers,
   witnesses: isServers,
-  next: either(isNull, fields<NonNullable<Configuration['next']>>({ voters: isServers, learners: isServers })),
+  next: either(
+    isNull,
+    fields<NonNullable<Configuration['next']>>({ voters: isServers, learners: isServers }),
+  ),
   book: isText,
 });
-const isSnapshotMeta = fields<SnapshotMeta>({ index: isNatural, term: isNatural, configuration: isConfiguration });
+const isSnapshotMeta = fields<SnapshotMeta>({
+  index: isNatural,
+  term: isNatural,
+  configuration: isConfiguration,
+});
 
 type Envelope = 'type' | 'from' | 'to' | 'term';
-const BODIES: { readonly [Type in Message['type']]: Tests<Omit<Extract<Message, { type: Type }>, Envelope>> } = {
+const BODIES: {
+  readonly [Type in Message['type']]: Tests<Omit<Extract<Message, { type: Type }>, Envelope>>;
+} = {
   preVoteRequest: { lastIndex: isNatural, lastTerm: isNatural },
   preVoteResponse: { granted: isBoolean },
   voteRequest: { lastIndex: isNatural, lastTerm: isNatural, transfer: isBoolean },
   voteResponse: { granted: isBoolean },
-  appendRequest: { prevIndex: isNatural, prevTerm: isNatural, commit: isNatural, entries: isEntries },
-  appendResponse: { accepted: isBoolean, matchIndex: isNatural, refusedIndex: isNatural, hintIndex: isNatural, hintTerm: isNatural },
+  appendRequest: {
+    prevIndex: isNatural,
+    prevTerm: isNatural,
+    commit: isNatural,
+    entries: isEntries,
+  },
+  appendResponse: {
+    accepted: isBoolean,
+    matchIndex: isNatural,
+    refusedIndex: isNatural,
+    hintIndex: isNatural,
+    hintTerm: isNatural,
+  },
   heartbeat: { commit: isNatural, commitTerm: isNatural, round: isNatural },
   heartbeatResponse: { round: isNatural },
   installSnapshot: { snapshot: isSnapshotMeta },
@@ -74,7 +113,10 @@ const BODIES: { readonly [Type in Message['type']]: Tests<Omit<Extract<Message, 
   removed: { index: isNatural, indexTerm: isNatural },
 };
 const MESSAGES = new Map<unknown, readonly (readonly [string, Test])[]>(
-  Object.entries(BODIES).map(([type, body]) => [type, Object.entries({ from: isServer, to: isServer, term: isNatural, ...body })]),
+  Object.entries(BODIES).map(([type, body]) => [
+    type,
+    Object.entries({ from: isServer, to: isServer, term: isNatural, ...body }),
+  ]),
 );
 
 /** Why a message is malformed, or null. PERF: called for every message, so it allocates nothing. */
@@ -82,7 +124,9 @@ export function messageFault(message: unknown): string | null {
   if (typeof message !== 'object' || message === null) return 'it is not a message';
   const tests = MESSAGES.get((message as Message).type);
   if (tests === undefined) return 'its type is unknown';
-  for (const [name, test] of tests) if (!test((message as unknown as Record<string, unknown>)[name])) return `its field ${name} is missing or malformed`;
+  for (const [name, test] of tests)
+    if (!test((message as unknown as Record<string, unknown>)[name]))
+      return `its field ${name} is missing or malformed`;
   return null;
 }
 
@@ -100,7 +144,9 @@ const RECOVERED = Object.entries({
   tail: isEntries,
   configurations: either(
     isAbsent,
-    (value) => Array.isArray(value) && every(value, fields<ConfigurationAt>({ index: isNatural, configuration: isConfiguration })),
+    (value) =>
+      Array.isArray(value) &&
+      every(value, fields<ConfigurationAt>({ index: isNatural, configuration: isConfiguration })),
   ),
   witness: either(isAbsent, isBoolean),
   applied: isNatural,
@@ -109,12 +155,19 @@ const RECOVERED = Object.entries({
 
 /** Why a RaftInit is malformed, or null. Checks each field on its own. */
 export function recoveredFault(init: unknown): string | null {
-  if (typeof init !== 'object' || init === null) return 'there is no state to start from: see RaftInit';
+  if (typeof init !== 'object' || init === null)
+    return 'there is no state to start from: see RaftInit';
   for (const [name, test] of RECOVERED) {
     const value = (init as Record<string, unknown>)[name];
-    if (!test(value)) return `${name} is missing or malformed${typeof value === 'number' ? ` (${value})` : ''}: see RaftInit`;
+    if (!test(value))
+      return `${name} is missing or malformed${typeof value === 'number' ? ` (${value})` : ''}: see RaftInit`;
   }
   return null;
 }
 
-export const isTarget = fields<Target>({ voters: isServers, learners: isServers, witnesses: isServers, book: either(isAbsent, isText) });
+export const isTarget = fields<Target>({
+  voters: isServers,
+  learners: isServers,
+  witnesses: isServers,
+  book: either(isAbsent, isText),
+});

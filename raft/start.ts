@@ -10,7 +10,10 @@ import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.j
 import { recoveredFault } from './shape.js';
 import { CONTEXT_SPACING, drawTimer, fetch, randomBits, type State } from './state.js';
 
-/** The state of a server at its first boot or after a restart. Throws a RangeError if options or recovered state are invalid. */
+/**
+ * The state of a server at its first boot or after a restart. Throws a RangeError if options or
+ * recovered state are invalid.
+ */
 export function newState(init: RaftInit, options: RaftOptions): State {
   const fault = optionsFault(options) ?? initFault(init);
   if (fault !== null) throw new RangeError(`raft: ${fault}`);
@@ -58,7 +61,8 @@ export function newState(init: RaftInit, options: RaftOptions): State {
   state.timerTicks = drawTimer(state);
   state.forward = randomBits(state) * CONTEXT_SPACING;
   const from = greater(commit, (snapshot.index + 1) as LogIndex);
-  if (log.first > commit + 1 || log.termAt(commit) === null) state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
+  if (log.first > commit + 1 || log.termAt(commit) === null)
+    state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
   return state;
 }
 
@@ -66,20 +70,35 @@ export function newState(init: RaftInit, options: RaftOptions): State {
 function recovered(init: RaftInit): [ConfigurationAt, ...ConfigurationAt[]] {
   const { snapshot, tail } = init;
   const tailFirst = init.lastIndex - tail.length + 1;
-  const found: [ConfigurationAt, ...ConfigurationAt[]] = [{ index: snapshot.index, configuration: snapshot.configuration }];
-  for (const one of init.configurations ?? []) if (one.index > snapshot.index && one.index < tailFirst) found.push(one);
-  for (const entry of tail) if (entry.kind === 'configuration') found.push({ index: entry.index, configuration: decodeConfiguration(entry.data) });
+  const found: [ConfigurationAt, ...ConfigurationAt[]] = [
+    { index: snapshot.index, configuration: snapshot.configuration },
+  ];
+  for (const one of init.configurations ?? [])
+    if (one.index > snapshot.index && one.index < tailFirst) found.push(one);
+  for (const entry of tail)
+    if (entry.kind === 'configuration')
+      found.push({ index: entry.index, configuration: decodeConfiguration(entry.data) });
   return found;
 }
 
-function configurationsFault({ snapshot, tail, lastIndex, configurations }: RaftInit): string | null {
+function configurationsFault({
+  snapshot,
+  tail,
+  lastIndex,
+  configurations,
+}: RaftInit): string | null {
   // UNKNOWN_CLUSTER has no members.
-  const first = members(snapshot.configuration).length === 0 ? null : configurationFault(snapshot.configuration);
+  const first =
+    members(snapshot.configuration).length === 0
+      ? null
+      : configurationFault(snapshot.configuration);
   if (first !== null) return first;
-  if (configurations === undefined && tail.length < lastIndex - snapshot.index) return 'the tail is not the whole log, so its configurations are needed';
+  if (configurations === undefined && tail.length < lastIndex - snapshot.index)
+    return 'the tail is not the whole log, so its configurations are needed';
   let index = 0;
   for (const one of configurations ?? []) {
-    if (one.index <= index || one.index > lastIndex) return `the configuration at ${one.index} is out of place`;
+    if (one.index <= index || one.index > lastIndex)
+      return `the configuration at ${one.index} is out of place`;
     index = one.index;
     const fault = configurationFault(one.configuration);
     if (fault !== null) return `at ${index}: ${fault}`;
@@ -93,24 +112,32 @@ function configurationsFault({ snapshot, tail, lastIndex, configurations }: Raft
 
 /** Includes the id, so that servers with the same seed do not campaign at the same time. */
 const initialRandom = (seed: number, id: ServerId): number =>
-  (Math.imul((seed % 0x1_0000_0000) ^ 0x9e3779b9, 0x85ebca6b) ^ Math.floor(seed / 0x1_0000_0000) ^ Math.imul(id, 0xc2b2ae35)) | 0;
+  (Math.imul((seed % 0x1_0000_0000) ^ 0x9e3779b9, 0x85ebca6b) ^
+    Math.floor(seed / 0x1_0000_0000) ^
+    Math.imul(id, 0xc2b2ae35)) |
+  0;
 
 function optionsFault(options: RaftOptions): string | null {
   for (const name of Object.keys(DEFAULT_OPTIONS) as (keyof RaftOptions)[]) {
     const value = options[name];
-    if (value === undefined) return `option ${name} is missing; DEFAULT_OPTIONS has a value for each`;
+    if (value === undefined)
+      return `option ${name} is missing; DEFAULT_OPTIONS has a value for each`;
     if (name === 'commitWithTick') {
-      if (typeof value !== 'boolean') return `option ${name} must be true or false, got ${String(value)}`;
+      if (typeof value !== 'boolean')
+        return `option ${name} must be true or false, got ${String(value)}`;
       continue;
     }
     const least = name === 'leaseTicks' ? 0 : 1;
-    if (!Number.isSafeInteger(value) || (value as number) < least) return `option ${name} must be a whole number of ${least} or more, got ${String(value)}`;
+    if (!Number.isSafeInteger(value) || (value as number) < least)
+      return `option ${name} must be a whole number of ${least} or more, got ${String(value)}`;
   }
-  for (const name of Object.keys(options)) if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
+  for (const name of Object.keys(options))
+    if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
   if (options.leaseTicks > Math.max(0, options.electionTicks - 2)) {
     return `option leaseTicks (${options.leaseTicks}) must be 2 or more below electionTicks (${options.electionTicks}), or a leader trusts longer than its followers promise`;
   }
-  if (options.electionTicks < 2) return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
+  if (options.electionTicks < 2)
+    return `option electionTicks must be 2 or more, got ${options.electionTicks}`;
   if (options.heartbeatTicks >= options.electionTicks) {
     return `option heartbeatTicks (${options.heartbeatTicks}) must be below electionTicks (${options.electionTicks}), or followers give up a leader that is well`;
   }
@@ -122,14 +149,19 @@ function initFault(init: RaftInit): string | null {
   if (malformed !== null) return malformed;
   const { hardState, snapshot, tail, lastIndex, lastTerm, applied } = init;
   if (snapshot.index === 0 && snapshot.term !== 0) return 'a snapshot at index 0 has term 0';
-  if (lastIndex < snapshot.index) return `the log ends at ${lastIndex}, before its snapshot at ${snapshot.index}`;
-  if (lastIndex === snapshot.index && lastTerm !== snapshot.term) return `lastTerm is ${lastTerm}, but the log ends with the snapshot of term ${snapshot.term}`;
-  if (lastTerm < snapshot.term) return `the last term ${lastTerm} is older than the snapshot's ${snapshot.term}`;
-  if (lastTerm > hardState.term) return `the log holds term ${lastTerm}, newer than the hard state's ${hardState.term}: the hard state was lost`;
+  if (lastIndex < snapshot.index)
+    return `the log ends at ${lastIndex}, before its snapshot at ${snapshot.index}`;
+  if (lastIndex === snapshot.index && lastTerm !== snapshot.term)
+    return `lastTerm is ${lastTerm}, but the log ends with the snapshot of term ${snapshot.term}`;
+  if (lastTerm < snapshot.term)
+    return `the last term ${lastTerm} is older than the snapshot's ${snapshot.term}`;
+  if (lastTerm > hardState.term)
+    return `the log holds term ${lastTerm}, newer than the hard state's ${hardState.term}: the hard state was lost`;
   if (hardState.commit > lastIndex) {
     return `the log ends at ${lastIndex}, but ${hardState.commit} was committed: its tail is lost (a restored or damaged copy). This server must be rebuilt`;
   }
-  if (applied < snapshot.index || applied > lastIndex) return `applied is ${applied}, not within ${snapshot.index} to ${lastIndex}`;
+  if (applied < snapshot.index || applied > lastIndex)
+    return `applied is ${applied}, not within ${snapshot.index} to ${lastIndex}`;
   if (tail.length > lastIndex - snapshot.index) return 'the tail reaches below the snapshot';
   let index = lastIndex - tail.length;
   let newest: number = index === snapshot.index ? snapshot.term : 0;
@@ -139,6 +171,7 @@ function initFault(init: RaftInit): string | null {
     if (entry.term < newest) return `the term falls at entry ${index}`;
     newest = entry.term;
   }
-  if (tail.length > 0 && newest !== lastTerm) return `lastTerm is ${lastTerm}, but the tail ends with term ${newest}`;
+  if (tail.length > 0 && newest !== lastTerm)
+    return `lastTerm is ${lastTerm}, but the tail ends with term ${newest}`;
   return configurationsFault(init);
 }

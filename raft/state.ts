@@ -12,14 +12,18 @@ export const NUMBER_MAX = 2 ** 52;
 /** Below all numbers of rounds, which begin at 0. */
 export const NO_ROUND = -1;
 
-/** A read on a follower. `forward` is the number of its request to the leader, or 0 if the next drain sends it. */
+/**
+ * A read on a follower. `forward` is the number of its request to the leader, or 0 if the next
+ * drain sends it.
+ */
 export interface ForwardedRead {
   readonly context: number;
   forward: number;
   readonly deadline: number;
 }
 /**
- * A read that waits on the leader. `from` is the leader itself or a follower. `round` is the round of heartbeats that confirms it, or 0 if none has started.
+ * A read that waits on the leader. `from` is the leader itself or a follower. `round` is the round
+ * of heartbeats that confirms it, or 0 if none has started.
  */
 export interface LeaderRead {
   readonly context: number;
@@ -51,7 +55,10 @@ export interface Leader {
   readonly name: 'leader';
   /** Sorted by id. */
   readonly peers: Progress[];
-  /** The index of its noop. Only entries from here on are committed by counting (paper section 5.4.2). */
+  /**
+   * The index of its noop. Only entries from here on are committed by counting (paper section
+   * 5.4.2).
+   */
   readonly first: LogIndex;
   /** The sum of entryCost over uncommitted entries. */
   uncommittedBytes: number;
@@ -62,12 +69,18 @@ export interface Leader {
   /** Whether a membership change is in progress (change.ts). */
   changing: boolean;
   readonly reads: LeaderRead[];
-  /** The server to which leadership is being transferred, until the tick `transferDeadline`; or NO_SERVER. */
+  /**
+   * The server to which leadership is being transferred, until the tick `transferDeadline`; or
+   * NO_SERVER.
+   */
   transferTo: ServerId;
   transferDeadline: number;
   /** The newest round when TimeoutNow was last sent, or NO_ROUND. */
   transferRound: number;
-  /** For leases: the newest round at the beginning of each of the last leaseTicks ticks, and the last round that does not count. */
+  /**
+   * For leases: the newest round at the beginning of each of the last leaseTicks ticks, and the
+   * last round that does not count.
+   */
   readonly roundsBefore: number[];
   leaseAfter: number;
 }
@@ -98,7 +111,10 @@ export interface WriteQueue {
   commitWritten: LogIndex;
   /** The current log is durable up to here. */
   durableIndex: LogIndex;
-  /** Issued orders that are not durable yet, oldest first. Each makes the current log durable up to `last`. */
+  /**
+   * Issued orders that are not durable yet, oldest first. Each makes the current log durable up to
+   * `last`.
+   */
   readonly issued: { readonly seq: WriteSeq; last: LogIndex; readonly tick: number }[];
   /** Messages that wait for an order to be durable, in order of seq. */
   readonly held: { readonly seq: WriteSeq; message: Message }[];
@@ -142,7 +158,10 @@ export interface State {
   applyReady: readonly Entry[];
   /** The fetch of uncommitted entries after a start, or 0. Appends are ignored until it ends. */
   gapFetch: number;
-  /** The number of the last forwarded request. Starts at random, so that answers to the run before a crash do not match (trap A45). */
+  /**
+   * The number of the last forwarded request. Starts at random, so that answers to the run before a
+   * crash do not match (trap A45).
+   */
   forward: number;
   halted: boolean;
   /** For leases: the tick at which any leader was last heard. Starts at 0. */
@@ -156,9 +175,17 @@ export interface State {
 }
 
 /** The leader of this term, or NO_SERVER if unknown. */
-export const leaderOf = (state: State): ServerId => (state.role.name === 'leader' ? state.id : state.role.name === 'follower' ? state.role.leader : NO_SERVER);
+export const leaderOf = (state: State): ServerId =>
+  state.role.name === 'leader'
+    ? state.id
+    : state.role.name === 'follower'
+      ? state.role.leader
+      : NO_SERVER;
 
-/** Requests entries from <= index < to from storage. They must be durable. Returns the id of the request. */
+/**
+ * Requests entries from <= index < to from storage. They must be durable. Returns the id of the
+ * request.
+ */
 export function fetch(state: State, from: LogIndex, to: LogIndex, bytesMax: number): number {
   const id = state.fetchNext;
   state.fetchNext += 1;
@@ -175,7 +202,8 @@ export function randomBits(state: State): number {
 }
 
 /** electionTicks .. 2 x electionTicks - 1 (paper section 5.2: randomized timeouts). */
-export const drawTimer = (state: State): number => state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
+export const drawTimer = (state: State): number =>
+  state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
 
 export function peerOf(leader: Leader, server: ServerId): Progress | null {
   for (const peer of leader.peers) if (peer.server === server) return peer;

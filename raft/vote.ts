@@ -8,7 +8,10 @@ import { notifyIfRemoved } from './removal.js';
 import { becomeFollower, castVote, restartTimer } from './roles.js';
 import type { State } from './state.js';
 
-/** Whether a candidate's log is at least as up to date as this one: the later last term wins, then the longer log (paper section 5.4.1). */
+/**
+ * Whether a candidate's log is at least as up to date as this one: the later last term wins, then
+ * the longer log (paper section 5.4.1).
+ */
 export const isUpToDate = (state: State, lastIndex: LogIndex, lastTerm: Term): boolean =>
   lastTerm > state.log.lastTerm || (lastTerm === state.log.lastTerm && lastIndex >= state.log.last);
 
@@ -19,32 +22,64 @@ export const isUpToDate = (state: State, lastIndex: LogIndex, lastTerm: Term): b
 export const hasRecentLeader = (state: State): boolean =>
   state.role.name === 'leader' ||
   isBoundByLease(state) ||
-  (state.role.name === 'follower' && state.role.leader !== NO_SERVER && state.tick - state.timerAt < state.options.electionTicks);
+  (state.role.name === 'follower' &&
+    state.role.leader !== NO_SERVER &&
+    state.tick - state.timerAt < state.options.electionTicks);
 
-/** Changes no state. The answer has the own term, so that a candidate with an old term can catch up (trap A16). */
+/**
+ * Changes no state. The answer has the own term, so that a candidate with an old term can catch up
+ * (trap A16).
+ */
 export function onPreVoteRequest(state: State, message: PreVoteRequest): Outcome {
-  const granted = state.repair === null && !hasRecentLeader(state) && message.term > state.term && isUpToDate(state, message.lastIndex, message.lastTerm);
-  state.outbox.push({ type: 'preVoteResponse', from: state.id, to: message.from, term: state.term, granted });
+  const granted =
+    state.repair === null &&
+    !hasRecentLeader(state) &&
+    message.term > state.term &&
+    isUpToDate(state, message.lastIndex, message.lastTerm);
+  state.outbox.push({
+    type: 'preVoteResponse',
+    from: state.id,
+    to: message.from,
+    term: state.term,
+    granted,
+  });
   notifyIfRemoved(state, message.from);
   return OK;
 }
 
-/** The caller has already adopted the term. The answer waits until the vote is durable (trap A1). */
+/**
+ * The caller has already adopted the term. The answer waits until the vote is durable (trap A1).
+ */
 export function onVoteRequest(state: State, message: VoteRequest): Outcome {
-  // During a repair acknowledged entries may be missing, so a comparison with the candidate's log proves nothing.
+  // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
+  // proves nothing.
   if (state.role.name === 'leader' || state.repair !== null) return refuseVote(state, message);
   if (isBoundByLease(state) && !message.transfer) return refuseVote(state, message);
-  // The logs are compared even if this candidate already has the vote: it may have returned with a shorter log (trap A14).
+  // The logs are compared even if this candidate already has the vote: it may have returned with a
+  // shorter log (trap A14).
   const free = state.vote === NO_SERVER || state.vote === message.from;
-  if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm)) return refuseVote(state, message);
+  if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))
+    return refuseVote(state, message);
   if (state.role.name !== 'follower') becomeFollower(state, state.term, NO_SERVER);
   castVote(state, message.from);
   restartTimer(state);
-  sendWhenDurable(state, { type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });
+  sendWhenDurable(state, {
+    type: 'voteResponse',
+    from: state.id,
+    to: message.from,
+    term: state.term,
+    granted: true,
+  });
   return OK;
 }
 
 function refuseVote(state: State, message: VoteRequest): Outcome {
-  sendWhenDurable(state, { type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: false });
+  sendWhenDurable(state, {
+    type: 'voteResponse',
+    from: state.id,
+    to: message.from,
+    term: state.term,
+    granted: false,
+  });
   return ignored("already voted, the candidate's log is older, or this server is under repair");
 }

@@ -1,13 +1,23 @@
 import type { WriteOrder } from './effects.js';
 import type { Entry, HardState, SnapshotMeta } from './entry.js';
-import { greater, lesser, type LogIndex, plus, type ServerId, type Term, type WriteSeq } from './ids.js';
+import {
+  greater,
+  lesser,
+  type LogIndex,
+  plus,
+  type ServerId,
+  type Term,
+  type WriteSeq,
+} from './ids.js';
 import { invariant } from './invariant.js';
 import type { AppendResponse, Message } from './message.js';
 import type { State, WriteQueue } from './state.js';
 
 /**
- * The queue of writes (R1 to R4 in README.md). Changes are collected into one order, which the next `drain` issues with the next number. Messages that
- * depend on it wait until `persisted` reports that number. They never wait for a term and index, which may belong to another entry by then (trap A5).
+ * The queue of writes (R1 to R4 in README.md). Changes are collected into one order, which the next
+ * `drain` issues with the next number. Messages that depend on it wait until `persisted` reports
+ * that number. They never wait for a term and index, which may belong to another entry by then
+ * (trap A5).
  */
 
 export function newWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
@@ -40,14 +50,26 @@ export function writeEntry(writes: WriteQueue, entry: Entry): void {
 }
 
 export function writeTruncation(writes: WriteQueue, from: LogIndex): void {
-  while (writes.entries.length > 0 && (writes.entries[writes.entries.length - 1] as Entry).index >= from) writes.entries.pop();
+  while (
+    writes.entries.length > 0 &&
+    (writes.entries[writes.entries.length - 1] as Entry).index >= from
+  )
+    writes.entries.pop();
   writes.dirty = true;
   writes.truncateFrom = writes.truncateFrom === null ? from : lesser(writes.truncateFrom, from);
   limitDurable(writes, plus(from, -1));
 }
 
-/** Makes a staged snapshot live. `kept` says whether later entries stay. If not, only the log up to `commit` still counts as durable. */
-export function writeSnapshot(writes: WriteQueue, snapshot: SnapshotMeta, kept: boolean, commit: LogIndex): void {
+/**
+ * Makes a staged snapshot live. `kept` says whether later entries stay. If not, only the log up to
+ * `commit` still counts as durable.
+ */
+export function writeSnapshot(
+  writes: WriteQueue,
+  snapshot: SnapshotMeta,
+  kept: boolean,
+  commit: LogIndex,
+): void {
   const after = plus(snapshot.index, 1);
   writes.dirty = true;
   writes.snapshot = snapshot;
@@ -78,7 +100,13 @@ export function issueOrder(state: State): WriteOrder | null {
     hardState = repair === null ? { term, vote, commit } : { term, vote, commit, repair };
     writes.commitWritten = state.commit;
   }
-  const order: WriteOrder = { seq, hardState, truncateFrom: writes.truncateFrom, entries: writes.entries, snapshot: writes.snapshot };
+  const order: WriteOrder = {
+    seq,
+    hardState,
+    truncateFrom: writes.truncateFrom,
+    entries: writes.entries,
+    snapshot: writes.snapshot,
+  };
   writes.issued.push({ seq, last: state.log.last, tick: state.tick });
   writes.nextSeq = (seq + 1) as WriteSeq;
   writes.dirty = false;
@@ -89,15 +117,26 @@ export function issueOrder(state: State): WriteOrder | null {
   return order;
 }
 
-/** Called when all orders up to `seq` are durable. Releases the messages that waited for them, except those of an older term. Returns false if it was known. */
+/**
+ * Called when all orders up to `seq` are durable. Releases the messages that waited for them,
+ * except those of an older term. Returns false if it was known.
+ */
 export function markPersisted(state: State, seq: WriteSeq): boolean {
   const { writes } = state;
-  invariant(seq < writes.nextSeq, 'only orders that were issued can be persisted: seq, next', seq, writes.nextSeq);
+  invariant(
+    seq < writes.nextSeq,
+    'only orders that were issued can be persisted: seq, next',
+    seq,
+    writes.nextSeq,
+  );
   if (seq <= writes.persistedSeq) return false;
   writes.persistedSeq = seq;
   let orders = 0;
   while (orders < writes.issued.length && (writes.issued[orders] as { seq: WriteSeq }).seq <= seq) {
-    writes.durableIndex = greater(writes.durableIndex, (writes.issued[orders] as { last: LogIndex }).last);
+    writes.durableIndex = greater(
+      writes.durableIndex,
+      (writes.issued[orders] as { last: LogIndex }).last,
+    );
     orders += 1;
   }
   writes.issued.splice(0, orders);
@@ -112,10 +151,12 @@ export function markPersisted(state: State, seq: WriteSeq): boolean {
 }
 
 /** Whether the current term and vote are durable. */
-export const hardStateDurable = (writes: WriteQueue): boolean => writes.hardSeq <= writes.persistedSeq;
+export const hardStateDurable = (writes: WriteQueue): boolean =>
+  writes.hardSeq <= writes.persistedSeq;
 
 /** The order that makes all changes so far durable. */
-const newestSeq = (writes: WriteQueue): WriteSeq => (writes.dirty ? writes.nextSeq : ((writes.nextSeq - 1) as WriteSeq));
+const newestSeq = (writes: WriteQueue): WriteSeq =>
+  writes.dirty ? writes.nextSeq : ((writes.nextSeq - 1) as WriteSeq);
 
 /** Sends a message when the current term and vote are durable (trap A1). */
 export function sendWhenDurable(state: State, message: Message): void {
@@ -159,7 +200,12 @@ export function acknowledge(state: State, to: ServerId, match: LogIndex): void {
 }
 
 function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
-  invariant(seq > writes.persistedSeq, 'what waits, waits for a write that is not done: seq, persisted', seq, writes.persistedSeq);
+  invariant(
+    seq > writes.persistedSeq,
+    'what waits, waits for a write that is not done: seq, persisted',
+    seq,
+    writes.persistedSeq,
+  );
   let at = writes.held.length;
   while (at > 0 && (writes.held[at - 1] as { seq: WriteSeq }).seq > seq) at -= 1;
   if (at === writes.held.length) writes.held.push({ seq, message });
@@ -168,4 +214,6 @@ function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
 
 /** Ticks since the oldest pending order was issued, or 0 (trap A22). */
 export const oldestWriteTicks = (state: State): number =>
-  state.writes.issued.length === 0 ? 0 : state.tick - (state.writes.issued[0] as { tick: number }).tick;
+  state.writes.issued.length === 0
+    ? 0
+    : state.tick - (state.writes.issued[0] as { tick: number }).tick;

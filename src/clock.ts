@@ -1,13 +1,19 @@
 import type { MonotonicTime, WallTime } from './cluster/words/time.js';
 
-/** The port for time. `nowMs` is monotonic with an arbitrary start. `wallMs` is the date, for people and records only. */
+/**
+ * The port for time. `nowMs` is monotonic with an arbitrary start. `wallMs` is the date, for people
+ * and records only.
+ */
 export interface Clock {
   nowMs(): MonotonicTime;
   /** Milliseconds since 1970 (UTC). It can jump, so it must not decide about safety or leases. */
   wallMs(): WallTime;
   /** Calls once after at least `ms`. */
   after(ms: number, call: () => void): Timer;
-  /** Calls after the current work of the event loop, before timers. The real clock uses setImmediate. */
+  /**
+   * Calls after the current work of the event loop, before timers. The real clock uses
+   * setImmediate.
+   */
   soon(call: () => void): void;
 }
 
@@ -24,7 +30,10 @@ export const systemClock: Clock = {
   after: (ms, call) => {
     let handle: ReturnType<typeof setTimeout>;
     const wait = (left: number): void => {
-      handle = left <= TIMER_MS_MAX ? setTimeout(call, left) : setTimeout(() => wait(left - TIMER_MS_MAX), TIMER_MS_MAX);
+      handle =
+        left <= TIMER_MS_MAX
+          ? setTimeout(call, left)
+          : setTimeout(() => wait(left - TIMER_MS_MAX), TIMER_MS_MAX);
     };
     // Node.js 22 and later warn about a negative time.
     wait(Math.max(0, ms));

@@ -1,12 +1,27 @@
-/** The main exports of the package: typed handlers, workers and clients. HTTP clients, WebSockets and other parts are loaded when they are used. */
-export { InvalidInputError, type CheckedHandler, type Handler, type HandlerContext, type Handlers, type StandardSchema } from './protocol/jobs.js';
+/**
+ * The main exports of the package: typed handlers, workers and clients. HTTP clients, WebSockets
+ * and other parts are loaded when they are used.
+ */
+export {
+  InvalidInputError,
+  type CheckedHandler,
+  type Handler,
+  type HandlerContext,
+  type Handlers,
+  type StandardSchema,
+} from './protocol/jobs.js';
 export { type ErrorCode, QuorateError } from './protocol/errors.js';
 export type { ScheduleView } from './protocol/schedule-schemas.js';
 export type { NodeView, SubmitResult, TaskRequest, TaskView } from './protocol/schemas.js';
 export { type WaitOptions, WaitTimeoutError } from './client/wait.js';
 export type { JobRequest } from './client/job-types.js';
 export { TaskFailedError, TasksRefusedError } from './client/outcomes.js';
-export { type JobOptions, QuorateClient, type QuorateClientOptions, type ScheduleOptions } from './client/quorate-client.js';
+export {
+  type JobOptions,
+  QuorateClient,
+  type QuorateClientOptions,
+  type ScheduleOptions,
+} from './client/quorate-client.js';
 export { defineHandlers, StoppedError } from './worker/executors/handler.js';
 export { FinalError } from './worker/executors/thrown.js';
 export type { WorkerOptions } from './worker/options.js';

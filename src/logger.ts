@@ -9,23 +9,37 @@ export interface Logger {
 }
 
 /**
- * Logs with pino, as `{ level, time, ...fields, message }`. A line that cannot be written (a full disk, a closed pipe) is dropped and counted, and the process
- * continues. When writing works again, a line reports how many were dropped.
+ * Logs with pino, as `{ level, time, ...fields, message }`. A line that cannot be written (a full
+ * disk, a closed pipe) is dropped and counted, and the process continues. When writing works again,
+ * a line reports how many were dropped.
  */
-export function stderrLogger(minimum: LogLevel, fields: Record<string, unknown> = {}, stream: Writable = process.stderr): Logger {
+export function stderrLogger(
+  minimum: LogLevel,
+  fields: Record<string, unknown> = {},
+  stream: Writable = process.stderr,
+): Logger {
   let dropped = 0;
   // Errors are handled in the callback of each write.
   if (!stream.listeners('error').includes(ignore)) stream.on('error', ignore);
   /** `weight` is the number of lines that are lost if a write fails. */
   const create = (level: LogLevel, weight: number): ForeignLogger =>
     pino(
-      { level, base: null, messageKey: 'message', timestamp: pino.stdTimeFunctions.isoTime, formatters: { level: (label) => ({ level: label }) } },
+      {
+        level,
+        base: null,
+        messageKey: 'message',
+        timestamp: pino.stdTimeFunctions.isoTime,
+        formatters: { level: (label) => ({ level: label }) },
+      },
       { write: (line) => stream.write(line, (error) => onWritten(error, weight)) },
     );
   const onWritten = (error: unknown, weight: number): void => {
     if (error != null) dropped += weight;
     else if (dropped > 0) {
-      create('warn', dropped).warn({ ...fields, dropped }, 'log lines were dropped: they could not be written');
+      create('warn', dropped).warn(
+        { ...fields, dropped },
+        'log lines were dropped: they could not be written',
+      );
       dropped = 0;
     }
   };

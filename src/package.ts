@@ -4,14 +4,20 @@ import { dirname, join } from 'node:path';
 /** The folder of this package's package.json, also when the code runs from the bundled program. */
 export function packageRoot(): string {
   const folder = folderAbove();
-  if (folder === null) throw new Error(`no package.json above ${import.meta.dirname}: the installation is incomplete. Install Quorate again`);
+  if (folder === null)
+    throw new Error(
+      `no package.json above ${import.meta.dirname}: the installation is incomplete. Install Quorate again`,
+    );
   return folder;
 }
 
 /** Returns `unknown` if an application has bundled this package. */
 export function packageVersion(): string {
   const folder = folderAbove();
-  return folder === null ? 'unknown' : (JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { version: string }).version;
+  return folder === null
+    ? 'unknown'
+    : (JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { version: string })
+        .version;
 }
 
 function folderAbove(): string | null {

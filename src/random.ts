@@ -29,4 +29,5 @@ export function uuidBytes(random: Random): Uint8Array {
 const LETTERS = 'abcdefghjkmnpqrstuvwxyz23456789';
 
 /** A random word without letters that are easily confused. */
-export const wordOf = (random: Random, length: number): string => Array.from({ length }, () => LETTERS[Math.floor(fraction(random) * LETTERS.length)]).join('');
+export const wordOf = (random: Random, length: number): string =>
+  Array.from({ length }, () => LETTERS[Math.floor(fraction(random) * LETTERS.length)]).join('');

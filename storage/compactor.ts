@@ -22,11 +22,15 @@ const LEVELS = 7;
 const POLL_MS = 50;
 
 /**
- * Returns the space of deleted records to the file system, which LevelDB otherwise does only after many further writes. It works in small ranges of keys:
- * given a large one, LevelDB may rewrite a whole level before it frees any file.
+ * Returns the space of deleted records to the file system, which LevelDB otherwise does only after
+ * many further writes. It works in small ranges of keys: given a large one, LevelDB may rewrite a
+ * whole level before it frees any file.
  */
 export class Compactor {
-  /** Deleted records that a view can still read would move to the last level and stay there. So nothing is compacted while one is open. */
+  /**
+   * Deleted records that a view can still read would move to the last level and stay there. So
+   * nothing is compacted while one is open.
+   */
   openViews = 0;
   readonly #database: Compactable;
   /** The deleted keys of each kind, since its last compaction began. */
@@ -47,7 +51,9 @@ export class Compactor {
     else if (key.compare(range.first) < 0) range.first = key;
   }
 
-  /** The free space that the next compaction of new data needs: it rewrites levels 0 and 1 together. */
+  /**
+   * The free space that the next compaction of new data needs: it rewrites levels 0 and 1 together.
+   */
   pendingBytes(): number {
     return this.#levelBytes(0) + this.#levelBytes(1);
   }
@@ -59,14 +65,18 @@ export class Compactor {
     return bytes;
   }
 
-  /** Compacts the ranges in which records were deleted. One call at a time. Ends early if the database is closed. */
+  /**
+   * Compacts the ranges in which records were deleted. One call at a time. Ends early if the
+   * database is closed.
+   */
   async run(): Promise<void> {
     for (const [kind, range] of [...this.#deleted]) {
       this.#deleted.delete(kind);
       let { first } = range;
       for (const last of this.#stepsOf(range)) {
         // Manual compactions displace LevelDB's own, which keep level 1 small.
-        while (this.#isOpen && (this.openViews > 0 || this.#levelBytes(1) > LEVEL_1_BYTES)) await sleep(POLL_MS);
+        while (this.#isOpen && (this.openViews > 0 || this.#levelBytes(1) > LEVEL_1_BYTES))
+          await sleep(POLL_MS);
         if (!this.#isOpen) return;
         await this.#database.compactRange(first, last);
         first = last;
@@ -81,19 +91,32 @@ export class Compactor {
   /** The last key of each step. */
   #stepsOf({ first, last }: KeyRange): Buffer[] {
     // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
-    const starts = Array.from(this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm), ([, text = '']) =>
-      Buffer.from(
-        text.replace(/\\x([0-9a-f]{2})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),
-        'latin1',
-      ),
+    const starts = Array.from(
+      this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm),
+      ([, text = '']) =>
+        Buffer.from(
+          text.replace(/\\x([0-9a-f]{2})/g, (_, hex: string) =>
+            String.fromCharCode(Number.parseInt(hex, 16)),
+          ),
+          'latin1',
+        ),
     );
-    const inside = starts.filter((key) => key.compare(first) > 0 && key.compare(last) < 0).sort(Buffer.compare);
+    const inside = starts
+      .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
+      .sort(Buffer.compare);
     return [...inside.filter((_, at) => (at + 1) % TABLES_PER_STEP === 0), last];
   }
 
-  /** The statistics have a row for each level in use: its number, its files, and its size in MiB. */
+  /**
+   * The statistics have a row for each level in use: its number, its files, and its size in MiB.
+   */
   #levelBytes(level: number): number {
-    return Number(new RegExp(`^ +${level} +\\d+ +(\\d+) `, 'm').exec(this.#property('stats'))?.[1] ?? 0) * 2 ** 20;
+    return (
+      Number(
+        new RegExp(`^ +${level} +\\d+ +(\\d+) `, 'm').exec(this.#property('stats'))?.[1] ?? 0,
+      ) *
+      2 ** 20
+    );
   }
 
   #property(name: string): string {

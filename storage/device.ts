@@ -1,9 +1,13 @@
 /**
- * The port to a disk: an ordered key-value store with atomic batches, and beside it two slots and a note of a few bytes each (position.ts).
- * Implemented by LevelDB with a position file (level-storage.ts) and by the simulator's disk (test/sim/disk.ts).
+ * The port to a disk: an ordered key-value store with atomic batches, and beside it two slots and a
+ * note of a few bytes each (position.ts). Implemented by LevelDB with a position file
+ * (level-storage.ts) and by the simulator's disk (test/sim/disk.ts).
  */
 export interface Device {
-  /** The identity that `initialize` was given, as read at open; null if first boot was never finished. */
+  /**
+   * The identity that `initialize` was given, as read at open; null if first boot was never
+   * finished.
+   */
   readonly stamp: Uint8Array | null;
   /** As read at open; null for a slot that was never written. */
   readonly slots: readonly [Uint8Array | null, Uint8Array | null];
@@ -11,7 +15,10 @@ export interface Device {
   readonly note: Uint8Array | null;
   /** Identifies this boot of the machine, because a note may be lost at a reboot. 0 if unknown. */
   readonly boot: number;
-  /** Why the database was set aside as damaged, or null. After damage only stamp, slots and note are left. */
+  /**
+   * Why the database was set aside as damaged, or null. After damage only stamp, slots and note are
+   * left.
+   */
   readonly damage: string | null;
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
@@ -20,15 +27,27 @@ export interface Device {
   /** Records durably that first boot is complete. From then on missing records are damage. */
   initialized(): Promise<void>;
   batch(): DeviceBatch;
-  /** Resolves when the slot is durable. One call at a time. A crash may tear this slot, but not the other one. */
+  /**
+   * Resolves when the slot is durable. One call at a time. A crash may tear this slot, but not the
+   * other one.
+   */
   writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void>;
-  /** Resolves when the operating system has the note: it survives this process, but not a crash of the machine. Copies `bytes` before it returns. */
+  /**
+   * Resolves when the operating system has the note: it survives this process, but not a crash of
+   * the machine. Copies `bytes` before it returns.
+   */
   writeNote(bytes: Uint8Array): Promise<void>;
   /** The caller owns the bytes. Reads the current content if `view` is null. */
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined;
-  /** Records in key order, by pages. Reads the content as of the call if `view` is null. The caller owns the bytes. */
+  /**
+   * Records in key order, by pages. Reads the content as of the call if `view` is null. The caller
+   * owns the bytes.
+   */
   pages(range: Range, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]>;
-  /** A consistent view of the current content. Deleted data keeps its space until the view is closed. */
+  /**
+   * A consistent view of the current content. Deleted data keeps its space until the view is
+   * closed.
+   */
   readView(): ReadView;
   close(): Promise<void>;
 }
@@ -37,7 +56,10 @@ export interface DeviceBatch {
   /** Copies both buffers before it returns. */
   put(key: Uint8Array, value: Uint8Array): void;
   delete(key: Uint8Array): void;
-  /** Atomic. With `sync` it resolves when the batch is durable; without, a crash may lose the batch together with all later ones. */
+  /**
+   * Atomic. With `sync` it resolves when the batch is durable; without, a crash may lose the batch
+   * together with all later ones.
+   */
   write(sync: boolean): Promise<void>;
 }
 

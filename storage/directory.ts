@@ -10,11 +10,13 @@ import { StorageError } from './storage.js';
  *   position   term, vote and last batch of this server (position-file.ts)
  *   peers      addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
- *   joining    how this disk gets a place in a cluster; exists until it has one (src/manager/founding/)
+ *   joining how this disk gets a place in a cluster; exists until it has one
+ *     (src/manager/founding/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged
- *   damaged    why the database is damaged; exists until it was replaced, because LevelDB reports damage only once
+ *   damaged why the database is damaged; exists until it was replaced, because LevelDB reports
+ *     damage only once
  *   db.damaged the damaged database, kept until the other managers have restored its data
  *   db.lock    exists while db/ is moved (lockPath)
  */
@@ -32,9 +34,18 @@ export const RESERVE = 'reserve';
 /** A folder with private keys. */
 export const KEYS = 'keys';
 export const RETIRED = 'retired.';
-/** Entries that say nothing about whether the directory is in use. `lost+found` comes with the file system. */
-const IGNORED: readonly string[] = ['lost+found', KEYS, RESERVE, ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`])];
-export const isIgnored = (name: string): boolean => IGNORED.includes(name) || name.startsWith(RETIRED);
+/**
+ * Entries that say nothing about whether the directory is in use. `lost+found` comes with the file
+ * system.
+ */
+const IGNORED: readonly string[] = [
+  'lost+found',
+  KEYS,
+  RESERVE,
+  ...[PEERS, START, JOINING].flatMap((name) => [name, `${name}.next`]),
+];
+export const isIgnored = (name: string): boolean =>
+  IGNORED.includes(name) || name.startsWith(RETIRED);
 
 export interface Directory {
   readonly path: string;
@@ -45,7 +56,10 @@ export interface Directory {
   readonly damage: string | null;
 }
 
-/** Examines the directory without opening the database. Creates it if it is missing. Rejects with a StorageError if it is not a data directory. */
+/**
+ * Examines the directory without opening the database. Creates it if it is missing. Rejects with a
+ * StorageError if it is not a data directory.
+ */
 export async function openDirectory(given: string): Promise<Directory> {
   const path = resolve(given);
   try {
@@ -55,22 +69,33 @@ export async function openDirectory(given: string): Promise<Directory> {
     if (names.includes(CREATING)) return { ...directory, isNew: true };
     if (names.includes(POSITION)) {
       let damage: string | null = null;
-      if (names.includes(DAMAGED)) damage = `${path} was found damaged before: ${(await fsp.readFile(join(path, DAMAGED), 'utf8')).trim()}`;
-      else if (!names.includes(DATABASE)) damage = `${path} holds a position file but no database folder ${DATABASE}/`;
+      if (names.includes(DAMAGED))
+        damage = `${path} was found damaged before: ${(await fsp.readFile(join(path, DAMAGED), 'utf8')).trim()}`;
+      else if (!names.includes(DATABASE))
+        damage = `${path} holds a position file but no database folder ${DATABASE}/`;
       return { ...directory, isNew: false, damage };
     }
     if (names.length > 0 && names.every((name) => OURS.includes(name)))
-      throw unrepairable(damaged(`${path} holds a database but no position file`), PROMISES_UNKNOWN);
+      throw unrepairable(
+        damaged(`${path} holds a database but no position file`),
+        PROMISES_UNKNOWN,
+      );
     if (names.length > 0) {
-      const what = names.includes('CURRENT') ? "holds another program's LevelDB" : 'is not empty and is not a data directory of Quorate';
+      const what = names.includes('CURRENT')
+        ? "holds another program's LevelDB"
+        : 'is not empty and is not a data directory of Quorate';
       throw new StorageError(
         'storageOpenFailed',
         `${path} ${what} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
       );
     }
-    // An operator may have created it with a wider mode. A volume that belongs to another user keeps its mode.
+    // An operator may have created it with a wider mode. A volume that belongs to another user
+    // keeps its mode.
     await fsp.chmod(path, 0o700).catch(() => {});
-    await writeFileDurably(join(path, CREATING), 'First boot is not finished. Nothing in this directory was acknowledged.\n');
+    await writeFileDurably(
+      join(path, CREATING),
+      'First boot is not finished. Nothing in this directory was acknowledged.\n',
+    );
     return { ...directory, isNew: true };
   } catch (error) {
     throw error instanceof StorageError ? error : openFailed(path, error);
@@ -85,7 +110,8 @@ export const openFailed = (path: string, error: unknown): StorageError =>
   );
 
 /** Keeps the reason, because LevelDB reports damage only once. */
-export const markDamaged = (directory: Directory, text: string): Promise<void> => writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
+export const markDamaged = (directory: Directory, text: string): Promise<void> =>
+  writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
 
 /** Called when the damaged database was replaced. */
 export async function unmarkDamaged(directory: Directory): Promise<void> {
@@ -94,8 +120,9 @@ export async function unmarkDamaged(directory: Directory): Promise<void> {
 }
 
 /**
- * Prepares a folder in which an empty LevelDB can be opened to take the lock of db/, without opening the damaged database itself. The
- * folder's LOCK is a hard link to that of db/, and fcntl locks belong to the file, not its name. Resolves to null if db/ has no lock file.
+ * Prepares a folder in which an empty LevelDB can be opened to take the lock of db/, without
+ * opening the damaged database itself. The folder's LOCK is a hard link to that of db/, and fcntl
+ * locks belong to the file, not its name. Resolves to null if db/ has no lock file.
  */
 export async function lockPath(directory: Directory): Promise<string | null> {
   const path = join(directory.path, LOCK);
@@ -111,7 +138,10 @@ export async function lockPath(directory: Directory): Promise<string | null> {
   return linked ? path : null;
 }
 
-/** Moves the database to db.damaged. If an interrupted repair has already moved one there, that one is kept and this one deleted. The caller holds the lock. */
+/**
+ * Moves the database to db.damaged. If an interrupted repair has already moved one there, that one
+ * is kept and this one deleted. The caller holds the lock.
+ */
 export async function quarantineDatabase(directory: Directory): Promise<void> {
   const kept = join(directory.path, QUARANTINE);
   const known = await fsp.stat(kept).then(
@@ -126,10 +156,12 @@ export async function quarantineDatabase(directory: Directory): Promise<void> {
   await syncDirectory(directory.path);
 }
 
-export const dropLock = (directory: Directory): Promise<void> => fsp.rm(join(directory.path, LOCK), { recursive: true, force: true });
+export const dropLock = (directory: Directory): Promise<void> =>
+  fsp.rm(join(directory.path, LOCK), { recursive: true, force: true });
 
 /** Called when all lost data is restored. */
-export const dropQuarantine = (directory: Directory): Promise<void> => fsp.rm(join(directory.path, QUARANTINE), { recursive: true, force: true });
+export const dropQuarantine = (directory: Directory): Promise<void> =>
+  fsp.rm(join(directory.path, QUARANTINE), { recursive: true, force: true });
 
 export async function finishCreation(directory: Directory): Promise<void> {
   await syncDirectory(directory.databasePath);
@@ -138,8 +170,9 @@ export async function finishCreation(directory: Directory): Promise<void> {
 }
 
 /**
- * Creates the directory and its missing parents durably. It does not use Node's recursive mkdir, which
- * never returns on a file system that answers ENOENT although the parent exists, as /proc does.
+ * Creates the directory and its missing parents durably. It does not use Node's recursive mkdir,
+ * which never returns on a file system that answers ENOENT although the parent exists, as /proc
+ * does.
  */
 export async function createDirectory(path: string): Promise<void> {
   const missing: string[] = [];

@@ -4,7 +4,14 @@ import type { Device } from './device.js';
 import { type Head, headText, unsealHead } from './head.js';
 import { generationEnd, HEAD_KEY, keyText, logKey, stateKey, stateName } from './keys.js';
 import { assert, planWrite, type WritePlan } from './plan.js';
-import { encodePosition, noteSuffices, type Position, settledPosition, SLOT_BYTES, withReach } from './position.js';
+import {
+  encodePosition,
+  noteSuffices,
+  type Position,
+  settledPosition,
+  SLOT_BYTES,
+  withReach,
+} from './position.js';
 import { damaged, entryOf, seal, Sealer, unseal, unsealEntry } from './record.js';
 import { messageOf, readPages } from './read.js';
 import { type EngineOptions, openDevice, type Opened } from './recover.js';
@@ -24,7 +31,10 @@ import { Sweeper } from './sweeper.js';
 
 const PAGE_BYTES = 256 << 10;
 
-/** Opens the storage port on any device. Rejects with a StorageError if the content of the device cannot be trusted. */
+/**
+ * Opens the storage port on any device. Rejects with a StorageError if the content of the device
+ * cannot be trusted.
+ */
 export async function openStorage(device: Device, options: EngineOptions): Promise<Storage> {
   const opened = await openDevice(device, options);
   const storage = new Engine(device, opened);
@@ -70,7 +80,9 @@ class Engine implements Storage {
       applied: head.applied,
       damage,
     };
-    this.#sweeper = new Sweeper(device, (error) => this.#fail('Deleting old records failed', error));
+    this.#sweeper = new Sweeper(device, (error) =>
+      this.#fail('Deleting old records failed', error),
+    );
     this.#sweeper.addLog(opened.oldestRecord, head.base.index + 1);
     this.#sweeper.addGenerations(1, head.generation);
     this.#sweeper.addGenerations(head.generation + 1, opened.generationNext);
@@ -108,7 +120,8 @@ class Engine implements Storage {
     const sealer = this.#sealer;
     const before = this.#head;
     const records = this.#device.batch();
-    for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1) records.delete(logKey(index));
+    for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1)
+      records.delete(logKey(index));
     let hash = plan.hashBeforeNew;
     for (const entry of plan.entries) {
       const key = logKey(entry.index);
@@ -138,10 +151,14 @@ class Engine implements Storage {
     records.put(HEAD_KEY, sealer.sealText(HEAD_KEY, headText(head)));
     const headHash = sealer.checksum;
     const acknowledged = { sequence: before.sequence, hash: this.#headHash };
-    const position = { ...settledPosition(head, headHash, this.#slotSequence + 1, this.#device.boot), acknowledged };
+    const position = {
+      ...settledPosition(head, headHash, this.#slotSequence + 1, this.#device.boot),
+      acknowledged,
+    };
     // The two writes run in parallel. A batch is acknowledged only when both have succeeded.
     // An async function also turns a synchronous throw of the device into a rejection.
-    const write = async (): Promise<unknown> => Promise.all([records.write(true), this.#writePosition(position)]);
+    const write = async (): Promise<unknown> =>
+      Promise.all([records.write(true), this.#writePosition(position)]);
     return write().then(
       () => this.#committed(head, headHash, plan, stage),
       (error: unknown) => {
@@ -164,12 +181,17 @@ class Engine implements Storage {
     this.#sweeper.addLog(plan.sweepFrom, plan.sweepTo);
   }
 
-  /** Writes a note if the newest slot allows it, else a slot. PERF: a synced slot for each batch would double the syncs (README.md). */
+  /**
+   * Writes a note if the newest slot allows it, else a slot. PERF: a synced slot for each batch
+   * would double the syncs (README.md).
+   */
   #writePosition(position: Position): Promise<void> {
     const slot = this.#slot;
     if (slot === null || !noteSuffices(slot, position)) return this.#writeSlot(withReach(position));
     this.#slotSequence += 1;
-    return this.#device.writeNote(encodePosition({ ...position, reach: slot.reach }, this.#noteBuffer));
+    return this.#device.writeNote(
+      encodePosition({ ...position, reach: slot.reach }, this.#noteBuffer),
+    );
   }
 
   #writeSlot(position: Position): Promise<void> {
@@ -182,7 +204,9 @@ class Engine implements Storage {
 
   /** Records the current head as the position, with no write pending. */
   #settle(reach: (position: Position) => Position): Promise<void> {
-    return this.#writeSlot(reach(settledPosition(this.#head, this.#headHash, this.#slotSequence + 1, this.#device.boot)));
+    return this.#writeSlot(
+      reach(settledPosition(this.#head, this.#headHash, this.#slotSequence + 1, this.#device.boot)),
+    );
   }
 
   #recordAt(index: number): { readonly term: number; readonly hash: number } {
@@ -210,21 +234,35 @@ class Engine implements Storage {
     const entries: Entry[] = [];
     let bytes = 0;
     let previousHash: number | null = null;
-    const range = { gte: logKey(from), lt: logKey(end), reverse: false, limit: end - from, pageBytes: Math.min(bytesMax, PAGE_BYTES), keysOnly: false };
-    for await (const page of readPages(this.#device.pages(range, null), `log entries ${from} to ${end - 1}`)) {
+    const range = {
+      gte: logKey(from),
+      lt: logKey(end),
+      reverse: false,
+      limit: end - from,
+      pageBytes: Math.min(bytesMax, PAGE_BYTES),
+      keysOnly: false,
+    };
+    for await (const page of readPages(
+      this.#device.pages(range, null),
+      `log entries ${from} to ${end - 1}`,
+    )) {
       for (const [key, value] of page) {
         const record = unsealEntry(key, value);
         const expected = from + entries.length;
-        if (record.index !== expected) throw damaged(`Log entry ${expected} is missing: found entry ${record.index} instead`);
+        if (record.index !== expected)
+          throw damaged(`Log entry ${expected} is missing: found entry ${record.index} instead`);
         if (previousHash !== null && record.previousHash !== previousHash)
-          throw damaged(`Log entry ${expected} does not follow the entry before it: the hash chain is broken`);
+          throw damaged(
+            `Log entry ${expected} does not follow the entry before it: the hash chain is broken`,
+          );
         if (entries.length > 0 && bytes + record.dataBytes > bytesMax) return entries;
         entries.push(entryOf(record));
         bytes += record.dataBytes;
         previousHash = record.hash;
       }
     }
-    if (from + entries.length !== end) throw damaged(`Log entry ${from + entries.length} is missing`);
+    if (from + entries.length !== end)
+      throw damaged(`Log entry ${from + entries.length} is missing`);
     return entries;
   }
 
@@ -264,7 +302,8 @@ class Engine implements Storage {
       identity: { clusterId, incarnation },
     } = this.recovered;
     const view = device.readView();
-    // Read from the view rather than memory, because the view may already include the pending batch.
+    // Read from the view rather than memory, because the view may already include the pending
+    // batch.
     const head = unsealHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
     const range = {
       gte: stateKey(head.generation, ''),
@@ -274,7 +313,8 @@ class Engine implements Storage {
       pageBytes: PAGE_BYTES,
       keysOnly: false,
     };
-    // The same id always means the same state: the incarnation names the directory, the sequence its batch.
+    // The same id always means the same state: the incarnation names the directory, the sequence
+    // its batch.
     const id = `${incarnation}/${head.sequence}`;
     const source = new ChunkSource(
       { clusterId, meta: head.applied, id, ...(bare ? { bare } : {}) },
@@ -300,28 +340,42 @@ class Engine implements Storage {
 
   async stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage> {
     this.#refuse();
-    assert(meta.index > this.#head.applied.index, 'a snapshot moves the state forward', meta.index, this.#head.applied.index);
+    assert(
+      meta.index > this.#head.applied.index,
+      'a snapshot moves the state forward',
+      meta.index,
+      this.#head.applied.index,
+    );
     const generation = this.#generationNext;
     this.#generationNext += 1;
-    const stage = new Stage(meta, generation, new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source?.filter), {
-      write: (records) => this.#writeStaged(generation, records),
-      refuse: () => this.#refuse(),
-      drop: () => {
-        this.#stages.delete(stage);
-        this.#sweeper.addGenerations(generation, generation + 1);
+    const stage = new Stage(
+      meta,
+      generation,
+      new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source?.filter),
+      {
+        write: (records) => this.#writeStaged(generation, records),
+        refuse: () => this.#refuse(),
+        drop: () => {
+          this.#stages.delete(stage);
+          this.#sweeper.addGenerations(generation, generation + 1);
+        },
       },
-    });
+    );
     this.#stages.add(stage);
     return stage;
   }
 
-  #writeStaged(generation: number, records: readonly (readonly [string, Uint8Array])[]): Promise<void> {
+  #writeStaged(
+    generation: number,
+    records: readonly (readonly [string, Uint8Array])[],
+  ): Promise<void> {
     const batch = this.#device.batch();
     for (const [name, value] of records) {
       const key = stateKey(generation, name);
       batch.put(key, seal(key, value));
     }
-    // Each batch is synced: otherwise LevelDB may lose the end of one write-ahead file and keep a later file.
+    // Each batch is synced: otherwise LevelDB may lose the end of one write-ahead file and keep a
+    // later file.
     return batch.write(true).catch((error: unknown) => {
       throw this.#fail('Writing a staged snapshot failed', error);
     });
@@ -329,9 +383,16 @@ class Engine implements Storage {
 
   #finishedStage(meta: SnapshotMeta): Stage {
     for (const stage of this.#stages) {
-      if (stage.state === 'finished' && stage.meta.index === meta.index && stage.meta.term === meta.term) return stage;
+      if (
+        stage.state === 'finished' &&
+        stage.meta.index === meta.index &&
+        stage.meta.term === meta.term
+      )
+        return stage;
     }
-    throw new Error(`storage: no finished snapshot is staged for index ${meta.index} of term ${meta.term}`);
+    throw new Error(
+      `storage: no finished snapshot is staged for index ${meta.index} of term ${meta.term}`,
+    );
   }
 
   close(): Promise<void> {
@@ -343,7 +404,8 @@ class Engine implements Storage {
     await this.#pendingWrite?.catch(() => undefined);
     await this.#sweeper.stop();
     try {
-      // Without a pending write in the slot, the next open can detect that even the last batch was lost.
+      // Without a pending write in the slot, the next open can detect that even the last batch was
+      // lost.
       if (this.#failure === null) await this.#settle((position) => position);
     } finally {
       await this.#device.close();
@@ -371,7 +433,9 @@ class Engine implements Storage {
   }
 }
 
-async function* unsealPages(pages: AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>): AsyncGenerator<readonly [string, Uint8Array]> {
+async function* unsealPages(
+  pages: AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>,
+): AsyncGenerator<readonly [string, Uint8Array]> {
   for await (const page of readPages(pages, 'the state')) {
     for (const [key, value] of page) yield [stateName(key), unseal(key, value)];
   }

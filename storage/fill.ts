@@ -10,19 +10,29 @@ import { type SnapshotSource, StorageError } from './storage.js';
 const UNFINISHED = 'filling';
 
 /**
- * Fills an empty directory from the chunks of a snapshot and the order that makes it live; `order` is called after the last chunk.
- * If it rejects or is interrupted, the directory still counts as empty.
+ * Fills an empty directory from the chunks of a snapshot and the order that makes it live; `order`
+ * is called after the last chunk. If it rejects or is interrupted, the directory still counts as
+ * empty.
  */
 export async function fillDirectory(
   options: Omit<LevelStorageOptions, 'tailBytesMax'>,
-  state: { readonly meta: SnapshotMeta; readonly source: SnapshotSource; readonly chunks: AsyncIterable<Uint8Array>; readonly order: () => WriteOrder },
+  state: {
+    readonly meta: SnapshotMeta;
+    readonly source: SnapshotSource;
+    readonly chunks: AsyncIterable<Uint8Array>;
+    readonly order: () => WriteOrder;
+  },
 ): Promise<void> {
   const directory = await openDirectory(options.directory);
   if (!directory.isNew)
-    throw new StorageError('storageOpenFailed', `${directory.path} holds the data of a manager already. Nothing was changed: choose an empty directory`);
+    throw new StorageError(
+      'storageOpenFailed',
+      `${directory.path} holds the data of a manager already. Nothing was changed: choose an empty directory`,
+    );
   const filling = join(directory.path, UNFINISHED);
   const names = [DATABASE, POSITION];
-  for (const name of [UNFINISHED, ...names]) await fsp.rm(join(directory.path, name), { recursive: true, force: true });
+  for (const name of [UNFINISHED, ...names])
+    await fsp.rm(join(directory.path, name), { recursive: true, force: true });
   try {
     const storage = await openLevelStorage({ ...options, directory: filling, tailBytesMax: 0 });
     try {

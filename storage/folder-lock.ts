@@ -6,8 +6,9 @@ export interface FolderLock {
 }
 
 /**
- * Locks a folder, which is created if missing, by opening an empty LevelDB in it. The kernel releases the lock with the process, so a kill
- * leaves nothing to clean up. Resolves to null if the folder is already locked, also by this process. Rejects if the folder cannot be used.
+ * Locks a folder, which is created if missing, by opening an empty LevelDB in it. The kernel
+ * releases the lock with the process, so a kill leaves nothing to clean up. Resolves to null if the
+ * folder is already locked, also by this process. Rejects if the folder cannot be used.
  */
 export async function lockFolder(path: string): Promise<FolderLock | null> {
   const database = new Level(path, { cacheSize: 0, writeBufferSize: 64 << 10 });

@@ -6,8 +6,8 @@ import { HEAD_KEY } from './keys.js';
 import { checksumOf, damaged, seal, unseal, writeUint53 } from './record.js';
 
 /**
- * The position of log and state after a batch. Every batch rewrites this one record, so it is exactly as new as the last batch.
- * Heads form a chain: each holds the checksum of the one before.
+ * The position of log and state after a batch. Every batch rewrites this one record, so it is
+ * exactly as new as the last batch. Heads form a chain: each holds the checksum of the one before.
  */
 export interface Head {
   /** Counts synced batches of this directory: 1, 2, 3, ... */
@@ -24,16 +24,34 @@ export interface Head {
   readonly applied: SnapshotMeta;
   /** The generation of the live state records. */
   readonly generation: number;
-  /** The damage that the current repair (hardState.repair) began with; null or absent if there is none. */
+  /**
+   * The damage that the current repair (hardState.repair) began with; null or absent if there is
+   * none.
+   */
   readonly damage?: string | null;
 }
 
 /** JSON, because it is small and people can read it in a hex dump. */
 export const sealHead = (head: Head): Buffer => seal(HEAD_KEY, Buffer.from(headText(head)));
 
-/** PERF: the same text as from JSON.stringify, with cached texts for `base` and `applied`, which seldom change. */
+/**
+ * PERF: the same text as from JSON.stringify, with cached texts for `base` and `applied`, which
+ * seldom change.
+ */
 export function headText(head: Head): string {
-  const { sequence, previousHash, hardState, base, baseHash, lastIndex, lastTerm, lastHash, applied, generation, damage } = head;
+  const {
+    sequence,
+    previousHash,
+    hardState,
+    base,
+    baseHash,
+    lastIndex,
+    lastTerm,
+    lastHash,
+    applied,
+    generation,
+    damage,
+  } = head;
   return (
     `{"sequence":${sequence},"previousHash":${previousHash},"hardState":${hardStateText(hardState)},"base":${metaText(base)},"baseHash":${baseHash},` +
     `"lastIndex":${lastIndex},"lastTerm":${lastTerm},"lastHash":${lastHash},"applied":${metaText(applied)},"generation":${generation},` +
@@ -42,7 +60,9 @@ export function headText(head: Head): string {
 }
 
 const hardStateText = (hardState: HardState): string =>
-  hardState.repair == null ? `{"term":${hardState.term},"vote":${hardState.vote},"commit":${hardState.commit}}` : JSON.stringify(hardState);
+  hardState.repair == null
+    ? `{"term":${hardState.term},"vote":${hardState.vote},"commit":${hardState.commit}}`
+    : JSON.stringify(hardState);
 
 const metaTexts = new WeakMap<SnapshotMeta, string>();
 
@@ -58,7 +78,9 @@ function metaText(meta: SnapshotMeta): string {
 export function unsealHead(value: Uint8Array): Head {
   const body = unseal(HEAD_KEY, value);
   try {
-    const head = JSON.parse(Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString()) as Head;
+    const head = JSON.parse(
+      Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString(),
+    ) as Head;
     return { ...head, base: completeMeta(head.base), applied: completeMeta(head.applied) };
   } catch (error) {
     throw damaged('The head record cannot be read, though its checksum holds', error);
@@ -66,11 +88,17 @@ export function unsealHead(value: Uint8Array): Head {
 }
 
 /** Adds configuration fields that older versions did not write. */
-const completeMeta = (meta: SnapshotMeta): SnapshotMeta => ({ ...meta, configuration: completeConfiguration(meta.configuration) });
+const completeMeta = (meta: SnapshotMeta): SnapshotMeta => ({
+  ...meta,
+  configuration: completeConfiguration(meta.configuration),
+});
 
 export const headHash = checksumOf;
 
-/** Takes the place of the previous record's checksum where the log begins after a base without a record. */
+/**
+ * Takes the place of the previous record's checksum where the log begins after a base without a
+ * record.
+ */
 export function hashOfMeta(meta: SnapshotMeta): number {
   const bytes = Buffer.allocUnsafe(16);
   writeUint53(bytes, meta.index, 0);
@@ -78,10 +106,19 @@ export function hashOfMeta(meta: SnapshotMeta): number {
   return crc32(bytes);
 }
 
-/** The newest term and vote that this server may have given, and the last entry that it may have acknowledged. */
-export function promisesOfHead({ hardState, lastIndex, lastTerm }: Head): { readonly hardState: HardState; readonly lost: Repair } {
+/**
+ * The newest term and vote that this server may have given, and the last entry that it may have
+ * acknowledged.
+ */
+export function promisesOfHead({ hardState, lastIndex, lastTerm }: Head): {
+  readonly hardState: HardState;
+  readonly lost: Repair;
+} {
   return {
     hardState,
-    lost: { index: logIndex(Math.max(lastIndex, hardState.repair?.index ?? 0)), term: term(Math.max(lastTerm, hardState.repair?.term ?? 0)) },
+    lost: {
+      index: logIndex(Math.max(lastIndex, hardState.repair?.index ?? 0)),
+      term: term(Math.max(lastTerm, hardState.repair?.term ?? 0)),
+    },
   };
 }

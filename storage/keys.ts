@@ -37,7 +37,9 @@ export const LOG_END: Uint8Array = Buffer.from('m');
 
 export function logIndexOf(key: Uint8Array): number {
   const view = new DataView(key.buffer, key.byteOffset, key.byteLength);
-  return key.byteLength === LOG_KEY_BYTES ? view.getUint32(1) * 0x1_0000_0000 + view.getUint32(5) : Number.NaN;
+  return key.byteLength === LOG_KEY_BYTES
+    ? view.getUint32(1) * 0x1_0000_0000 + view.getUint32(5)
+    : Number.NaN;
 }
 
 export function stateKey(generation: number, key: string): Buffer {
@@ -49,18 +51,25 @@ export function stateKey(generation: number, key: string): Buffer {
 }
 
 /** Sorts after every key of this generation. */
-export const generationEnd = (generation: number): Buffer => (generation === GENERATION_MAX ? Buffer.from('t') : stateKey(generation + 1, ''));
+export const generationEnd = (generation: number): Buffer =>
+  generation === GENERATION_MAX ? Buffer.from('t') : stateKey(generation + 1, '');
 
-export const generationOf = (key: Uint8Array): number => new DataView(key.buffer, key.byteOffset, key.byteLength).getUint32(1);
+export const generationOf = (key: Uint8Array): number =>
+  new DataView(key.buffer, key.byteOffset, key.byteLength).getUint32(1);
 
 export function stateName(key: Uint8Array): string {
-  return Buffer.from(key.buffer, key.byteOffset + STATE_PREFIX_BYTES, key.byteLength - STATE_PREFIX_BYTES).toString();
+  return Buffer.from(
+    key.buffer,
+    key.byteOffset + STATE_PREFIX_BYTES,
+    key.byteLength - STATE_PREFIX_BYTES,
+  ).toString();
 }
 
 /** Describes a key in error messages. */
 export function keyText(key: Uint8Array): string {
   if (key[0] === LOG && key.byteLength === LOG_KEY_BYTES) return `log entry ${logIndexOf(key)}`;
-  if (key[0] === STATE && key.byteLength >= STATE_PREFIX_BYTES) return `state record ${JSON.stringify(stateName(key))} (generation ${generationOf(key)})`;
+  if (key[0] === STATE && key.byteLength >= STATE_PREFIX_BYTES)
+    return `state record ${JSON.stringify(stateName(key))} (generation ${generationOf(key)})`;
   if (key.byteLength === 1 && key[0] === HEAD_KEY[0]) return 'head record';
   if (key.byteLength === 1 && key[0] === IDENTITY_KEY[0]) return 'identity record';
   return `record 0x${Buffer.from(key).toString('hex')}`;

@@ -46,7 +46,10 @@ export interface LevelStorage extends Storage {
   readonly compactor: Compactor;
 }
 
-/** Opens the data directory of a manager, or creates it at first boot. Rejects with a StorageError whose text says what to do. */
+/**
+ * Opens the data directory of a manager, or creates it at first boot. Rejects with a StorageError
+ * whose text says what to do.
+ */
 export async function openLevelStorage(options: LevelStorageOptions): Promise<LevelStorage> {
   const directory = await openDirectory(options.directory);
   const device = await openLevelDevice(directory, options);
@@ -68,12 +71,16 @@ const UNSYNCED = { sync: false } as const;
 const OPEN_OPTIONS = {
   keyEncoding: 'buffer',
   valueEncoding: 'buffer',
-  // PERF: tasks are similar, so Snappy shrinks tables to a fifth; checksums and the disk cost time by the byte.
+  // PERF: tasks are similar, so Snappy shrinks tables to a fifth; checksums and the disk cost time
+  // by the byte.
   compression: true,
   cacheSize: 32 << 20,
 } as const;
 
-async function openLevelDevice(directory: Directory, options: LevelStorageOptions): Promise<LevelDevice> {
+async function openLevelDevice(
+  directory: Directory,
+  options: LevelStorageOptions,
+): Promise<LevelDevice> {
   let position: PositionFile | null = null;
   if (!directory.isNew) {
     position = await PositionFile.open(directory).catch((error: unknown) => {
@@ -88,10 +95,25 @@ async function openLevelDevice(directory: Directory, options: LevelStorageOption
         if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
         return error;
       });
-      const database = opened instanceof StorageError ? await replaceDatabase(directory, position, options, opened) : opened;
-      return new LevelDevice(directory, database, position, options.onSynced ?? null, opened instanceof StorageError ? damageText(opened) : null);
+      const database =
+        opened instanceof StorageError
+          ? await replaceDatabase(directory, position, options, opened)
+          : opened;
+      return new LevelDevice(
+        directory,
+        database,
+        position,
+        options.onSynced ?? null,
+        opened instanceof StorageError ? damageText(opened) : null,
+      );
     }
-    return new LevelDevice(directory, await createDatabase(directory, options.serverId), null, options.onSynced ?? null, null);
+    return new LevelDevice(
+      directory,
+      await createDatabase(directory, options.serverId),
+      null,
+      options.onSynced ?? null,
+      null,
+    );
   } catch (error) {
     position?.close();
     throw error;
@@ -111,15 +133,24 @@ async function openChecked(directory: Directory, server: ServerId): Promise<Data
   return database;
 }
 
-/** Replaces a damaged database with an empty one, because LevelDB does not report which records it lost. Rejects if the slots do not suffice for a repair. */
-async function replaceDatabase(directory: Directory, position: PositionFile, options: LevelStorageOptions, cause: StorageError): Promise<Database> {
+/**
+ * Replaces a damaged database with an empty one, because LevelDB does not report which records it
+ * lost. Rejects if the slots do not suffice for a repair.
+ */
+async function replaceDatabase(
+  directory: Directory,
+  position: PositionFile,
+  options: LevelStorageOptions,
+  cause: StorageError,
+): Promise<Database> {
   const refusal = rebuildFault(position, cause, options);
   if (refusal !== null) throw refusal;
   const path = await lockPath(directory);
   // Another process may still use the database: its lock must be taken first.
   let lock: Database | null = null;
   try {
-    if (path !== null) lock = await openDatabase({ ...directory, databasePath: path }, options.serverId, true);
+    if (path !== null)
+      lock = await openDatabase({ ...directory, databasePath: path }, options.serverId, true);
     if (directory.damage === null) await markDamaged(directory, damageText(cause));
     await quarantineDatabase(directory);
     return await openDatabase(directory, options.serverId, true);
@@ -129,7 +160,10 @@ async function replaceDatabase(directory: Directory, position: PositionFile, opt
   }
 }
 
-/** Deletes a database that an interrupted first boot left unreadable: nothing in it was acknowledged. */
+/**
+ * Deletes a database that an interrupted first boot left unreadable: nothing in it was
+ * acknowledged.
+ */
 async function createDatabase(directory: Directory, server: ServerId): Promise<Database> {
   try {
     return await openDatabase(directory, server, true);
@@ -140,10 +174,21 @@ async function createDatabase(directory: Directory, server: ServerId): Promise<D
   }
 }
 
-async function openDatabase(directory: Directory, server: ServerId, createIfMissing: boolean): Promise<Database> {
+async function openDatabase(
+  directory: Directory,
+  server: ServerId,
+  createIfMissing: boolean,
+): Promise<Database> {
   const diskBytes = diskSizeOf(directory.path);
-  const sizes = { writeBufferSize: writeBufferBytes(server, diskBytes), maxFileSize: tableFileBytes(diskBytes) };
-  const database: Database = new Level(directory.databasePath, { ...OPEN_OPTIONS, ...sizes, createIfMissing });
+  const sizes = {
+    writeBufferSize: writeBufferBytes(server, diskBytes),
+    maxFileSize: tableFileBytes(diskBytes),
+  };
+  const database: Database = new Level(directory.databasePath, {
+    ...OPEN_OPTIONS,
+    ...sizes,
+    createIfMissing,
+  });
   try {
     await database.open();
     return database;
@@ -166,12 +211,15 @@ async function openDatabase(directory: Directory, server: ServerId, createIfMiss
 
 async function checkTables(directory: Directory): Promise<void> {
   for (let before = await manifestOf(directory); ; ) {
-    const damage = await findTableDamage(directory.databasePath).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
-      throw openFailed(directory.path, error);
-    });
+    const damage = await findTableDamage(directory.databasePath).catch(
+      (error: NodeJS.ErrnoException) => {
+        if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
+        throw openFailed(directory.path, error);
+      },
+    );
     if (damage === null) return;
-    // The lock is not held yet. If another process changed the files meanwhile, check again; opening will then fail with storageLocked.
+    // The lock is not held yet. If another process changed the files meanwhile, check again;
+    // opening will then fail with storageLocked.
     const after = await manifestOf(directory);
     if (after === before) throw damaged(`The database in ${directory.path} is damaged: ${damage}`);
     before = after;
@@ -180,7 +228,9 @@ async function checkTables(directory: Directory): Promise<void> {
 
 /** A text that changes whenever a table is added or deleted. */
 async function manifestOf(directory: Directory): Promise<string> {
-  const names = (await fsp.readdir(directory.databasePath).catch(() => [])).filter((name) => name.startsWith('MANIFEST')).sort();
+  const names = (await fsp.readdir(directory.databasePath).catch(() => []))
+    .filter((name) => name.startsWith('MANIFEST'))
+    .sort();
   const sizes = await Promise.all(
     names.map((name) =>
       fsp.stat(join(directory.databasePath, name)).then(
@@ -193,15 +243,18 @@ async function manifestOf(directory: Directory): Promise<string> {
 }
 
 /**
- * LevelDB skips damaged records of its write-ahead file and opens without an error. It reports them only in
- * its info log. In tests it reported all of 255 losses, and nothing after 60 power cuts without losses.
+ * LevelDB skips damaged records of its write-ahead file and opens without an error. It reports them
+ * only in its info log. In tests it reported all of 255 losses, and nothing after 60 power cuts
+ * without losses.
  */
 async function checkInfoLog(directory: Directory, names: readonly string[]): Promise<void> {
   for (const name of names) {
-    const text = await fsp.readFile(join(directory.databasePath, name), 'utf8').catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return '';
-      throw openFailed(directory.path, error);
-    });
+    const text = await fsp
+      .readFile(join(directory.databasePath, name), 'utf8')
+      .catch((error: NodeJS.ErrnoException) => {
+        if (error.code === 'ENOENT') return '';
+        throw openFailed(directory.path, error);
+      });
     const line = text.split('\n').find((candidate) => /dropping \d|Corruption/.test(candidate));
     if (line === undefined) continue;
     const what = `LevelDB in ${directory.path} reports lost or damaged records (${name}: ${line.trim()})`;
@@ -220,7 +273,13 @@ class LevelDevice implements Device {
   #position: PositionFile | null;
   readonly compactor: Compactor;
 
-  constructor(directory: Directory, database: Database, position: PositionFile | null, onSynced: (() => void) | null, damage: string | null) {
+  constructor(
+    directory: Directory,
+    database: Database,
+    position: PositionFile | null,
+    onSynced: (() => void) | null,
+    damage: string | null,
+  ) {
     this.#directory = directory;
     this.#database = database;
     this.compactor = new Compactor(database as Database & Compactable, directory.isNew);
@@ -275,21 +334,26 @@ class LevelDevice implements Device {
   }
 
   writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
-    if (this.#position === null) throw new Error('storage: initialize comes before the first slot or note');
+    if (this.#position === null)
+      throw new Error('storage: initialize comes before the first slot or note');
     return this.#position.writeSlot(place, bytes);
   }
 
   writeNote(bytes: Uint8Array): Promise<void> {
-    if (this.#position === null) throw new Error('storage: initialize comes before the first slot or note');
+    if (this.#position === null)
+      throw new Error('storage: initialize comes before the first slot or note');
     return this.#position.writeNote(bytes);
   }
 
   get(key: Uint8Array, view: ReadView | null): Uint8Array | undefined {
-    return view === null ? this.#database.getSync(key as Buffer) : this.#database.getSync(key as Buffer, { snapshot: (view as LevelReadView).snapshot });
+    return view === null
+      ? this.#database.getSync(key as Buffer)
+      : this.#database.getSync(key as Buffer, { snapshot: (view as LevelReadView).snapshot });
   }
 
   pages(range: Range, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
-    // Created here rather than at the first page, because an iterator reads the content as of its creation.
+    // Created here rather than at the first page, because an iterator reads the content as of its
+    // creation.
     const iterator = this.#database.iterator({
       gte: range.gte as Buffer,
       lt: range.lt as Buffer,
@@ -340,7 +404,10 @@ interface PageSource {
   close(): Promise<void>;
 }
 
-async function* readIterator(iterator: PageSource, keysOnly: boolean): AsyncGenerator<readonly DeviceRecord[]> {
+async function* readIterator(
+  iterator: PageSource,
+  keysOnly: boolean,
+): AsyncGenerator<readonly DeviceRecord[]> {
   try {
     for (;;) {
       const page = await iterator.nextv(PAGE_RECORDS);

@@ -3,27 +3,36 @@ import { join } from 'node:path';
 import { uncompress } from 'snappyjs';
 
 /**
- * Verifies the checksums of LevelDB's table files before LevelDB opens them. LevelDB 1.20, as it is built here, writes them but
- * never checks them: after a flipped bit it returns wrong values, silently loses keys, or aborts the process. Formats: LevelDB's
- * doc/table_format.md and doc/log_format.md. A checksum covers the compressed block, so only index blocks have to be decompressed.
+ * Verifies the checksums of LevelDB's table files before LevelDB opens them. LevelDB 1.20, as it is
+ * built here, writes them but never checks them: after a flipped bit it returns wrong values,
+ * silently loses keys, or aborts the process. Formats: LevelDB's doc/table_format.md and
+ * doc/log_format.md. A checksum covers the compressed block, so only index blocks have to be
+ * decompressed.
  */
 
-/** Describes the first damage in a live table or the manifest, with the name of the file; null if there is none. */
+/**
+ * Describes the first damage in a live table or the manifest, with the name of the file; null if
+ * there is none.
+ */
 export async function findTableDamage(databasePath: string): Promise<string | null> {
   const manifest = (await fsp.readFile(join(databasePath, 'CURRENT'), 'latin1')).trimEnd();
-  if (!/^MANIFEST-\d+$/.test(manifest)) return `CURRENT names no manifest, but ${JSON.stringify(manifest.slice(0, 40))}`;
+  if (!/^MANIFEST-\d+$/.test(manifest))
+    return `CURRENT names no manifest, but ${JSON.stringify(manifest.slice(0, 40))}`;
   const records = readLog(await fsp.readFile(join(databasePath, manifest)));
   if (records === null) return `${manifest} does not match its checksums`;
   const live = liveTables(records);
   if (live === null) return `${manifest} cannot be read, though its checksums hold`;
   for (const [number, bytes] of live) {
     const name = `${String(number).padStart(6, '0')}.ldb`;
-    const file = await fsp.readFile(join(databasePath, name)).catch((error: NodeJS.ErrnoException) => {
-      if (error.code === 'ENOENT') return null;
-      throw error;
-    });
+    const file = await fsp
+      .readFile(join(databasePath, name))
+      .catch((error: NodeJS.ErrnoException) => {
+        if (error.code === 'ENOENT') return null;
+        throw error;
+      });
     if (file === null) return `table file ${name} is missing`;
-    if (file.byteLength !== bytes) return `table file ${name} has ${file.byteLength} bytes instead of ${bytes}`;
+    if (file.byteLength !== bytes)
+      return `table file ${name} has ${file.byteLength} bytes instead of ${bytes}`;
     const what = findBlockDamage(file);
     if (what !== null) return `table file ${name}: ${what}`;
   }
@@ -34,24 +43,30 @@ const TRAILER_BYTES = 5;
 const FOOTER_BYTES = 48;
 const TABLE_MAGIC = Buffer.from('57fb808b247547db', 'hex');
 
-/** A table: data blocks, filter block, metaindex block, index block, footer. Each block: content, type(1), masked CRC-32C of both(4). */
+/**
+ * A table: data blocks, filter block, metaindex block, index block, footer. Each block: content,
+ * type(1), masked CRC-32C of both(4).
+ */
 function findBlockDamage(file: Buffer): string | null {
   const footer = file.byteLength - FOOTER_BYTES;
-  if (footer < 0 || !file.subarray(footer + 40).equals(TABLE_MAGIC)) return 'it has no valid footer';
+  if (footer < 0 || !file.subarray(footer + 40).equals(TABLE_MAGIC))
+    return 'it has no valid footer';
   try {
     const handles = new Cursor(file, footer, footer + 40);
     const metaindex = handles.handle();
     const index = handles.handle();
     const blocks: Handle[] = [];
     for (const block of [index, metaindex]) {
-      if (!isBlockIntact(file, block)) return `the block at byte ${block.offset} does not match its checksum`;
+      if (!isBlockIntact(file, block))
+        return `the block at byte ${block.offset} does not match its checksum`;
       const content = blockContent(file, block);
       if (content === null) return `the block at byte ${block.offset} does not decompress`;
       // Both blocks consist of handles to other blocks.
       forEachHandle(content, (handle) => blocks.push(handle));
     }
     for (const block of blocks) {
-      if (!isBlockIntact(file, block)) return `the block at byte ${block.offset} does not match its checksum`;
+      if (!isBlockIntact(file, block))
+        return `the block at byte ${block.offset} does not match its checksum`;
     }
     const covered = [...blocks, metaindex, index].sort((a, b) => a.offset - b.offset);
     let end = 0;
@@ -78,7 +93,10 @@ function isBlockIntact(file: Buffer, { offset, size }: Handle): boolean {
 
 const UNCOMPRESSED = 0;
 
-/** The content of a block with a valid checksum; null if it is neither uncompressed nor Snappy, so was damaged before LevelDB computed the checksum. */
+/**
+ * The content of a block with a valid checksum; null if it is neither uncompressed nor Snappy, so
+ * was damaged before LevelDB computed the checksum.
+ */
 function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
   const block = file.subarray(offset, offset + size);
   if (file[offset + size] === UNCOMPRESSED) return block;
@@ -91,7 +109,10 @@ function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
   }
 }
 
-/** A block: entries (shared, unshared, valueLength as varints, key, value), then restart points(4 each), then their count(4). */
+/**
+ * A block: entries (shared, unshared, valueLength as varints, key, value), then restart points(4
+ * each), then their count(4).
+ */
 function forEachHandle(block: Buffer, take: (handle: Handle) => void): void {
   const end = block.byteLength - 4 - 4 * block.readUInt32LE(block.byteLength - 4);
   const cursor = new Cursor(block, 0, end);
@@ -109,7 +130,10 @@ const LOG_BLOCK_BYTES = 32768;
 const LOG_HEADER_BYTES = 7;
 const RECORD = { zero: 0, full: 1, first: 2, middle: 3, last: 4 } as const;
 
-/** The records of a file in LevelDB's log format; null if one is damaged. An incomplete record at the end is ignored, because its write was never finished. */
+/**
+ * The records of a file in LevelDB's log format; null if one is damaged. An incomplete record at
+ * the end is ignored, because its write was never finished.
+ */
 function readLog(file: Buffer): Buffer[] | null {
   const records: Buffer[] = [];
   let parts: Buffer[] = [];
@@ -129,7 +153,11 @@ function readLog(file: Buffer): Buffer[] | null {
     }
     const end = at + LOG_HEADER_BYTES + length;
     if (end > file.byteLength) return records;
-    if (LOG_HEADER_BYTES + length > left || unmask(file.readUInt32LE(at)) !== crc32c(file, at + 6, end)) return null;
+    if (
+      LOG_HEADER_BYTES + length > left ||
+      unmask(file.readUInt32LE(at)) !== crc32c(file, at + 6, end)
+    )
+      return null;
     if (type === RECORD.full || type === RECORD.first) parts = [];
     parts.push(file.subarray(at + LOG_HEADER_BYTES, end));
     if (type === RECORD.full || type === RECORD.last) records.push(Buffer.concat(parts));
@@ -176,7 +204,8 @@ class Cursor {
   #at: number;
 
   constructor(bytes: Buffer, at: number, end: number) {
-    if (end > bytes.byteLength || at > end || at < 0) throw new RangeError('a length points beyond the end');
+    if (end > bytes.byteLength || at > end || at < 0)
+      throw new RangeError('a length points beyond the end');
     this.#bytes = bytes;
     this.#at = at;
     this.#end = end;
@@ -215,14 +244,18 @@ function unmask(masked: number): number {
   return ((rotated >>> 17) | (rotated << 15)) >>> 0;
 }
 
-/** CRC-32C (Castagnoli), eight bytes a step. PERF: about 1 GB/s; Node's zlib has only the other CRC-32. */
+/**
+ * CRC-32C (Castagnoli), eight bytes a step. PERF: about 1 GB/s; Node's zlib has only the other
+ * CRC-32.
+ */
 const TABLES = makeTables();
 
 function makeTables(): Int32Array {
   const tables = new Int32Array(8 * 256);
   for (let byte = 0; byte < 256; byte += 1) {
     let word = byte;
-    for (let bit = 0; bit < 8; bit += 1) word = (word & 1) === 1 ? (word >>> 1) ^ 0x82f63b78 : word >>> 1;
+    for (let bit = 0; bit < 8; bit += 1)
+      word = (word & 1) === 1 ? (word >>> 1) ^ 0x82f63b78 : word >>> 1;
     tables[byte] = word;
   }
   for (let at = 256; at < tables.length; at += 1) {
@@ -237,7 +270,12 @@ export function crc32c(bytes: Uint8Array, from: number, to: number): number {
   let crc = -1;
   let at = from;
   for (; at + 8 <= to; at += 8) {
-    const low = crc ^ ((bytes[at] as number) | ((bytes[at + 1] as number) << 8) | ((bytes[at + 2] as number) << 16) | ((bytes[at + 3] as number) << 24));
+    const low =
+      crc ^
+      ((bytes[at] as number) |
+        ((bytes[at + 1] as number) << 8) |
+        ((bytes[at + 2] as number) << 16) |
+        ((bytes[at + 3] as number) << 24));
     crc =
       (t[1792 + (low & 255)] as number) ^
       (t[1536 + ((low >>> 8) & 255)] as number) ^

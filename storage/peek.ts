@@ -7,8 +7,9 @@ import { readStamp } from './recover.js';
 import { type Identity, StorageError } from './storage.js';
 
 /**
- * Reads the identity of a data directory without opening its database. Resolves to null if the directory
- * belongs to no cluster yet. Rejects with a StorageError if Quorate may not use it. Changes nothing.
+ * Reads the identity of a data directory without opening its database. Resolves to null if the
+ * directory belongs to no cluster yet. Rejects with a StorageError if Quorate may not use it.
+ * Changes nothing.
  */
 export async function readIdentity(given: string): Promise<Identity | null> {
   const path = resolve(given);

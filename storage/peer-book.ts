@@ -8,7 +8,10 @@ export interface Start {
   readonly number: number;
   /** Random, so that two copies of a disk never make the same start. */
   readonly word: string;
-  /** The words of a bounded selection of the disk's earlier starts, by number. Absent at its first start. */
+  /**
+   * The words of a bounded selection of the disk's earlier starts, by number. Absent at its first
+   * start.
+   */
   readonly earlier?: { readonly [number: number]: string };
 }
 
@@ -25,11 +28,15 @@ interface Content {
 }
 
 /**
- * The file `peers` of a data directory: the last start that was seen of each other manager, and the newest committed address book. It is
- * written when another manager has restarted, or when the membership changes.
+ * The file `peers` of a data directory: the last start that was seen of each other manager, and the
+ * newest committed address book. It is written when another manager has restarted, or when the
+ * membership changes.
  */
 export class PeerBook {
-  /** Why the file could not be read, or null. The book then starts empty: it is a second line of defence, the log is the first. */
+  /**
+   * Why the file could not be read, or null. The book then starts empty: it is a second line of
+   * defence, the log is the first.
+   */
   readonly damage: string | null;
   readonly #path: string;
   #content: Content = { met: {}, book: { index: 0 as LogIndex, text: '' } };
@@ -39,11 +46,19 @@ export class PeerBook {
     this.#path = join(directory, PEERS);
     const found = readSealed(this.#path);
     if (found != null) this.#content = found as Content;
-    this.damage = found === null ? `${this.#path} cannot be read: the last known starts of the other managers are lost` : null;
+    this.damage =
+      found === null
+        ? `${this.#path} cannot be read: the last known starts of the other managers are lost`
+        : null;
   }
 
   get seen(): ReadonlyMap<ServerId, Start> {
-    return new Map(Object.entries(this.#content.met).map(([server, start]) => [Number(server) as ServerId, start]));
+    return new Map(
+      Object.entries(this.#content.met).map(([server, start]) => [
+        Number(server) as ServerId,
+        start,
+      ]),
+    );
   }
 
   get book(): Content['book'] {
@@ -67,7 +82,10 @@ export class PeerBook {
     this.#write({ ...this.#content, rejection });
   }
 
-  /** Keeps nothing but `book`. After a recovery this disk defines the cluster, whatever its former peers knew about it. */
+  /**
+   * Keeps nothing but `book`. After a recovery this disk defines the cluster, whatever its former
+   * peers knew about it.
+   */
   reset(book: Content['book']): void {
     this.#write({ met: {}, book });
   }

@@ -5,8 +5,9 @@ import { hashOfMeta, type Head } from './head.js';
 import type { Batch } from './storage.js';
 
 /**
- * The changes on disk that a batch needs, computed from the head and the batch. All orders become one truncation and one run of new
- * entries, so an entry that a later order of the same batch truncates is never written.
+ * The changes on disk that a batch needs, computed from the head and the batch. All orders become
+ * one truncation and one run of new entries, so an entry that a later order of the same batch
+ * truncates is never written.
  */
 export interface WritePlan {
   readonly hardState: HardState;
@@ -19,7 +20,10 @@ export interface WritePlan {
   readonly hashBeforeNew: number;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
-  /** Truncated records to delete in this batch: deleteFrom <= index < deleteTo. None of them is overwritten by a new entry. */
+  /**
+   * Truncated records to delete in this batch: deleteFrom <= index < deleteTo. None of them is
+   * overwritten by a new entry.
+   */
   readonly deleteFrom: number;
   readonly deleteTo: number;
   /** Compacted records to delete later, in small batches: sweepFrom <= index < sweepTo. */
@@ -44,7 +48,10 @@ function checkHardState(now: HardState, before: HardState): void {
   assert(keepsVote, 'a vote never changes within its term', now.term, now.vote, before.vote);
 }
 
-/** Returns null if nothing changes. Throws an Error (not a StorageError) if the caller broke the rules of the port. */
+/**
+ * Returns null if nothing changes. Throws an Error (not a StorageError) if the caller broke the
+ * rules of the port.
+ */
 export function planWrite(head: Head, batch: Batch, recordAt: RecordAt): WritePlan | null {
   const log = new LogModel(head, recordAt);
   let hardState = head.hardState;
@@ -53,12 +60,22 @@ export function planWrite(head: Head, batch: Batch, recordAt: RecordAt): WritePl
   for (const order of batch.orders) {
     if (order.hardState !== null) hardState = order.hardState;
     if (order.snapshot !== null) {
-      assert(order.snapshot.index > head.applied.index, 'a snapshot moves the state forward', order.snapshot.index, head.applied.index);
+      assert(
+        order.snapshot.index > head.applied.index,
+        'a snapshot moves the state forward',
+        order.snapshot.index,
+        head.applied.index,
+      );
       log.restart(order.snapshot);
       snapshot = order.snapshot;
     }
     if (order.truncateFrom !== null) {
-      assert(order.truncateFrom > head.applied.index, 'an applied entry is never truncated', order.truncateFrom, head.applied.index);
+      assert(
+        order.truncateFrom > head.applied.index,
+        'an applied entry is never truncated',
+        order.truncateFrom,
+        head.applied.index,
+      );
       log.truncate(order.truncateFrom);
     }
     for (const entry of order.entries) log.append(entry);
@@ -66,19 +83,44 @@ export function planWrite(head: Head, batch: Batch, recordAt: RecordAt): WritePl
   checkHardState(hardState, head.hardState);
 
   let applied: SnapshotMeta = head.applied;
-  const includeState = snapshot === null || (batch.applied !== null && batch.applied.index > snapshot.index);
+  const includeState =
+    snapshot === null || (batch.applied !== null && batch.applied.index > snapshot.index);
   if (snapshot !== null) {
-    assert(!includeState, 'no state after a snapshot goes into the batch that makes it live', batch.applied?.index, snapshot.index);
+    assert(
+      !includeState,
+      'no state after a snapshot goes into the batch that makes it live',
+      batch.applied?.index,
+      snapshot.index,
+    );
     applied = snapshot;
   } else if (batch.applied !== null) {
-    assert(batch.applied.index >= head.applied.index, 'the applied index never decreases', batch.applied.index, head.applied.index);
-    assert(batch.applied.index <= log.lastIndex, 'what is applied is in the log', batch.applied.index, log.lastIndex);
+    assert(
+      batch.applied.index >= head.applied.index,
+      'the applied index never decreases',
+      batch.applied.index,
+      head.applied.index,
+    );
+    assert(
+      batch.applied.index <= log.lastIndex,
+      'what is applied is in the log',
+      batch.applied.index,
+      log.lastIndex,
+    );
     applied = batch.applied;
   }
-  assert(batch.applied !== null || batch.state.length === 0, 'state changes come with their applied index', batch.state.length);
+  assert(
+    batch.applied !== null || batch.state.length === 0,
+    'state changes come with their applied index',
+    batch.state.length,
+  );
 
   if (batch.compact !== null && batch.compact.index > log.base.index) {
-    assert(batch.compact.index <= applied.index, 'only applied entries are compacted', batch.compact.index, applied.index);
+    assert(
+      batch.compact.index <= applied.index,
+      'only applied entries are compacted',
+      batch.compact.index,
+      applied.index,
+    );
     log.compact(batch.compact);
   }
 
@@ -117,7 +159,9 @@ class LogModel {
 
   #termAt(index: number): number {
     if (index === this.base.index) return this.base.term;
-    return index <= this.#kept ? this.#old(index).term : (this.#entries[index - this.#firstNew] as Entry).term;
+    return index <= this.#kept
+      ? this.#old(index).term
+      : (this.#entries[index - this.#firstNew] as Entry).term;
   }
 
   get #firstNew(): number {
@@ -125,11 +169,19 @@ class LogModel {
   }
 
   #old(index: number): { readonly term: number; readonly hash: number } {
-    return index === this.#head.lastIndex ? { term: this.#head.lastTerm, hash: this.#head.lastHash } : this.#recordAt(index);
+    return index === this.#head.lastIndex
+      ? { term: this.#head.lastTerm, hash: this.#head.lastHash }
+      : this.#recordAt(index);
   }
 
   truncate(from: number): void {
-    assert(from > this.base.index && from <= this.lastIndex + 1, 'a truncation lies within the log', from, this.base.index, this.lastIndex);
+    assert(
+      from > this.base.index && from <= this.lastIndex + 1,
+      'a truncation lies within the log',
+      from,
+      this.base.index,
+      this.lastIndex,
+    );
     if (from > this.lastIndex) return;
     this.changed = true;
     if (from >= this.#firstNew) {
@@ -142,14 +194,27 @@ class LogModel {
 
   append(entry: Entry): void {
     assert(entry.index === this.lastIndex + 1, GAPLESS, entry.index, this.lastIndex);
-    assert(entry.term >= this.#termAt(this.lastIndex), TERMS_RISE, entry.term, this.#termAt(this.lastIndex));
+    assert(
+      entry.term >= this.#termAt(this.lastIndex),
+      TERMS_RISE,
+      entry.term,
+      this.#termAt(this.lastIndex),
+    );
     this.changed = true;
     this.#entries.push(entry);
   }
 
-  /** Starts the log after `meta`. Later entries stay only if the log has the same entry at that index. */
+  /**
+   * Starts the log after `meta`. Later entries stay only if the log has the same entry at that
+   * index.
+   */
   restart(meta: SnapshotMeta): void {
-    assert(meta.index > this.base.index, 'a snapshot lies after the base of the log', meta.index, this.base.index);
+    assert(
+      meta.index > this.base.index,
+      'a snapshot lies after the base of the log',
+      meta.index,
+      this.base.index,
+    );
     if (meta.index <= this.lastIndex && this.#termAt(meta.index) === meta.term) {
       this.compact(meta);
     } else {
@@ -160,7 +225,13 @@ class LogModel {
   }
 
   compact(meta: SnapshotMeta): void {
-    assert(this.#termAt(meta.index) === meta.term, 'the base names the entry that is there', meta.index, meta.term, this.#termAt(meta.index));
+    assert(
+      this.#termAt(meta.index) === meta.term,
+      'the base names the entry that is there',
+      meta.index,
+      meta.term,
+      this.#termAt(meta.index),
+    );
     if (meta.index <= this.#kept) {
       this.#setBase(meta, this.#old(meta.index).hash);
     } else {
@@ -176,8 +247,15 @@ class LogModel {
     this.#baseHash = hash;
   }
 
-  /** PERF: one literal with all fields is 400 times as fast as a spread with four more (Node 20). */
-  plan(hardState: HardState, snapshot: SnapshotMeta | null, applied: SnapshotMeta, includeState: boolean): WritePlan {
+  /**
+   * PERF: one literal with all fields is 400 times as fast as a spread with four more (Node 20).
+   */
+  plan(
+    hardState: HardState,
+    snapshot: SnapshotMeta | null,
+    applied: SnapshotMeta,
+    includeState: boolean,
+  ): WritePlan {
     const { base, lastIndex } = this;
     const firstNew = this.#firstNew;
     const beforeNew = firstNew - 1;
@@ -202,12 +280,21 @@ class LogModel {
 }
 
 const sameHardState = (a: HardState, b: HardState): boolean =>
-  a.term === b.term && a.vote === b.vote && a.commit === b.commit && a.repair?.index === b.repair?.index && a.repair?.term === b.repair?.term;
+  a.term === b.term &&
+  a.vote === b.vote &&
+  a.commit === b.commit &&
+  a.repair?.index === b.repair?.index &&
+  a.repair?.term === b.repair?.term;
 
 const sameMeta = (a: SnapshotMeta, b: SnapshotMeta): boolean =>
-  a === b || (a.index === b.index && a.term === b.term && sameConfiguration(a.configuration, b.configuration));
+  a === b ||
+  (a.index === b.index && a.term === b.term && sameConfiguration(a.configuration, b.configuration));
 
 /** Throws if the caller broke a rule of the port. Nobody catches it. */
-export function assert(holds: boolean, rule: string, ...numbers: readonly (number | undefined)[]): void {
+export function assert(
+  holds: boolean,
+  rule: string,
+  ...numbers: readonly (number | undefined)[]
+): void {
   if (!holds) throw new Error(`storage: ${rule} (${numbers.join(', ')})`);
 }

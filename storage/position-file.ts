@@ -10,12 +10,17 @@ const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');
 /** Header, two slots, note. */
 const BLOCKS = 4;
-/** Older formats had no note. Their header is still read, so that the error can name the version. */
+/**
+ * Older formats had no note. Their header is still read, so that the error can name the version.
+ */
 const BLOCKS_MIN = 3;
 const NOTE = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
-/** The file `position`: a header with the identity, two slots and the note, each in a block of 4 KiB. */
+/**
+ * The file `position`: a header with the identity, two slots and the note, each in a block of 4
+ * KiB.
+ */
 export class PositionFile {
   readonly stamp: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
@@ -24,7 +29,12 @@ export class PositionFile {
   readonly #syncedFile: number;
   readonly #bufferedFile: number;
 
-  private constructor(syncedFile: number, bufferedFile: number, content: Buffer, stamp: Uint8Array) {
+  private constructor(
+    syncedFile: number,
+    bufferedFile: number,
+    content: Buffer,
+    stamp: Uint8Array,
+  ) {
     this.#syncedFile = syncedFile;
     this.#bufferedFile = bufferedFile;
     this.stamp = stamp;
@@ -39,7 +49,10 @@ export class PositionFile {
     content.writeUInt32BE(stamp.byteLength, 8);
     content.set(stamp, 12);
     content.writeUInt32BE(crc32(content.subarray(0, 12 + stamp.byteLength)), 12 + stamp.byteLength);
-    if (stamp.byteLength + 16 > BLOCK_BYTES) throw new RangeError(`the cluster id is too long: the identity takes ${stamp.byteLength} bytes`);
+    if (stamp.byteLength + 16 > BLOCK_BYTES)
+      throw new RangeError(
+        `the cluster id is too long: the identity takes ${stamp.byteLength} bytes`,
+      );
     await writeFileDurably(join(directory.path, POSITION), content);
     return PositionFile.open(directory);
   }
@@ -47,24 +60,47 @@ export class PositionFile {
   static async open(directory: Directory): Promise<PositionFile> {
     const path = join(directory.path, POSITION);
     const content = await fsp.readFile(path);
-    const whole = content.byteLength === BLOCKS * BLOCK_BYTES || content.byteLength === BLOCKS_MIN * BLOCK_BYTES;
-    const length = whole && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
-    if (length > BLOCK_BYTES - 16 || content.readUInt32BE(12 + length) !== crc32(content.subarray(0, 12 + length))) {
-      throw unrepairable(damaged(`The header of the position file ${path} does not match its checksum`), PROMISES_UNKNOWN);
+    const whole =
+      content.byteLength === BLOCKS * BLOCK_BYTES ||
+      content.byteLength === BLOCKS_MIN * BLOCK_BYTES;
+    const length =
+      whole && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
+    if (
+      length > BLOCK_BYTES - 16 ||
+      content.readUInt32BE(12 + length) !== crc32(content.subarray(0, 12 + length))
+    ) {
+      throw unrepairable(
+        damaged(`The header of the position file ${path} does not match its checksum`),
+        PROMISES_UNKNOWN,
+      );
     }
     // PERF: O_DSYNC saves the second trip to the thread pool that a separate fdatasync would take.
-    const syncedFile = fs.openSync(path, fs.constants.O_RDWR | (fs.constants.O_DSYNC ?? fs.constants.O_SYNC));
+    const syncedFile = fs.openSync(
+      path,
+      fs.constants.O_RDWR | (fs.constants.O_DSYNC ?? fs.constants.O_SYNC),
+    );
     const bufferedFile = fs.openSync(path, fs.constants.O_RDWR);
-    return new PositionFile(syncedFile, bufferedFile, content, Buffer.from(content.subarray(12, 12 + length)));
+    return new PositionFile(
+      syncedFile,
+      bufferedFile,
+      content,
+      Buffer.from(content.subarray(12, 12 + length)),
+    );
   }
 
   writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
     return write(this.#syncedFile, place + 1, bytes);
   }
 
-  /** PERF: synchronous, because a write to the page cache takes a tenth of a trip to the thread pool. */
+  /**
+   * PERF: synchronous, because a write to the page cache takes a tenth of a trip to the thread
+   * pool.
+   */
   async writeNote(bytes: Uint8Array): Promise<void> {
-    const error = shortWrite(fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES), bytes.byteLength);
+    const error = shortWrite(
+      fs.writeSync(this.#bufferedFile, bytes, 0, bytes.byteLength, NOTE * BLOCK_BYTES),
+      bytes.byteLength,
+    );
     if (error !== null) throw error;
   }
 
@@ -84,7 +120,9 @@ export function machineBoot(): number {
 }
 
 const shortWrite = (written: number, wanted: number): Error | null =>
-  written === wanted ? null : new Error(`only ${written} of ${wanted} bytes were written to the position file`);
+  written === wanted
+    ? null
+    : new Error(`only ${written} of ${wanted} bytes were written to the position file`);
 
 function write(file: number, block: number, bytes: Uint8Array): Promise<void> {
   return new Promise((done, failed) => {
@@ -96,4 +134,5 @@ function write(file: number, block: number, bytes: Uint8Array): Promise<void> {
   });
 }
 
-const blockOf = (content: Buffer, block: number): Uint8Array => Buffer.from(content.subarray(block * BLOCK_BYTES, block * BLOCK_BYTES + SLOT_BYTES));
+const blockOf = (content: Buffer, block: number): Uint8Array =>
+  Buffer.from(content.subarray(block * BLOCK_BYTES, block * BLOCK_BYTES + SLOT_BYTES));

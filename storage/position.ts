@@ -6,12 +6,16 @@ import type { Head } from './head.js';
 import { getUint53, setUint53 } from './record.js';
 
 /**
- * The position of the database, kept in a file beside it to detect that the database lost acknowledged batches. It is written in parallel with each batch,
- * so a crash may leave either without the other. Therefore it names two heads: the last acknowledged one, and the one that the pending batch leads to.
+ * The position of the database, kept in a file beside it to detect that the database lost
+ * acknowledged batches. It is written in parallel with each batch, so a crash may leave either
+ * without the other. Therefore it names two heads: the last acknowledged one, and the one that the
+ * pending batch leads to.
  *
- * It is written to a slot or to the note. A slot is synced. It is used for everything that must survive the loss of the database (a new term, a vote,
- * the first entry of a term), and when the database exceeds the `reach` of the newest slot. The two slots alternate, so that a torn write leaves the
- * older one. The note is not synced: it survives the process, but a crash of the machine may bring back an older one (docs/decisions/0006-notes.md).
+ * It is written to a slot or to the note. A slot is synced. It is used for everything that must
+ * survive the loss of the database (a new term, a vote, the first entry of a term), and when the
+ * database exceeds the `reach` of the newest slot. The two slots alternate, so that a torn write
+ * leaves the older one. The note is not synced: it survives the process, but a crash of the machine
+ * may bring back an older one (docs/decisions/0006-notes.md).
  */
 export interface Position {
   /** Counts slots and notes together. The valid position with the largest number is the newest. */
@@ -26,7 +30,10 @@ export interface Position {
   readonly lastIndex: number;
   readonly lastTerm: number;
   readonly lastHash: number;
-  /** The last batch and log index that may be written with notes only. A note repeats the reach of its slot. */
+  /**
+   * The last batch and log index that may be written with notes only. A note repeats the reach of
+   * its slot.
+   */
   readonly reach: { readonly sequence: number; readonly index: number };
   /** The boot of the machine that wrote it (Device.boot). */
   readonly boot: number;
@@ -35,8 +42,9 @@ export interface Position {
 export type Slots = Pick<Device, 'slots' | 'note' | 'boot'>;
 
 /**
- * How many batches and log entries may follow a slot with notes only. Small, because a server that loses its database in a crash of the machine must
- * assume that it acknowledged all of them, and cannot vote until they are restored.
+ * How many batches and log entries may follow a slot with notes only. Small, because a server that
+ * loses its database in a crash of the machine must assume that it acknowledged all of them, and
+ * cannot vote until they are restored.
  */
 const REACH_BATCHES = 64;
 const REACH_ENTRIES = 128;
@@ -44,7 +52,10 @@ const REACH_ENTRIES = 128;
 export const SLOT_BYTES = 96;
 
 /** Encodes into `bytes`, by default a new buffer. */
-export function encodePosition(position: Position, bytes: Uint8Array = new Uint8Array(SLOT_BYTES)): Uint8Array {
+export function encodePosition(
+  position: Position,
+  bytes: Uint8Array = new Uint8Array(SLOT_BYTES),
+): Uint8Array {
   const view = new DataView(bytes.buffer, bytes.byteOffset, SLOT_BYTES);
   setUint53(view, position.slotSequence, 0);
   setUint53(view, position.acknowledged.sequence, 8);
@@ -68,7 +79,11 @@ export function encodePosition(position: Position, bytes: Uint8Array = new Uint8
 export function decodePosition(bytes: Uint8Array | null): Position | null {
   if (bytes === null || bytes.byteLength !== SLOT_BYTES) return null;
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-  if (view.getUint32(SLOT_BYTES - 4) !== crc32(bytes.subarray(0, SLOT_BYTES - 4)) || getUint53(view, 0) === 0) return null;
+  if (
+    view.getUint32(SLOT_BYTES - 4) !== crc32(bytes.subarray(0, SLOT_BYTES - 4)) ||
+    getUint53(view, 0) === 0
+  )
+    return null;
   return {
     slotSequence: getUint53(view, 0),
     acknowledged: { sequence: getUint53(view, 8), hash: view.getUint32(16) },
@@ -98,8 +113,16 @@ export function slotToOverwrite({ slots }: Pick<Slots, 'slots'>): 0 | 1 {
   return a === null || (b !== null && a.slotSequence < b.slotSequence) ? 0 : 1;
 }
 
-/** The position when no write is pending: `acknowledged` and `next` are the same head, and no note may follow. */
-export function settledPosition(head: Head, hash: number, slotSequence: number, boot: number): Position {
+/**
+ * The position when no write is pending: `acknowledged` and `next` are the same head, and no note
+ * may follow.
+ */
+export function settledPosition(
+  head: Head,
+  hash: number,
+  slotSequence: number,
+  boot: number,
+): Position {
   const lastIndex = Math.max(head.lastIndex, head.hardState.repair?.index ?? 0);
   return {
     slotSequence,
@@ -126,19 +149,33 @@ export const noteSuffices = (slot: Position, position: Position): boolean =>
 /** The same position for a slot that notes may follow. */
 export const withReach = (position: Position): Position => ({
   ...position,
-  reach: { sequence: position.next.sequence + REACH_BATCHES, index: Math.min(position.lastIndex + REACH_ENTRIES, Number.MAX_SAFE_INTEGER) },
+  reach: {
+    sequence: position.next.sequence + REACH_BATCHES,
+    index: Math.min(position.lastIndex + REACH_ENTRIES, Number.MAX_SAFE_INTEGER),
+  },
 });
 
-/** Whether no newer note can have been lost: the machine has not rebooted since, or no note could follow. */
+/**
+ * Whether no newer note can have been lost: the machine has not rebooted since, or no note could
+ * follow.
+ */
 function isExact(newest: Position, { note, boot }: Slots): boolean {
   const damagedNote = note?.some((byte) => byte !== 0) === true && decodePosition(note) === null;
   if (!damagedNote && boot !== 0 && newest.boot === boot) return true;
   return newest.reach.sequence === newest.next.sequence && newest.reach.index === newest.lastIndex;
 }
 
-/** The newest term and vote that this server may have given, and the last entry that it may have acknowledged. */
-export function promisesOfPosition(newest: Position, slots: Slots): { readonly hardState: HardState; readonly lost: Repair } {
-  const lastIndex = isExact(newest, slots) ? newest.lastIndex : Math.max(newest.lastIndex, newest.reach.index);
+/**
+ * The newest term and vote that this server may have given, and the last entry that it may have
+ * acknowledged.
+ */
+export function promisesOfPosition(
+  newest: Position,
+  slots: Slots,
+): { readonly hardState: HardState; readonly lost: Repair } {
+  const lastIndex = isExact(newest, slots)
+    ? newest.lastIndex
+    : Math.max(newest.lastIndex, newest.reach.index);
   return {
     hardState: { term: term(newest.term), vote: serverId(newest.vote), commit: logIndex(0) },
     lost: { index: logIndex(lastIndex), term: term(newest.lastTerm) },
@@ -146,9 +183,10 @@ export function promisesOfPosition(newest: Position, slots: Slots): { readonly h
 }
 
 /**
- * Whether a crash can leave this head together with the newest readable position. The head may be one batch behind, if the
- * pending batch was lost, or one ahead, if its slot or note was lost. After a crash of the machine it may be ahead by all
- * batches that had notes only. Any other head means that acknowledged batches were lost, or that an old copy was restored.
+ * Whether a crash can leave this head together with the newest readable position. The head may be
+ * one batch behind, if the pending batch was lost, or one ahead, if its slot or note was lost.
+ * After a crash of the machine it may be ahead by all batches that had notes only. Any other head
+ * means that acknowledged batches were lost, or that an old copy was restored.
  */
 export function headFits(head: Head, hash: number, newest: Position, slots: Slots): boolean {
   const { acknowledged, next, reach } = newest;
@@ -156,5 +194,10 @@ export function headFits(head: Head, hash: number, newest: Position, slots: Slot
   if (head.sequence === next.sequence) return hash === next.hash;
   if (head.sequence === next.sequence + 1) return head.previousHash === next.hash;
   // Plus 1, because the next slot may be lost while its batch is not.
-  return head.sequence > next.sequence && head.sequence <= reach.sequence + 1 && head.hardState.term >= newest.term && !isExact(newest, slots);
+  return (
+    head.sequence > next.sequence &&
+    head.sequence <= reach.sequence + 1 &&
+    head.hardState.term >= newest.term &&
+    !isExact(newest, slots)
+  );
 }

@@ -16,12 +16,16 @@ export async function verifyState(device: Device, head: Head): Promise<void> {
     pageBytes: PAGE_BYTES,
     keysOnly: false,
   };
-  for await (const page of readPages(device.pages(live, null), 'the state')) for (const [key, value] of page) unseal(key, value);
+  for await (const page of readPages(device.pages(live, null), 'the state'))
+    for (const [key, value] of page) unseal(key, value);
 }
 
 export async function newestGeneration(device: Device): Promise<number> {
   for await (const page of readPages(
-    device.pages({ gte: stateKey(0, ''), lt: END_KEY, reverse: true, limit: 1, pageBytes: 1, keysOnly: true }, null),
+    device.pages(
+      { gte: stateKey(0, ''), lt: END_KEY, reverse: true, limit: 1, pageBytes: 1, keysOnly: true },
+      null,
+    ),
     'the state',
   )) {
     for (const [key] of page) return generationOf(key);
@@ -34,11 +38,15 @@ export async function* readPages<T>(pages: AsyncIterable<T>, what: string): Asyn
   try {
     yield* pages;
   } catch (error) {
-    throw error instanceof StorageError ? error : damaged(`Reading ${what} failed: ${messageOf(error)}`, error);
+    throw error instanceof StorageError
+      ? error
+      : damaged(`Reading ${what} failed: ${messageOf(error)}`, error);
   }
 }
 
 export function messageOf(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
-  return error.cause instanceof Error ? `${error.message}: ${messageOf(error.cause)}` : error.message;
+  return error.cause instanceof Error
+    ? `${error.message}: ${messageOf(error.cause)}`
+    : error.message;
 }

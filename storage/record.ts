@@ -5,49 +5,71 @@ import { keyText } from './keys.js';
 import { StorageError } from './storage.js';
 
 /**
- * A value on disk is checksum(4) body. The checksum is CRC-32 over key and body, so it finds a changed bit in either, and a value under a wrong key.
- * LevelDB returns such values without an error.
+ * A value on disk is checksum(4) body. The checksum is CRC-32 over key and body, so it finds a
+ * changed bit in either, and a value under a wrong key. LevelDB returns such values without an
+ * error.
  */
 const CHECK_BYTES = 4;
 
-// What the operator should do: after damage in a running process, after damage that cannot be repaired, and the same for a single manager.
-const START_AGAIN = 'Start the manager again: it restores its data from the other managers if that is safe, and reports if it is not.';
+// What the operator should do: after damage in a running process, after damage that cannot be
+// repaired, and the same for a single manager.
+const START_AGAIN =
+  'Start the manager again: it restores its data from the other managers if that is safe, and reports if it is not.';
 const BEGIN_EMPTY =
   'Once the other managers have completed a write without it, move its data directory away, and start it on an empty one; it then gets the state from ' +
   'the leader. One manager at a time, and never while the others have no quorum.';
-const BEGIN_ANEW = 'Move its data directory away and keep it. On an empty one the cluster starts again without its data.';
+const BEGIN_ANEW =
+  'Move its data directory away and keep it. On an empty one the cluster starts again without its data.';
 
-const refusal = (text: string, cause?: unknown): StorageError => new StorageError('storageDamaged', text, cause === undefined ? undefined : { cause });
+const refusal = (text: string, cause?: unknown): StorageError =>
+  new StorageError('storageDamaged', text, cause === undefined ? undefined : { cause });
 
-/** Damage that was found while reading. openDevice catches this error and repairs the directory if it can. */
-export const damaged = (what: string, cause?: unknown): StorageError => refusal(`${what}. ${START_AGAIN}`, cause);
+/**
+ * Damage that was found while reading. openDevice catches this error and repairs the directory if
+ * it can.
+ */
+export const damaged = (what: string, cause?: unknown): StorageError =>
+  refusal(`${what}. ${START_AGAIN}`, cause);
 
 /** The text that `damaged` was given. */
-export const damageText = (error: StorageError): string => error.message.replace(`. ${START_AGAIN}`, '');
+export const damageText = (error: StorageError): string =>
+  error.message.replace(`. ${START_AGAIN}`, '');
 
-export const PROMISES_UNKNOWN = 'no slot of the position file can be read, so the newest term and vote that this server gave are not known';
+export const PROMISES_UNKNOWN =
+  'no slot of the position file can be read, so the newest term and vote that this server gave are not known';
 
-/** Damage that nothing can repair: the directory stays as it is. `alone` means that the cluster has no other manager. */
+/**
+ * Damage that nothing can repair: the directory stays as it is. `alone` means that the cluster has
+ * no other manager.
+ */
 export const unrepairable = (cause: StorageError, why: string, alone = false): StorageError =>
-  refusal(`${damageText(cause)}. It cannot be repaired: ${why}. ${alone ? BEGIN_ANEW : BEGIN_EMPTY}`, cause);
+  refusal(
+    `${damageText(cause)}. It cannot be repaired: ${why}. ${alone ? BEGIN_ANEW : BEGIN_EMPTY}`,
+    cause,
+  );
 
-export const seal = (key: Uint8Array, body: Uint8Array): Buffer => Buffer.from(new Sealer(CHECK_BYTES + body.byteLength).seal(key, body));
+export const seal = (key: Uint8Array, body: Uint8Array): Buffer =>
+  Buffer.from(new Sealer(CHECK_BYTES + body.byteLength).seal(key, body));
 
 /** Returns the body, a view of `value`. Throws `storageDamaged`, which names the record. */
 export function unseal(key: Uint8Array, value: Uint8Array): Uint8Array {
   const body = value.subarray(CHECK_BYTES);
   if (value.byteLength < CHECK_BYTES || checksumOf(value) !== crc32(body, crc32(key))) {
-    throw damaged(`The ${keyText(key)} does not match its checksum: the disk returned other bytes than were written`);
+    throw damaged(
+      `The ${keyText(key)} does not match its checksum: the disk returned other bytes than were written`,
+    );
   }
   return body;
 }
 
 /** The checksum of a sealed value, by which the next log record or head refers to it. */
-export const checksumOf = (value: Uint8Array): number => new DataView(value.buffer, value.byteOffset, value.byteLength).getUint32(0);
+export const checksumOf = (value: Uint8Array): number =>
+  new DataView(value.buffer, value.byteOffset, value.byteLength).getUint32(0);
 
 /**
- * The body of a log record: index(8) term(8) dataLength(4) previousHash(4) entry (raft/codec.ts). previousHash is the checksum of the record
- * before it, or the hash of the base. A missing, old or foreign record breaks the chain.
+ * The body of a log record: index(8) term(8) dataLength(4) previousHash(4) entry (raft/codec.ts).
+ * previousHash is the checksum of the record before it, or the hash of the base. A missing, old or
+ * foreign record breaks the chain.
  */
 const LOG_HEADER_BYTES = 24;
 
@@ -76,7 +98,10 @@ export class Sealer {
   sealText(key: Uint8Array, text: string): Buffer {
     // A UTF-16 unit takes three bytes at most.
     const value = this.#reserve(CHECK_BYTES + text.length * 3);
-    return this.#finish(key, value.subarray(0, CHECK_BYTES + value.write(text, CHECK_BYTES, 'utf8')));
+    return this.#finish(
+      key,
+      value.subarray(0, CHECK_BYTES + value.write(text, CHECK_BYTES, 'utf8')),
+    );
   }
 
   sealEntry(key: Uint8Array, entry: Entry, previousHash: number): Buffer {
@@ -90,8 +115,15 @@ export class Sealer {
   }
 
   #reserve(bytes: number): Buffer {
-    if (bytes > this.#buffer.length || (this.#buffer.length > KEPT_BYTES_MAX && bytes <= KEPT_BYTES_MAX))
-      this.#buffer = Buffer.allocUnsafeSlow(bytes > this.#buffer.length ? Math.max(bytes, Math.min(this.#buffer.length * 2, KEPT_BYTES_MAX)) : KEPT_BYTES_MAX);
+    if (
+      bytes > this.#buffer.length ||
+      (this.#buffer.length > KEPT_BYTES_MAX && bytes <= KEPT_BYTES_MAX)
+    )
+      this.#buffer = Buffer.allocUnsafeSlow(
+        bytes > this.#buffer.length
+          ? Math.max(bytes, Math.min(this.#buffer.length * 2, KEPT_BYTES_MAX))
+          : KEPT_BYTES_MAX,
+      );
     return this.#buffer.subarray(0, bytes);
   }
 
@@ -114,7 +146,8 @@ export interface LogRecord {
 
 export function unsealEntry(key: Uint8Array, value: Uint8Array): LogRecord {
   const body = unseal(key, value);
-  if (body.byteLength < LOG_HEADER_BYTES) throw damaged(`The ${keyText(key)} is ${body.byteLength} bytes long, shorter than its header`);
+  if (body.byteLength < LOG_HEADER_BYTES)
+    throw damaged(`The ${keyText(key)} is ${body.byteLength} bytes long, shorter than its header`);
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   return {
     index: getUint53(view, 0),
@@ -134,8 +167,14 @@ export function entryOf(record: LogRecord): Entry {
   } catch (error) {
     throw damaged(`Log entry ${record.index} cannot be decoded, though its checksum holds`, error);
   }
-  if (entry.index !== record.index || entry.term !== record.term || entry.data.byteLength !== record.dataBytes) {
-    throw damaged(`Log entry ${record.index} (term ${record.term}) holds entry ${entry.index} (term ${entry.term})`);
+  if (
+    entry.index !== record.index ||
+    entry.term !== record.term ||
+    entry.data.byteLength !== record.dataBytes
+  ) {
+    throw damaged(
+      `Log entry ${record.index} (term ${record.term}) holds entry ${entry.index} (term ${entry.term})`,
+    );
   }
   return entry;
 }
@@ -151,4 +190,5 @@ export function setUint53(view: DataView, value: number, at: number): void {
   view.setUint32(at + 4, value % 0x1_0000_0000);
 }
 
-export const getUint53 = (view: DataView, at: number): number => view.getUint32(at) * 0x1_0000_0000 + view.getUint32(at + 4);
+export const getUint53 = (view: DataView, at: number): number =>
+  view.getUint32(at) * 0x1_0000_0000 + view.getUint32(at + 4);

@@ -4,9 +4,23 @@ import { NO_INDEX, NO_SERVER, NO_TERM, type ServerId } from '../raft/ids.js';
 import type { Device } from './device.js';
 import { hashOfMeta, type Head, headHash, sealHead, unsealHead } from './head.js';
 import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logIndexOf, logKey } from './keys.js';
-import { damaged, damageText, entryOf, type LogRecord, seal, unseal, unsealEntry } from './record.js';
+import {
+  damaged,
+  damageText,
+  entryOf,
+  type LogRecord,
+  seal,
+  unseal,
+  unsealEntry,
+} from './record.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
-import { encodePosition, headFits, newestPosition, settledPosition, slotToOverwrite } from './position.js';
+import {
+  encodePosition,
+  headFits,
+  newestPosition,
+  settledPosition,
+  slotToOverwrite,
+} from './position.js';
 import { repairDevice } from './repair.js';
 import { type Identity, StorageError } from './storage.js';
 
@@ -34,7 +48,10 @@ export interface Opened {
   readonly configurations: readonly ConfigurationAt[];
   /** The next generation that was never used on this device. */
   readonly generationNext: number;
-  /** The first log record on disk. It may lie before the base, because compacted records are deleted later. */
+  /**
+   * The first log record on disk. It may lie before the base, because compacted records are deleted
+   * later.
+   */
   readonly oldestRecord: number;
   /** The damage found at this open, or at the open that began the current repair. */
   readonly damage: string | null;
@@ -43,8 +60,8 @@ export interface Opened {
 const PAGE_BYTES = 1 << 20;
 
 /**
- * Reads and verifies head, log and state. Damaged data that the other managers can restore is dropped and marked (repair.ts).
- * Rejects with a StorageError, and then changes nothing.
+ * Reads and verifies head, log and state. Damaged data that the other managers can restore is
+ * dropped and marked (repair.ts). Rejects with a StorageError, and then changes nothing.
  */
 export async function openDevice(device: Device, options: EngineOptions): Promise<Opened> {
   try {
@@ -59,7 +76,8 @@ export async function openDevice(device: Device, options: EngineOptions): Promis
 async function openIntact(device: Device, options: EngineOptions): Promise<Opened> {
   const sealedIdentity = device.get(IDENTITY_KEY, null);
   if (sealedIdentity === undefined) {
-    if (device.stamp !== null) throw damaged('The identity record is missing, though first boot was completed here');
+    if (device.stamp !== null)
+      throw damaged('The identity record is missing, though first boot was completed here');
     return firstBoot(device, options);
   }
   const stamp = unseal(IDENTITY_KEY, sealedIdentity);
@@ -86,8 +104,13 @@ async function openIntact(device: Device, options: EngineOptions): Promise<Opene
 
 async function firstBoot(device: Device, options: EngineOptions): Promise<Opened> {
   const left = device.get(HEAD_KEY, null);
-  if (left !== undefined && unsealHead(left).sequence !== 1) throw damaged('First boot is marked as unfinished, but the database holds later writes');
-  const identity: Identity = { clusterId: options.clusterId, serverId: options.serverId, incarnation: options.randomIncarnation() };
+  if (left !== undefined && unsealHead(left).sequence !== 1)
+    throw damaged('First boot is marked as unfinished, but the database holds later writes');
+  const identity: Identity = {
+    clusterId: options.clusterId,
+    serverId: options.serverId,
+    incarnation: options.randomIncarnation(),
+  };
   const stamp = encodeStamp(identity);
   const base: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration: options.bootstrap };
   const head: Head = {
@@ -130,13 +153,16 @@ interface Stamp extends Identity {
   readonly formatVersion: number;
 }
 
-const encodeStamp = (identity: Identity): Buffer => Buffer.from(JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies Stamp));
+const encodeStamp = (identity: Identity): Buffer =>
+  Buffer.from(JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies Stamp));
 
 /** Throws formatVersion or storageDamaged. */
 export function readStamp(bytes: Uint8Array): Identity {
   let stamp: Stamp;
   try {
-    stamp = JSON.parse(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString()) as Stamp;
+    stamp = JSON.parse(
+      Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString(),
+    ) as Stamp;
   } catch (error) {
     throw damaged('The identity cannot be read, though its checksum holds', error);
   }
@@ -149,8 +175,14 @@ export function readStamp(bytes: Uint8Array): Identity {
   return { clusterId: stamp.clusterId, serverId: stamp.serverId, incarnation: stamp.incarnation };
 }
 
-/** Throws as readStamp does, and `identityMismatch`. Called before LevelDB is opened, and again with the identity in LevelDB. */
-export function checkStamp(bytes: Uint8Array, expected: { readonly clusterId: string; readonly serverId: ServerId }): Identity {
+/**
+ * Throws as readStamp does, and `identityMismatch`. Called before LevelDB is opened, and again with
+ * the identity in LevelDB.
+ */
+export function checkStamp(
+  bytes: Uint8Array,
+  expected: { readonly clusterId: string; readonly serverId: ServerId },
+): Identity {
   const stamp = readStamp(bytes);
   if (stamp.clusterId !== expected.clusterId) {
     throw new StorageError(
@@ -178,7 +210,11 @@ function checkIdentity(stamp: Uint8Array, fileStamp: Uint8Array, options: Engine
   return identity;
 }
 
-function checkHead(device: Device): { readonly head: Head; readonly hash: number; readonly slotSequence: number } {
+function checkHead(device: Device): {
+  readonly head: Head;
+  readonly hash: number;
+  readonly slotSequence: number;
+} {
   const sealed = device.get(HEAD_KEY, null);
   if (sealed === undefined) throw damaged('The head record is missing');
   const head = unsealHead(sealed);
@@ -186,20 +222,34 @@ function checkHead(device: Device): { readonly head: Head; readonly hash: number
   const newest = newestPosition(device);
   if (newest === null) throw damaged('Neither slot of the position file can be read');
   if (!headFits(head, hash, newest, device)) {
-    const order = head.sequence < newest.acknowledged.sequence ? 'older than' : head.sequence > newest.next.sequence + 1 ? 'newer than' : 'another one than';
+    const order =
+      head.sequence < newest.acknowledged.sequence
+        ? 'older than'
+        : head.sequence > newest.next.sequence + 1
+          ? 'newer than'
+          : 'another one than';
     throw damaged(
       `The database stands at batch ${head.sequence} (last log entry ${head.lastIndex}), ${order} what the position file remembers: batch ${newest.acknowledged.sequence} was ` +
         `acknowledged, and batch ${newest.next.sequence} led to log entry ${newest.lastIndex} in term ${newest.term}. Acknowledged writes were lost, or an old copy was put in place`,
     );
   }
   if (head.base.index > head.applied.index || head.applied.index > head.lastIndex) {
-    throw damaged(`The head record says base ${head.base.index}, applied ${head.applied.index}, last entry ${head.lastIndex}: these contradict each other`);
+    throw damaged(
+      `The head record says base ${head.base.index}, applied ${head.applied.index}, last entry ${head.lastIndex}: these contradict each other`,
+    );
   }
   return { head, hash, slotSequence: newest.slotSequence };
 }
 
-/** Verifies the chain from the base to the last entry. PERF: decodes only the tail, because a log can have hundreds of MB. */
-async function checkLog(device: Device, head: Head, tailBytesMax: number): Promise<Pick<Opened, 'tail' | 'configurations'>> {
+/**
+ * Verifies the chain from the base to the last entry. PERF: decodes only the tail, because a log
+ * can have hundreds of MB.
+ */
+async function checkLog(
+  device: Device,
+  head: Head,
+  tailBytesMax: number,
+): Promise<Pick<Opened, 'tail' | 'configurations'>> {
   const configurations: ConfigurationAt[] = [];
   const tail: LogRecord[] = [];
   let tailFrom = 0;
@@ -207,18 +257,36 @@ async function checkLog(device: Device, head: Head, tailBytesMax: number): Promi
   let index = head.base.index as number;
   let hash = head.baseHash;
   let term = head.base.term as number;
-  const all = { gte: logKey(head.base.index + 1), lt: LOG_END, reverse: false, limit: Number.POSITIVE_INFINITY, pageBytes: PAGE_BYTES, keysOnly: false };
+  const all = {
+    gte: logKey(head.base.index + 1),
+    lt: LOG_END,
+    reverse: false,
+    limit: Number.POSITIVE_INFINITY,
+    pageBytes: PAGE_BYTES,
+    keysOnly: false,
+  };
   for await (const page of readPages(device.pages(all, null), 'the log')) {
     for (const [key, value] of page) {
       const record = unsealEntry(key, value);
-      if (logIndexOf(key) !== index + 1) throw damaged(`Log entry ${index + 1} is missing: the next one on disk is ${logIndexOf(key)}`);
-      if (record.index !== index + 1) throw damaged(`Log entry ${index + 1} contains entry ${record.index}`);
-      if (record.index > head.lastIndex) throw damaged(`Log entry ${record.index} lies after the last one, ${head.lastIndex}`);
+      if (logIndexOf(key) !== index + 1)
+        throw damaged(
+          `Log entry ${index + 1} is missing: the next one on disk is ${logIndexOf(key)}`,
+        );
+      if (record.index !== index + 1)
+        throw damaged(`Log entry ${index + 1} contains entry ${record.index}`);
+      if (record.index > head.lastIndex)
+        throw damaged(`Log entry ${record.index} lies after the last one, ${head.lastIndex}`);
       if (record.previousHash !== hash)
-        throw damaged(`Log entry ${record.index} does not follow the entry ${index} that is on disk: the hash chain is broken between the two`);
-      if (record.term < term) throw damaged(`Log entry ${record.index} has term ${record.term}, less than the term ${term} of the entry before it`);
+        throw damaged(
+          `Log entry ${record.index} does not follow the entry ${index} that is on disk: the hash chain is broken between the two`,
+        );
+      if (record.term < term)
+        throw damaged(
+          `Log entry ${record.index} has term ${record.term}, less than the term ${term} of the entry before it`,
+        );
       ({ index, hash, term } = record);
-      if (entryKind(record.encoded) === 'configuration') configurations.push(configurationOf(record));
+      if (entryKind(record.encoded) === 'configuration')
+        configurations.push(configurationOf(record));
       tail.push(record);
       tailBytes += record.dataBytes;
       while (tailBytes > tailBytesMax && tailFrom < tail.length - 1) {
@@ -230,7 +298,9 @@ async function checkLog(device: Device, head: Head, tailBytesMax: number): Promi
     tailFrom = 0;
   }
   if (index !== head.lastIndex || hash !== head.lastHash || term !== head.lastTerm) {
-    throw damaged(`The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`);
+    throw damaged(
+      `The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`,
+    );
   }
   return { tail: tail.map(entryOf), configurations };
 }
@@ -240,12 +310,22 @@ function configurationOf(record: LogRecord): ConfigurationAt {
   try {
     return { index, configuration: decodeConfiguration(data) };
   } catch (error) {
-    throw damaged(`Log entry ${index} holds a configuration that cannot be decoded, though its checksum holds`, error);
+    throw damaged(
+      `Log entry ${index} holds a configuration that cannot be decoded, though its checksum holds`,
+      error,
+    );
   }
 }
 
 async function oldestRecord(device: Device, head: Head): Promise<number> {
-  const before = { gte: logKey(0), lt: logKey(head.base.index + 1), reverse: false, limit: 1, pageBytes: 1, keysOnly: true };
+  const before = {
+    gte: logKey(0),
+    lt: logKey(head.base.index + 1),
+    reverse: false,
+    limit: 1,
+    pageBytes: 1,
+    keysOnly: true,
+  };
   for await (const page of readPages(device.pages(before, null), 'the log')) {
     for (const [key] of page) return logIndexOf(key);
   }

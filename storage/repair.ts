@@ -3,43 +3,76 @@ import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js
 import type { Device } from './device.js';
 import { hashOfMeta, type Head, headHash, promisesOfHead, sealHead, unsealHead } from './head.js';
 import { HEAD_KEY, IDENTITY_KEY, LOG_END, logIndexOf, logKey } from './keys.js';
-import { decodePosition, encodePosition, headFits, newestPosition, promisesOfPosition, settledPosition, type Slots, slotToOverwrite } from './position.js';
+import {
+  decodePosition,
+  encodePosition,
+  headFits,
+  newestPosition,
+  promisesOfPosition,
+  settledPosition,
+  type Slots,
+  slotToOverwrite,
+} from './position.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
 import { damageText, PROMISES_UNKNOWN, seal, unrepairable, unseal, unsealEntry } from './record.js';
 import { StorageError } from './storage.js';
 
 /**
- * Repairs a damaged directory so that it can be opened. Damaged data is dropped, and the head records up to which entry acknowledged data may be missing.
- * The core does not vote until its peers have restored it (raft/repair.ts, docs/decisions/0005-disk-damage.md). The repair is one synced batch.
+ * Repairs a damaged directory so that it can be opened. Damaged data is dropped, and the head
+ * records up to which entry acknowledged data may be missing. The core does not vote until its
+ * peers have restored it (raft/repair.ts, docs/decisions/0005-disk-damage.md). The repair is one
+ * synced batch.
  *
- * A repair must know the newest term and vote, and the end of the newest log. They come from the head if it is intact and matches
- * the slots, else from the slots. If they are unknown, or there is no other manager, it rejects with an `unrepairable` error.
+ * A repair must know the newest term and vote, and the end of the newest log. They come from the
+ * head if it is intact and matches the slots, else from the slots. If they are unknown, or there is
+ * no other manager, it rejects with an `unrepairable` error.
  */
-export async function repairDevice(device: Device, options: RepairOptions, cause: StorageError): Promise<void> {
+export async function repairDevice(
+  device: Device,
+  options: RepairOptions,
+  cause: StorageError,
+): Promise<void> {
   const { stamp } = device;
   const newest = newestPosition(device);
-  if (stamp === null) throw unrepairable(cause, 'the position file says that nothing was ever acknowledged here');
+  if (stamp === null)
+    throw unrepairable(cause, 'the position file says that nothing was ever acknowledged here');
   if (newest === null) throw unrepairable(cause, PROMISES_UNKNOWN);
   const damage = device.damage ?? damageText(cause);
   const found = holdsIdentity(device, stamp) ? readHead(device) : null;
   const fits = found !== null && headFits(found.head, found.hash, newest, device);
   // The head is newer than the slots, or differs from the one that they name.
-  if (found !== null && !fits && found.head.sequence >= newest.acknowledged.sequence) throw unrepairable(cause, TWO_HISTORIES);
+  if (found !== null && !fits && found.head.sequence >= newest.acknowledged.sequence)
+    throw unrepairable(cause, TWO_HISTORIES);
   if (!fits) {
     const fault = slotsFault(device);
     if (fault !== null) throw unrepairable(cause, fault);
   }
   const old = found?.head ?? null;
-  const { hardState, lost } = fits ? promisesOfHead((found as Found).head) : promisesOfPosition(newest, device);
-  const before = fits ? { sequence: (found as Found).head.sequence, hash: (found as Found).hash } : newest.next;
-  const kept = old !== null && (await isStateIntact(device, old)) ? await intactLog(device, old) : null;
+  const { hardState, lost } = fits
+    ? promisesOfHead((found as Found).head)
+    : promisesOfPosition(newest, device);
+  const before = fits
+    ? { sequence: (found as Found).head.sequence, hash: (found as Found).hash }
+    : newest.next;
+  const kept =
+    old !== null && (await isStateIntact(device, old)) ? await intactLog(device, old) : null;
   // With an intact head and the end of the log, no acknowledged entry is missing.
-  const whole = fits && kept !== null && kept.lastHash === (old as Head).lastHash && kept.lastIndex === (old as Head).lastIndex;
+  const whole =
+    fits &&
+    kept !== null &&
+    kept.lastHash === (old as Head).lastHash &&
+    kept.lastIndex === (old as Head).lastIndex;
   const configuration = old?.applied.configuration ?? options.bootstrap;
   if (!whole && isAlone(configuration, options)) throw unrepairable(cause, ALONE, true);
 
   const empty: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration };
-  const log = kept ?? { base: empty, baseHash: hashOfMeta(empty), lastIndex: NO_INDEX, lastTerm: NO_TERM, lastHash: hashOfMeta(empty) };
+  const log = kept ?? {
+    base: empty,
+    baseHash: hashOfMeta(empty),
+    lastIndex: NO_INDEX,
+    lastTerm: NO_TERM,
+    lastHash: hashOfMeta(empty),
+  };
   const repair: Repair | null = whole ? (hardState.repair ?? null) : lost;
   const head: Head = {
     sequence: before.sequence + 1,
@@ -62,31 +95,46 @@ export async function repairDevice(device: Device, options: RepairOptions, cause
   batch.put(HEAD_KEY, sealed);
   await batch.write(true);
   const slotSequence = newest.slotSequence + 1;
-  await device.writeSlot(slotToOverwrite(device), encodePosition(settledPosition(head, headHash(sealed), slotSequence, device.boot)));
+  await device.writeSlot(
+    slotToOverwrite(device),
+    encodePosition(settledPosition(head, headHash(sealed), slotSequence, device.boot)),
+  );
   await device.repaired();
 }
 
 /**
- * Why the whole database cannot be rebuilt from the slots, or null if it can. Called before the database is moved.
+ * Why the whole database cannot be rebuilt from the slots, or null if it can. Called before the
+ * database is moved.
  */
-export function rebuildFault(device: Pick<Slots, 'slots' | 'note'>, cause: StorageError, options: RepairOptions): StorageError | null {
+export function rebuildFault(
+  device: Pick<Slots, 'slots' | 'note'>,
+  cause: StorageError,
+  options: RepairOptions,
+): StorageError | null {
   if (isAlone(options.bootstrap, options)) return unrepairable(cause, ALONE, true);
   const fault = slotsFault(device);
   return fault === null ? null : unrepairable(cause, fault);
 }
 
-/** Why the slots do not give the newest term and vote, or null if they do. A slot that cannot be read may hold a newer vote. */
+/**
+ * Why the slots do not give the newest term and vote, or null if they do. A slot that cannot be
+ * read may hold a newer vote.
+ */
 function slotsFault({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
-  const unread = slots.filter((slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null);
+  const unread = slots.filter(
+    (slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null,
+  );
   return unread.length === 0 && newestPosition({ slots, note }) !== null
     ? null
     : 'a slot of the position file cannot be read either, so the newest term and vote that this server gave are not known';
 }
 
-const TWO_HISTORIES = 'the database and the position file contradict each other, as if one of them was restored from a copy';
+const TWO_HISTORIES =
+  'the database and the position file contradict each other, as if one of them was restored from a copy';
 const ALONE = 'this manager is alone in its cluster, so no other manager can restore the lost data';
 
-const isAlone = ({ voters }: Configuration, { serverId }: RepairOptions): boolean => voters.length === 1 && voters[0] === serverId;
+const isAlone = ({ voters }: Configuration, { serverId }: RepairOptions): boolean =>
+  voters.length === 1 && voters[0] === serverId;
 
 export interface RepairOptions {
   readonly serverId: ServerId;
@@ -141,22 +189,36 @@ interface Link {
 }
 
 /**
- * Finds the part of the log that can stay. It must have no gap after the applied index; the state covers all entries
- * before. Two parts may be intact: the one that is chained to the base, and the one that is chained to the head.
+ * Finds the part of the log that can stay. It must have no gap after the applied index; the state
+ * covers all entries before. Two parts may be intact: the one that is chained to the base, and the
+ * one that is chained to the head.
  */
 async function intactLog(device: Device, head: Head): Promise<IntactLog> {
   const { base, baseHash, applied } = head;
   let first: Link = { index: base.index, term: base.term, hash: baseHash };
   // The newest run of chained records, and the previousHash of its first one.
-  let run: { readonly from: number; readonly before: number } = { from: base.index + 1, before: baseHash };
+  let run: { readonly from: number; readonly before: number } = {
+    from: base.index + 1,
+    before: baseHash,
+  };
   let previous: Link = first;
   let appliedHash = applied.index === base.index ? baseHash : null;
-  const range = { gte: logKey(base.index + 1), lt: LOG_END, reverse: false, limit: Number.POSITIVE_INFINITY, pageBytes: 1 << 20, keysOnly: false };
+  const range = {
+    gte: logKey(base.index + 1),
+    lt: LOG_END,
+    reverse: false,
+    limit: Number.POSITIVE_INFINITY,
+    pageBytes: 1 << 20,
+    keysOnly: false,
+  };
   for await (const page of readPages(device.pages(range, null), 'the log')) {
     for (const [key, value] of page) {
       const record = readRecord(key, value);
       if (record === null || record.index > head.lastIndex) continue;
-      const follows = record.index === previous.index + 1 && record.previousHash === previous.hash && record.term >= previous.term;
+      const follows =
+        record.index === previous.index + 1 &&
+        record.previousHash === previous.hash &&
+        record.term >= previous.term;
       if (!follows) run = { from: record.index, before: record.previousHash };
       else if (first === previous) first = record;
       previous = record;
@@ -170,12 +232,28 @@ async function intactLog(device: Device, head: Head): Promise<IntactLog> {
     if (run.from === base.index + 1 && run.before === baseHash) return { base, baseHash, ...end };
     return { base: applied, baseHash: hash as number, ...end };
   }
-  if (first.index >= applied.index) return { base, baseHash, lastIndex: logIndex(first.index), lastTerm: term(first.term), lastHash: first.hash };
+  if (first.index >= applied.index)
+    return {
+      base,
+      baseHash,
+      lastIndex: logIndex(first.index),
+      lastTerm: term(first.term),
+      lastHash: first.hash,
+    };
   const hash = applied.index === head.lastIndex ? head.lastHash : hashOfMeta(applied);
-  return { base: applied, baseHash: hash, lastIndex: applied.index, lastTerm: applied.term, lastHash: hash };
+  return {
+    base: applied,
+    baseHash: hash,
+    lastIndex: applied.index,
+    lastTerm: applied.term,
+    lastHash: hash,
+  };
 }
 
-function readRecord(key: Uint8Array, value: Uint8Array): (Link & { readonly previousHash: number }) | null {
+function readRecord(
+  key: Uint8Array,
+  value: Uint8Array,
+): (Link & { readonly previousHash: number }) | null {
   try {
     const record = unsealEntry(key, value);
     return record.index === logIndexOf(key) ? record : null;
@@ -187,7 +265,15 @@ function readRecord(key: Uint8Array, value: Uint8Array): (Link & { readonly prev
 /** Log records after the end of the new head, which new entries would collide with. */
 async function strayRecords(device: Device, head: Head): Promise<number[]> {
   const stray: number[] = [];
-  const range = { gte: logKey(head.lastIndex + 1), lt: LOG_END, reverse: false, limit: Number.POSITIVE_INFINITY, pageBytes: 1 << 20, keysOnly: true };
-  for await (const page of readPages(device.pages(range, null), 'the log')) for (const [key] of page) stray.push(logIndexOf(key));
+  const range = {
+    gte: logKey(head.lastIndex + 1),
+    lt: LOG_END,
+    reverse: false,
+    limit: Number.POSITIVE_INFINITY,
+    pageBytes: 1 << 20,
+    keysOnly: true,
+  };
+  for await (const page of readPages(device.pages(range, null), 'the log'))
+    for (const [key] of page) stray.push(logIndexOf(key));
   return stray;
 }

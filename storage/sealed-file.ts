@@ -2,7 +2,10 @@ import * as fs from 'node:fs';
 import { dirname } from 'node:path';
 import { crc32 } from 'node:zlib';
 
-/** A small file with a checksum and one JSON value. Synchronous, because callers must not continue before the value is durable. */
+/**
+ * A small file with a checksum and one JSON value. Synchronous, because callers must not continue
+ * before the value is durable.
+ */
 
 const checkOf = (text: string): string => crc32(text).toString(16).padStart(8, '0');
 

@@ -14,8 +14,9 @@ import { type SnapshotSource, StorageError } from './storage.js';
  *   records = (keyLength(4) valueLength(4) key value)*
  *   last    = recordCount(8) total(4)
  *
- * checksum is CRC-32 over all bytes before it. stream is the CRC-32 of the first chunk's body and identifies the snapshot.
- * total is the CRC-32 of all bodies with records. A receiver that got all chunks without a gap has exactly what was sent.
+ * checksum is CRC-32 over all bytes before it. stream is the CRC-32 of the first chunk's body and
+ * identifies the snapshot. total is the CRC-32 of all bodies with records. A receiver that got all
+ * chunks without a gap has exactly what was sent.
  */
 export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;
@@ -28,13 +29,17 @@ export interface FirstBody {
   readonly format: number;
   readonly clusterId: string;
   readonly meta: SnapshotMeta;
-  /** Identifies the state and the disk. Equal first chunks mean equal streams, so a new stream can resume an interrupted one. */
+  /**
+   * Identifies the state and the disk. Equal first chunks mean equal streams, so a new stream can
+   * resume an interrupted one.
+   */
   readonly id: string;
   /** No records follow. Only for witnesses. */
   readonly bare?: true;
 }
 
-const refuse = (what: string): StorageError => new StorageError('snapshotDamaged', `${what}. It was not used: request the snapshot again.`);
+const refuse = (what: string): StorageError =>
+  new StorageError('snapshotDamaged', `${what}. It was not used: request the snapshot again.`);
 
 /** The first key of a chunk, and the sums before it. Takes about 100 bytes for each chunk. */
 interface Mark {
@@ -43,7 +48,10 @@ interface Mark {
   readonly total: number;
 }
 
-/** Makes the chunks of a state, starting at any number. `pages` reads sealed state records from a key on, always from the same view. */
+/**
+ * Makes the chunks of a state, starting at any number. `pages` reads sealed state records from a
+ * key on, always from the same view.
+ */
 export class ChunkSource {
   readonly #first: Uint8Array;
   readonly #stream: number;
@@ -60,7 +68,15 @@ export class ChunkSource {
     mapValue: (key: string, value: Uint8Array) => Uint8Array = (_key, value) => value,
   ) {
     const { clusterId, meta, id, bare } = body;
-    const first = Buffer.from(JSON.stringify({ format: FORMAT, clusterId, meta, id, ...(bare === true ? { bare } : {}) } satisfies FirstBody));
+    const first = Buffer.from(
+      JSON.stringify({
+        format: FORMAT,
+        clusterId,
+        meta,
+        id,
+        ...(bare === true ? { bare } : {}),
+      } satisfies FirstBody),
+    );
     this.#stream = crc32(first);
     this.#first = chunk(this.#stream, 0, KIND.first, [first], first.byteLength);
     this.#pages = pages;
@@ -116,7 +132,13 @@ export class ChunkSource {
   }
 }
 
-function chunk(stream: number, number: number, kind: number, parts: readonly Uint8Array[], bodyBytes: number): Uint8Array {
+function chunk(
+  stream: number,
+  number: number,
+  kind: number,
+  parts: readonly Uint8Array[],
+  bodyBytes: number,
+): Uint8Array {
   // Not from Buffer's pool, because the receiver may keep the chunk for long.
   const bytes = Buffer.alloc(HEADER_BYTES + bodyBytes + CHECK_BYTES);
   bytes.writeUInt32BE(MAGIC, 0);
@@ -145,7 +167,11 @@ export class ChunkReader {
   complete = false;
   bare = false;
 
-  constructor(clusterId: string, meta: SnapshotMeta, filter: SnapshotSource['filter'] = () => true) {
+  constructor(
+    clusterId: string,
+    meta: SnapshotMeta,
+    filter: SnapshotSource['filter'] = () => true,
+  ) {
     this.#filter = filter;
     this.#clusterId = clusterId;
     this.#meta = meta;
@@ -156,18 +182,28 @@ export class ChunkReader {
     return this.#number;
   }
 
-  /** Returns the records of the next chunk, as views of it. Throws `snapshotDamaged`, and leaves the stream where it was. */
+  /**
+   * Returns the records of the next chunk, as views of it. Throws `snapshotDamaged`, and leaves the
+   * stream where it was.
+   */
   read(bytes: Uint8Array): (readonly [key: string, value: Uint8Array])[] {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
     const at = `Snapshot chunk ${this.#number}`;
     if (this.complete) throw refuse(`${at} follows the last one`);
-    if (bytes.byteLength < HEADER_BYTES + CHECK_BYTES || view.getUint32(0) !== MAGIC) throw refuse(`${at} is not a snapshot chunk`);
+    if (bytes.byteLength < HEADER_BYTES + CHECK_BYTES || view.getUint32(0) !== MAGIC)
+      throw refuse(`${at} is not a snapshot chunk`);
     const end = bytes.byteLength - CHECK_BYTES;
-    if (view.getUint32(13) !== end - HEADER_BYTES || view.getUint32(end) !== crc32(bytes.subarray(0, end))) throw refuse(`${at} does not match its checksum`);
-    if (view.getUint32(8) !== this.#number) throw refuse(`${at} was expected, but number ${view.getUint32(8)} was received`);
+    if (
+      view.getUint32(13) !== end - HEADER_BYTES ||
+      view.getUint32(end) !== crc32(bytes.subarray(0, end))
+    )
+      throw refuse(`${at} does not match its checksum`);
+    if (view.getUint32(8) !== this.#number)
+      throw refuse(`${at} was expected, but number ${view.getUint32(8)} was received`);
     const kind = view.getUint8(12);
     const body = bytes.subarray(HEADER_BYTES, end);
-    if ((kind === KIND.first) !== (this.#number === 0)) throw refuse(`${at} has the wrong kind, ${kind}`);
+    if ((kind === KIND.first) !== (this.#number === 0))
+      throw refuse(`${at} has the wrong kind, ${kind}`);
     if (kind === KIND.first) this.#begin(body);
     else if (view.getUint32(4) !== this.#stream) throw refuse(`${at} belongs to another snapshot`);
 
@@ -191,8 +227,12 @@ export class ChunkReader {
     } catch {
       throw refuse('The first snapshot chunk cannot be read');
     }
-    if (first.format !== FORMAT) throw refuse(`The snapshot has format ${first.format}; this version reads ${FORMAT}`);
-    if (first.clusterId !== this.#clusterId) throw refuse(`The snapshot belongs to cluster ${first.clusterId}, this manager to ${this.#clusterId}`);
+    if (first.format !== FORMAT)
+      throw refuse(`The snapshot has format ${first.format}; this version reads ${FORMAT}`);
+    if (first.clusterId !== this.#clusterId)
+      throw refuse(
+        `The snapshot belongs to cluster ${first.clusterId}, this manager to ${this.#clusterId}`,
+      );
     if (JSON.stringify(canonical(first.meta)) !== JSON.stringify(canonical(this.#meta))) {
       throw refuse(
         `The snapshot is of index ${first.meta.index} and term ${first.meta.term}, but index ${this.#meta.index} and term ${this.#meta.term} were announced`,
@@ -207,23 +247,38 @@ export class ChunkReader {
     if (body.byteLength !== 12) throw refuse('The last snapshot chunk cannot be read');
     const recordCount = view.getUint32(0) * 0x1_0000_0000 + view.getUint32(4);
     if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#total) {
-      throw refuse(`The snapshot should have ${recordCount} records, but ${this.#recordCount} were received, or their content differs`);
+      throw refuse(
+        `The snapshot should have ${recordCount} records, but ${this.#recordCount} were received, or their content differs`,
+      );
     }
     this.complete = true;
   }
 }
 
-function parseRecords(body: Uint8Array, what: string, into: (readonly [string, Uint8Array])[]): void {
+function parseRecords(
+  body: Uint8Array,
+  what: string,
+  into: (readonly [string, Uint8Array])[],
+): void {
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
   let at = 0;
   while (at < body.byteLength) {
-    const keyEnd = at + 8 <= body.byteLength ? at + 8 + view.getUint32(at) : Number.POSITIVE_INFINITY;
-    const end = keyEnd <= body.byteLength ? keyEnd + view.getUint32(at + 4) : Number.POSITIVE_INFINITY;
+    const keyEnd =
+      at + 8 <= body.byteLength ? at + 8 + view.getUint32(at) : Number.POSITIVE_INFINITY;
+    const end =
+      keyEnd <= body.byteLength ? keyEnd + view.getUint32(at + 4) : Number.POSITIVE_INFINITY;
     if (end > body.byteLength) throw refuse(`${what} ends within a record`);
-    into.push([Buffer.from(body.buffer, body.byteOffset + at + 8, keyEnd - at - 8).toString(), body.subarray(keyEnd, end)]);
+    into.push([
+      Buffer.from(body.buffer, body.byteOffset + at + 8, keyEnd - at - 8).toString(),
+      body.subarray(keyEnd, end),
+    ]);
     at = end;
   }
 }
 
 /** The same value with its keys in a fixed order, for comparison as text. */
-const canonical = ({ index, term, configuration }: SnapshotMeta): SnapshotMeta => ({ index, term, configuration: completeConfiguration(configuration) });
+const canonical = ({ index, term, configuration }: SnapshotMeta): SnapshotMeta => ({
+  index,
+  term,
+  configuration: completeConfiguration(configuration),
+});

@@ -13,7 +13,10 @@ export interface StageWork {
   drop(): void;
 }
 
-/** Writes an incoming snapshot to a generation of its own. It becomes live when the head names that generation. */
+/**
+ * Writes an incoming snapshot to a generation of its own. It becomes live when the head names that
+ * generation.
+ */
 export class Stage implements SnapshotStage {
   readonly meta: SnapshotMeta;
   readonly generation: number;

@@ -3,11 +3,15 @@ import type { WriteOrder } from '../raft/effects.js';
 import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /**
- * The storage port: one manager's log, vote and cluster state. It is implemented on LevelDB (level-storage.ts) and on the simulator's disk; the contract
- * suite in test/unit/storage/ runs on both. Only one `write` may be pending at a time.
+ * The storage port: one manager's log, vote and cluster state. It is implemented on LevelDB
+ * (level-storage.ts) and on the simulator's disk; the contract suite in test/unit/storage/ runs on
+ * both. Only one `write` may be pending at a time.
  */
 
-/** Sets or, with a null value, deletes one record of the state machine. src/cluster/format/records.ts has the keys. */
+/**
+ * Sets or, with a null value, deletes one record of the state machine.
+ * src/cluster/format/records.ts has the keys.
+ */
 export interface StateChange {
   readonly key: string;
   readonly value: Uint8Array | null;
@@ -15,7 +19,10 @@ export interface StateChange {
 
 /** Written to disk atomically: after a crash either all of it is there or nothing. */
 export interface Batch {
-  /** In order of seq. An order with a `snapshot` makes the staged snapshot of that index and term live. */
+  /**
+   * In order of seq. An order with a `snapshot` makes the staged snapshot of that index and term
+   * live.
+   */
   readonly orders: readonly WriteOrder[];
   /** Changes of the state machine. Empty if `applied` is null. */
   readonly state: readonly StateChange[];
@@ -43,23 +50,33 @@ export interface Recovered {
   readonly base: SnapshotMeta;
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
-  /** The newest entries up to lastIndex: at most `tailBytesMax` of data, but at least one entry if there is any. */
+  /**
+   * The newest entries up to lastIndex: at most `tailBytesMax` of data, but at least one entry if
+   * there is any.
+   */
   readonly tail: readonly Entry[];
   /** All configuration entries after the base, in order of index, also those before the tail. */
   readonly configurations: readonly ConfigurationAt[];
   /** The last entry that the stored state includes: base.index <= applied.index <= lastIndex. */
   readonly applied: SnapshotMeta;
   /**
-   * Describes the damage that was found and dropped, or null if the directory is intact. If `hardState.repair`
-   * is set, acknowledged entries may be missing until the other managers have restored them.
+   * Describes the damage that was found and dropped, or null if the directory is intact. If
+   * `hardState.repair` is set, acknowledged entries may be missing until the other managers have
+   * restored them.
    */
   readonly damage: string | null;
 }
 
-/** The state at `meta`, in chunks of about 256 KiB with checksums. The caller must close it, or LevelDB keeps old files. */
+/**
+ * The state at `meta`, in chunks of about 256 KiB with checksums. The caller must close it, or
+ * LevelDB keeps old files.
+ */
 export interface SnapshotReader {
   readonly meta: SnapshotMeta;
-  /** The chunks from number `from` on; 0, the default, is the first. Repeated calls give the same chunks. */
+  /**
+   * The chunks from number `from` on; 0, the default, is the first. Repeated calls give the same
+   * chunks.
+   */
   chunks(from?: number): AsyncIterable<Uint8Array>;
   close(): Promise<void>;
 }
@@ -77,26 +94,47 @@ export interface OwnSnapshot extends SnapshotReader {
   get(key: string): Uint8Array | undefined;
 }
 
-/** Receives a snapshot beside the live state. Only a `write` with the matching snapshot order makes it live. */
+/**
+ * Receives a snapshot beside the live state. Only a `write` with the matching snapshot order makes
+ * it live.
+ */
 export interface SnapshotStage {
   /** The number of the chunk that `add` expects next. */
   readonly next: number;
-  /** Whether the snapshot has no records, because it was made for a witness. Valid after the first chunk. */
+  /**
+   * Whether the snapshot has no records, because it was made for a witness. Valid after the first
+   * chunk.
+   */
   readonly bare: boolean;
-  /** Resolves when the chunk is on disk. Rejects with `snapshotDamaged` for a damaged chunk or one of another snapshot. */
+  /**
+   * Resolves when the chunk is on disk. Rejects with `snapshotDamaged` for a damaged chunk or one
+   * of another snapshot.
+   */
   add(chunk: Uint8Array): Promise<void>;
-  /** Resolves when all chunks are durable. Rejects with `snapshotDamaged` if the last one is missing. */
+  /**
+   * Resolves when all chunks are durable. Rejects with `snapshotDamaged` if the last one is
+   * missing.
+   */
   finish(): Promise<void>;
   abort(): Promise<void>;
 }
 
 export interface Storage {
   readonly recovered: Recovered;
-  /** Resolves when the batch is durable (fdatasync has returned). After the first rejection the process must stop (raft/README.md, R4). */
+  /**
+   * Resolves when the batch is durable (fdatasync has returned). After the first rejection the
+   * process must stop (raft/README.md, R4).
+   */
   write(batch: Batch): Promise<void>;
-  /** Entries from <= index < to, up to bytesMax of data but at least one. Empty if `from` is compacted or after the end. */
+  /**
+   * Entries from <= index < to, up to bytesMax of data but at least one. Empty if `from` is
+   * compacted or after the end.
+   */
   readEntries(from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]>;
-  /** Reads the stored state, without pending writes. Synchronous, because apply looks up finished tasks. */
+  /**
+   * Reads the stored state, without pending writes. Synchronous, because apply looks up finished
+   * tasks.
+   */
   getState(key: string): Uint8Array | undefined;
   /** At most `limit` records with gte <= key < lt, in byte order of UTF-8, as of the call. */
   scanState(range: {
@@ -106,7 +144,10 @@ export interface Storage {
     readonly reverse: boolean;
   }): AsyncIterable<readonly [string, Uint8Array]>;
   openSnapshot(options?: SnapshotOptions): Promise<OwnSnapshot>;
-  /** `source` is for restoring a backup. By default the chunks must come from this cluster, and every record is kept. */
+  /**
+   * `source` is for restoring a backup. By default the chunks must come from this cluster, and
+   * every record is kept.
+   */
   stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage>;
   /** Waits for the pending write, then closes. */
   close(): Promise<void>;

@@ -7,8 +7,9 @@ const PAGE_BYTES = 64 << 10;
 type Task = { readonly kind: 'log' | 'generations'; readonly from: number; readonly to: number };
 
 /**
- * Deletes log records before the base, and state generations that are not live. It uses small unsynced batches beside the
- * normal writes. Records that return after a crash are deleted after the next open. Their keys are never used again.
+ * Deletes log records before the base, and state generations that are not live. It uses small
+ * unsynced batches beside the normal writes. Records that return after a crash are deleted after
+ * the next open. Their keys are never used again.
  */
 export class Sweeper {
   readonly #device: Device;
@@ -55,7 +56,8 @@ export class Sweeper {
   }
 
   #wake(): void {
-    if (this.#running !== null || !this.#started || this.#halted || this.#tasks.length === 0) return;
+    if (this.#running !== null || !this.#started || this.#halted || this.#tasks.length === 0)
+      return;
     this.#running = this.#run()
       .catch((error: unknown) => {
         this.#failed(error);
@@ -67,7 +69,11 @@ export class Sweeper {
   }
 
   async #run(): Promise<void> {
-    for (let task = this.#tasks.shift(); task !== undefined && !this.#halted; task = this.#tasks.shift()) {
+    for (
+      let task = this.#tasks.shift();
+      task !== undefined && !this.#halted;
+      task = this.#tasks.shift()
+    ) {
       if (task.kind === 'log') await this.#sweepLog(task.from, task.to);
       else await this.#sweepGenerations(task.from, task.to);
     }
@@ -76,7 +82,8 @@ export class Sweeper {
   async #sweepLog(from: number, to: number): Promise<void> {
     for (let at = from; at < to && !this.#halted; at += BATCH_RECORDS) {
       const batch = this.#device.batch();
-      for (let index = at; index < Math.min(to, at + BATCH_RECORDS); index += 1) batch.delete(logKey(index));
+      for (let index = at; index < Math.min(to, at + BATCH_RECORDS); index += 1)
+        batch.delete(logKey(index));
       await batch.write(false);
     }
   }

@@ -5,13 +5,17 @@ const MEBI = 1 << 20;
 const LEAST_MEBI = 36;
 const MOST_MEBI = 64;
 const LARGE_DISK_BYTES = 40 * 1024 * MEBI;
-/** The fractional parts of its multiples are spread evenly, however many there are (three-distance theorem, Sós 1958). */
+/**
+ * The fractional parts of its multiples are spread evenly, however many there are (three-distance
+ * theorem, Sós 1958).
+ */
 const GOLDEN = (Math.sqrt(5) - 1) / 2;
 
 /**
- * The size of LevelDB's write buffer, from 36 to 64 MiB on a large disk. It is large because many log entries are deleted while they
- * are still in it. It differs between managers because all write the same records: with equal buffers all would write
- * and merge tables in the same seconds, and slow down every quorum (docs/decisions/0003-state-writes.md).
+ * The size of LevelDB's write buffer, from 36 to 64 MiB on a large disk. It is large because many
+ * log entries are deleted while they are still in it. It differs between managers because all write
+ * the same records: with equal buffers all would write and merge tables in the same seconds, and
+ * slow down every quorum (docs/decisions/0003-state-writes.md).
  */
 export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
   const turn = (server * GOLDEN) % 1;
@@ -19,10 +23,15 @@ export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES)
 }
 
 /** The size of LevelDB's table files, from 1 to 8 MiB. */
-export const tableFileBytes = (diskBytes: number): number => Math.max(MEBI, Math.round(8 * MEBI * scaleFor(diskBytes)));
+export const tableFileBytes = (diskBytes: number): number =>
+  Math.max(MEBI, Math.round(8 * MEBI * scaleFor(diskBytes)));
 
-/** A compaction writes several buffers or tables before it frees any. They are smaller on a small disk, so that it can still compact when nearly full. */
-const scaleFor = (diskBytes: number): number => Math.min(1, Math.max(1 / 32, diskBytes / LARGE_DISK_BYTES));
+/**
+ * A compaction writes several buffers or tables before it frees any. They are smaller on a small
+ * disk, so that it can still compact when nearly full.
+ */
+const scaleFor = (diskBytes: number): number =>
+  Math.min(1, Math.max(1 / 32, diskBytes / LARGE_DISK_BYTES));
 
 /** The size in bytes of the file system that holds `path`, or Infinity if it is unknown. */
 export function diskSizeOf(path: string): number {

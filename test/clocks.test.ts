@@ -1,4 +1,7 @@
-/** No expression in src/ mixes wall, monotonic and cluster time. The compiler checks assignments of these types, and this test checks arithmetic. */
+/**
+ * No expression in src/ mixes wall, monotonic and cluster time. The compiler checks assignments of
+ * these types, and this test checks arithmetic.
+ */
 import { join, relative } from 'node:path';
 import t from 'tap';
 import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescript/unstable/ast';
@@ -11,33 +14,53 @@ const root = packageRoot();
 const api = new API({ cwd: root });
 t.teardown(() => api.close());
 const config = join(root, 'tsconfig.json');
-const { program, checker, rootFiles } = api.updateSnapshot({ openProjects: [config] }).getProject(config) as Project;
+const { program, checker, rootFiles } = api
+  .updateSnapshot({ openProjects: [config] })
+  .getProject(config) as Project;
 
 const clocksByType = new Map<Type, string | undefined>();
 function clockOfType(type: Type | undefined): string | undefined {
   if (type === undefined) return undefined;
-  if (!clocksByType.has(type)) clocksByType.set(type, /^(?:\d+ \| )?(Wall|Monotonic|Cluster)Time(?: \||$)/.exec(checker.typeToString(type))?.[1]);
+  if (!clocksByType.has(type))
+    clocksByType.set(
+      type,
+      /^(?:\d+ \| )?(Wall|Monotonic|Cluster)Time(?: \||$)/.exec(checker.typeToString(type))?.[1],
+    );
   return clocksByType.get(type);
 }
 
 const NUMBER = checker.getNumberType();
 /** The expressions that can have a time type. */
-const TYPED = [is.isIdentifier, is.isPropertyAccessExpression, is.isElementAccessExpression, is.isCallExpression, is.isAsExpression];
-const isMath = (node: Node): boolean => is.isCallExpression(node) && /^Math\.(min|max|floor|ceil|round)$/.test(node.expression.getText());
+const TYPED = [
+  is.isIdentifier,
+  is.isPropertyAccessExpression,
+  is.isElementAccessExpression,
+  is.isCallExpression,
+  is.isAsExpression,
+];
+const isMath = (node: Node): boolean =>
+  is.isCallExpression(node) && /^Math\.(min|max|floor|ceil|round)$/.test(node.expression.getText());
 
 /** The subexpressions that must be on the same clock. */
 function operandsOf(node: Node): readonly Node[] {
   if (is.isParenthesizedExpression(node)) return [node.expression];
   if (is.isConditionalExpression(node)) return [node.whenTrue, node.whenFalse];
   if (is.isCallExpression(node) && isMath(node)) return [...node.arguments];
-  return is.isBinaryExpression(node) && /^([-+<>]=?|[=!]==|\?\?)$/.test(node.operatorToken.getText()) ? [node.left, node.right] : [];
+  return is.isBinaryExpression(node) &&
+    /^([-+<>]=?|[=!]==|\?\?)$/.test(node.operatorToken.getText())
+    ? [node.left, node.right]
+    : [];
 }
 
-/** A time plus or minus a duration stays on its clock, also through a variable. The difference of two times is a duration, and has no clock. */
+/**
+ * A time plus or minus a duration stays on its clock, also through a variable. The difference of
+ * two times is a duration, and has no clock.
+ */
 function clockOf(node: Node): string | undefined {
   const clocks = operandsOf(node).map(clockOf);
   if (is.isBinaryExpression(node)) {
-    if (node.operatorToken.kind === SyntaxKind.MinusToken) return clocks[1] === undefined ? clocks[0] : undefined;
+    if (node.operatorToken.kind === SyntaxKind.MinusToken)
+      return clocks[1] === undefined ? clocks[0] : undefined;
     if (!['+', '??'].includes(node.operatorToken.getText())) return undefined;
   }
   if (clocks.length > 0) return clocks.find((clock) => clock !== undefined);
@@ -45,19 +68,24 @@ function clockOf(node: Node): string | undefined {
   const type = checker.getTypeAtLocation(node);
   if (type !== NUMBER || !is.isIdentifier(node)) return clockOfType(type);
   const declaration = checker.getSymbolAtLocation(node)?.valueDeclaration?.resolve();
-  return declaration !== undefined && is.isVariableDeclaration(declaration) && declaration.initializer !== undefined
+  return declaration !== undefined &&
+    is.isVariableDeclaration(declaration) &&
+    declaration.initializer !== undefined
     ? clockOf(declaration.initializer)
     : undefined;
 }
 
-/** The expressions of a file that mix clocks. A deliberate conversion casts its operand `as number`. */
+/**
+ * The expressions of a file that mix clocks. A deliberate conversion casts its operand `as number`.
+ */
 function findMixed(path: string): string[] {
   const file = program.getSourceFile(path) as SourceFile;
   const found: string[] = [];
   const visit = (node: Node): void => {
     const clocks = new Set(operandsOf(node).map(clockOf));
     clocks.delete(undefined);
-    if (clocks.size === 1 && clockOf(node) !== undefined) clocks.add(clockOfType(checker.getContextualType(node as Expression)) ?? clockOf(node));
+    if (clocks.size === 1 && clockOf(node) !== undefined)
+      clocks.add(clockOfType(checker.getContextualType(node as Expression)) ?? clockOf(node));
     if (clocks.size > 1) found.push(node.getText());
     node.forEachChild(visit);
   };
@@ -80,9 +108,21 @@ export function examples(wall: WallTime, monotonic: MonotonicTime, cluster: Clus
   const shifted: ClusterTime = wall + 1;
   const deadline = monotonic + 1000;
   const correct: ClusterTime = cluster + (deadline - monotonic);
-  return [assigned, shifted, correct, wall - cluster, deadline < wall, Math.max(cluster, monotonic)];
+  return [
+    assigned,
+    shifted,
+    correct,
+    wall - cluster,
+    deadline < wall,
+    Math.max(cluster, monotonic),
+  ];
 }
 
 t.test('the check finds the mistakes in the examples', async (t) => {
-  t.same(findMixed(join(root, 'test/clocks.test.ts')), ['wall + 1', 'wall - cluster', 'deadline < wall', 'Math.max(cluster, monotonic)']);
+  t.same(findMixed(join(root, 'test/clocks.test.ts')), [
+    'wall + 1',
+    'wall - cluster',
+    'deadline < wall',
+    'Math.max(cluster, monotonic)',
+  ]);
 });

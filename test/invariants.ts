@@ -1,5 +1,10 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
-import { ALIVE_PACK_TASKS, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/cluster/words/model.js';
+import {
+  ALIVE_PACK_TASKS,
+  FINISHED,
+  PLACEMENT_OPTIONS,
+  type Task,
+} from '../src/cluster/words/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { Level, Queued, Requirement } from '../src/cluster/state/entries.js';
 import { headBytes, type PackHead } from '../src/cluster/state/pack-head.js';
@@ -10,7 +15,12 @@ import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAtMs, sameKind } from '../src/cluster/state/queue.js';
 import { encodeAlivePack, tasksInPack } from '../src/cluster/format/records.js';
 import { sameFields } from '../src/cluster/format/fields.js';
-import { ATTEMPTS_KEPT, type ClusterState, type NodeEntry, type TaskEntry } from '../src/cluster/state/state.js';
+import {
+  ATTEMPTS_KEPT,
+  type ClusterState,
+  type NodeEntry,
+  type TaskEntry,
+} from '../src/cluster/state/state.js';
 import { isUntouched } from '../src/cluster/format/task-line.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
 import { keptKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
@@ -28,7 +38,12 @@ export function checkInvariants(state: ClusterState): void {
 }
 
 function checkUsage(state: ClusterState): void {
-  const check = <Thing>(what: string, counted: number, things: Iterable<Thing>, sizeOf: (thing: Thing) => number): void => {
+  const check = <Thing>(
+    what: string,
+    counted: number,
+    things: Iterable<Thing>,
+    sizeOf: (thing: Thing) => number,
+  ): void => {
     let bytes = 0;
     for (const thing of things) bytes += sizeOf(thing);
     invariant(counted === bytes, 'the counted size is the sum of all sizes', what, counted, bytes);
@@ -38,17 +53,49 @@ function checkUsage(state: ClusterState): void {
   check('nodes', usage.nodeBytes, nodes.values(), nodeBytes);
   check('schedules', schedules.bytes, schedules.values(), scheduleBytes);
   check('unique keys', uniques.keptBytes, uniques.kept, keptKeyBytes);
-  check('finished packs', finished.headBytes, finished.heads.slice(finished.forgottenHeads), headBytes);
+  check(
+    'finished packs',
+    finished.headBytes,
+    finished.heads.slice(finished.forgottenHeads),
+    headBytes,
+  );
 }
 
 function checkSchedules({ schedules, nowMs }: ClusterState): void {
-  const waking = new Set([...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id));
+  const waking = new Set(
+    [...schedules.due(Number.MAX_VALUE, Number.MAX_VALUE)].map(({ id }) => id),
+  );
   for (const { id, paused, dueAtMs, overAtMs, lastDueMs, task } of schedules.values()) {
-    invariant(schedules.get(id)?.id === id && task.id === '', 'a schedule is found under its id, and its task has none yet', id);
-    invariant((dueAtMs === null) === (overAtMs !== null), 'a schedule has a next due time, or is over', id, dueAtMs, overAtMs);
-    invariant(overAtMs === null || overAtMs <= nowMs, 'no schedule is over before its time', id, overAtMs);
-    invariant(dueAtMs === null || lastDueMs === null || dueAtMs > lastDueMs || paused, 'no due time comes twice', id, dueAtMs, lastDueMs);
-    invariant(waking.delete(id) === (!paused || overAtMs !== null), 'the leader finds each schedule that is not paused', id);
+    invariant(
+      schedules.get(id)?.id === id && task.id === '',
+      'a schedule is found under its id, and its task has none yet',
+      id,
+    );
+    invariant(
+      (dueAtMs === null) === (overAtMs !== null),
+      'a schedule has a next due time, or is over',
+      id,
+      dueAtMs,
+      overAtMs,
+    );
+    invariant(
+      overAtMs === null || overAtMs <= nowMs,
+      'no schedule is over before its time',
+      id,
+      overAtMs,
+    );
+    invariant(
+      dueAtMs === null || lastDueMs === null || dueAtMs > lastDueMs || paused,
+      'no due time comes twice',
+      id,
+      dueAtMs,
+      lastDueMs,
+    );
+    invariant(
+      waking.delete(id) === (!paused || overAtMs !== null),
+      'the leader finds each schedule that is not paused',
+      id,
+    );
   }
   invariant(waking.size === 0, 'only schedules come due', [...waking].join());
 }
@@ -63,22 +110,51 @@ function checkUniques(state: ClusterState): void {
     keys.set(key, (keys.get(key) ?? 0) + 1);
     const holder = uniques.holderOf(key, nowMs);
     const held = holder?.taskId !== id;
-    invariant(holder?.kept === null && (!held || uniques.nextOf(key) === id), 'an alive task has its unique key, or waits for it', id, key);
-    invariant(!held || task.state === 'pending', 'of tasks with one unique key one is tried at a time', id, key);
+    invariant(
+      holder?.kept === null && (!held || uniques.nextOf(key) === id),
+      'an alive task has its unique key, or waits for it',
+      id,
+      key,
+    );
+    invariant(
+      !held || task.state === 'pending',
+      'of tasks with one unique key one is tried at a time',
+      id,
+      key,
+    );
   }
   for (const [key, alive] of keys)
-    invariant(alive === (uniques.nextOf(key) === null ? 1 : 2), 'a unique key has one task, and one at most that waits for its end', key);
-  invariant(uniques.size === keys.size + uniques.kept.length, 'a unique key is known as long as it is taken', uniques.size, keys.size);
+    invariant(
+      alive === (uniques.nextOf(key) === null ? 1 : 2),
+      'a unique key has one task, and one at most that waits for its end',
+      key,
+    );
+  invariant(
+    uniques.size === keys.size + uniques.kept.length,
+    'a unique key is known as long as it is taken',
+    uniques.size,
+    keys.size,
+  );
 }
 
 function checkDeadlines(state: ClusterState): void {
   let known = 0;
   for (const task of state.tasks.values()) {
     const atMs = nextDeadline(task)?.atMs ?? null;
-    invariant(state.deadlines.atMsOf(task.spec.id) === atMs, 'the next deadline of every alive task is known', task.spec.id, atMs);
+    invariant(
+      state.deadlines.atMsOf(task.spec.id) === atMs,
+      'the next deadline of every alive task is known',
+      task.spec.id,
+      atMs,
+    );
     if (atMs !== null) known++;
   }
-  invariant(state.deadlines.size === known, 'only alive tasks have deadlines', state.deadlines.size, known);
+  invariant(
+    state.deadlines.size === known,
+    'only alive tasks have deadlines',
+    state.deadlines.size,
+    known,
+  );
 }
 
 function checkTasks(state: ClusterState): void {
@@ -87,9 +163,16 @@ function checkTasks(state: ClusterState): void {
   const places = new Set<number>();
   for (const task of entries(state)) {
     const { id } = task.spec;
-    invariant(state.tasks.inspect().table.get(id) === task && task.idHash === idHash(id), 'a task is found under its id', id);
     invariant(
-      !FINISHED.has(task.state) && task.finishedSeq === 0 && task.finishedAtMs === null && task.result === null,
+      state.tasks.inspect().table.get(id) === task && task.idHash === idHash(id),
+      'a task is found under its id',
+      id,
+    );
+    invariant(
+      !FINISHED.has(task.state) &&
+        task.finishedSeq === 0 &&
+        task.finishedAtMs === null &&
+        task.result === null,
       'only alive tasks are in memory',
       id,
       task.state,
@@ -104,9 +187,15 @@ function checkTasks(state: ClusterState): void {
     places.add(task.queuedSeq);
     checkAttempts(state, task, epochs);
     if (task.state === 'pending') {
-      invariant(task.nodeId === null && !task.cancelRequested, 'a pending task is on no node, and has no pending cancel', id);
       invariant(
-        state.uniques.blockerOf(task) !== null ? task.queued === 'blocked' : isInItsQueue(state, task),
+        task.nodeId === null && !task.cancelRequested,
+        'a pending task is on no node, and has no pending cancel',
+        id,
+      );
+      invariant(
+        state.uniques.blockerOf(task) !== null
+          ? task.queued === 'blocked'
+          : isInItsQueue(state, task),
         'a pending task is in the right queue, or waits for another to end',
         id,
         task.queued,
@@ -115,23 +204,34 @@ function checkTasks(state: ClusterState): void {
       );
     } else {
       invariant(task.queued === 'no', 'only pending tasks are queued', id, task.queued);
-      invariant(task.nodeId !== null && state.nodes.get(task.nodeId)?.assigned.get(id) === task, 'an assigned task is on its node', id, task.nodeId);
+      invariant(
+        task.nodeId !== null && state.nodes.get(task.nodeId)?.assigned.get(id) === task,
+        'an assigned task is on its node',
+        id,
+        task.nodeId,
+      );
     }
     invariant(
-      task.spec.resources === task.requirement.resources && state.queues.requirements.get(task.requirement.key) === task.requirement,
+      task.spec.resources === task.requirement.resources &&
+        state.queues.requirements.get(task.requirement.key) === task.requirement,
       'a task shares its requirement',
       id,
     );
   }
   for (const pack of dehydratedPacks(state)) {
     for (const { queuedSeq } of tasksInPack(dehydratedOf(pack).record)) {
-      invariant(queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !places.has(queuedSeq), 'every task has a place of its own in the order', queuedSeq);
+      invariant(
+        queuedSeq >= 1 && queuedSeq <= state.queuedSeq && !places.has(queuedSeq),
+        'every task has a place of its own in the order',
+        queuedSeq,
+      );
       places.add(queuedSeq);
       alive.pending++;
     }
   }
   const { counts } = state;
-  for (const name of ['pending', 'assigned', 'running'] as const) invariant(counts[name] === alive[name], 'counts are exact', name, counts[name], alive[name]);
+  for (const name of ['pending', 'assigned', 'running'] as const)
+    invariant(counts[name] === alive[name], 'counts are exact', name, counts[name], alive[name]);
   checkFinished(state);
 }
 
@@ -144,26 +244,55 @@ function checkFinished({ counts, finished, finishedSeq }: ClusterState): void {
   const { unwritten, taken, unread, index, heads, forgottenHeads, forgottenSeq } = finished;
   const counted = counts.succeeded + counts.failed + counts.cancelled;
   invariant(
-    counts.succeeded >= 0 && counts.failed >= 0 && counts.cancelled >= 0 && counted <= finishedSeq - forgottenSeq,
+    counts.succeeded >= 0 &&
+      counts.failed >= 0 &&
+      counts.cancelled >= 0 &&
+      counted <= finishedSeq - forgottenSeq,
     'finished tasks are counted until they are forgotten or tried again',
     counted,
     finishedSeq,
     forgottenSeq,
   );
-  invariant(index.size === finishedSeq - forgottenSeq, 'the index has every end of a task', index.size, finishedSeq, forgottenSeq);
+  invariant(
+    index.size === finishedSeq - forgottenSeq,
+    'the index has every end of a task',
+    index.size,
+    finishedSeq,
+    forgottenSeq,
+  );
   const packs = [...taken.flatMap((take) => take.packs), ...unwritten];
-  invariant(unread.size === packs.length, 'memory has exactly the packs that are not on disk yet', unread.size, packs.length);
+  invariant(
+    unread.size === packs.length,
+    'memory has exactly the packs that are not on disk yet',
+    unread.size,
+    packs.length,
+  );
   // A pack that was forgotten before it was written leaves a gap.
-  const follows = (before: number, first: number): boolean => first === before || (first > before && first - 1 <= forgottenSeq);
+  const follows = (before: number, first: number): boolean =>
+    first === before || (first > before && first - 1 <= forgottenSeq);
   let next = packs[0]?.first ?? finishedSeq + 1;
   for (const pack of packs) {
-    invariant(follows(next, pack.first) && unread.get(pack.first) === pack, 'new packs follow each other', pack.first, next);
+    invariant(
+      follows(next, pack.first) && unread.get(pack.first) === pack,
+      'new packs follow each other',
+      pack.first,
+      next,
+    );
     next = pack.first + pack.ids.length;
   }
-  invariant(follows(next, finishedSeq + 1), 'the newest pack ends with the newest finished task', next, finishedSeq);
+  invariant(
+    follows(next, finishedSeq + 1),
+    'the newest pack ends with the newest finished task',
+    next,
+    finishedSeq,
+  );
   for (let at = forgottenHeads + 1; at < heads.length; at++) {
     const [before, head] = [heads[at - 1] as PackHead, heads[at] as PackHead];
-    invariant(head.first > before.first && head.fromMs >= before.untilMs && head.untilMs >= head.fromMs, 'packs lie in order', at);
+    invariant(
+      head.first > before.first && head.fromMs >= before.untilMs && head.untilMs >= head.fromMs,
+      'packs lie in order',
+      at,
+    );
   }
 }
 
@@ -174,9 +303,24 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
   // A full state drops earlier attempts.
   const dropped = (attempts[0]?.attempt ?? 1) - 1;
   const known = attempts.length <= ATTEMPTS_KEPT && task.attempt === dropped + spent;
-  const again = task.retriedAtMs > 0 && attempts.length <= ATTEMPTS_KEPT && task.attempt <= task.spec.attemptsMax;
-  invariant(known || again, 'the last attempts are kept, and each counts unless it was returned', id, attempts.length, spent, task.attempt);
-  invariant(task.attempt <= Math.max(1, task.spec.attemptsMax), 'no more attempts than allowed', id, task.attempt);
+  const again =
+    task.retriedAtMs > 0 &&
+    attempts.length <= ATTEMPTS_KEPT &&
+    task.attempt <= task.spec.attemptsMax;
+  invariant(
+    known || again,
+    'the last attempts are kept, and each counts unless it was returned',
+    id,
+    attempts.length,
+    spent,
+    task.attempt,
+  );
+  invariant(
+    task.attempt <= Math.max(1, task.spec.attemptsMax),
+    'no more attempts than allowed',
+    id,
+    task.attempt,
+  );
   let before = 0;
   attempts.forEach((attempt, i) => {
     invariant(
@@ -190,15 +334,30 @@ function checkAttempts(state: ClusterState, task: TaskEntry, epochs: Set<number>
     before = attempt.epoch;
     epochs.add(attempt.epoch);
     const open = task.state !== 'pending' && i === attempts.length - 1;
-    invariant((attempt.end === null) === open && (attempt.endedAtMs === null) === open, 'only the current attempt is open', id, attempt.epoch, attempt.end);
     invariant(
-      !open || (attempt.epoch === task.epoch && attempt.nodeId === task.nodeId && (attempt.startedAtMs !== null) === (task.state === 'running')),
+      (attempt.end === null) === open && (attempt.endedAtMs === null) === open,
+      'only the current attempt is open',
+      id,
+      attempt.epoch,
+      attempt.end,
+    );
+    invariant(
+      !open ||
+        (attempt.epoch === task.epoch &&
+          attempt.nodeId === task.nodeId &&
+          (attempt.startedAtMs !== null) === (task.state === 'running')),
       'the open attempt is the current one',
       id,
       attempt.epoch,
     );
   });
-  invariant(attempts.length === 0 ? task.epoch === 0 : task.epoch === before, 'the epoch of a task is that of its last attempt', id, task.epoch, before);
+  invariant(
+    attempts.length === 0 ? task.epoch === 0 : task.epoch === before,
+    'the epoch of a task is that of its last attempt',
+    id,
+    task.epoch,
+    before,
+  );
 }
 
 function checkNodes(state: ClusterState): void {
@@ -214,7 +373,9 @@ function checkNodes(state: ClusterState): void {
     );
     sessions.add(node.session);
     invariant(
-      node.state === 'lost' ? node.assigned.size === 0 : (node.state === 'draining') === node.draining,
+      node.state === 'lost'
+        ? node.assigned.size === 0
+        : (node.state === 'draining') === node.draining,
       'a lost node has no tasks, and any other is draining if requested',
       id,
       node.state,
@@ -222,7 +383,12 @@ function checkNodes(state: ClusterState): void {
     checkUsed(state, node);
     for (const [label, value] of indexedPairs(node)) {
       labels++;
-      invariant(state.labels.get(label)?.get(value)?.has(node) === true, 'a node is found by its labels and handlers', id, label);
+      invariant(
+        state.labels.get(label)?.get(value)?.has(node) === true,
+        'a node is found by its labels and handlers',
+        id,
+        label,
+      );
     }
   }
   for (const values of state.labels.values()) {
@@ -240,44 +406,105 @@ function checkUsed(state: ClusterState, node: NodeEntry): void {
   const devices = new Map<string, number>();
   let before = 0;
   for (const [id, task] of node.assigned) {
-    invariant(state.tasks.inspect().table.get(id) === task && task.nodeId === node.id, 'a node holds only its own alive tasks', node.id, id);
-    invariant(task.epoch > before, 'tasks of a node are in order of epoch', node.id, id, task.epoch, before);
+    invariant(
+      state.tasks.inspect().table.get(id) === task && task.nodeId === node.id,
+      'a node holds only its own alive tasks',
+      node.id,
+      id,
+    );
+    invariant(
+      task.epoch > before,
+      'tasks of a node are in order of epoch',
+      node.id,
+      id,
+      task.epoch,
+      before,
+    );
     before = task.epoch;
-    invariant(task.aloneUntilMs <= state.nowMs || node.assigned.size === 1, 'nothing runs beside a suspect', node.id, id, node.assigned.size);
+    invariant(
+      task.aloneUntilMs <= state.nowMs || node.assigned.size === 1,
+      'nothing runs beside a suspect',
+      node.id,
+      id,
+      node.assigned.size,
+    );
     sum.cpuMillis += task.spec.resources.cpuMillis;
     sum.memoryMiB += task.spec.resources.memoryMiB;
     sum.slots += task.spec.resources.slots;
     addDevices(devices, task.spec.devices, 1);
   }
   for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
-    invariant(node.used[name] === sum[name], 'a node uses what its tasks were promised', node.id, name, node.used[name], sum[name]);
+    invariant(
+      node.used[name] === sum[name],
+      'a node uses what its tasks were promised',
+      node.id,
+      name,
+      node.used[name],
+      sum[name],
+    );
   for (const kind of new Set([...devices.keys(), ...node.usedDevices.keys()]))
-    invariant(node.usedDevices.get(kind) === devices.get(kind), 'a node uses the devices that its tasks were promised', node.id, kind);
+    invariant(
+      node.usedDevices.get(kind) === devices.get(kind),
+      'a node uses the devices that its tasks were promised',
+      node.id,
+      kind,
+    );
 }
 
 function checkQueues(state: ClusterState): void {
   const { requirements, active, delayed, alone } = state.queues;
   const shared = new Map<Requirement, number>();
-  for (const task of entries(state)) shared.set(task.requirement, (shared.get(task.requirement) ?? 0) + 1);
+  for (const task of entries(state))
+    shared.set(task.requirement, (shared.get(task.requirement) ?? 0) + 1);
   for (const pack of dehydratedPacks(state))
-    for (const { requirement, count } of dehydratedOf(pack).ranges) shared.set(requirement, (shared.get(requirement) ?? 0) + count);
+    for (const { requirement, count } of dehydratedOf(pack).ranges)
+      shared.set(requirement, (shared.get(requirement) ?? 0) + count);
   let queued = delayed.items.length + alone.items.length;
   for (const task of entries(state)) if (task.queued === 'blocked') queued++;
   alone.items.forEach((task, i) => {
-    const known = task.queued === 'alone' && task.heapIndex === i && task.aloneUntilMs > state.nowMs;
-    invariant(known, 'those that wait for a node without tasks are suspects, and know their place', task.spec.id, task.queued, i);
+    const known =
+      task.queued === 'alone' && task.heapIndex === i && task.aloneUntilMs > state.nowMs;
+    invariant(
+      known,
+      'those that wait for a node without tasks are suspects, and know their place',
+      task.spec.id,
+      task.queued,
+      i,
+    );
   });
   for (const [key, requirement] of requirements) {
-    invariant(requirement.key === key && requirement.tasks === shared.get(requirement), 'a requirement lives as long as a task has it', key, requirement.tasks);
-    invariant(active.has(requirement) === requirement.placeable > 0, 'a requirement is active while a task of it can be placed', key, requirement.placeable);
+    invariant(
+      requirement.key === key && requirement.tasks === shared.get(requirement),
+      'a requirement lives as long as a task has it',
+      key,
+      requirement.tasks,
+    );
+    invariant(
+      active.has(requirement) === requirement.placeable > 0,
+      'a requirement is active while a task of it can be placed',
+      key,
+      requirement.placeable,
+    );
     queued += checkRequirement(requirement);
   }
-  for (const requirement of active) invariant(requirements.get(requirement.key) === requirement, 'an active requirement is a known one', requirement.key);
-  invariant(queued === state.counts.pending, 'every pending task is queued once', queued, state.counts.pending);
+  for (const requirement of active)
+    invariant(
+      requirements.get(requirement.key) === requirement,
+      'an active requirement is a known one',
+      requirement.key,
+    );
+  invariant(
+    queued === state.counts.pending,
+    'every pending task is queued once',
+    queued,
+    state.counts.pending,
+  );
   delayed.items.forEach((task, i) => {
     const parent = delayed.items[(i - 1) >> 1];
     invariant(
-      task.heapIndex === i && task.queued === 'delayed' && (i === 0 || !delayed.before(task, parent as TaskEntry)),
+      task.heapIndex === i &&
+        task.queued === 'delayed' &&
+        (i === 0 || !delayed.before(task, parent as TaskEntry)),
       'the delayed tasks are a heap',
       task.spec.id,
       i,
@@ -290,13 +517,34 @@ function checkRequirement(requirement: Requirement): number {
   let seen = 0;
   levels.forEach((level, i) => {
     let last = 0;
-    invariant(i === 0 || level.priority < (levels[i - 1] as typeof level).priority, 'levels go from high to low', key, level.priority);
-    invariant(levels.length === 1 || level.first !== null || level.returned.items.length > 0, 'only a sole level is empty', key, level.priority);
+    invariant(
+      i === 0 || level.priority < (levels[i - 1] as typeof level).priority,
+      'levels go from high to low',
+      key,
+      level.priority,
+    );
+    invariant(
+      levels.length === 1 || level.first !== null || level.returned.items.length > 0,
+      'only a sole level is empty',
+      key,
+      level.priority,
+    );
     let before: Queued | null = null;
     for (let queued = level.first; queued !== null; queued = queued.next) {
-      invariant(queued.previous === before && queued.requirement === requirement, 'the list of a level is whole', key, queued.queuedSeq);
-      const seqs = queued.queued === 'range' ? checkRange(queued as PackRange, level) : [queued.queuedSeq];
-      invariant(queued.queued === 'range' || (queued.queued === 'listed' && queued.spec.priority === level.priority), 'the list of a level has its own', key);
+      invariant(
+        queued.previous === before && queued.requirement === requirement,
+        'the list of a level is whole',
+        key,
+        queued.queuedSeq,
+      );
+      const seqs =
+        queued.queued === 'range' ? checkRange(queued as PackRange, level) : [queued.queuedSeq];
+      invariant(
+        queued.queued === 'range' ||
+          (queued.queued === 'listed' && queued.spec.priority === level.priority),
+        'the list of a level has its own',
+        key,
+      );
       for (const seq of seqs) {
         invariant(seq > last, 'the list of a level is in order', key, seq, last);
         last = seq;
@@ -308,16 +556,30 @@ function checkRequirement(requirement: Requirement): number {
     level.returned.items.forEach((task, at) => {
       const parent = level.returned.items[(at - 1) >> 1];
       invariant(
-        task.heapIndex === at && task.queued === 'returned' && task.spec.priority === level.priority && task.requirement === requirement,
+        task.heapIndex === at &&
+          task.queued === 'returned' &&
+          task.spec.priority === level.priority &&
+          task.requirement === requirement,
         'the returned tasks know their place',
         key,
         task.spec.id,
       );
-      invariant(at === 0 || !level.returned.before(task, parent as TaskEntry), 'the returned tasks are a heap', key, task.spec.id);
+      invariant(
+        at === 0 || !level.returned.before(task, parent as TaskEntry),
+        'the returned tasks are a heap',
+        key,
+        task.spec.id,
+      );
       seen++;
     });
   });
-  invariant(seen === requirement.placeable, 'a requirement counts its placeable tasks', key, seen, requirement.placeable);
+  invariant(
+    seen === requirement.placeable,
+    'a requirement counts its placeable tasks',
+    key,
+    seen,
+    requirement.placeable,
+  );
   checkWalk(requirement);
   return seen;
 }
@@ -328,12 +590,20 @@ function checkWalk(requirement: Requirement): void {
   let before: Task | null = null;
   for (const task of placeableTasks(requirement)) {
     const inOrder =
-      before === null || task.spec.priority < before.spec.priority || (task.spec.priority === before.spec.priority && task.queuedSeq > before.queuedSeq);
+      before === null ||
+      task.spec.priority < before.spec.priority ||
+      (task.spec.priority === before.spec.priority && task.queuedSeq > before.queuedSeq);
     invariant(inOrder, 'the walk is by priority, then by age', requirement.key, task.spec.id);
     before = task;
     steps++;
   }
-  invariant(steps === requirement.placeable, 'the walk meets every placeable task', requirement.key, steps, requirement.placeable);
+  invariant(
+    steps === requirement.placeable,
+    'the walk meets every placeable task',
+    requirement.key,
+    steps,
+    requirement.placeable,
+  );
 }
 
 function checkPacks(state: ClusterState): void {
@@ -342,20 +612,34 @@ function checkPacks(state: ClusterState): void {
   invariant(dirty.size === dirtyPacks.length, 'a pack waits to be written once');
   let tasks = 0;
   const seen = new Set(packs.values());
-  for (const held of state.tasks.inspect().table.values()) seen.add(isPack(held) ? held : (held.pack as TaskPack));
+  for (const held of state.tasks.inspect().table.values())
+    seen.add(isPack(held) ? held : (held.pack as TaskPack));
   for (const pack of seen) {
     const size = pack.dehydrated === null ? pack.tasks.length : 1;
     tasks += pack.tasks.length;
     invariant(pack.dirty === dirty.has(pack), 'a dirty pack waits to be written', pack.first);
-    invariant(pack.dirty || (pack.stored && size > 0), 'a pack that is not waiting is written, and not empty', pack.first);
-    invariant(pack.large || packs.get(pack.first) === pack, 'a pack is found by the first place it holds', pack.first);
+    invariant(
+      pack.dirty || (pack.stored && size > 0),
+      'a pack that is not waiting is written, and not empty',
+      pack.first,
+    );
+    invariant(
+      pack.large || packs.get(pack.first) === pack,
+      'a pack is found by the first place it holds',
+      pack.first,
+    );
     if (pack.dehydrated !== null) {
       tasks += checkDehydratedPack(state, pack);
       continue;
     }
     let before = 0;
     for (const task of pack.tasks) {
-      invariant(state.tasks.inspect().table.get(task.spec.id) === task && task.pack === pack, 'a pack holds its own alive tasks', pack.first, task.spec.id);
+      invariant(
+        state.tasks.inspect().table.get(task.spec.id) === task && task.pack === pack,
+        'a pack holds its own alive tasks',
+        pack.first,
+        task.spec.id,
+      );
       invariant(task.queuedSeq > before, 'a pack is in order', pack.first, task.spec.id);
       before = task.queuedSeq;
     }
@@ -372,16 +656,37 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
     'a dehydrated pack is closed, and its tasks are nowhere else',
     pack.first,
   );
-  invariant(Buffer.compare(encodeAlivePack(tasks), record) === 0, 'a dehydrated pack has the record that its tasks would give', pack.first);
+  invariant(
+    Buffer.compare(encodeAlivePack(tasks), record) === 0,
+    'a dehydrated pack has the record that its tasks would give',
+    pack.first,
+  );
   tasks.forEach((task, place) => {
     const { id } = task.spec;
-    invariant(state.tasks.inspect().table.get(id) === pack, 'a dehydrated task is found under its id', pack.first, id);
+    invariant(
+      state.tasks.inspect().table.get(id) === pack,
+      'a dehydrated task is found under its id',
+      pack.first,
+      id,
+    );
     invariant(isUntouched(task), 'only tasks that never ran are dehydrated', pack.first, id);
     const into = ranges.filter(({ members }) => (members & (1 << place)) !== 0);
     const { requirement, level } = into[0] as PackRange;
-    invariant(into.length === 1 && level.priority === task.spec.priority, 'a dehydrated task is in one place of its priority', pack.first, id);
-    const sameNeeds = sameFields(PLACEMENT_OPTIONS, requirement, task.spec) && sameKind(requirement.run, task.spec.run);
-    invariant(sameNeeds && state.queues.requirements.get(requirement.key) === requirement, 'a dehydrated task belongs to its requirement', pack.first, id);
+    invariant(
+      into.length === 1 && level.priority === task.spec.priority,
+      'a dehydrated task is in one place of its priority',
+      pack.first,
+      id,
+    );
+    const sameNeeds =
+      sameFields(PLACEMENT_OPTIONS, requirement, task.spec) &&
+      sameKind(requirement.run, task.spec.run);
+    invariant(
+      sameNeeds && state.queues.requirements.get(requirement.key) === requirement,
+      'a dehydrated task belongs to its requirement',
+      pack.first,
+      id,
+    );
   });
   return tasks.length;
 }
@@ -389,9 +694,20 @@ function checkDehydratedPack(state: ClusterState, pack: TaskPack): number {
 /** Returns the queuedSeqs of its tasks. */
 function checkRange(range: PackRange, level: Level): number[] {
   const { record, ranges } = dehydratedOf(range.pack);
-  const seqs = tasksInPack(record).flatMap(({ queuedSeq }, place) => ((range.members & (1 << place)) === 0 ? [] : [queuedSeq]));
-  invariant(ranges.includes(range) && range.level === level, 'a range belongs to its pack', range.pack.first);
-  invariant(seqs.length === range.count && seqs.at(-1) === range.queuedSeq, 'a range counts its tasks', range.pack.first, range.count);
+  const seqs = tasksInPack(record).flatMap(({ queuedSeq }, place) =>
+    (range.members & (1 << place)) === 0 ? [] : [queuedSeq],
+  );
+  invariant(
+    ranges.includes(range) && range.level === level,
+    'a range belongs to its pack',
+    range.pack.first,
+  );
+  invariant(
+    seqs.length === range.count && seqs.at(-1) === range.queuedSeq,
+    'a range counts its tasks',
+    range.pack.first,
+    range.count,
+  );
   return seqs;
 }
 

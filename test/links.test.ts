@@ -17,10 +17,19 @@ function walk(folder: string): string[] {
 
 const files = new Set(walk(root));
 /** Every suffix of every path, so that `replica/loop.ts` and `loop.ts` both match. */
-const endings = new Set([...files].flatMap((path) => path.split('/').map((_, at, parts) => parts.slice(at).join('/'))));
-const documents = new Map([...files].filter((path) => path.endsWith('.md')).map((path) => [path, readFileSync(join(root, path), 'utf8')]));
+const endings = new Set(
+  [...files].flatMap((path) => path.split('/').map((_, at, parts) => parts.slice(at).join('/'))),
+);
+const documents = new Map(
+  [...files]
+    .filter((path) => path.endsWith('.md'))
+    .map((path) => [path, readFileSync(join(root, path), 'utf8')]),
+);
 
-/** Names that a text may mention though the repository has no such file: an example, and documents of LevelDB. */
+/**
+ * Names that a text may mention though the repository has no such file: an example, and documents
+ * of LevelDB.
+ */
 const NOT_OURS = new Set(['app.ts', 'doc/table_format.md', 'doc/log_format.md']);
 
 /** The heading anchors, as GitHub generates them. */
@@ -36,7 +45,8 @@ function anchorsOf(document: string): Set<string> {
   return anchors;
 }
 
-const withoutBlocks = (document: string): string => document.replace(/^( *)```[\s\S]*?^\1```/gm, '');
+const withoutBlocks = (document: string): string =>
+  document.replace(/^( *)```[\s\S]*?^\1```/gm, '');
 
 function deadLinks(path: string, document: string): string[] {
   const text = withoutBlocks(document).replace(/`[^`\n]*`/g, '');
@@ -47,26 +57,38 @@ function deadLinks(path: string, document: string): string[] {
     if (!files.has(target)) return [`${path} links to ${link}: there is no ${target}`];
     if (anchor === undefined) return [];
     const there = target === path ? document : documents.get(target);
-    return there !== undefined && anchorsOf(there).has(anchor) ? [] : [`${path} links to ${link}: ${target} has no such heading`];
+    return there !== undefined && anchorsOf(there).has(anchor)
+      ? []
+      : [`${path} links to ${link}: ${target} has no such heading`];
   });
 }
 
 /** `text`: a document, or the comments of a source. */
 function deadNames(path: string, text: string): string[] {
-  const named = [...text.matchAll(/(?<![\w/.:*{-])((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|tsx|md))\b(?![\w*]|\.\w)/g)].map(([, name]) => name as string);
-  const decisions = [...text.matchAll(/\bdocs\/decisions\/(\d{4})\b/g)].map(([, number]) => number as string);
+  const named = [
+    ...text.matchAll(/(?<![\w/.:*{-])((?:[\w.-]+\/)*[\w-][\w.-]*\.(?:ts|tsx|md))\b(?![\w*]|\.\w)/g),
+  ].map(([, name]) => name as string);
+  const decisions = [...text.matchAll(/\bdocs\/decisions\/(\d{4})\b/g)].map(
+    ([, number]) => number as string,
+  );
   return [
     ...named
       .filter((name) => !endings.has(name.replace(/^(\.\.?\/)+/, '')) && !NOT_OURS.has(name))
       .map((name) => `${path} names ${name}: there is no such file`),
     ...decisions
-      .filter((number) => ![...documents.keys()].some((each) => each.startsWith(`docs/decisions/${number}-`)))
+      .filter(
+        (number) =>
+          ![...documents.keys()].some((each) => each.startsWith(`docs/decisions/${number}-`)),
+      )
       .map((number) => `${path} names decision ${number}: there is none`),
-    ...[...text.matchAll(/\b[A-Z]{4,} section\b/g)].map(([name]) => `${path} names "${name}" of a document: give its path`),
+    ...[...text.matchAll(/\b[A-Z]{4,} section\b/g)].map(
+      ([name]) => `${path} names "${name}" of a document: give its path`,
+    ),
   ];
 }
 
-const commentsOf = (source: string): string => (source.match(/\/\*[\s\S]*?\*\/|(?<=^|\s)\/\/.*$/gm) ?? []).join('\n');
+const commentsOf = (source: string): string =>
+  (source.match(/\/\*[\s\S]*?\*\/|(?<=^|\s)\/\/.*$/gm) ?? []).join('\n');
 
 t.test('links in documents lead to existing files and headings', async (t) => {
   t.ok(documents.size > 40, `${documents.size} documents`);
@@ -90,9 +112,16 @@ t.test('files named in documents and comments exist', async (t) => {
 });
 
 t.test('every make target named in a document is in the Makefile', async (t) => {
-  const targets = new Set([...readFileSync(join(root, 'Makefile'), 'utf8').matchAll(/^([a-z][\w-]*):/gm)].map(([, target]) => target as string));
+  const targets = new Set(
+    [...readFileSync(join(root, 'Makefile'), 'utf8').matchAll(/^([a-z][\w-]*):/gm)].map(
+      ([, target]) => target as string,
+    ),
+  );
   const named = [...documents].flatMap(([path, text]) =>
-    [...text.matchAll(/(?:`|^ *)make ([a-z][\w-]*)/gm)].map(([, target]) => ({ path, target: target as string })),
+    [...text.matchAll(/(?:`|^ *)make ([a-z][\w-]*)/gm)].map(([, target]) => ({
+      path,
+      target: target as string,
+    })),
   );
   t.ok(named.length > 30, `${named.length} are named`);
   t.same(
@@ -111,7 +140,9 @@ t.test('each decision has a unique number and starts with its current status', a
     'duplicate number: give the newer decision the next free one',
   );
   t.same(
-    decisions.filter(([, text]) => !/^# \d{4}: .+\n\n\*\*Holds now\.\*\* /.test(text)).map(([path]) => path),
+    decisions
+      .filter(([, text]) => !/^# \d{4}: .+\n\n\*\*Holds now\.\*\* /.test(text))
+      .map(([path]) => path),
     [],
     'the title must be followed by a paragraph "**Holds now.** ..."',
   );

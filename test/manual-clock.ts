@@ -1,7 +1,10 @@
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { Clock, Timer } from '../src/clock.js';
 
-/** The clock for tests: time moves only when the test moves it. `soon` uses the real event loop. Whole clusters use sim/scheduler.ts instead. */
+/**
+ * The clock for tests: time moves only when the test moves it. `soon` uses the real event loop.
+ * Whole clusters use sim/scheduler.ts instead.
+ */
 export class ManualClock implements Clock {
   /** The difference between `wallMs` and `nowMs`. Change it to make the wall clock jump. */
   wallOffsetMs = 1_700_000_000_000;
@@ -46,7 +49,10 @@ export class ManualClock implements Clock {
     this.atMs = nowMs;
   }
 
-  /** Fires the earliest timer, due or not, without moving the time. Timers that are due together fire in the order in which they were set. */
+  /**
+   * Fires the earliest timer, due or not, without moving the time. Timers that are due together
+   * fire in the order in which they were set.
+   */
   fireNext(): void {
     const { nextDueMs } = this;
     const next = [...this.timers].find(({ dueMs }) => dueMs === nextDueMs);
@@ -55,13 +61,19 @@ export class ManualClock implements Clock {
     next.call();
   }
 
-  /** Moves the time forward by `ms` at once, and fires the timers that are then due. No promise callback runs in between. */
+  /**
+   * Moves the time forward by `ms` at once, and fires the timers that are then due. No promise
+   * callback runs in between.
+   */
   jump(ms: number): void {
     this.atMs += ms;
     while (this.nextDueMs <= this.atMs) this.fireNext();
   }
 
-  /** Moves to the earliest timer and fires it. Promise callbacks run before and after. Returns false if no timer is pending. */
+  /**
+   * Moves to the earliest timer and fires it. Promise callbacks run before and after. Returns false
+   * if no timer is pending.
+   */
   async step(): Promise<boolean> {
     await nextTurn();
     if (this.pending === 0) return false;
@@ -71,7 +83,10 @@ export class ManualClock implements Clock {
     return true;
   }
 
-  /** Moves the time forward by `ms`, timer by timer. The work that one timer causes settles before the next fires. */
+  /**
+   * Moves the time forward by `ms`, timer by timer. The work that one timer causes settles before
+   * the next fires.
+   */
   async advance(ms: number): Promise<void> {
     const endMs = this.atMs + ms;
     await settle();
@@ -83,12 +98,21 @@ export class ManualClock implements Clock {
     this.atMs = endMs;
   }
 
-  /** Advances until `condition` holds, and returns the time that took. Throws with `seen()` after `withinMs`. */
-  async until(condition: () => boolean, what: string, withinMs = 60_000, seen: () => unknown = () => ''): Promise<number> {
+  /**
+   * Advances until `condition` holds, and returns the time that took. Throws with `seen()` after
+   * `withinMs`.
+   */
+  async until(
+    condition: () => boolean,
+    what: string,
+    withinMs = 60_000,
+    seen: () => unknown = () => '',
+  ): Promise<number> {
     const startMs = this.atMs;
     await settle();
     while (!condition()) {
-      if (this.atMs - startMs > withinMs) throw new Error(`${what}: not within ${withinMs} ms; seen: ${JSON.stringify(seen())}`);
+      if (this.atMs - startMs > withinMs)
+        throw new Error(`${what}: not within ${withinMs} ms; seen: ${JSON.stringify(seen())}`);
       await this.advance(5);
     }
     return this.atMs - startMs;

@@ -1,6 +1,6 @@
 /**
- * Tests that start many real processes, and so take much CPU. `make campaign ONLY=processes` runs them and CI does, `make test` does not: it stays under 5 minutes of CPU
- * (`make test-times`).
+ * Tests that start many real processes, and so take much CPU. `make campaign ONLY=processes` runs
+ * them and CI does, `make test` does not: it stays under 5 minutes of CPU (`make test-times`).
  */
 export const PROCESSES: readonly string[] = [
   'backlog',

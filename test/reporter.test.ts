@@ -5,28 +5,42 @@ import { join } from 'node:path';
 import t from 'tap';
 import { packageRoot } from './package-root.js';
 
-/** A failed `make test` ends with the failed tests and their errors, because a truncated log keeps its end. */
+/**
+ * A failed `make test` ends with the failed tests and their errors, because a truncated log keeps
+ * its end.
+ */
 
 const REPORTER = join(import.meta.dirname, 'reporter.js');
 const TAP = join(packageRoot(), 'node_modules/tap/dist/esm/index.js');
 
 /** Runs one test file and returns the reporter's output. */
-function run(t: { teardown(handler: () => void): void }, body: string, requiredTools = ''): { readonly code: number | null; readonly output: string } {
+function run(
+  t: { teardown(handler: () => void): void },
+  body: string,
+  requiredTools = '',
+): { readonly code: number | null; readonly output: string } {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-reporter-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const file = join(directory, 'sample.test.mjs');
   writeFileSync(file, `import t from ${JSON.stringify(TAP)};\n${body}`);
   const { NODE_TEST_CONTEXT: _, TAP: __, ...env } = process.env;
-  const { status, stdout } = spawnSync(process.execPath, ['--test', `--test-reporter=${REPORTER}`, file], {
-    env: { ...env, REQUIRED_TOOLS: requiredTools },
-    encoding: 'utf8',
-  });
+  const { status, stdout } = spawnSync(
+    process.execPath,
+    ['--test', `--test-reporter=${REPORTER}`, file],
+    {
+      env: { ...env, REQUIRED_TOOLS: requiredTools },
+      encoding: 'utf8',
+    },
+  );
   return { code: status, output: stdout };
 }
 
 t.test('a file is one line, and tests are counted instead of assertions', async (t) => {
   const body = `for (const title of ['a', 'b']) t.test(title, async (t) => { console.error('loud'); t.ok(1); t.ok(2); });`;
-  t.match(run(t, body), { code: 0, output: /^ok +\S+sample\.test\.mjs \(2 tests, [\d.]+ s\)\n\n2 passed, 0 failed, 0 skipped\n$/ });
+  t.match(run(t, body), {
+    code: 0,
+    output: /^ok +\S+sample\.test\.mjs \(2 tests, [\d.]+ s\)\n\n2 passed, 0 failed, 0 skipped\n$/,
+  });
 });
 
 const SKIPS = `t.test('disk', { skip: 'not root' }, async () => {});
@@ -34,23 +48,42 @@ t.test('page', async (t) => { t.ok(1); t.pass('click', { skip: 'no Chromium' });
 t.test('good', async (t) => { t.ok(1); });`;
 
 t.test('tests that were skipped, in whole or in part, are listed with their reasons', async (t) => {
-  t.match(run(t, SKIPS), { code: 0, output: /here:\n {2}disk: not root\n {2}page > click: no Chromium\n\n1 passed, 0 failed, 2 skipped\n$/ });
+  t.match(run(t, SKIPS), {
+    code: 0,
+    output:
+      /here:\n {2}disk: not root\n {2}page > click: no Chromium\n\n1 passed, 0 failed, 2 skipped\n$/,
+  });
 });
 
 t.test('a skip for lack of a required tool fails the run', async (t) => {
-  t.match(run(t, SKIPS, 'docker chromium'), { code: 1, output: /demands it: no Chromium\n.*\n1 passed, 1 failed, 1 skipped\n$/s });
+  t.match(run(t, SKIPS, 'docker chromium'), {
+    code: 1,
+    output: /demands it: no Chromium\n.*\n1 passed, 1 failed, 1 skipped\n$/s,
+  });
 });
 
-t.test("a failed assertion is reported once, with its enclosing tests, its location and its file's stderr", async (t) => {
-  const body = `t.test('outer', async (t) => t.test('inner', async (t) => { console.error('seen before'); t.equal(1, 2, 'one is two'); }));`;
-  const { code, output } = run(t, body);
-  t.equal(code, 1);
-  t.match(output, /^FAIL .*\n\nFAILED:\n\n {2}outer > inner > one is two\n {4}.*sample\.test\.mjs:2\n {4}Error: one is two\n/);
-  t.match(output, /stderr of .*sample\.test\.mjs:\n {4}seen before\n\n0 passed, 1 failed, 0 skipped\n$/);
-});
+t.test(
+  "a failed assertion is reported once, with its enclosing tests, its location and its file's stderr",
+  async (t) => {
+    const body = `t.test('outer', async (t) => t.test('inner', async (t) => { console.error('seen before'); t.equal(1, 2, 'one is two'); }));`;
+    const { code, output } = run(t, body);
+    t.equal(code, 1);
+    t.match(
+      output,
+      /^FAIL .*\n\nFAILED:\n\n {2}outer > inner > one is two\n {4}.*sample\.test\.mjs:2\n {4}Error: one is two\n/,
+    );
+    t.match(
+      output,
+      /stderr of .*sample\.test\.mjs:\n {4}seen before\n\n0 passed, 1 failed, 0 skipped\n$/,
+    );
+  },
+);
 
 t.test('a file whose process died is named', async (t) => {
-  const { code, output } = run(t, `t.test('dies', async () => process.kill(process.pid, 'SIGKILL'));`);
+  const { code, output } = run(
+    t,
+    `t.test('dies', async () => process.kill(process.pid, 'SIGKILL'));`,
+  );
   t.equal(code, 1);
   t.match(output, /FAILED:\n\n {2}.*sample\.test\.mjs\n/);
 });

@@ -23,26 +23,32 @@ interface TestResult {
 
 const indent = (text: string): string => text.trimEnd().replaceAll(/^/gm, '    ');
 
-const count = (results: readonly TestResult[], outcome: Outcome): number => results.filter((result) => result.outcome === outcome).length;
+const count = (results: readonly TestResult[], outcome: Outcome): number =>
+  results.filter((result) => result.outcome === outcome).length;
 
 function formatError(error: unknown): string {
   const cause = error instanceof Error && error.cause !== undefined ? error.cause : error;
   const text = typeof cause === 'string' ? cause : stripVTControlCharacters(inspect(cause));
   const lines = text.split('\n');
   const omitted = lines.length - MAX_LINES;
-  return omitted > 0 ? [...lines.slice(0, MAX_LINES), `... ${omitted} more lines`].join('\n') : text;
+  return omitted > 0
+    ? [...lines.slice(0, MAX_LINES), `... ${omitted} more lines`].join('\n')
+    : text;
 }
 
 function formatFile(results: readonly TestResult[]): string {
   if (results[0] === undefined) return '';
-  const status = count(results, 'failed') > 0 ? 'FAIL' : count(results, 'skipped') > 0 ? 'skip' : 'ok';
+  const status =
+    count(results, 'failed') > 0 ? 'FAIL' : count(results, 'skipped') > 0 ? 'skip' : 'ok';
   const source = results[0].file.replace(/^dist\/(.*)\.js$/, '$1.ts');
   const seconds = results.reduce((sum, { durationMs }) => sum + durationMs, 0) / 1000;
   const tests = results.length === 1 ? '1 test' : `${results.length} tests`;
   return `${status.padEnd(4)}  ${source} (${tests}, ${seconds.toFixed(1)} s)\n`;
 }
 
-export default async function* report(events: AsyncIterable<TestEvent>): AsyncGenerator<string, void> {
+export default async function* report(
+  events: AsyncIterable<TestEvent>,
+): AsyncGenerator<string, void> {
   const results: TestResult[] = [];
   const failures: string[] = [];
   const skips: string[] = [];
@@ -65,10 +71,13 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
     const file = relative('.', data.file ?? '');
     titles.pop();
     const title = [...titles, data.name].join(' > ');
-    const describe = (text: string): string => `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
+    const describe = (text: string): string =>
+      `\n  ${title}\n    ${file}:${data.line ?? 1}\n${indent(text)}\n`;
     if (type === 'test:fail' && data.todo === undefined) {
       const { error } = data.details;
-      const isRepeat = outcome === 'failed' && (error as { failureType?: string }).failureType === 'subtestsFailed';
+      const isRepeat =
+        outcome === 'failed' &&
+        (error as { failureType?: string }).failureType === 'subtestsFailed';
       if (!isRepeat) failures.push(describe(formatError(error)));
       outcome = 'failed';
     } else if (data.skip !== undefined) {
@@ -100,8 +109,11 @@ export default async function* report(events: AsyncIterable<TestEvent>): AsyncGe
     process.exitCode = 1;
     yield `\nFAILED:\n${failures.join('')}`;
   }
-  for (const [file, text] of stderr) if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
+  for (const [file, text] of stderr)
+    if (failedFiles.has(file)) yield `\n  the end of the stderr of ${file}:\n${indent(text)}\n`;
   if (skips.length > 0) yield `\nSKIPPED, and so not tested here:\n${skips.join('')}`;
-  const totals = (['passed', 'failed', 'skipped'] as const).map((each) => `${count(results, each)} ${each}`);
+  const totals = (['passed', 'failed', 'skipped'] as const).map(
+    (each) => `${count(results, each)} ${each}`,
+  );
   yield `\n${totals.join(', ')}\n`;
 }

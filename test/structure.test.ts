@@ -1,4 +1,7 @@
-/** House rules, each with its reason: arrows point down, no cycles, pure folders are pure, a port's package has one importer. */
+/**
+ * House rules, each with its reason: arrows point down, no cycles, pure folders are pure, a port's
+ * package has one importer.
+ */
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import t from 'tap';
@@ -6,7 +9,10 @@ import { packageRoot } from './package-root.js';
 
 const root = packageRoot();
 
-/** A module may import itself and the listed ones. docs/design.md has a diagram, and docs/decisions/0001-arrows.md explains the sideways arrows. */
+/**
+ * A module may import itself and the listed ones. docs/design.md has a diagram, and
+ * docs/decisions/0001-arrows.md explains the sideways arrows.
+ */
 const ARROWS: Record<string, readonly string[]> = {
   raft: [],
   storage: ['raft'],
@@ -17,8 +23,28 @@ const ARROWS: Record<string, readonly string[]> = {
   'src/metrics': [],
   'src/client': ['src/protocol', 'src/cluster', 'src'],
   'src/worker': ['src/client', 'src/metrics', 'src/protocol', 'src/cluster', 'storage', 'src'],
-  'src/manager': ['src/client', 'src/metrics', 'src/scheduler', 'src/protocol', 'src/cluster', 'storage', 'raft', 'src'],
-  'src/cli': ['src/metrics', 'src/manager', 'src/worker', 'src/client', 'src/scheduler', 'src/protocol', 'src/cluster', 'storage', 'raft', 'src'],
+  'src/manager': [
+    'src/client',
+    'src/metrics',
+    'src/scheduler',
+    'src/protocol',
+    'src/cluster',
+    'storage',
+    'raft',
+    'src',
+  ],
+  'src/cli': [
+    'src/metrics',
+    'src/manager',
+    'src/worker',
+    'src/client',
+    'src/scheduler',
+    'src/protocol',
+    'src/cluster',
+    'storage',
+    'raft',
+    'src',
+  ],
   // Browser code imports only types and pure code.
   'src/dashboard': ['src/protocol', 'src/cluster'],
   // the shared ports: clock.ts, random.ts, logger.ts. The clock needs the time types.
@@ -26,17 +52,36 @@ const ARROWS: Record<string, readonly string[]> = {
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };
-/** The layers inside a folder, lowest first. A layer may import itself and lower ones. Files directly in the folder form the top layer. */
+/**
+ * The layers inside a folder, lowest first. A layer may import itself and lower ones. Files
+ * directly in the folder form the top layer.
+ */
 const LAYERS: Record<string, readonly string[]> = {
   'src/cluster': ['words', 'format', 'state', 'rules'],
-  'src/manager': ['shared', 'keys', 'members', 'peers', 'leadership', 'replica', 'backup', 'api', 'founding'],
+  'src/manager': [
+    'shared',
+    'keys',
+    'members',
+    'peers',
+    'leadership',
+    'replica',
+    'backup',
+    'api',
+    'founding',
+  ],
 };
-/** The maximum number of files in one folder. raft/ is exempt, because it has a file for each heading of the paper. */
+/**
+ * The maximum number of files in one folder. raft/ is exempt, because it has a file for each
+ * heading of the paper.
+ */
 const FILES_MAX = 30;
 const PURE = ['raft', 'src/cluster', 'src/scheduler', 'src/protocol'];
 const IMPURE: readonly [RegExp, string][] = [
   [/\bawait\b|\basync\b/, 'await or async: pure code only computes, and the loop waits'],
-  [/\bset(?:Timeout|Interval|Immediate)\b|\bqueueMicrotask\b/, 'a timer: pass the time in as a value'],
+  [
+    /\bset(?:Timeout|Interval|Immediate)\b|\bqueueMicrotask\b/,
+    'a timer: pass the time in as a value',
+  ],
   [/\bDate\b|\bperformance\b/, 'a clock: pass the time in as a value'],
   [/\bMath\.random\b|\bcrypto\b/, 'randomness: pass it in as a value'],
   [/\bprocess\b\.|\bglobalThis\b/, 'process: pure code must not depend on it'],
@@ -72,7 +117,10 @@ function walk(folder: string): string[] {
   });
 }
 
-/** Strips comments and strings, so that prose does not match a rule. Import lines keep their strings. */
+/**
+ * Strips comments and strings, so that prose does not match a rule. Import lines keep their
+ * strings.
+ */
 function withoutComments(text: string): string {
   return text.replace(/\/\*[\s\S]*?\*\//g, '').replace(/(^|[^:'"`])\/\/.*$/gm, '$1');
 }
@@ -80,13 +128,18 @@ function withoutComments(text: string): string {
 function readSource(file: string): Source {
   const text = readFileSync(file, 'utf8');
   const bare = withoutComments(text);
-  const imports = [...bare.matchAll(/(?:^|\n)\s*(?:import|export)\s+(type\s+)?(?:[^'";]*?\sfrom\s+)?['"]([^'"]+)['"]|\bimport\(\s*['"]([^'"]+)['"]\s*\)/g)].map(
-    (match) => ({
-      from: (match[2] ?? match[3]) as string,
-      typeOnly: match[1] !== undefined,
-    }),
+  const imports = [
+    ...bare.matchAll(
+      /(?:^|\n)\s*(?:import|export)\s+(type\s+)?(?:[^'";]*?\sfrom\s+)?['"]([^'"]+)['"]|\bimport\(\s*['"]([^'"]+)['"]\s*\)/g,
+    ),
+  ].map((match) => ({
+    from: (match[2] ?? match[3]) as string,
+    typeOnly: match[1] !== undefined,
+  }));
+  const code = bare.replace(
+    /'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*"|`(?:[^`\\]|\\.)*`/g,
+    (literal) => (/^['"]node:/.test(literal) ? literal : "''"),
   );
-  const code = bare.replace(/'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*"|`(?:[^`\\]|\\.)*`/g, (literal) => (/^['"]node:/.test(literal) ? literal : "''"));
   return { path: relative(root, file), text, code, imports };
 }
 
@@ -97,7 +150,9 @@ function roomOf(path: string): string {
   return parts.length > 2 ? `src/${parts[1]}` : 'src';
 }
 
-const sources = ['raft', 'storage', 'src', 'examples'].flatMap((folder) => walk(join(root, folder))).map(readSource);
+const sources = ['raft', 'storage', 'src', 'examples']
+  .flatMap((folder) => walk(join(root, folder)))
+  .map(readSource);
 
 /** Resolves a relative import to its file. Returns null for a package. */
 function target(source: Source, from: string): string | null {
@@ -111,24 +166,32 @@ t.test('the source files are found', async (t) => {
   t.ok(sources.some((source) => source.imports.length > 3));
 });
 
-t.test('imports point down only (docs/design.md): code that decides must not depend on code that acts', async (t) => {
-  const broken: string[] = [];
-  for (const source of sources) {
-    const room = roomOf(source.path);
-    const allowed = ARROWS[room];
-    if (allowed === undefined) {
-      broken.push(`${source.path}: the module ${room} is missing from ARROWS in test/structure.test.ts; add it there`);
-      continue;
+t.test(
+  'imports point down only (docs/design.md): code that decides must not depend on code that acts',
+  async (t) => {
+    const broken: string[] = [];
+    for (const source of sources) {
+      const room = roomOf(source.path);
+      const allowed = ARROWS[room];
+      if (allowed === undefined) {
+        broken.push(
+          `${source.path}: the module ${room} is missing from ARROWS in test/structure.test.ts; add it there`,
+        );
+        continue;
+      }
+      for (const { from } of source.imports) {
+        const file = target(source, from);
+        if (file === null) continue;
+        const to = roomOf(file);
+        if (to !== room && !allowed.includes(to))
+          broken.push(
+            `${source.path} imports ${file}: ${room} may import ${allowed.join(', ') || 'nothing'}, not ${to}`,
+          );
+      }
     }
-    for (const { from } of source.imports) {
-      const file = target(source, from);
-      if (file === null) continue;
-      const to = roomOf(file);
-      if (to !== room && !allowed.includes(to)) broken.push(`${source.path} imports ${file}: ${room} may import ${allowed.join(', ') || 'nothing'}, not ${to}`);
-    }
-  }
-  t.same(broken, []);
-});
+    t.same(broken, []);
+  },
+);
 
 t.test('inside a folder, a layer imports only lower layers', async (t) => {
   const broken: string[] = [];
@@ -138,43 +201,59 @@ t.test('inside a folder, a layer imports only lower layers', async (t) => {
       return rest.length === 1 ? layers.length : layers.indexOf(rest[0] as string);
     };
     for (const source of sources.filter((each) => each.path.startsWith(`${folder}/`))) {
-      if (floorOf(source.path) < 0) broken.push(`${source.path}: its folder is missing from LAYERS in test/structure.test.ts; add it there`);
+      if (floorOf(source.path) < 0)
+        broken.push(
+          `${source.path}: its folder is missing from LAYERS in test/structure.test.ts; add it there`,
+        );
       for (const { from } of source.imports) {
         const file = target(source, from);
         if (file?.startsWith(`${folder}/`) && floorOf(file) > floorOf(source.path))
-          broken.push(`${source.path} imports ${file}, from a higher layer: the order is ${layers.join(', ')}, then the files of ${folder} itself`);
+          broken.push(
+            `${source.path} imports ${file}, from a higher layer: the order is ${layers.join(', ')}, then the files of ${folder} itself`,
+          );
       }
     }
   }
   t.same(broken, []);
 });
 
-t.test(`no folder but raft/ has more than ${FILES_MAX} files: a reader must be able to survey it`, async (t) => {
-  const counts = new Map<string, number>();
-  for (const { path } of sources) counts.set(dirname(path), (counts.get(dirname(path)) ?? 0) + 1);
-  t.same(
-    [...counts].filter(([folder, count]) => folder !== 'raft' && count > FILES_MAX),
-    [],
-  );
-});
+t.test(
+  `no folder but raft/ has more than ${FILES_MAX} files: a reader must be able to survey it`,
+  async (t) => {
+    const counts = new Map<string, number>();
+    for (const { path } of sources) counts.set(dirname(path), (counts.get(dirname(path)) ?? 0) + 1);
+    t.same(
+      [...counts].filter(([folder, count]) => folder !== 'raft' && count > FILES_MAX),
+      [],
+    );
+  },
+);
 
-t.test('no import cycles, type imports counted: a reader must be able to start somewhere', async (t) => {
-  const broken: string[] = [];
-  const graph = new Map(sources.map((source) => [source.path, source.imports.map((each) => target(source, each.from)).filter((file) => file !== null)]));
-  const done = new Set<string>();
-  const visit = (file: string, trail: string[]): void => {
-    if (done.has(file)) return;
-    const at = trail.indexOf(file);
-    if (at >= 0) {
-      broken.push(`cycle: ${[...trail.slice(at), file].join(' -> ')}`);
-      return;
-    }
-    for (const next of graph.get(file) ?? []) visit(next, [...trail, file]);
-    done.add(file);
-  };
-  for (const file of graph.keys()) visit(file, []);
-  t.same(broken, []);
-});
+t.test(
+  'no import cycles, type imports counted: a reader must be able to start somewhere',
+  async (t) => {
+    const broken: string[] = [];
+    const graph = new Map(
+      sources.map((source) => [
+        source.path,
+        source.imports.map((each) => target(source, each.from)).filter((file) => file !== null),
+      ]),
+    );
+    const done = new Set<string>();
+    const visit = (file: string, trail: string[]): void => {
+      if (done.has(file)) return;
+      const at = trail.indexOf(file);
+      if (at >= 0) {
+        broken.push(`cycle: ${[...trail.slice(at), file].join(' -> ')}`);
+        return;
+      }
+      for (const next of graph.get(file) ?? []) visit(next, [...trail, file]);
+      done.add(file);
+    };
+    for (const file of graph.keys()) visit(file, []);
+    t.same(broken, []);
+  },
+);
 
 t.test('pure folders are pure: one seed must replay a whole cluster', async (t) => {
   const broken: string[] = [];
@@ -213,7 +292,9 @@ t.test('a package behind a port has one importer', async (t) => {
     for (const { from, typeOnly } of source.imports) {
       const only = ONE_IMPORTER[from];
       if (only !== undefined && !source.path.startsWith(only) && !typeOnly)
-        broken.push(`${source.path} imports ${from}: only ${only} may, so that it can be replaced there`);
+        broken.push(
+          `${source.path} imports ${from}: only ${only} may, so that it can be replaced there`,
+        );
     }
   t.same(broken, []);
 });
@@ -238,7 +319,9 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
       .concat(sources)
       .flatMap((source) => source.imports.map((each) => target(source, each.from))),
   );
-  for (const source of sources) if (!read.has(source.path) && !doors.includes(source.path)) broken.push(`${source.path} is imported by nothing`);
+  for (const source of sources)
+    if (!read.has(source.path) && !doors.includes(source.path))
+      broken.push(`${source.path} is imported by nothing`);
   t.same(broken, []);
 });
 
@@ -263,7 +346,9 @@ t.test('the required top-level files and folders exist', async (t) => {
 });
 
 t.test('files that the README links to are included in the package', async (t) => {
-  const { files } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { files: string[] };
+  const { files } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
+    files: string[];
+  };
   const links = [...readFileSync(join(root, 'README.md'), 'utf8').matchAll(/\]\(([^)#]+)\)/g)]
     .map((match) => match[1] as string)
     .filter((link) => !link.includes(':'));
@@ -275,6 +360,8 @@ t.test('files that the README links to are included in the package', async (t) =
 });
 
 t.test('only TaskStore knows that tasks are dehydrated', async (t) => {
-  const knowing = sources.filter(({ path, text }) => path.startsWith('src/') && /hydrat|tasks\.inspect\(/i.test(text)).map(({ path }) => path);
+  const knowing = sources
+    .filter(({ path, text }) => path.startsWith('src/') && /hydrat|tasks\.inspect\(/i.test(text))
+    .map(({ path }) => path);
   t.same(knowing, ['src/cluster/state/task-store.ts']);
 });

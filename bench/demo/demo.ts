@@ -14,8 +14,9 @@ import { type Acknowledgement, judge, longestGap, type TaskRecord } from './verd
 import { digestAll, filesBelow, type Piece, planPieces, seeded, taskOf } from './work.js';
 
 /**
- * Three managers and four workers as real processes do real work while the leader and a worker are killed. At the end every promise
- * is checked against what this process counted itself. Exit code 1: one was broken.
+ * Three managers and four workers as real processes do real work while the leader and a worker are
+ * killed. At the end every promise is checked against what this process counted itself. Exit code
+ * 1: one was broken.
  */
 
 const HELP = `make demo, or node dist/bench/demo/demo.js [flags]
@@ -27,7 +28,10 @@ Environment variables: QUORATE_DEMO_FILES, _COMMANDS, _SEED, _KEEP=1.`;
 
 const BATCH = 250;
 const BATCHES_AT_ONCE = 4;
-/** The maximum number of unfinished tasks. It paces the submits, so that tasks are still arriving when the leader is killed. */
+/**
+ * The maximum number of unfinished tasks. It paces the submits, so that tasks are still arriving
+ * when the leader is killed.
+ */
 const OPEN_MAX = 3000;
 const POLL_MS = 50;
 /** Completions between the failover and the death of a worker. */
@@ -99,7 +103,10 @@ class Demo {
 
   /** True when every promise was kept. */
   async run(): Promise<boolean> {
-    const files = (await filesBelow(join(packageRoot(), 'node_modules'))).slice(0, this.#options.files);
+    const files = (await filesBelow(join(packageRoot(), 'node_modules'))).slice(
+      0,
+      this.#options.files,
+    );
     const pieces = planPieces(files, this.#options.commands, seeded(this.#options.seed));
     this.#say(
       `${count(files.length)} files under node_modules, each through a handler; ${count(pieces.length - files.length)} of them through sha256sum as well`,
@@ -127,9 +134,18 @@ class Demo {
     }
   }
 
-  async #work(cluster: LocalCluster, client: QuorateClient, files: readonly string[], pieces: readonly Piece[]): Promise<boolean> {
+  async #work(
+    cluster: LocalCluster,
+    client: QuorateClient,
+    files: readonly string[],
+    pieces: readonly Piece[],
+  ): Promise<boolean> {
     const workMs = systemClock.nowMs();
-    this.#bar = new ProgressBar('completed', () => ({ done: this.#completed, total: pieces.length, note: `${count(this.#acknowledged.size)} acknowledged` }));
+    this.#bar = new ProgressBar('completed', () => ({
+      done: this.#completed,
+      total: pieces.length,
+      note: `${count(this.#acknowledged.size)} acknowledged`,
+    }));
     const background = Promise.all([this.#probe(cluster), this.#count(cluster, workMs)]);
     const trouble = this.#injectFaults(cluster, client, pieces.length);
     const work = async (): Promise<void> => {
@@ -148,16 +164,31 @@ class Demo {
     const { killedMs, before, leader, worker } = await trouble;
 
     let counted = 0;
-    const counting = new ProgressBar('files counted again', () => ({ done: counted, total: files.length, note: '' }));
+    const counting = new ProgressBar('files counted again', () => ({
+      done: counted,
+      total: files.length,
+      note: '',
+    }));
     const digests = await digestAll(files, 4, () => {
       counted += 1;
     }).finally(() => counting.stop());
     await this.#until('all managers are at the same revision', () => sameRevision(cluster));
     const managers = await everyView(cluster);
-    const expected = new Map<string, string | null>(pieces.map(({ id, path }) => [id, digests.get(path) as string]));
+    const expected = new Map<string, string | null>(
+      pieces.map(({ id, path }) => [id, digests.get(path) as string]),
+    );
     const journal = readJournals(this.#journal);
-    const handlerTasks = new Set(pieces.filter(({ kind }) => kind === 'handler').map(({ id }) => id));
-    const verdict = judge({ acknowledged: this.#acknowledged, expected, handlerTasks, before, managers, journal });
+    const handlerTasks = new Set(
+      pieces.filter(({ kind }) => kind === 'handler').map(({ id }) => id),
+    );
+    const verdict = judge({
+      acknowledged: this.#acknowledged,
+      expected,
+      handlerTasks,
+      before,
+      managers,
+      journal,
+    });
     process.stdout.write(
       `${report({
         verdict,
@@ -189,7 +220,10 @@ class Demo {
         const portion = pieces.slice(next, next + BATCH);
         next += portion.length;
         for (const result of await client.submitMany(portion.map(taskOf))) {
-          if (result.error !== null) throw new Error(`${result.id} was refused: [${result.error.code}] ${result.error.detail}`);
+          if (result.error !== null)
+            throw new Error(
+              `${result.id} was refused: [${result.error.code}] ${result.error.detail}`,
+            );
           this.#acknowledged.add(result.id);
         }
       }
@@ -197,7 +231,10 @@ class Demo {
     await Promise.all(Array.from({ length: BATCHES_AT_ONCE }, lane));
   }
 
-  /** Submits small tasks one by one, to measure the failover as a client sees it. These tasks also count as acknowledged. */
+  /**
+   * Submits small tasks one by one, to measure the failover as a client sees it. These tasks also
+   * count as acknowledged.
+   */
   async #probe(cluster: LocalCluster): Promise<void> {
     const client = new QuorateClient({ managers: cluster.addresses, timeoutMs: DEADLINE_MS });
     try {
@@ -226,7 +263,8 @@ class Demo {
       if (view !== null) {
         const completed = view.tasks.succeeded - this.#probes.length;
         const second = Math.floor((systemClock.nowMs() - startedMs) / 1000);
-        this.#perSecond[second] = (this.#perSecond[second] ?? 0) + Math.max(0, completed - this.#completed);
+        this.#perSecond[second] =
+          (this.#perSecond[second] ?? 0) + Math.max(0, completed - this.#completed);
         this.#completed = Math.max(this.#completed, completed);
       }
       await sleep(systemClock, POLL_MS);
@@ -238,32 +276,53 @@ class Demo {
     client: QuorateClient,
     total: number,
   ): Promise<{ killedMs: number; before: TaskRecord[]; leader: number; worker: string }> {
-    await this.#until('a third of the tasks is completed', async () => this.#completed >= total / 3);
+    await this.#until(
+      'a third of the tasks is completed',
+      async () => this.#completed >= total / 3,
+    );
     const before: TaskRecord[] = [];
-    for await (const task of client.tasks({ state: 'succeeded', limit: PAGE })) before.push(recordOf(task));
+    for await (const task of client.tasks({ state: 'succeeded', limit: PAGE }))
+      before.push(recordOf(task));
     const leader = await cluster.leader();
     const victim = cluster.managers.get(leader);
-    if (victim === undefined) throw new Error(`the cluster says that manager ${leader} leads, which was never started`);
+    if (victim === undefined)
+      throw new Error(`the cluster says that manager ${leader} leads, which was never started`);
     const killedMs = systemClock.nowMs();
     await cluster.kill(victim);
-    this.#say(`${paint(process.stderr, 'red', 'SIGKILL')} to manager ${leader}, the leader, at ${count(this.#completed)} of ${count(total)} completions`);
-    await this.#until('a submit is acknowledged after the leader was killed', async () => (this.#probes.at(-1)?.sentMs ?? 0) > killedMs);
+    this.#say(
+      `${paint(process.stderr, 'red', 'SIGKILL')} to manager ${leader}, the leader, at ${count(this.#completed)} of ${count(total)} completions`,
+    );
+    await this.#until(
+      'a submit is acknowledged after the leader was killed',
+      async () => (this.#probes.at(-1)?.sentMs ?? 0) > killedMs,
+    );
     const gap = longestGap(this.#probes, killedMs, FAILOVER_WINDOW_MS);
-    this.#say(`manager ${await cluster.leader()} leads; the longest pause between two acknowledged submits was ${gap === null ? '?' : Math.round(gap)} ms`);
+    this.#say(
+      `manager ${await cluster.leader()} leads; the longest pause between two acknowledged submits was ${gap === null ? '?' : Math.round(gap)} ms`,
+    );
     const worker = 'node-3';
     const busy = cluster.workers.get(worker);
     if (busy === undefined) throw new Error(`${worker} was never started`);
     // Wait until the workers are working for the new leader.
     const enough = Math.min(this.#completed + WORK_BETWEEN, total * 0.9);
-    await this.#until(`${WORK_BETWEEN} more tasks are completed under the new leader`, async () => this.#completed >= enough);
+    await this.#until(
+      `${WORK_BETWEEN} more tasks are completed under the new leader`,
+      async () => this.#completed >= enough,
+    );
     await cluster.kill(busy);
-    this.#say(`${paint(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`);
+    this.#say(
+      `${paint(process.stderr, 'red', 'SIGKILL')} to worker ${worker}: its tasks are reassigned when its lease expires`,
+    );
     await sleep(systemClock, 1000);
-    const { revision } = (await cluster.startManager(leader).ready.then(() => cluster.view())) ?? { revision: 0 };
+    const { revision } = (await cluster.startManager(leader).ready.then(() => cluster.view())) ?? {
+      revision: 0,
+    };
     this.#say(`manager ${leader} is started again on its old data`);
     await this.#until(
       `manager ${leader} catches up`,
-      async () => ((await cluster.client.clusterOf(cluster.addressOf(leader)).catch(() => null))?.revision ?? -1) >= revision,
+      async () =>
+        ((await cluster.client.clusterOf(cluster.addressOf(leader)).catch(() => null))?.revision ??
+          -1) >= revision,
     );
     this.#say(`manager ${leader} has caught up with revision ${count(revision)}`);
     return { killedMs, before, leader, worker };
@@ -274,7 +333,8 @@ class Demo {
       const view = await cluster.view();
       if (view === null) return false;
       const { pending, assigned, running, failed, cancelled } = view.tasks;
-      if (failed + cancelled > 0) throw new Error(`${failed} tasks failed and ${cancelled} were cancelled: none should be`);
+      if (failed + cancelled > 0)
+        throw new Error(`${failed} tasks failed and ${cancelled} were cancelled: none should be`);
       return pending + assigned + running === 0;
     });
   }
@@ -285,7 +345,9 @@ class Demo {
     while (!(await holds())) {
       this.#cluster?.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
-        throw new Error(`waited ${DEADLINE_MS / 1000} s until ${what}: ${this.#completed} completed, ${this.#acknowledged.size} acknowledged`);
+        throw new Error(
+          `waited ${DEADLINE_MS / 1000} s until ${what}: ${this.#completed} completed, ${this.#acknowledged.size} acknowledged`,
+        );
       await sleep(systemClock, POLL_MS);
     }
   }
@@ -294,7 +356,8 @@ class Demo {
     this.#over = true;
     this.#bar?.stop();
     const unclean = (await this.#cluster?.close()) ?? [];
-    for (const { name, exit } of unclean) process.stderr.write(`${name} did not end cleanly: ${exit.signal ?? exit.code}\n`);
+    for (const { name, exit } of unclean)
+      process.stderr.write(`${name} did not end cleanly: ${exit.signal ?? exit.code}\n`);
     return unclean.length === 0;
   }
 }
@@ -304,7 +367,8 @@ async function main(): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-demo-'));
   const demo = new Demo(chosen, directory);
   const interrupted = new Promise<'interrupted'>((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => resolve('interrupted'));
+    for (const signal of ['SIGINT', 'SIGTERM'] as const)
+      process.once(signal, () => resolve('interrupted'));
   });
   let code = 1;
   try {

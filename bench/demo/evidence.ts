@@ -21,11 +21,16 @@ export const recordOf = (task: TaskView): TaskRecord => ({
 
 /** Whether every manager responds and all are at the same revision. */
 export async function sameRevision(cluster: LocalCluster): Promise<boolean> {
-  const views = await Promise.all(cluster.addresses.map((address) => cluster.client.clusterOf(address).catch(() => null)));
+  const views = await Promise.all(
+    cluster.addresses.map((address) => cluster.client.clusterOf(address).catch(() => null)),
+  );
   return views.every((view) => view !== null && view.revision === views[0]?.revision);
 }
 
-/** Lists each manager's tasks from its own state. A follower gets only the read index from the leader. */
+/**
+ * Lists each manager's tasks from its own state. A follower gets only the read index from the
+ * leader.
+ */
 export async function everyView(cluster: LocalCluster): Promise<Evidence['managers']> {
   const call = createHttpCall(cluster.credentials);
   try {
@@ -34,14 +39,28 @@ export async function everyView(cluster: LocalCluster): Promise<Evidence['manage
         const tasks: TaskRecord[] = [];
         let cursor: string | null = null;
         do {
-          const query: { limit: number; cursor?: string } = { limit: PAGE, ...(cursor === null ? {} : { cursor }) };
-          const page = await call.call(address, 'listTasks', { params: {}, query, body: null }, { timeoutMs: 30_000 });
+          const query: { limit: number; cursor?: string } = {
+            limit: PAGE,
+            ...(cursor === null ? {} : { cursor }),
+          };
+          const page = await call.call(
+            address,
+            'listTasks',
+            { params: {}, query, body: null },
+            { timeoutMs: 30_000 },
+          );
           if (page.kind !== 'ok')
-            throw new Error(`manager ${serverId} could not list its tasks: ${page.kind === 'refused' ? page.problem.detail : page.reason}`);
+            throw new Error(
+              `manager ${serverId} could not list its tasks: ${page.kind === 'refused' ? page.problem.detail : page.reason}`,
+            );
           for (const task of page.answer.tasks) tasks.push(recordOf(task));
           cursor = page.answer.cursor;
         } while (cursor !== null);
-        return { serverId, tasks, succeeded: (await cluster.client.clusterOf(address)).tasks.succeeded };
+        return {
+          serverId,
+          tasks,
+          succeeded: (await cluster.client.clusterOf(address)).tasks.succeeded,
+        };
       }),
     );
   } finally {

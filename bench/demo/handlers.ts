@@ -12,9 +12,13 @@ const WHOLE_FILE_MAX = 1 << 20;
 const directory = process.env['QUORATE_DEMO_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
 
-/** Appends to the worker's journal, which is independent of the managers. Each line is one write, so it survives a SIGKILL. */
+/**
+ * Appends to the worker's journal, which is independent of the managers. Each line is one write, so
+ * it survives a SIGKILL.
+ */
 function note(what: 'begin' | 'end', taskId: string, epoch: number): void {
-  if (journal !== null) appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
+  if (journal !== null)
+    appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
 }
 
 export default defineHandlers({
@@ -22,7 +26,9 @@ export default defineHandlers({
     note('begin', taskId, epoch);
     const hash = createHash('sha256');
     if ((await stat(path)).size <= WHOLE_FILE_MAX) hash.update(await readFile(path, { signal }));
-    else for await (const chunk of createReadStream(path, { signal, highWaterMark: 1 << 18 })) hash.update(chunk as Uint8Array);
+    else
+      for await (const chunk of createReadStream(path, { signal, highWaterMark: 1 << 18 }))
+        hash.update(chunk as Uint8Array);
     const sha256 = hash.digest('hex');
     note('end', taskId, epoch);
     return { sha256 };

@@ -28,27 +28,65 @@ export function report(input: ReportInput): string {
     rows.push([what, figure, '', note]);
   };
   const promise = (what: string, figure: number, kept: boolean, note: string): void => {
-    rows.push([what, count(figure), kept ? paint(process.stdout, 'green', 'kept') : paint(process.stdout, 'red', 'BROKEN'), note]);
+    rows.push([
+      what,
+      count(figure),
+      kept ? paint(process.stdout, 'green', 'kept') : paint(process.stdout, 'red', 'BROKEN'),
+      note,
+    ]);
   };
-  tell('files', count(input.files), `hashed by a handler; ${count(input.commands)} of them by sha256sum as well`);
-  tell('tasks acknowledged', count(verdict.acknowledged), `${count(input.probes)} of them the probe's, which measures the failover`);
-  promise('completed exactly once', verdict.completedOnce, verdict.completedOnce === verdict.acknowledged, 'of the acknowledged ones');
-  promise('lost', verdict.lost.length, verdict.lost.length === 0, 'acknowledged, but not completed');
+  tell(
+    'files',
+    count(input.files),
+    `hashed by a handler; ${count(input.commands)} of them by sha256sum as well`,
+  );
+  tell(
+    'tasks acknowledged',
+    count(verdict.acknowledged),
+    `${count(input.probes)} of them the probe's, which measures the failover`,
+  );
+  promise(
+    'completed exactly once',
+    verdict.completedOnce,
+    verdict.completedOnce === verdict.acknowledged,
+    'of the acknowledged ones',
+  );
+  promise(
+    'lost',
+    verdict.lost.length,
+    verdict.lost.length === 0,
+    'acknowledged, but not completed',
+  );
   promise(
     'completed twice',
     verdict.completedTwice.length,
     verdict.completedTwice.length === 0,
     `${count(input.before)} completions reported before the kill are unchanged`,
   );
-  promise('wrong digests', verdict.wrongDigests.length, verdict.wrongDigests.length === 0, 'against node:crypto in this process');
-  promise('epochs reused or shrunk', verdict.brokenEpochs.length, verdict.brokenEpochs.length === 0, 'over every attempt of every task');
+  promise(
+    'wrong digests',
+    verdict.wrongDigests.length,
+    verdict.wrongDigests.length === 0,
+    'against node:crypto in this process',
+  );
+  promise(
+    'epochs reused or shrunk',
+    verdict.brokenEpochs.length,
+    verdict.brokenEpochs.length === 0,
+    'over every attempt of every task',
+  );
   promise(
     'differences',
     verdict.disagreements.length,
     verdict.disagreements.length === 0,
     `between managers ${input.managers.join(', ')}, each asked for its own state`,
   );
-  promise('accepted, but never run', verdict.unaccounted.length, verdict.unaccounted.length === 0, "against the workers' own journals, by epoch");
+  promise(
+    'accepted, but never run',
+    verdict.unaccounted.length,
+    verdict.unaccounted.length === 0,
+    "against the workers' own journals, by epoch",
+  );
   tell(
     'more than one attempt',
     count(verdict.attemptedAgain),
@@ -82,8 +120,14 @@ export function report(input: ReportInput): string {
   };
   for (const [what, list] of Object.entries(names)) {
     if (list.length > 0)
-      parts.push(`${what}: ${list.slice(0, NAMES_SHOWN).join(', ')}${list.length > NAMES_SHOWN ? ` and ${list.length - NAMES_SHOWN} more` : ''}`);
+      parts.push(
+        `${what}: ${list.slice(0, NAMES_SHOWN).join(', ')}${list.length > NAMES_SHOWN ? ` and ${list.length - NAMES_SHOWN} more` : ''}`,
+      );
   }
-  parts.push(verdict.kept ? 'Every promise was kept.' : paint(process.stdout, 'red', 'A promise was broken.'));
+  parts.push(
+    verdict.kept
+      ? 'Every promise was kept.'
+      : paint(process.stdout, 'red', 'A promise was broken.'),
+  );
   return parts.join('\n');
 }

@@ -42,7 +42,11 @@ export interface Piece {
   readonly kind: 'handler' | 'command';
 }
 
-export function planPieces(files: readonly string[], commands: number, random: () => number): Piece[] {
+export function planPieces(
+  files: readonly string[],
+  commands: number,
+  random: () => number,
+): Piece[] {
   const handler = files.map((path, at): Piece => ({ id: `file-${at + 1}`, path, kind: 'handler' }));
   const command = shuffled(files, random)
     .slice(0, commands)
@@ -53,14 +57,22 @@ export function planPieces(files: readonly string[], commands: number, random: (
 /** Allow many attempts, so that a dying worker does not exhaust them. */
 export const taskOf = ({ id, path, kind }: Piece): TaskRequest => ({
   id,
-  run: kind === 'handler' ? { type: 'handler', name: 'sha256', input: { path } } : { type: 'exec', argv: ['sha256sum', path] },
+  run:
+    kind === 'handler'
+      ? { type: 'handler', name: 'sha256', input: { path } }
+      : { type: 'exec', argv: ['sha256sum', path] },
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
   attemptsMax: 20,
   backoffMs: 50,
 });
 
-/** A task's digest: the handler's value, or the first word printed by `sha256sum` (which starts with \ for unusual file names). */
-export function digestOf(result: { readonly value: unknown; readonly output: string } | null): string | null {
+/**
+ * A task's digest: the handler's value, or the first word printed by `sha256sum` (which starts with
+ * \ for unusual file names).
+ */
+export function digestOf(
+  result: { readonly value: unknown; readonly output: string } | null,
+): string | null {
   if (result === null) return null;
   const value = result.value as { readonly sha256?: unknown } | null;
   if (typeof value?.sha256 === 'string') return value.sha256;
@@ -68,13 +80,18 @@ export function digestOf(result: { readonly value: unknown; readonly output: str
 }
 
 /** Computes the expected digests by reading every file in this process. */
-export async function digestAll(paths: Iterable<string>, atOnce: number, onEach: () => void): Promise<Map<string, string>> {
+export async function digestAll(
+  paths: Iterable<string>,
+  atOnce: number,
+  onEach: () => void,
+): Promise<Map<string, string>> {
   const digests = new Map<string, string>();
   const queue = paths[Symbol.iterator]();
   const one = async (): Promise<void> => {
     for (let next = queue.next(); next.done !== true; next = queue.next()) {
       const hash = createHash('sha256');
-      for await (const chunk of createReadStream(next.value, { highWaterMark: 1 << 18 })) hash.update(chunk as Uint8Array);
+      for await (const chunk of createReadStream(next.value, { highWaterMark: 1 << 18 }))
+        hash.update(chunk as Uint8Array);
       digests.set(next.value, hash.digest('hex'));
       onEach();
     }

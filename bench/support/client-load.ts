@@ -1,4 +1,7 @@
-/** 64 callers of the typed client's submit(), one process: what a Node application does. Mirrors bench/peers/bullmq.mjs. */
+/**
+ * 64 callers of the typed client's submit(), one process: what a Node application does. Mirrors
+ * bench/peers/bullmq.mjs.
+ */
 import { QuorateClient } from '../../src/client/index.js';
 import { serve } from './processes.js';
 import { type LoadResult, percentile } from './http-load.js';
@@ -14,7 +17,10 @@ export interface ClientLoad {
 let client: QuorateClient | null = null;
 
 serve<ClientLoad, LoadResult>(async (load) => {
-  client ??= new QuorateClient({ managers: [...load.managers], ...(load.token === undefined ? {} : { token: load.token }) });
+  client ??= new QuorateClient({
+    managers: [...load.managers],
+    ...(load.token === undefined ? {} : { token: load.token }),
+  });
   const quorate = client;
   const latencies: number[] = [];
   let next = 0;
@@ -35,7 +41,13 @@ serve<ClientLoad, LoadResult>(async (load) => {
             run: {
               type: 'handler',
               name: 'noop',
-              input: { path: `/srv/images/2026/11/${id}.jpg`, width: 1280, height: 720, format: 'webp', owner: 'customer-4711' },
+              input: {
+                path: `/srv/images/2026/11/${id}.jpg`,
+                width: 1280,
+                height: 720,
+                format: 'webp',
+                owner: 'customer-4711',
+              },
             },
           });
           latencies.push(performance.now() - at);
@@ -48,5 +60,13 @@ serve<ClientLoad, LoadResult>(async (load) => {
   );
   const sorted = latencies.sort((a, b) => a - b);
   const seconds = (performance.now() - started) / 1000;
-  return { requests: sorted.length, operations: sorted.length, errors, firstError, seconds, p50Ms: percentile(sorted, 0.5), p99Ms: percentile(sorted, 0.99) };
+  return {
+    requests: sorted.length,
+    operations: sorted.length,
+    errors,
+    firstError,
+    seconds,
+    p50Ms: percentile(sorted, 0.5),
+    p99Ms: percentile(sorted, 0.99),
+  };
 });

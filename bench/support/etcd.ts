@@ -1,10 +1,14 @@
-/** Three etcd members on loopback, data on disk, defaults otherwise. Null where etcd is not installed. */
+/**
+ * Three etcd members on loopback, data on disk, defaults otherwise. Null where etcd is not
+ * installed.
+ */
 import { existsSync } from 'node:fs';
 import { delimiter, join } from 'node:path';
 import { request } from 'undici';
 import { end, freePorts, remove, type Started, start, temporary, waitFor } from './processes.js';
 
-export const installed = (program: string): boolean => (process.env['PATH'] ?? '').split(delimiter).some((folder) => existsSync(join(folder, program)));
+export const installed = (program: string): boolean =>
+  (process.env['PATH'] ?? '').split(delimiter).some((folder) => existsSync(join(folder, program)));
 
 export class EtcdProcesses {
   readonly addresses: readonly string[];
@@ -27,7 +31,16 @@ export class EtcdProcesses {
     for (const at of all)
       cluster.processes.push(
         start('etcd', [
-          ...['--name', `e${at}`, '--data-dir', join(directory, `e${at}`), '--log-level', 'error', '--initial-cluster-state', 'new'],
+          ...[
+            '--name',
+            `e${at}`,
+            '--data-dir',
+            join(directory, `e${at}`),
+            '--log-level',
+            'error',
+            '--initial-cluster-state',
+            'new',
+          ],
           ...[
             '--listen-client-urls',
             client(at),
@@ -38,7 +51,12 @@ export class EtcdProcesses {
             '--initial-advertise-peer-urls',
             peer(at),
           ],
-          ...['--initial-cluster', all.map((each) => `e${each}=${peer(each)}`).join(','), '--quota-backend-bytes', String(8 * 2 ** 30)],
+          ...[
+            '--initial-cluster',
+            all.map((each) => `e${each}=${peer(each)}`).join(','),
+            '--quota-backend-bytes',
+            String(8 * 2 ** 30),
+          ],
         ]),
       );
     await cluster.leader();
@@ -51,10 +69,22 @@ export class EtcdProcesses {
       'an etcd leader',
       async () => {
         for (const [at, address] of this.addresses.entries()) {
-          const answer = await request(`${address}/v3/maintenance/status`, { method: 'POST', body: '{}', headersTimeout: 1000 }).catch(() => null);
+          const answer = await request(`${address}/v3/maintenance/status`, {
+            method: 'POST',
+            body: '{}',
+            headersTimeout: 1000,
+          }).catch(() => null);
           if (answer === null) continue;
-          const status = (await answer.body.json()) as { leader?: string; header?: { member_id?: string } };
-          if (status.leader !== undefined && status.leader !== '0' && status.leader === status.header?.member_id) return { at, address };
+          const status = (await answer.body.json()) as {
+            leader?: string;
+            header?: { member_id?: string };
+          };
+          if (
+            status.leader !== undefined &&
+            status.leader !== '0' &&
+            status.leader === status.header?.member_id
+          )
+            return { at, address };
         }
         return null;
       },

@@ -1,4 +1,7 @@
-/** Thousands of workers in one process: real ones, except that their lines run in the main thread. They run no-ops, and tasks that hold their slot. */
+/**
+ * Thousands of workers in one process: real ones, except that their lines run in the main thread.
+ * They run no-ops, and tasks that hold their slot.
+ */
 import { systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import { systemRandom } from '../../src/random.js';
@@ -22,7 +25,10 @@ export interface FleetOrder {
 /** This many workers are created in one pass of the event loop. */
 const MADE_AT_ONCE = 50;
 
-/** With TLS at most this many workers join at once. One thread does the cryptography of all, so with thousands every handshake would time out. */
+/**
+ * With TLS at most this many workers join at once. One thread does the cryptography of all, so with
+ * thousands every handshake would time out.
+ */
 const JOINING_MAX = 50;
 
 const handlers = defineHandlers({
@@ -48,9 +54,20 @@ function inTurns<What>(take: (what: What) => void): (what: What) => void {
 
 function openLines({ managers, token }: FleetOrder, nodeId: string): LinePort {
   const keys = new WorkerKeys({ token, nodeId, file: null }, systemClock);
-  const client: LineClient = new LineClient({ managers, clock: systemClock, post: inTurns((order: Order) => lines.take(order)), onClose: () => keys.close() });
+  const client: LineClient = new LineClient({
+    managers,
+    clock: systemClock,
+    post: inTurns((order: Order) => lines.take(order)),
+    onClose: () => keys.close(),
+  });
   const tell = inTurns((word: Word) => client.heard(word));
-  const lines = new Lines({ dial: dialWith(keys, token), clock: systemClock, random: systemRandom, stillMs: () => 0, tell });
+  const lines = new Lines({
+    dial: dialWith(keys, token),
+    clock: systemClock,
+    random: systemRandom,
+    stillMs: () => 0,
+    tell,
+  });
   return client;
 }
 
@@ -71,7 +88,8 @@ serve<FleetOrder, number>(async (order) => {
     });
     starts.push(worker.start());
     if (order.token !== null) await starts[at - JOINING_MAX];
-    if (at % MADE_AT_ONCE === MADE_AT_ONCE - 1) await new Promise((resolve) => setImmediate(resolve));
+    if (at % MADE_AT_ONCE === MADE_AT_ONCE - 1)
+      await new Promise((resolve) => setImmediate(resolve));
   }
   await Promise.all(starts);
   return performance.now() - startedMs;

@@ -55,13 +55,24 @@ export class Fleet {
     const startedMs = performance.now();
     const starts: Promise<number>[] = [];
     for (let at = 0; at < processes; at += 1) {
-      const load = new Remote<FleetOrder, number>(process.execPath, [`${import.meta.dirname}/fleet-load.js`]);
+      const load = new Remote<FleetOrder, number>(process.execPath, [
+        `${import.meta.dirname}/fleet-load.js`,
+      ]);
       this.loads.push(load);
       const share = Math.ceil(workers / processes);
-      starts.push(load.ask({ managers, token, name: `${name}-${at}`, workers: Math.min(share, workers - at * share), slots }));
+      starts.push(
+        load.ask({
+          managers,
+          token,
+          name: `${name}-${at}`,
+          workers: Math.min(share, workers - at * share),
+          slots,
+        }),
+      );
     }
     const timeout = sleep(PATIENCE_MS, null, { ref: false });
-    if ((await Promise.race([Promise.all(starts), timeout])) === null) throw new Error(`${workers} workers did not register within ${PATIENCE_MS} ms`);
+    if ((await Promise.race([Promise.all(starts), timeout])) === null)
+      throw new Error(`${workers} workers did not register within ${PATIENCE_MS} ms`);
     this.workers += workers;
     return (performance.now() - startedMs) / 1000;
   }
@@ -75,8 +86,9 @@ export class Fleet {
   }
 
   /**
-   * Resolves to the seconds until every worker gets its assignments from the next leader. With SIGSTOP the old leader's connections stay open and silent meanwhile,
-   * as when its machine loses power.
+   * Resolves to the seconds until every worker gets its assignments from the next leader. With
+   * SIGSTOP the old leader's connections stay open and silent meanwhile, as when its machine loses
+   * power.
    */
   async killLeader(signal: 'SIGKILL' | 'SIGSTOP' = 'SIGKILL'): Promise<number> {
     const { cluster } = this;
@@ -88,13 +100,20 @@ export class Fleet {
     for (;;) {
       // Each scrape costs the managers some milliseconds.
       await sleep(LOOK_MS);
-      const connected = await Promise.all(others.map(async (address) => (await this.metrics(address))?.get('quorate_nodes_connected') ?? 0));
+      const connected = await Promise.all(
+        others.map(
+          async (address) => (await this.metrics(address))?.get('quorate_nodes_connected') ?? 0,
+        ),
+      );
       const tookMs = performance.now() - killedMs;
       if (Math.max(...connected) >= this.workers) {
         await cluster.kill(id);
         return tookMs / 1000;
       }
-      if (tookMs > PATIENCE_MS) throw new Error(`after the leader's death ${Math.max(...connected)} of ${this.workers} workers came to the next one`);
+      if (tookMs > PATIENCE_MS)
+        throw new Error(
+          `after the leader's death ${Math.max(...connected)} of ${this.workers} workers came to the next one`,
+        );
     }
   }
 
@@ -105,7 +124,10 @@ export class Fleet {
   /** CPU of each manager while nothing happens, as shares of a core: first the leader's. */
   async atRest(seconds: number): Promise<number[]> {
     const leader = await this.leaderId();
-    const pids = [leader, ...this.cluster.addresses.map((_, at) => at + 1).filter((id) => id !== leader)].map((id) => this.cluster.pid(id));
+    const pids = [
+      leader,
+      ...this.cluster.addresses.map((_, at) => at + 1).filter((id) => id !== leader),
+    ].map((id) => this.cluster.pid(id));
     const before = pids.map(cpuMs);
     const startedMs = performance.now();
     await sleep(seconds * 1000);
@@ -120,17 +142,28 @@ export class Fleet {
         const metrics = await this.metrics(address);
         if (metrics === null) return;
         const lost = metrics.get('quorate_nodes_lost_total') ?? 0;
-        this.counted.set(this.cluster.pid(at + 1), { lost, leaderships: metrics.get('quorate_raft_leaderships_total') ?? 0 });
+        this.counted.set(this.cluster.pid(at + 1), {
+          lost,
+          leaderships: metrics.get('quorate_raft_leaderships_total') ?? 0,
+        });
       }),
     );
     const all = [...this.counted.values()];
-    return { lost: all.reduce((sum, { lost }) => sum + lost, 0), leaderships: all.reduce((sum, { leaderships }) => sum + leaderships, 0) };
+    return {
+      lost: all.reduce((sum, { lost }) => sum + lost, 0),
+      leaderships: all.reduce((sum, { leaderships }) => sum + leaderships, 0),
+    };
   }
 
-  /** The passes of the leader's event loop that took more than 50 ms and began after this moment, in milliseconds since 1970. Before that it loaded its modules. */
+  /**
+   * The passes of the leader's event loop that took more than 50 ms and began after this moment, in
+   * milliseconds since 1970. Before that it loaded its modules.
+   */
   async passes(sinceMs: number): Promise<LongPass[]> {
     const id = await this.leaderId();
-    return longPasses(process.env['LONG_PASSES'] as string, this.cluster.pid(id)).filter(({ atMs, ms }) => atMs - ms >= sinceMs);
+    return longPasses(process.env['LONG_PASSES'] as string, this.cluster.pid(id)).filter(
+      ({ atMs, ms }) => atMs - ms >= sinceMs,
+    );
   }
 
   async stop(): Promise<void> {
@@ -146,12 +179,26 @@ export class Fleet {
     try {
       let caller = this.callers.get(address);
       if (caller === undefined) {
-        caller = new Client(address, token === undefined ? {} : { connect: (await trustOf(token)(address)) as buildConnector.BuildOptions });
+        caller = new Client(
+          address,
+          token === undefined
+            ? {}
+            : { connect: (await trustOf(token)(address)) as buildConnector.BuildOptions },
+        );
         this.callers.set(address, caller);
       }
-      const { body } = await caller.request({ method: 'GET', path: '/metrics', headers: token === undefined ? {} : { authorization: bearer(token) } });
+      const { body } = await caller.request({
+        method: 'GET',
+        path: '/metrics',
+        headers: token === undefined ? {} : { authorization: bearer(token) },
+      });
       const text = await body.text();
-      return new Map([...text.matchAll(/^(\w+) (\S+)$/gm)].map(([, name, value]) => [name as string, Number(value)]));
+      return new Map(
+        [...text.matchAll(/^(\w+) (\S+)$/gm)].map(([, name, value]) => [
+          name as string,
+          Number(value),
+        ]),
+      );
     } catch {
       return null;
     }

@@ -1,6 +1,7 @@
 /**
- * A closed-loop HTTP load generator in its own process. Each of `clients` keep-alive connections sends its next POST when the previous response is complete. It
- * uses raw sockets, because a full client would take as much CPU as the server being measured. It drives every HTTP system.
+ * A closed-loop HTTP load generator in its own process. Each of `clients` keep-alive connections
+ * sends its next POST when the previous response is complete. It uses raw sockets, because a full
+ * client would take as much CPU as the server being measured. It drives every HTTP system.
  */
 import { connect, type Socket } from 'node:net';
 import { connect as connectTls } from 'node:tls';
@@ -35,7 +36,12 @@ const task = (id: string): string =>
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 const put = (id: string): string => `{"key":"${base64(id)}","value":"${base64(task(id))}"}`;
 
-const PATH = { quorate: '/v1/tasks', quorateArray: '/v1/tasks', etcdPut: '/v3/kv/put', etcdTxn: '/v3/kv/txn' } as const;
+const PATH = {
+  quorate: '/v1/tasks',
+  quorateArray: '/v1/tasks',
+  etcdPut: '/v3/kv/put',
+  etcdTxn: '/v3/kv/txn',
+} as const;
 
 function bodyOf(load: HttpLoad, first: number): string {
   const ids = Array.from({ length: load.batch }, (_, at) => `${load.tag}-${first + at}`);
@@ -62,7 +68,11 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
   const open = (): Promise<Socket> =>
     new Promise((resolve, reject) => {
       const socket: Socket = tls === null ? connect(at) : connectTls({ ...at, ...(tls as object) });
-      socket.once('error', reject).once(tls === null ? 'connect' : 'secureConnect', () => resolve(socket.off('error', reject)));
+      socket
+        .once('error', reject)
+        .once(tls === null ? 'connect' : 'secureConnect', () =>
+          resolve(socket.off('error', reject)),
+        );
     });
   // Connect first: clients keep their connections, so connecting is not part of a request's cost.
   const sockets = await Promise.all(Array.from({ length: load.clients }, open));
@@ -92,7 +102,9 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
         }
         const header = data.toString('latin1', 0, headEnd);
         const length = Number(/content-length: (\d+)/i.exec(header)?.[1] ?? Number.NaN);
-        const whole = Number.isNaN(length) ? data.subarray(-5).toString('latin1') === '0\r\n\r\n' : data.length >= headEnd + 4 + length;
+        const whole = Number.isNaN(length)
+          ? data.subarray(-5).toString('latin1') === '0\r\n\r\n'
+          : data.length >= headEnd + 4 + length;
         if (!whole) {
           pending = data;
           return;
@@ -128,4 +140,5 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
   });
 }
 
-if (process.argv[1] === import.meta.filename && process.send !== undefined) serve<HttpLoad, LoadResult>(runHttpLoad);
+if (process.argv[1] === import.meta.filename && process.send !== undefined)
+  serve<HttpLoad, LoadResult>(runHttpLoad);

@@ -1,4 +1,7 @@
-/** The worker ends of thousands of lines, in one process. They connect, register when the leader invites them, and send heartbeats. */
+/**
+ * The worker ends of thousands of lines, in one process. They connect, register when the leader
+ * invites them, and send heartbeats.
+ */
 import { request as httpRequest } from 'node:http';
 import type { Duplex } from 'node:stream';
 import { Client, Pool } from 'undici';
@@ -8,7 +11,12 @@ import type { Transport } from './line-server.js';
 import { serve, waitFor } from './processes.js';
 
 export type LoadOrder =
-  | { readonly type: 'connect'; readonly transport: Transport; readonly port: number; readonly workers: number }
+  | {
+      readonly type: 'connect';
+      readonly transport: Transport;
+      readonly port: number;
+      readonly workers: number;
+    }
   /** HTTP only: the leader has died, so all workers register and open a stream at this port. */
   | { readonly type: 'move'; readonly port: number }
   /** Every worker sends `times` heartbeats, spread evenly over `seconds`. */
@@ -47,9 +55,15 @@ class HttpWorker implements WorkerEnd {
     void this.pool?.destroy();
     void this.stream?.destroy();
     this.pool = new Pool(`http://127.0.0.1:${port}`, { connections: 1, connectTimeout: 60_000 });
-    this.stream = new Client(`http://127.0.0.1:${port}`, { bodyTimeout: 0, connectTimeout: 60_000 });
+    this.stream = new Client(`http://127.0.0.1:${port}`, {
+      bodyTimeout: 0,
+      connectTimeout: 60_000,
+    });
     await this.post('/v1/nodes', JSON.stringify(body(this.id)));
-    const answer = await this.stream.request({ method: 'GET', path: `/v1/nodes/${this.id}/assignments` });
+    const answer = await this.stream.request({
+      method: 'GET',
+      path: `/v1/nodes/${this.id}/assignments`,
+    });
     await new Promise<void>((resolve) => {
       answer.body.on('data', () => resolve());
       answer.body.on('error', () => {});
@@ -57,17 +71,26 @@ class HttpWorker implements WorkerEnd {
   }
 
   private async post(path: string, text: string): Promise<void> {
-    const answer = await (this.pool as Pool).request({ method: 'POST', path, headers: { 'content-type': 'application/json' }, body: text });
+    const answer = await (this.pool as Pool).request({
+      method: 'POST',
+      path,
+      headers: { 'content-type': 'application/json' },
+      body: text,
+    });
     await answer.body.text();
   }
 }
 
 /** The worker's protocol on a persistent line, independent of the transport. */
-function standing(id: string, send: (text: string) => void): { readonly end: WorkerEnd; readonly heard: (text: string) => void } {
+function standing(
+  id: string,
+  send: (text: string) => void,
+): { readonly end: WorkerEnd; readonly heard: (text: string) => void } {
   return {
     end: { beat: () => send(BEAT), move: () => Promise.resolve() },
     heard: (text) => {
-      if ((JSON.parse(text) as { type: string }).type === 'lead') send(JSON.stringify({ type: 'register', ...body(id) }));
+      if ((JSON.parse(text) as { type: string }).type === 'lead')
+        send(JSON.stringify({ type: 'register', ...body(id) }));
     },
   };
 }
@@ -84,7 +107,12 @@ function connectSocket(id: string, port: number): Promise<WorkerEnd> {
 
 function connectFrames(id: string, port: number): Promise<WorkerEnd> {
   return new Promise((resolve, reject) => {
-    const request = httpRequest({ host: '127.0.0.1', port, path: '/v1/line', headers: { connection: 'upgrade', upgrade: 'quorate' } });
+    const request = httpRequest({
+      host: '127.0.0.1',
+      port,
+      path: '/v1/line',
+      headers: { connection: 'upgrade', upgrade: 'quorate' },
+    });
     request.once('upgrade', (_answer, socket: Duplex) => {
       const { end, heard } = standing(id, (text) => socket.write(frame(text)));
       const reader = new FrameReader(heard);
@@ -107,9 +135,13 @@ serve<LoadOrder, number>(async (order) => {
     } else {
       const connect = order.transport === 'websocket' ? connectSocket : connectFrames;
       // Connect a hundred at a time. This phase is not timed.
-      for (let at = 0; at < ids.length; at += 100) workers.push(...(await Promise.all(ids.slice(at, at + 100).map((id) => connect(id, order.port)))));
+      for (let at = 0; at < ids.length; at += 100)
+        workers.push(
+          ...(await Promise.all(ids.slice(at, at + 100).map((id) => connect(id, order.port)))),
+        );
     }
-  } else if (order.type === 'move') await Promise.all(workers.map((worker) => worker.move(order.port)));
+  } else if (order.type === 'move')
+    await Promise.all(workers.map((worker) => worker.move(order.port)));
   else {
     const all = order.times * workers.length;
     let sent = 0;
@@ -118,7 +150,11 @@ serve<LoadOrder, number>(async (order) => {
       const due = Math.min(all, Math.floor((performance.now() - startedMs) * perMs));
       for (; sent < due; sent += 1) (workers[sent % workers.length] as WorkerEnd).beat();
     }, 5);
-    await waitFor('all heartbeats sent', async () => (sent >= all ? true : null), order.seconds * 10_000);
+    await waitFor(
+      'all heartbeats sent',
+      async () => (sent >= all ? true : null),
+      order.seconds * 10_000,
+    );
     clearInterval(timer);
   }
   return performance.now() - startedMs;

@@ -1,6 +1,7 @@
 /**
- * The manager end of 5,000 lines, without a cluster: the same messages over three transports. The HTTP transport uses one stream and a POST per heartbeat.
- * fastify validates nothing here, so the HTTP figures are a lower bound.
+ * The manager end of 5,000 lines, without a cluster: the same messages over three transports. The
+ * HTTP transport uses one stream and a POST per heartbeat. fastify validates nothing here, so the
+ * HTTP figures are a lower bound.
  */
 import { createServer, type Server } from 'node:http';
 import type { Socket } from 'node:net';
@@ -14,7 +15,10 @@ import { serve } from './processes.js';
 export type Transport = 'http' | 'websocket' | 'frames';
 export type ServerOrder =
   | { readonly type: 'listen'; readonly transport: Transport }
-  /** This server becomes the leader. On persistent lines it invites the workers, `invited` at a time. */
+  /**
+   * This server becomes the leader. On persistent lines it invites the workers, `invited` at a
+   * time.
+   */
   | { readonly type: 'lead'; readonly invited: number }
   | { readonly type: 'look' };
 export interface Look {
@@ -47,7 +51,15 @@ function heard(text: string): string | null {
     return null;
   }
   registered += 1;
-  return JSON.stringify({ type: 'registered', id: message.id, session: registered, heartbeatMs: 1500, leaseMs: 6000, managers: [], keep: [] });
+  return JSON.stringify({
+    type: 'registered',
+    id: message.id,
+    session: registered,
+    heartbeatMs: 1500,
+    leaseMs: 6000,
+    managers: [],
+    keep: [],
+  });
 }
 
 function onLine(line: Line, text: string): void {
@@ -103,7 +115,9 @@ function websocket(): Server {
 function frames(): Server {
   const server = createServer();
   server.on('upgrade', (_request, socket: Socket) => {
-    socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate\r\n\r\n');
+    socket.write(
+      'HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: quorate\r\n\r\n',
+    );
     socket.setNoDelay(true);
     const line: Line = { send: (text) => socket.write(frame(text)) };
     open(line, socket);
@@ -127,8 +141,15 @@ setInterval(() => {
 
 serve<ServerOrder, Look>(async (order) => {
   if (order.type === 'listen') {
-    const server = order.transport === 'http' ? await http() : order.transport === 'websocket' ? websocket() : frames();
-    await new Promise<void>((resolve) => server.listen({ port: 0, host: '127.0.0.1', backlog: 4096 }, resolve));
+    const server =
+      order.transport === 'http'
+        ? await http()
+        : order.transport === 'websocket'
+          ? websocket()
+          : frames();
+    await new Promise<void>((resolve) =>
+      server.listen({ port: 0, host: '127.0.0.1', backlog: 4096 }, resolve),
+    );
     port = (server.address() as { port: number }).port;
   } else if (order.type === 'lead') {
     delay.reset();
@@ -136,6 +157,13 @@ serve<ServerOrder, Look>(async (order) => {
     waiting = [...lines];
     invite(order.invited);
   }
-  const look = { port, lines: lines.size, registered, beats, rssBytes: process.memoryUsage().rss, stillMs: delay.max / 1e6 };
+  const look = {
+    port,
+    lines: lines.size,
+    registered,
+    beats,
+    rssBytes: process.memoryUsage().rss,
+    stillMs: delay.max / 1e6,
+  };
   return look;
 });

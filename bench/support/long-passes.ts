@@ -1,6 +1,7 @@
 /**
- * Loaded into a manager with `--import`: appends each long pass of its event loop to the file LONG_PASSES.PID. CPU time is recorded apart from elapsed time,
- * which includes waiting for a core or a disk.
+ * Loaded into a manager with `--import`: appends each long pass of its event loop to the file
+ * LONG_PASSES.PID. CPU time is recorded apart from elapsed time, which includes waiting for a core
+ * or a disk.
  */
 import { appendFileSync, readFileSync } from 'node:fs';
 import { isMainThread } from 'node:worker_threads';
@@ -17,7 +18,8 @@ const LOOK_MS = 10;
 const LONG_MS = 50;
 
 /** Linux, Documentation/scheduler/sched-stats.rst: nanoseconds on a CPU come first. */
-const cpuMs = (): number => Number.parseInt(readFileSync('/proc/thread-self/schedstat', 'utf8'), 10) / 1e6;
+const cpuMs = (): number =>
+  Number.parseInt(readFileSync('/proc/thread-self/schedstat', 'utf8'), 10) / 1e6;
 
 const file = process.env['LONG_PASSES'];
 if (file !== undefined && isMainThread) {
@@ -27,7 +29,11 @@ if (file !== undefined && isMainThread) {
     const nowMs = performance.now();
     const ms = nowMs - lookedMs;
     const used = cpuMs();
-    if (ms > LONG_MS) appendFileSync(`${file}.${process.pid}`, `${JSON.stringify({ atMs: Date.now(), ms, cpuMs: used - usedMs } satisfies LongPass)}\n`);
+    if (ms > LONG_MS)
+      appendFileSync(
+        `${file}.${process.pid}`,
+        `${JSON.stringify({ atMs: Date.now(), ms, cpuMs: used - usedMs } satisfies LongPass)}\n`,
+      );
     lookedMs = nowMs;
     usedMs = used;
   }, LOOK_MS).unref();

@@ -1,4 +1,7 @@
-/** 50 connected workers with no-op handlers, and the callers that submit to them, in one process. The workers stay connected from window to window. */
+/**
+ * 50 connected workers with no-op handlers, and the callers that submit to them, in one process.
+ * The workers stay connected from window to window.
+ */
 import { QuorateClient } from '../../src/client/index.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { type Arrivals, type Pickup, Pickups } from './pickup.js';
@@ -44,7 +47,13 @@ serve<PickupLoad, Pickup>(async (load) => {
       run: {
         type: 'handler',
         name: 'noop',
-        input: { path: `/srv/images/2026/11/${id}.jpg`, width: 1280, height: 720, format: 'webp', owner: 'customer-4711' },
+        input: {
+          path: `/srv/images/2026/11/${id}.jpg`,
+          width: 1280,
+          height: 720,
+          format: 'webp',
+          owner: 'customer-4711',
+        },
       },
     }),
   );

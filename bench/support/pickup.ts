@@ -1,11 +1,14 @@
 /**
- * From the call that submits a task to the start of its handler, in one process and by one clock. Quorate's load (pickup-load.ts) and BullMQ's
- * (bench/peers/bullmq.mjs) run this same code.
+ * From the call that submits a task to the start of its handler, in one process and by one clock.
+ * Quorate's load (pickup-load.ts) and BullMQ's (bench/peers/bullmq.mjs) run this same code.
  */
 import { percentile } from './http-load.js';
 
 export interface Arrivals {
-  /** `paused`: one caller submits, waits for the start, and pauses for 20 to 80 ms. `steady`: 300 tasks a second, whether the ones before have started or not. */
+  /**
+   * `paused`: one caller submits, waits for the start, and pauses for 20 to 80 ms. `steady`: 300
+   * tasks a second, whether the ones before have started or not.
+   */
   readonly pattern: 'paused' | 'steady';
   readonly seconds: number;
   /** A prefix for task ids, different in each window. */
@@ -34,7 +37,10 @@ export class Pickups {
   }
 
   /** Rejects if a submit fails, or if a task has not started 30 s after the window's end. */
-  async run({ pattern, seconds, tag }: Arrivals, submit: (id: string) => Promise<unknown>): Promise<Pickup> {
+  async run(
+    { pattern, seconds, tag }: Arrivals,
+    submit: (id: string) => Promise<unknown>,
+  ): Promise<Pickup> {
     const latencies: number[] = [];
     const one = async (n: number): Promise<void> => {
       const id = `${tag}-${n}`;
@@ -49,7 +55,11 @@ export class Pickups {
     };
     const began = performance.now();
     const all = pattern === 'paused' ? paused(one, seconds) : steady(one, seconds);
-    await within(all, seconds * 1000 + PATIENCE_MS, () => `${this.#waiting.size} tasks were submitted and have not started`);
+    await within(
+      all,
+      seconds * 1000 + PATIENCE_MS,
+      () => `${this.#waiting.size} tasks were submitted and have not started`,
+    );
     latencies.sort((a, b) => a - b);
     return {
       operations: latencies.length,

@@ -1,4 +1,7 @@
-/** Manages a bench's child processes and their directories: starts them, waits until they are ready, and always cleans them up. */
+/**
+ * Manages a bench's child processes and their directories: starts them, waits until they are ready,
+ * and always cleans them up.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { createServer } from 'node:net';
@@ -64,7 +67,11 @@ export function start(
   return { child, exited, said: () => tail };
 }
 
-export async function end(started: Started, signal: NodeJS.Signals = 'SIGTERM', patienceMs = 8000): Promise<void> {
+export async function end(
+  started: Started,
+  signal: NodeJS.Signals = 'SIGTERM',
+  patienceMs = 8000,
+): Promise<void> {
   if (started.child.exitCode !== null || started.child.signalCode !== null) return;
   started.child.kill(signal);
   const force = setTimeout(() => started.child.kill('SIGKILL'), patienceMs);
@@ -91,12 +98,18 @@ export async function freePorts(count: number): Promise<number[]> {
 }
 
 /** Polls until `check` returns a value. On timeout, the error includes the last observation. */
-export async function waitFor<T>(what: string, check: () => Promise<T | null>, timeoutMs: number, seen: () => string = () => ''): Promise<T> {
+export async function waitFor<T>(
+  what: string,
+  check: () => Promise<T | null>,
+  timeoutMs: number,
+  seen: () => string = () => '',
+): Promise<T> {
   const deadline = performance.now() + timeoutMs;
   for (;;) {
     const value = await check().catch(() => null);
     if (value !== null) return value;
-    if (performance.now() > deadline) throw new Error(`${what} did not happen within ${timeoutMs} ms. ${seen()}`);
+    if (performance.now() > deadline)
+      throw new Error(`${what} did not happen within ${timeoutMs} ms. ${seen()}`);
     await new Promise((resolve) => setTimeout(resolve, 20));
   }
 }
@@ -110,7 +123,8 @@ export class Remote<Request, Answer> {
   ask(request: Request): Promise<Answer> {
     return new Promise((resolve, reject) => {
       const { child } = this.started;
-      const onExit = (): void => reject(new Error(`the load process ended: ${this.started.said()}`));
+      const onExit = (): void =>
+        reject(new Error(`the load process ended: ${this.started.said()}`));
       child.once('exit', onExit);
       child.once('message', (answer: { ok: Answer } | { error: string }) => {
         child.off('exit', onExit);

@@ -1,12 +1,17 @@
-/** Runs `true` again and again through the executor of the build whose folder is given: `slots` at once, for some seconds. */
+/**
+ * Runs `true` again and again through the executor of the build whose folder is given: `slots` at
+ * once, for some seconds.
+ */
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type { createExecExecutor } from '../../src/worker/executors/exec.js';
 import { serve } from './processes.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
 
-const from = async (path: string) => import(pathToFileURL(join(process.argv[2] as string, 'dist', 'src', path)).href);
-const create = (await from('worker/executors/exec.js')).createExecExecutor as typeof createExecExecutor;
+const from = async (path: string) =>
+  import(pathToFileURL(join(process.argv[2] as string, 'dist', 'src', path)).href);
+const create = (await from('worker/executors/exec.js'))
+  .createExecExecutor as typeof createExecExecutor;
 const { systemClock } = await from('clock.js');
 const { silentLogger } = await from('logger.js');
 const executor = create({ nodeId: 'bench', clock: systemClock, logger: silentLogger });
@@ -20,7 +25,16 @@ serve<{ slots: number; seconds: number }, { rate: number }>(async ({ slots, seco
     while (performance.now() < untilMs) {
       epoch += 1;
       const { state } = await executor.start(
-        { taskId: 'bench', epoch, attempt: 1, run, timeoutMs: 0, graceMs: 1000, attemptsMax: 3, keepLog: 0 },
+        {
+          taskId: 'bench',
+          epoch,
+          attempt: 1,
+          run,
+          timeoutMs: 0,
+          graceMs: 1000,
+          attemptsMax: 3,
+          keepLog: 0,
+        },
         { progress() {}, output: new AttemptOutput() },
       ).done;
       if (state !== 'succeeded') throw new Error(`true ${state}`);

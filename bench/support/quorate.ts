@@ -1,4 +1,7 @@
-/** Three (one, five) managers as real processes through the CLI, on free loopback ports and a temp directory. */
+/**
+ * Three (one, five) managers as real processes through the CLI, on free loopback ports and a temp
+ * directory.
+ */
 import { join } from 'node:path';
 import { request } from 'undici';
 import type { LeaderAnswer } from '../../src/protocol/schemas.js';
@@ -26,7 +29,13 @@ export class QuorateProcesses {
   private readonly main: string;
   private readonly processes = new Map<number, Started>();
 
-  private constructor(directory: string, ports: readonly number[], flags: readonly string[], nodeFlags: readonly string[], main: string) {
+  private constructor(
+    directory: string,
+    ports: readonly number[],
+    flags: readonly string[],
+    nodeFlags: readonly string[],
+    main: string,
+  ) {
     this.directory = directory;
     const count = ports.length / 2;
     this.addresses = Array.from({ length: count }, (_, at) => `http://127.0.0.1:${ports[at]}`);
@@ -44,13 +53,27 @@ export class QuorateProcesses {
     readonly main?: string;
   }): Promise<QuorateProcesses> {
     const directory = temporary('bench');
-    const cluster = new QuorateProcesses(directory, await freePorts(options.managers * 2), options.flags ?? [], options.nodeFlags ?? [], options.main ?? MAIN);
+    const cluster = new QuorateProcesses(
+      directory,
+      await freePorts(options.managers * 2),
+      options.flags ?? [],
+      options.nodeFlags ?? [],
+      options.main ?? MAIN,
+    );
     for (let id = 1; id <= options.managers; id += 1) cluster.startManager(id);
     const { address } = await cluster.leader();
     // During founding, the cluster has a leader but does not accept work yet.
-    await waitFor('the cluster to take work', async () => ((await fetch(`${address}/readyz`)).ok ? true : null), 120_000);
+    await waitFor(
+      'the cluster to take work',
+      async () => ((await fetch(`${address}/readyz`)).ok ? true : null),
+      120_000,
+    );
     // An older build has no limit, and responds with 404.
-    await fetch(`${address}/v1/settings`, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(LARGE_STATE) });
+    await fetch(`${address}/v1/settings`, {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify(LARGE_STATE),
+    });
     return cluster;
   }
 
@@ -58,13 +81,31 @@ export class QuorateProcesses {
     const place = this.named(id);
     this.processes.set(
       id,
-      start(process.execPath, [LARGE_HEAP, ...this.nodeFlags, this.main, 'manager', '--data', join(this.directory, `m${id}`), ...place, ...this.flags]),
+      start(process.execPath, [
+        LARGE_HEAP,
+        ...this.nodeFlags,
+        this.main,
+        'manager',
+        '--data',
+        join(this.directory, `m${id}`),
+        ...place,
+        ...this.flags,
+      ]),
     );
   }
 
   private named(id: number): string[] {
-    const expect = this.addresses.map((address, at) => `m${at + 1}=${address.replace('http://', '')}`).join(',');
-    return ['--name', `m${id}`, '--expect', expect, '--listen-peer', `127.0.0.1:${this.peerPorts[id - 1]}`];
+    const expect = this.addresses
+      .map((address, at) => `m${at + 1}=${address.replace('http://', '')}`)
+      .join(',');
+    return [
+      '--name',
+      `m${id}`,
+      '--expect',
+      expect,
+      '--listen-peer',
+      `127.0.0.1:${this.peerPorts[id - 1]}`,
+    ];
   }
 
   /** The leader that a majority names, as (id, address). */
@@ -74,15 +115,20 @@ export class QuorateProcesses {
       async () => {
         const votes = new Map<number, number>();
         for (const address of this.addresses) {
-          const answer = (await getJson(`${address}/v1/leader`).catch(() => null)) as LeaderAnswer | null;
+          const answer = (await getJson(`${address}/v1/leader`).catch(
+            () => null,
+          )) as LeaderAnswer | null;
           const id = answer?.leader?.serverId;
           if (id !== undefined) votes.set(id, (votes.get(id) ?? 0) + 1);
         }
-        for (const [id, count] of votes) if (count > this.addresses.length / 2) return { id, address: this.addresses[id - 1] as string };
+        for (const [id, count] of votes)
+          if (count > this.addresses.length / 2)
+            return { id, address: this.addresses[id - 1] as string };
         return null;
       },
       timeoutMs,
-      () => [...this.processes].map(([id, started]) => `manager ${id}: ${started.said()}`).join('\n'),
+      () =>
+        [...this.processes].map(([id, started]) => `manager ${id}: ${started.said()}`).join('\n'),
     );
   }
 

@@ -1,9 +1,15 @@
-/** One Redis on loopback, append-only file, fsync always, no replica. Null where redis-server is not installed. */
+/**
+ * One Redis on loopback, append-only file, fsync always, no replica. Null where redis-server is not
+ * installed.
+ */
 import { connect } from 'node:net';
 import { installed } from './etcd.js';
 import { end, freePorts, remove, start, temporary, waitFor } from './processes.js';
 
-export async function startRedis(): Promise<{ readonly port: number; readonly stop: () => Promise<void> } | null> {
+export async function startRedis(): Promise<{
+  readonly port: number;
+  readonly stop: () => Promise<void>;
+} | null> {
   if (!installed('redis-server')) return null;
   const directory = temporary('redis');
   const [port] = (await freePorts(1)) as [number];

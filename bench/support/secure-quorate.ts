@@ -48,8 +48,19 @@ export class SecureQuorate implements BenchCluster {
         `127.0.0.1:${ports[MANAGERS + at]}`,
       ];
       const joins = at === 0 ? [] : ['--expect', expect.join(','), '--token-file', file];
-      cluster.processes.push(start(process.execPath, [LARGE_HEAP, ...nodeFlags, MAIN, 'manager', '--tls', ...flags, ...joins]));
-      // The other managers need the first token, which the first manager commits. With two managers, only one votes.
+      cluster.processes.push(
+        start(process.execPath, [
+          LARGE_HEAP,
+          ...nodeFlags,
+          MAIN,
+          'manager',
+          '--tls',
+          ...flags,
+          ...joins,
+        ]),
+      );
+      // The other managers need the first token, which the first manager commits. With two
+      // managers, only one votes.
       if (at !== 1)
         await waitFor(
           `${at + 1} managers that vote`,
@@ -64,7 +75,9 @@ export class SecureQuorate implements BenchCluster {
 
   private async voters(count: number): Promise<true | null> {
     const { managers } = await this.client.listManagers();
-    return managers.filter(({ role }) => role === 'leader' || role === 'voter').length >= count ? true : null;
+    return managers.filter(({ role }) => role === 'leader' || role === 'voter').length >= count
+      ? true
+      : null;
   }
 
   pid(id: number): number {

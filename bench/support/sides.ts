@@ -1,6 +1,6 @@
 /**
- * Compares two clusters in interleaved windows of the same run. Each has its own load generator. Their order alternates each round, and each window starts on
- * an idle machine.
+ * Compares two clusters in interleaved windows of the same run. Each has its own load generator.
+ * Their order alternates each round, and each window starts on an idle machine.
  */
 import { join } from 'node:path';
 import type { ClientLoad } from './client-load.js';
@@ -59,32 +59,67 @@ interface Load {
   readonly end: () => Promise<void>;
 }
 
-const pass = ({ token }: BenchCluster): { readonly token?: string } => (token === undefined ? {} : { token });
+const pass = ({ token }: BenchCluster): { readonly token?: string } =>
+  token === undefined ? {} : { token };
 
-/** Uses that build's own load generator, because the client and the workers are part of the comparison. */
-function generator<Request, Answer>(root: string, name: string): { readonly remote: Remote<Request, Answer>; readonly pid: number; readonly end: Load['end'] } {
+/**
+ * Uses that build's own load generator, because the client and the workers are part of the
+ * comparison.
+ */
+function generator<Request, Answer>(
+  root: string,
+  name: string,
+): { readonly remote: Remote<Request, Answer>; readonly pid: number; readonly end: Load['end'] } {
   const remote = new Remote<Request, Answer>(process.execPath, [script(root, name)]);
   return { remote, pid: remote.started.child.pid as number, end: () => remote.end() };
 }
-export const script = (root: string, name: string): string => join(root, 'dist', 'bench', 'support', name);
+export const script = (root: string, name: string): string =>
+  join(root, 'dist', 'bench', 'support', name);
 
-function http(root: string, quorate: BenchCluster, name: string, seconds: number, clients: number, batch: number): Load {
+function http(
+  root: string,
+  quorate: BenchCluster,
+  name: string,
+  seconds: number,
+  clients: number,
+  batch: number,
+): Load {
   const { remote, pid, end } = generator<HttpLoad, LoadResult>(root, 'http-load.js');
   const kind = batch === 1 ? 'quorate' : 'quorateArray';
   const run = async (tag: string): Promise<Measured> =>
-    remote.ask({ address: (await quorate.leader()).address, kind, clients, seconds, batch, tag, ...pass(quorate) });
+    remote.ask({
+      address: (await quorate.leader()).address,
+      kind,
+      clients,
+      seconds,
+      batch,
+      tag,
+      ...pass(quorate),
+    });
   return { pid, windows: { [name]: run }, end };
 }
 
-export const LOADS: { readonly [name: string]: (root: string, quorate: BenchCluster, seconds: number) => Load } = {
+export const LOADS: {
+  readonly [name: string]: (root: string, quorate: BenchCluster, seconds: number) => Load;
+} = {
   submit: (root, quorate, seconds) => {
     const { remote, pid, end } = generator<ClientLoad, LoadResult>(root, 'client-load.js');
-    return { pid, windows: { submit: (tag) => remote.ask({ managers: quorate.addresses, callers: 64, seconds, tag, ...pass(quorate) }) }, end };
+    return {
+      pid,
+      windows: {
+        submit: (tag) =>
+          remote.ask({ managers: quorate.addresses, callers: 64, seconds, tag, ...pass(quorate) }),
+      },
+      end,
+    };
   },
   single: (root, quorate, seconds) => http(root, quorate, 'single', seconds, 64, 1),
   arrays: (root, quorate, seconds) => http(root, quorate, 'arrays', seconds, 16, 100),
   lifecycle: (root, quorate, seconds) => {
-    const { remote, pid, end } = generator<Fleet, { tasks: number; seconds: number }>(root, 'worker-fleet.js');
+    const { remote, pid, end } = generator<Fleet, { tasks: number; seconds: number }>(
+      root,
+      'worker-fleet.js',
+    );
     const run = async (tag: string): Promise<Measured> => {
       const took = await remote.ask({
         managers: quorate.addresses,
@@ -96,15 +131,34 @@ export const LOADS: { readonly [name: string]: (root: string, quorate: BenchClus
         tag,
         ...pass(quorate),
       });
-      return { operations: took.tasks, seconds: took.seconds, p50Ms: Number.NaN, p99Ms: Number.NaN };
+      return {
+        operations: took.tasks,
+        seconds: took.seconds,
+        p50Ms: Number.NaN,
+        p99Ms: Number.NaN,
+      };
     };
     return { pid, windows: { lifecycle: run }, end };
   },
   pickup: (root, quorate, seconds) => {
     const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'pickup-load.js');
     const of = (pattern: PickupLoad['pattern']) => (tag: string) =>
-      remote.ask({ managers: quorate.addresses, workers: 50, slots: 10, pattern, seconds, tag: `${pattern}${tag}` });
-    return { pid, windows: { 'pickup, one caller with pauses': of('paused'), 'pickup, 300 tasks a second': of('steady') }, end };
+      remote.ask({
+        managers: quorate.addresses,
+        workers: 50,
+        slots: 10,
+        pattern,
+        seconds,
+        tag: `${pattern}${tag}`,
+      });
+    return {
+      pid,
+      windows: {
+        'pickup, one caller with pauses': of('paused'),
+        'pickup, 300 tasks a second': of('steady'),
+      },
+      end,
+    };
   },
 };
 class Side {
@@ -122,14 +176,21 @@ class Side {
     this.samples = Object.fromEntries(this.windows.map((window) => [window, []]));
   }
 
-  static async start({ name, root, start }: Contestant, load: (typeof LOADS)[string], seconds: number): Promise<Side> {
+  static async start(
+    { name, root, start }: Contestant,
+    load: (typeof LOADS)[string],
+    seconds: number,
+  ): Promise<Side> {
     const quorate = await start();
     return new Side(name, quorate, load(root, quorate, seconds));
   }
 
   async run(window: string, tag: string, counts: boolean): Promise<void> {
     const managers = [1, 2, 3].map((id) => this.quorate.pid(id));
-    const used = (): readonly [number, number] => [managers.reduce((sum, pid) => sum + cpuMs(pid), 0), cpuMs(this.load.pid)];
+    const used = (): readonly [number, number] => [
+      managers.reduce((sum, pid) => sum + cpuMs(pid), 0),
+      cpuMs(this.load.pid),
+    ];
     await atRest();
     const before = used();
     const measured = await this.load.windows[window]?.(tag);
@@ -137,7 +198,13 @@ class Side {
     if (!counts || measured === undefined) return;
     const usOf = (at: 0 | 1): number => ((after[at] - before[at]) * 1000) / measured.operations;
     const { p50Ms, p99Ms } = measured;
-    this.samples[window]?.push({ rate: measured.operations / measured.seconds, p50Ms, p99Ms, managersUs: usOf(0), loadUs: usOf(1) });
+    this.samples[window]?.push({
+      rate: measured.operations / measured.seconds,
+      p50Ms,
+      p99Ms,
+      managersUs: usOf(0),
+      loadUs: usOf(1),
+    });
   }
 
   of(window: string, what: keyof Sample): Series {
@@ -150,16 +217,30 @@ class Side {
   }
 }
 
-/** Prints the results. Returns each window's median ratio of the first contestant to the second: of times for `pickup`, otherwise of rates. */
-export async function compare(contestants: readonly [Contestant, Contestant], { load, rounds, warm, seconds }: Rounds): Promise<Record<string, number>> {
+/**
+ * Prints the results. Returns each window's median ratio of the first contestant to the second: of
+ * times for `pickup`, otherwise of rates.
+ */
+export async function compare(
+  contestants: readonly [Contestant, Contestant],
+  { load, rounds, warm, seconds }: Rounds,
+): Promise<Record<string, number>> {
   const loadOf = LOADS[load] as (typeof LOADS)[string];
   const compared = load === 'pickup' ? ('p50Ms' as const) : ('rate' as const);
-  const sides = [await Side.start(contestants[0], loadOf, seconds), await Side.start(contestants[1], loadOf, seconds)] as const;
+  const sides = [
+    await Side.start(contestants[0], loadOf, seconds),
+    await Side.start(contestants[1], loadOf, seconds),
+  ] as const;
   try {
     for (let round = 1 - warm; round <= rounds; round += 1) {
-      progress(round > 0 ? `${load}: round ${round}/${rounds}` : `${load}: warming up ${round + warm}/${warm}`);
+      progress(
+        round > 0
+          ? `${load}: round ${round}/${rounds}`
+          : `${load}: warming up ${round + warm}/${warm}`,
+      );
       const order = round % 2 === 0 ? sides : [sides[1], sides[0]];
-      for (const window of sides[0].windows) for (const side of order) await side.run(window, `r${round + warm}`, round > 0);
+      for (const window of sides[0].windows)
+        for (const side of order) await side.run(window, `r${round + warm}`, round > 0);
     }
   } finally {
     progress('');
@@ -171,7 +252,12 @@ export async function compare(contestants: readonly [Contestant, Contestant], { 
     printTable(
       `${window}: median (lowest .. highest) of ${rounds} interleaved windows after ${warm} warm-up windows`,
       ['cluster', 'operations/s', 'p50 ms', 'p99 ms', 'managers, CPU us', 'load, CPU us'],
-      sides.map((side) => [side.name, ...(['rate', 'p50Ms', 'p99Ms', 'managersUs', 'loadUs'] as const).map((what) => spread(side.of(window, what)))]),
+      sides.map((side) => [
+        side.name,
+        ...(['rate', 'p50Ms', 'p99Ms', 'managersUs', 'loadUs'] as const).map((what) =>
+          spread(side.of(window, what)),
+        ),
+      ]),
     );
     for (const [what, words] of [
       [compared, compared === 'rate' ? 'rates' : 'median times (below 1: the first is faster)'],
@@ -179,7 +265,9 @@ export async function compare(contestants: readonly [Contestant, Contestant], { 
     ] as const) {
       const ratio = ratios(ours.of(window, what).samples, theirs.of(window, what).samples);
       const mean = ratio.samples.reduce((sum, one) => sum + one, 0) / ratio.samples.length;
-      process.stdout.write(`${ours.name} / ${theirs.name}, ${words}, within each round: ${spread(ratio)}; mean ${number(mean)}\n`);
+      process.stdout.write(
+        `${ours.name} / ${theirs.name}, ${words}, within each round: ${spread(ratio)}; mean ${number(mean)}\n`,
+      );
       if (what === compared) medians[window] = ratio.median;
     }
   }

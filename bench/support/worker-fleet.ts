@@ -1,4 +1,7 @@
-/** Many workers with no-op handlers in one process, as BullMQ's workers are in bench/peers/bullmq.mjs; it also submits. */
+/**
+ * Many workers with no-op handlers in one process, as BullMQ's workers are in
+ * bench/peers/bullmq.mjs; it also submits.
+ */
 import { QuorateClient } from '../../src/client/index.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
 import { serve, waitFor } from './processes.js';
@@ -39,7 +42,11 @@ async function stand({ managers, workers, slots, token }: Fleet): Promise<void> 
 }
 
 serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
-  const client = new QuorateClient({ managers: [...fleet.managers], timeoutMs: 60_000, ...(fleet.token === undefined ? {} : { token: fleet.token }) });
+  const client = new QuorateClient({
+    managers: [...fleet.managers],
+    timeoutMs: 60_000,
+    ...(fleet.token === undefined ? {} : { token: fleet.token }),
+  });
   await stand(fleet);
   const before = (await client.cluster()).tasks.succeeded;
   const started = performance.now();
@@ -57,11 +64,18 @@ serve<Fleet, { tasks: number; seconds: number }>(async (fleet) => {
             run: {
               type: 'handler' as const,
               name: 'noop',
-              input: { path: `/srv/images/2026/11/${id}.jpg`, width: 1280, height: 720, format: 'webp', owner: 'customer-4711' },
+              input: {
+                path: `/srv/images/2026/11/${id}.jpg`,
+                width: 1280,
+                height: 720,
+                format: 'webp',
+                owner: 'customer-4711',
+              },
             },
           };
         });
-        // Submit single tasks as an application does, letting the client batch concurrent calls. The BullMQ side likewise uses add() and addBulk().
+        // Submit single tasks as an application does, letting the client batch concurrent calls.
+        // The BullMQ side likewise uses add() and addBulk().
         if (tasks.length === 1) await client.submit(tasks[0] as (typeof tasks)[0]);
         else await client.submitMany(tasks);
       }

@@ -20,7 +20,9 @@ export interface ClusterFlags {
 }
 
 export const managersOption = (standard = DEFAULT_MANAGERS): Option =>
-  new Option('--managers <urls>', 'addresses of one or more managers, separated by commas').env('QUORATE_MANAGERS').default(standard);
+  new Option('--managers <urls>', 'addresses of one or more managers, separated by commas')
+    .env('QUORATE_MANAGERS')
+    .default(standard);
 
 export const jsonOption = (): Option => new Option('--json', 'print one JSON value per line');
 
@@ -31,7 +33,12 @@ export function clusterVerb(name: string, description: string): Command {
     .addOption(managersOption(currentContext()?.managers.join(',')))
     .addOption(tokenFileOption())
     .addOption(jsonOption())
-    .addOption(new Option('--within <duration>', 'give up when the cluster has not answered for this long').default('30s'));
+    .addOption(
+      new Option(
+        '--within <duration>',
+        'give up when the cluster has not answered for this long',
+      ).default('30s'),
+    );
 }
 
 /** The flags of a nested verb. Common flags can come before or after the inner verb. */
@@ -40,16 +47,26 @@ export function merged(self: Command): ClusterFlags {
   const parent = self.parent;
   if (parent === null) return flags;
   for (const name of ['managers', 'tokenFile', 'within', 'json'] as const) {
-    if (self.getOptionValueSource(name) !== 'cli' && parent.getOptionValueSource(name) === 'cli') Object.assign(flags, { [name]: parent.opts()[name] });
+    if (self.getOptionValueSource(name) !== 'cli' && parent.getOptionValueSource(name) === 'cli')
+      Object.assign(flags, { [name]: parent.opts()[name] });
   }
   return flags;
 }
 
 /** The parser of a flag that can be repeated. */
-export const collect = (value: string, before: string[] | undefined): string[] => [...(before ?? []), value];
+export const collect = (value: string, before: string[] | undefined): string[] => [
+  ...(before ?? []),
+  value,
+];
 
-/** Calls `act` for each id, also after a failure, and ends with the exit code of the first failure. Stops at once if no manager can be reached. */
-export async function forEach(ids: readonly string[], act: (id: string) => Promise<void>): Promise<void> {
+/**
+ * Calls `act` for each id, also after a failure, and ends with the exit code of the first failure.
+ * Stops at once if no manager can be reached.
+ */
+export async function forEach(
+  ids: readonly string[],
+  act: (id: string) => Promise<void>,
+): Promise<void> {
   let first: number | null = null;
   for (const each of ids) {
     try {
@@ -68,11 +85,18 @@ export async function forEach(ids: readonly string[], act: (id: string) => Promi
 const SILENT_MS = 3000;
 
 /**
- * Returns the managers and the token of a command. Without a token in its flags or environment it uses the one that `quorate login` has stored, but only for the
- * managers that this token belongs to.
+ * Returns the managers and the token of a command. Without a token in its flags or environment it
+ * uses the one that `quorate login` has stored, but only for the managers that this token belongs
+ * to.
  */
-export function entryOf({ managers, tokenFile }: ClusterFlags): { readonly managers: string[]; readonly pass: Pass } {
-  const as = (pass: Pass) => ({ managers: managerAddresses(managers, '--managers', baseUrlFor(pass)), pass });
+export function entryOf({ managers, tokenFile }: ClusterFlags): {
+  readonly managers: string[];
+  readonly pass: Pass;
+} {
+  const as = (pass: Pass) => ({
+    managers: managerAddresses(managers, '--managers', baseUrlFor(pass)),
+    pass,
+  });
   const given = tokenFrom(tokenFile);
   const context = currentContext();
   if (given.token !== undefined || context === null || context.token === null) return as(given);
@@ -81,14 +105,20 @@ export function entryOf({ managers, tokenFile }: ClusterFlags): { readonly manag
 }
 
 /** Runs `work` with a client, and closes the client in any case. */
-export async function withClient<T>(flags: ClusterFlags, work: (client: Client) => Promise<T>): Promise<T> {
+export async function withClient<T>(
+  flags: ClusterFlags,
+  work: (client: Client) => Promise<T>,
+): Promise<T> {
   const { managers, pass } = entryOf(flags);
   const timeoutMs = durationMs(flags.within, '--within');
   const call = createHttpCall({ ...pass, onDate: readDate });
   const client = new Client({ managers, timeoutMs, call });
   const notice = systemClock.after(SILENT_MS, () => {
     const status = client.withoutLeader;
-    if (status !== null) note(`no manager leads yet (${status}); trying for ${flags.within}. Start the cluster, or name its managers with --managers`);
+    if (status !== null)
+      note(
+        `no manager leads yet (${status}); trying for ${flags.within}. Start the cluster, or name its managers with --managers`,
+      );
   });
   try {
     return await work(client);

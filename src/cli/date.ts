@@ -14,5 +14,8 @@ export function readDate(header: string | undefined): void {
   aheadMs = Math.abs(byMs) < TOLERANCE_MS ? 0 : byMs;
 }
 
-/** The time of the cluster, in milliseconds since 1970. Ages are computed with it, because the local clock can be wrong. */
+/**
+ * The time of the cluster, in milliseconds since 1970. Ages are computed with it, because the local
+ * clock can be wrong.
+ */
 export const dateMs = (): WallTime => systemClock.wallMs() + aheadMs;

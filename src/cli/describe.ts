@@ -19,8 +19,11 @@ interface RunView {
 export function runText(run: unknown): string {
   const view = run as RunView;
   if (view.type === 'exec') return plain((view.argv ?? []).map(shellWord).join(' '));
-  if (view.type === 'container') return plain([`[${view.image ?? '?'}]`, ...(view.command ?? []).map(shellWord)].join(' '));
-  return plain(`${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${JSON.stringify(view.input)}`}`);
+  if (view.type === 'container')
+    return plain([`[${view.image ?? '?'}]`, ...(view.command ?? []).map(shellWord)].join(' '));
+  return plain(
+    `${view.name ?? '?'}${view.input === undefined || view.input === null ? '' : ` ${JSON.stringify(view.input)}`}`,
+  );
 }
 
 const TASK_COLUMNS: readonly Column[] = [
@@ -69,7 +72,10 @@ const limit = (ms: number): string => (ms === 0 ? 'none' : duration(ms));
 export function taskDetail(task: TaskView, wallMs: WallTime): string {
   const rows: [string, string][] = [
     ['id', task.id],
-    ['state', `${paintState(task.state)}${task.cancelRequested && task.finishedAtMs === null ? ' (cancel requested)' : ''}`],
+    [
+      'state',
+      `${paintState(task.state)}${task.cancelRequested && task.finishedAtMs === null ? ' (cancel requested)' : ''}`,
+    ],
     ['run', runText(task.run)],
     ['node', task.nodeId ?? '-'],
     ['attempt', `${task.attempt} of ${task.attemptsMax}`],
@@ -86,25 +92,47 @@ export function taskDetail(task: TaskView, wallMs: WallTime): string {
               .join(', '),
           ] as [string, string],
         ]),
-    ...(task.secrets.length === 0 ? [] : [['secrets', task.secrets.join(', ')] as [string, string]]),
-    ['constraints', task.constraints.length === 0 ? 'none' : task.constraints.map(constraintText).join('; ')],
+    ...(task.secrets.length === 0
+      ? []
+      : [['secrets', task.secrets.join(', ')] as [string, string]]),
+    [
+      'constraints',
+      task.constraints.length === 0 ? 'none' : task.constraints.map(constraintText).join('; '),
+    ],
     ['timeout', limit(task.timeoutMs)],
-    ['submitted', `${time(task.submittedAtMs)} (${duration(wallMs - task.submittedAtMs)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`],
+    [
+      'submitted',
+      `${time(task.submittedAtMs)} (${duration(wallMs - task.submittedAtMs)} ago)${task.submittedBy === '' ? '' : ` by ${task.submittedBy}`}`,
+    ],
   ];
   if (task.notBefore > 0) rows.push(['not before', time(task.notBefore)]);
   if (task.delay > 0) rows.push(['delay', duration(task.delay)]);
   if (task.keepLog > 0) rows.push(['log', `kept on its node for ${duration(task.keepLog)}`]);
   if (task.startBefore > 0) rows.push(['start before', time(task.startBefore)]);
   if (task.endBefore > 0) rows.push(['end before', time(task.endBefore)]);
-  const dueMs = Math.max(task.notBefore, task.delay === 0 ? 0 : task.submittedAtMs + task.delay, task.backoffUntilMs);
-  if (task.state === 'pending' && dueMs > wallMs) rows.push(['waits', `until ${time(dueMs)}: ${duration(dueMs - wallMs)} more before the next attempt`]);
-  if (task.finishedAtMs !== null) rows.push(['finished', `${time(task.finishedAtMs)} (took ${duration(task.finishedAtMs - task.submittedAtMs)})`]);
-  if (task.progress !== null && task.finishedAtMs === null) rows.push(['progress', progressText(task.progress)]);
+  const dueMs = Math.max(
+    task.notBefore,
+    task.delay === 0 ? 0 : task.submittedAtMs + task.delay,
+    task.backoffUntilMs,
+  );
+  if (task.state === 'pending' && dueMs > wallMs)
+    rows.push([
+      'waits',
+      `until ${time(dueMs)}: ${duration(dueMs - wallMs)} more before the next attempt`,
+    ]);
+  if (task.finishedAtMs !== null)
+    rows.push([
+      'finished',
+      `${time(task.finishedAtMs)} (took ${duration(task.finishedAtMs - task.submittedAtMs)})`,
+    ]);
+  if (task.progress !== null && task.finishedAtMs === null)
+    rows.push(['progress', progressText(task.progress)]);
   const result = task.result;
   if (result !== null) {
     if (result.exitCode !== null) rows.push(['exit code', String(result.exitCode)]);
     if (result.signal !== null) rows.push(['signal', result.signal]);
-    if (result.error !== null) rows.push(['error', result.error.split(/\r?\n/).map(plain).join('\n')]);
+    if (result.error !== null)
+      rows.push(['error', result.error.split(/\r?\n/).map(plain).join('\n')]);
     if (result.value !== null) rows.push(['value', plain(JSON.stringify(result.value))]);
   }
   const parts = [fields(rows)];
@@ -138,7 +166,12 @@ function attemptTable(task: TaskView): string {
 }
 
 export function progressText(progress: NonNullable<TaskView['progress']>): string {
-  return [progress.fraction === null ? '' : `${Math.floor(progress.fraction * 100)}%`, plain(progress.message ?? '')].filter((part) => part !== '').join(' ');
+  return [
+    progress.fraction === null ? '' : `${Math.floor(progress.fraction * 100)}%`,
+    plain(progress.message ?? ''),
+  ]
+    .filter((part) => part !== '')
+    .join(' ');
 }
 
 /** `gpu 1/4` */
@@ -189,5 +222,7 @@ export function taskCounts(tasks: ClusterView['tasks']): string {
 }
 
 export function nodeCounts(nodes: ClusterView['nodes']): string {
-  return (['ready', 'draining', 'lost'] as const).map((state) => `${count(nodes[state])} ${paintState(state)}`).join(', ');
+  return (['ready', 'draining', 'lost'] as const)
+    .map((state) => `${count(nodes[state])} ${paintState(state)}`)
+    .join(', ');
 }

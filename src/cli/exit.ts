@@ -6,7 +6,10 @@ import type { ListenError } from '../manager/shared/listen-error.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
 import { plain } from './text.js';
 
-/** The exit codes. `run` exits with the code of its task instead, and with `lost` if the cluster cannot be reached. */
+/**
+ * The exit codes. `run` exits with the code of its task instead, and with `lost` if the cluster
+ * cannot be reached.
+ */
 export const EXIT = {
   ok: 0,
   failed: 1,
@@ -16,9 +19,15 @@ export const EXIT = {
   conflict: 5,
   /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
   outputFailed: 74,
-  /** `run` only: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the task. */
+  /**
+   * `run` only: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the
+   * task.
+   */
   lost: 69,
-  /** `manager` only: EX_CONFIG of sysexits. The manager no longer belongs to the cluster, or its release is too old, so a restart will not help. */
+  /**
+   * `manager` only: EX_CONFIG of sysexits. The manager no longer belongs to the cluster, or its
+   * release is too old, so a restart will not help.
+   */
   out: 78,
   /** `run` only: the same code as timeout(1). */
   timedOut: 124,
@@ -91,7 +100,13 @@ export function exitCodeOf(error: unknown): number {
 }
 
 /** The error codes after which a manager must not be restarted unchanged. */
-const OUT_CODES: ReadonlySet<string> = new Set<FinalCode>(['managerOut', 'eraOver', 'diskRolledBack', 'diskCopied', 'versionTooOld']);
+const OUT_CODES: ReadonlySet<string> = new Set<FinalCode>([
+  'managerOut',
+  'eraOver',
+  'diskRolledBack',
+  'diskCopied',
+  'versionTooOld',
+]);
 
 /** The codes that only the command line has. */
 const OWN_CODES = [
@@ -107,7 +122,10 @@ const OWN_CODES = [
   'diskCopied',
   'versionTooOld',
 ] as const;
-const OTHER_CODES: Record<StorageError['code'] | ConfigError['code'] | ListenError['code'] | BackupError['code'], true> = {
+const OTHER_CODES: Record<
+  StorageError['code'] | ConfigError['code'] | ListenError['code'] | BackupError['code'],
+  true
+> = {
   invalidConfig: true,
   addressInUse: true,
   addressUnavailable: true,
@@ -131,9 +149,13 @@ export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
   ...(Object.keys(ERROR_STATUS) as ErrorCode[]),
 ]);
 
-/** Returns one of `CLI_CODES`. Codes of the operating system and of Node.js are not stable, so they become `systemError` or `internal`. */
+/**
+ * Returns one of `CLI_CODES`. Codes of the operating system and of Node.js are not stable, so they
+ * become `systemError` or `internal`.
+ */
 export function codeOf(error: unknown): CliCode {
-  const code = error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
+  const code =
+    error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   if (CLI_CODES.has(code)) return code as CliCode;
   return /^E[A-Z0-9]+$/.test(code) ? 'systemError' : 'internal';
 }
@@ -144,4 +166,5 @@ export function errorLine(error: unknown): string {
   return errorText(codeOf(error), message);
 }
 
-export const errorText = (code: CliCode, message: string): string => `error [${code}]: ${plain(message.replace(/\s*\n\s*/g, ' ').trim())}`;
+export const errorText = (code: CliCode, message: string): string =>
+  `error [${code}]: ${plain(message.replace(/\s*\n\s*/g, ' ').trim())}`;

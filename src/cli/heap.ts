@@ -7,11 +7,16 @@ const SLACK_BYTES = 192 << 20;
 const LARGE_BYTES = 512 << 20;
 
 /**
- * Tunes the garbage collection of V8 for a manager. PERF, both (docs/decisions/0009 has the measurements):
- * - Pretenuring is off. V8 learns which objects live long, and allocates later ones of the same kind in the old generation. Tasks live long only while the backlog is
- *   short. In a long backlog TaskStore drops them at once, and pretenured ones would keep their inputs alive until the next major collection.
- * - Small heaps may grow more. V8 starts a major collection when the heap and its external buffers have grown by a share of the heap. A manager has a small heap and
- *   many buffers, and would collect several times per second. So a heap of 50 MiB may grow to five times its size, and one of 400 MiB by half.
+ * Tunes the garbage collection of V8 for a manager. PERF, both (docs/decisions/0009 has the
+ * measurements):
+ * - Pretenuring is off. V8 learns which objects live long, and allocates later ones of the same
+ *   kind in the old generation. Tasks live long only while the backlog is short. In a long backlog
+ *   TaskStore drops them at once, and pretenured ones would keep their inputs alive until the next
+ *   major collection.
+ * - Small heaps may grow more. V8 starts a major collection when the heap and its external buffers
+ *   have grown by a share of the heap. A manager has a small heap and many buffers, and would
+ *   collect several times per second. So a heap of 50 MiB may grow to five times its size, and one
+ *   of 400 MiB by half.
  */
 export function tuneHeap(): void {
   setFlagsFromString('--no-allocation-site-pretenuring');
@@ -24,11 +29,13 @@ export function tuneHeap(): void {
   adjust();
   // Right after a major collection the heap has only live objects.
   new PerformanceObserver((list) => {
-    for (const entry of list.getEntries()) if (kindOf(entry) === constants.NODE_PERFORMANCE_GC_MAJOR) adjust();
+    for (const entry of list.getEntries())
+      if (kindOf(entry) === constants.NODE_PERFORMANCE_GC_MAJOR) adjust();
   }).observe({ entryTypes: ['gc'] });
 }
 
-const kindOf = (entry: PerformanceEntry): number | undefined => (entry as PerformanceEntry & { readonly detail?: { readonly kind?: number } }).detail?.kind;
+const kindOf = (entry: PerformanceEntry): number | undefined =>
+  (entry as PerformanceEntry & { readonly detail?: { readonly kind?: number } }).detail?.kind;
 
 /** The value for --heap-growing-percent, in steps. 0 leaves it to V8. */
 export function growingPercent(liveBytes: number): number {

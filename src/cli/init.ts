@@ -18,24 +18,43 @@ interface Flags {
 
 export const command = (): Command =>
   new Command('init')
-    .description('Prepare an empty data directory. Its manager will found a new cluster, which others can join.')
+    .description(
+      'Prepare an empty data directory. Its manager will found a new cluster, which others can join.',
+    )
     .requiredOption('--data <directory>', 'the empty data directory of the manager')
     .addOption(outOption())
-    .addOption(recoveryKeyOption('write the recovery key into this file, which only you can read, instead of printing it'))
+    .addOption(
+      recoveryKeyOption(
+        'write the recovery key into this file, which only you can read, instead of printing it',
+      ),
+    )
     .addOption(jsonOption())
-    .addHelpText('after', '\nThen: quorate manager --data DIRECTORY. docs/tls.md shows three machines, step by step.')
+    .addHelpText(
+      'after',
+      '\nThen: quorate manager --data DIRECTORY. docs/tls.md shows three machines, step by step.',
+    )
     .action(init);
 
 async function init({ data, out, recoveryKeyFile, json }: Flags): Promise<void> {
-  const { directory, clusterId, secrets, lines } = await withFirstCredentials(out, recoveryKeyFile, async () => {
-    const intent = intentToFound(systemRandom);
-    const created = { directory: await prepare(data, intent), clusterId: intent.founds as string };
-    makeFirstAuthority(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
-    return created;
-  });
+  const { directory, clusterId, secrets, lines } = await withFirstCredentials(
+    out,
+    recoveryKeyFile,
+    async () => {
+      const intent = intentToFound(systemRandom);
+      const created = {
+        directory: await prepare(data, intent),
+        clusterId: intent.founds as string,
+      };
+      makeFirstAuthority(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
+      return created;
+    },
+  );
   announce(
     json === true,
     { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
-    [`${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data ${directory}`, ...lines].join('\n'),
+    [
+      `${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data ${directory}`,
+      ...lines,
+    ].join('\n'),
   );
 }

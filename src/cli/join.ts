@@ -22,8 +22,14 @@ export const command = (): Command =>
     .description('Prepare an empty data directory. Its manager will join the cluster of ADDRESS.')
     .argument('<address>', 'the API of any of its managers, such as 10.0.0.1:7101')
     .requiredOption('--data <directory>', 'the data directory of the new manager')
-    .option('--again', 'for the directory of a manager that was removed from its cluster: move its data aside, and join as a new server')
-    .option('--witness', 'it votes and acknowledges writes, but stores no tasks: for a small third machine')
+    .option(
+      '--again',
+      'for the directory of a manager that was removed from its cluster: move its data aside, and join as a new server',
+    )
+    .option(
+      '--witness',
+      'it votes and acknowledges writes, but stores no tasks: for a small third machine',
+    )
     .addOption(tokenFileOption())
     .addOption(jsonOption())
     .addHelpText('after', '\nThen: quorate manager --data DIRECTORY --name NAME --listen HOST:PORT')

@@ -8,11 +8,13 @@ import { note, print, printJson } from './output.js';
 export type StopReason = 'SIGINT' | 'SIGTERM' | 'SIGHUP' | 'parent ended';
 
 /**
- * Resolves at the first reason to stop. A second signal ends the process at once. With `withParent`, stdin is a pipe that the parent keeps open, so that this process
- * does not outlive a parent that was killed.
+ * Resolves at the first reason to stop. A second signal ends the process at once. With
+ * `withParent`, stdin is a pipe that the parent keeps open, so that this process does not outlive a
+ * parent that was killed.
  *
- * SIGHUP means that the terminal is gone, and stops only a process that was started on one. A process under nohup must ignore it. Node.js resets ignored signals to
- * their default, so the process recognizes nohup by the missing terminal on stdin, stdout and stderr.
+ * SIGHUP means that the terminal is gone, and stops only a process that was started on one. A
+ * process under nohup must ignore it. Node.js resets ignored signals to their default, so the
+ * process recognizes nohup by the missing terminal on stdin, stdout and stderr.
  */
 export function untilStopped(withParent: boolean): Promise<StopReason> {
   return new Promise((resolve) => {
@@ -33,16 +35,25 @@ export function untilStopped(withParent: boolean): Promise<StopReason> {
   });
 }
 
-/** How long a failed or interrupted process gets to close what it has opened, and to flush its output. */
+/**
+ * How long a failed or interrupted process gets to close what it has opened, and to flush its
+ * output.
+ */
 const CLEANUP_MS = 2000;
 
-const exitSoon = (code: number): NodeJS.Timeout => setTimeout(() => process.exit(code), CLEANUP_MS).unref();
+const exitSoon = (code: number): NodeJS.Timeout =>
+  setTimeout(() => process.exit(code), CLEANUP_MS).unref();
 
 /**
- * Runs a manager or worker. If `serve` rejects, the process exits with the error's code, whatever timers and sockets are left. Until `serve` calls
- * `onStarted`, a reason to stop ends the process with code 0, whatever it is waiting for. That is safe, because a start survives a crash at any point.
+ * Runs a manager or worker. If `serve` rejects, the process exits with the error's code, whatever
+ * timers and sockets are left. Until `serve` calls `onStarted`, a reason to stop ends the process
+ * with code 0, whatever it is waiting for. That is safe, because a start survives a crash at any
+ * point.
  */
-export async function runService(withParent: boolean, serve: (stopped: Promise<StopReason>, onStarted: () => void) => Promise<void>): Promise<void> {
+export async function runService(
+  withParent: boolean,
+  serve: (stopped: Promise<StopReason>, onStarted: () => void) => Promise<void>,
+): Promise<void> {
   const stopped = untilStopped(withParent);
   let isStarting = true;
   let interruption: NodeJS.Timeout | undefined;
@@ -62,7 +73,11 @@ export async function runService(withParent: boolean, serve: (stopped: Promise<S
 }
 
 /** Reports an event on stdout: a line for people, or a JSON value that begins with `event`. */
-export function announce(json: boolean, event: { readonly event: string } & Record<string, unknown>, line: string): void {
+export function announce(
+  json: boolean,
+  event: { readonly event: string } & Record<string, unknown>,
+  line: string,
+): void {
   if (json) printJson(event);
   else print(line);
 }

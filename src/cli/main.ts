@@ -1,15 +1,20 @@
 #!/usr/bin/env node
 /**
- * The entry point. Most of the time of a command goes into loading modules, so each command loads only what it needs. `--version` and `--help` are answered here,
- * everything else by program.ts. test/unit/cli/loading.test.ts checks which command loads what.
+ * The entry point. Most of the time of a command goes into loading modules, so each command loads
+ * only what it needs. `--version` and `--help` are answered here, everything else by program.ts.
+ * test/unit/cli/loading.test.ts checks which command loads what.
  */
 const [first, ...rest] = process.argv.slice(2);
 
-if (first === '--version' || first === '-V') answer(`${(await import('../package.js')).packageVersion()}\n`);
-else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help')) answer((await import('./verbs.js')).overview());
+if (first === '--version' || first === '-V')
+  answer(`${(await import('../package.js')).packageVersion()}\n`);
+else if (rest.length === 0 && (first === '--help' || first === '-h' || first === 'help'))
+  answer((await import('./verbs.js')).overview());
 else await (await import('./program.js')).run(process.argv.slice(2));
 
 function answer(text: string): void {
-  process.stdout.on('error', async (error) => (await import('./output.js')).endWithoutOutput(error));
+  process.stdout.on('error', async (error) =>
+    (await import('./output.js')).endWithoutOutput(error),
+  );
   process.stdout.write(text);
 }

@@ -14,7 +14,10 @@ import { table } from './table.js';
 const POLL_MS = 200;
 
 export function command(): Command {
-  const managers = clusterVerb('managers', 'List the managers of the cluster, or change one.').action(async (flags: ClusterFlags) => {
+  const managers = clusterVerb(
+    'managers',
+    'List the managers of the cluster, or change one.',
+  ).action(async (flags: ClusterFlags) => {
     await withClient(flags, async (client) => {
       const answer = await client.listManagers();
       keepManagers(answer.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api));
@@ -32,7 +35,8 @@ export function command(): Command {
         return { name, removed: true };
       },
       async (client, name) => {
-        const left = (answer: ManagersAnswer): boolean => answer.managers.every((manager) => manager.name !== name);
+        const left = (answer: ManagersAnswer): boolean =>
+          answer.managers.every((manager) => manager.name !== name);
         await until(client, left);
         return `${name} was removed from the cluster; its process ends by itself`;
       },
@@ -44,7 +48,12 @@ export function command(): Command {
       'Make a learner a voter, as soon as it has caught up.',
       (client, name) => client.promoteManager(name),
       async (client, name) => {
-        await until(client, ({ managers: all }) => all.some((manager) => manager.name === name && ['voter', 'leader', 'witness'].includes(manager.role)));
+        await until(client, ({ managers: all }) =>
+          all.some(
+            (manager) =>
+              manager.name === name && ['voter', 'leader', 'witness'].includes(manager.role),
+          ),
+        );
         return `${name} votes`;
       },
     ),
@@ -55,7 +64,9 @@ export function command(): Command {
       'Make a voter a learner: it still gets all entries, but does not vote.',
       (client, name) => client.demoteManager(name),
       async (client, name) => {
-        await until(client, ({ managers: all }) => all.some((manager) => manager.name === name && manager.role === 'learner'));
+        await until(client, ({ managers: all }) =>
+          all.some((manager) => manager.name === name && manager.role === 'learner'),
+        );
         return `${name} is a learner`;
       },
     ),
@@ -92,12 +103,20 @@ function change(
     });
 }
 
-/** Waits until `done` returns true, or for the timeout of the client. The change continues in any case. */
+/**
+ * Waits until `done` returns true, or for the timeout of the client. The change continues in any
+ * case.
+ */
 async function until(client: Client, done: (answer: ManagersAnswer) => boolean): Promise<void> {
   const untilMs = systemClock.nowMs() + client.timeoutMs;
   while (!done(await client.listManagers())) {
     if (systemClock.nowMs() > untilMs) {
-      note(errorText('changeUnderWay', 'the change was accepted, but is not finished yet; check it with quorate managers'));
+      note(
+        errorText(
+          'changeUnderWay',
+          'the change was accepted, but is not finished yet; check it with quorate managers',
+        ),
+      );
       throw new ExitWith(EXIT.failed);
     }
     await sleep(systemClock, POLL_MS);
@@ -114,9 +133,14 @@ const add = (): Command =>
       const name = id(given, 'manager');
       await withClient(flags, async (client) => {
         const { managers } = await client.listManagers();
-        const isHere = ({ role, silentMs }: ManagerView): boolean => role !== 'expected' && silentMs === 0;
+        const isHere = ({ role, silentMs }: ManagerView): boolean =>
+          role !== 'expected' && silentMs === 0;
         const holder = managers.find((manager) => manager.name === name && isHere(manager));
-        if (holder !== undefined) throw new QuorateError('nameTaken', `${name} is alive at ${holder.api}. Choose another name`);
+        if (holder !== undefined)
+          throw new QuorateError(
+            'nameTaken',
+            `${name} is alive at ${holder.api}. Choose another name`,
+          );
         const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isHere);
         // If this command needs a token, the new manager needs one with the role manager.
         const token = entryOf(flags).pass.token === undefined ? '' : ' --token-file FILE';
@@ -137,14 +161,20 @@ const address = (): Command =>
     .argument('<name>', 'the manager')
     .argument('<api>', 'HOST:PORT of its API')
     .argument('<peer>', 'HOST:PORT for the other managers')
-    .action(async (name: string, api: string, peer: string, _flags: ClusterFlags, self: Command) => {
-      const flags = merged(self);
-      await withClient(flags, async (client) => {
-        const view = await client.moveManager(id(name, 'manager'), { api: managerAddresses(api, 'API', baseUrlFor(entryOf(flags).pass))[0] as string, peer });
-        if (flags.json === true) printJson(view);
-        else print(`${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`);
-      });
-    });
+    .action(
+      async (name: string, api: string, peer: string, _flags: ClusterFlags, self: Command) => {
+        const flags = merged(self);
+        await withClient(flags, async (client) => {
+          const view = await client.moveManager(id(name, 'manager'), {
+            api: managerAddresses(api, 'API', baseUrlFor(entryOf(flags).pass))[0] as string,
+            peer,
+          });
+          if (flags.json === true) printJson(view);
+          else
+            print(`${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`);
+        });
+      },
+    );
 
 const mayStop = (): Command =>
   clusterVerb(
@@ -165,7 +195,10 @@ const mayStop = (): Command =>
           }
           if (flags.json === true) printJson(answer);
           else if (answer.ok) print(`${name} may stop`);
-          else note(errorText((answer.code ?? 'quorumAtRisk') as ErrorCode, answer.reason ?? 'not now'));
+          else
+            note(
+              errorText((answer.code ?? 'quorumAtRisk') as ErrorCode, answer.reason ?? 'not now'),
+            );
           if (!answer.ok) throw new ExitWith(EXIT.failed);
           return;
         }
@@ -177,7 +210,13 @@ function managersText({ managers, open }: ManagersAnswer): string {
     name,
     role,
     api,
-    silentMs > 0 ? `silent for ${duration(silentMs)}` : behind === null ? '' : behind === 0 ? 'level' : `${behind} behind`,
+    silentMs > 0
+      ? `silent for ${duration(silentMs)}`
+      : behind === null
+        ? ''
+        : behind === 0
+          ? 'level'
+          : `${behind} behind`,
     String(serverId),
     Object.entries(labels)
       .map(([label, value]) => `${label}=${value}`)
@@ -192,5 +231,7 @@ function managersText({ managers, open }: ManagersAnswer): string {
     { title: 'LABELS' },
   ];
   const text = table(heads, rows);
-  return open ? text : `${text}\nThe cluster is being founded: no work is accepted before three managers vote.`;
+  return open
+    ? text
+    : `${text}\nThe cluster is being founded: no work is accepted before three managers vote.`;
 }

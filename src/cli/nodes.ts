@@ -11,14 +11,31 @@ export function command(): Command {
     .argument('[id]', 'only this node')
     .action(async (nodeId: string | undefined, flags: ClusterFlags) => {
       await withClient(flags, async (client) => {
-        const found = nodeId === undefined ? await client.listNodes() : [await client.getNode(id(nodeId, 'node'))];
+        const found =
+          nodeId === undefined
+            ? await client.listNodes()
+            : [await client.getNode(id(nodeId, 'node'))];
         if (flags.json === true) for (const node of found) printJson(node);
         else if (found.length === 0) note("no nodes yet; start one with 'quorate worker'");
         else print(nodeTable(found, dateMs()));
       });
     });
-  nodes.addCommand(change('drain', 'Assign no new tasks to the node. Running tasks continue.', (client, nodeId) => client.drain(nodeId), 'gets no new tasks'));
-  nodes.addCommand(change('undrain', 'Assign tasks to the node again.', (client, nodeId) => client.undrain(nodeId), 'gets tasks again'));
+  nodes.addCommand(
+    change(
+      'drain',
+      'Assign no new tasks to the node. Running tasks continue.',
+      (client, nodeId) => client.drain(nodeId),
+      'gets no new tasks',
+    ),
+  );
+  nodes.addCommand(
+    change(
+      'undrain',
+      'Assign tasks to the node again.',
+      (client, nodeId) => client.undrain(nodeId),
+      'gets tasks again',
+    ),
+  );
   nodes.addCommand(
     change(
       'remove',
@@ -30,7 +47,12 @@ export function command(): Command {
   return nodes;
 }
 
-function change(name: string, description: string, act: (client: Client, nodeId: string) => Promise<unknown>, done: string): Command {
+function change(
+  name: string,
+  description: string,
+  act: (client: Client, nodeId: string) => Promise<unknown>,
+  done: string,
+): Command {
   return clusterVerb(name, description)
     .argument('<id...>', 'the nodes')
     .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {

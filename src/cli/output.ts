@@ -8,14 +8,16 @@ type Style = Parameters<typeof styleText>[0];
 type Stream = NodeJS.WriteStream;
 
 export const isTerminal = (stream: Stream): boolean => stream.isTTY === true;
-const coloured = (stream: Stream): boolean => isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
+const coloured = (stream: Stream): boolean =>
+  isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
 
 /** Uses colour only on a terminal, and respects NO_COLOR. */
 export function paint(stream: Stream, style: Style, text: string): string {
   return coloured(stream) ? styleText(style, text, { validateStream: false }) : text;
 }
 
-export const columns = (stream: Stream): number => (isTerminal(stream) ? stream.columns || 80 : Number.POSITIVE_INFINITY);
+export const columns = (stream: Stream): number =>
+  isTerminal(stream) ? stream.columns || 80 : Number.POSITIVE_INFINITY;
 
 export function print(line: string): void {
   process.stdout.write(`${line}\n`);
@@ -38,7 +40,10 @@ interface Outliving {
 }
 let outliving: Outliving | null = null;
 
-/** For a command that does more than print: it continues when stdout cannot be written. A later call replaces the text. */
+/**
+ * For a command that does more than print: it continues when stdout cannot be written. A later call
+ * replaces the text.
+ */
 export function outliveOutput(anyway: string, code: Outliving['code'] = 'outputFailed'): void {
   outliving = { anyway, code };
 }
@@ -51,8 +56,9 @@ export function endWithoutOutput(error: NodeJS.ErrnoException): never {
 }
 
 /**
- * Handles errors of stdout and stderr. `quorate tasks | head` closes stdout, which is no error and ends a command that only prints. Another error of stdout, such as a
- * full disk, is reported once. Errors of stderr are ignored.
+ * Handles errors of stdout and stderr. `quorate tasks | head` closes stdout, which is no error and
+ * ends a command that only prints. Another error of stdout, such as a full disk, is reported once.
+ * Errors of stderr are ignored.
  */
 export function guardOutput(): void {
   let failed = false;
@@ -60,11 +66,17 @@ export function guardOutput(): void {
     if (outliving === null) endWithoutOutput(error);
     if (error.code === 'EPIPE' || failed) return;
     failed = true;
-    note(errorText('outputFailed', `stdout could not be written (${error.message}); ${outliving.anyway}`));
+    note(
+      errorText(
+        'outputFailed',
+        `stdout could not be written (${error.message}); ${outliving.anyway}`,
+      ),
+    );
   });
   process.stderr.on('error', () => {});
   process.on('exit', (code) => {
-    if (failed && code === EXIT.ok && outliving?.code === 'outputFailed') process.exitCode = EXIT.outputFailed;
+    if (failed && code === EXIT.ok && outliving?.code === 'outputFailed')
+      process.exitCode = EXIT.outputFailed;
   });
 }
 
@@ -100,11 +112,15 @@ export function duration(ms: number): string {
   return `${Math.round(seconds / 86_400)} d`;
 }
 
-/** Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands take to run. */
+/**
+ * Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands
+ * take to run.
+ */
 export const count = (value: number): string => String(value).replace(/\B(?=(\d{3})+$)/g, ',');
 
 /** `1 task`, `2 tasks` */
-export const counted = (value: number, one: string, many = `${one}s`): string => `${count(value)} ${value === 1 ? one : many}`;
+export const counted = (value: number, one: string, many = `${one}s`): string =>
+  `${count(value)} ${value === 1 ? one : many}`;
 
 export function memory(miB: number): string {
   return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${count(miB)} MiB`;

@@ -16,7 +16,12 @@ export async function program(argv: readonly string[]): Promise<Command> {
     .enablePositionalOptions()
     .showSuggestionAfterError();
   const wanted = argv[0] === 'help' ? argv[1] : argv[0];
-  for (const verb of VERBS) top.addCommand(verb.name === wanted ? (await verb.load()).command() : new Command(verb.name).description(verb.summary));
+  for (const verb of VERBS)
+    top.addCommand(
+      verb.name === wanted
+        ? (await verb.load()).command()
+        : new Command(verb.name).description(verb.summary),
+    );
   configure(top);
   return top;
 }
@@ -25,7 +30,8 @@ export async function program(argv: readonly string[]): Promise<Command> {
 function configure(command: Command): void {
   command.exitOverride();
   command.configureOutput({
-    outputError: (text, write) => write(text.replace(/^error: /, 'error [usage]: ').replace(/\n+(?=\(Did you mean)/, ' ')),
+    outputError: (text, write) =>
+      write(text.replace(/^error: /, 'error [usage]: ').replace(/\n+(?=\(Did you mean)/, ' ')),
   });
   if (command.commands.length > 0) suggestInner(command);
   for (const child of command.commands) configure(child);
@@ -38,14 +44,15 @@ const SYNONYMS: readonly (readonly string[])[] = [
 ];
 
 /**
- * Suggests the right inner verb for a misspelt one. For a verb that can also be used alone (`quorate managers remov m1`), commander would only complain about one
- * argument too many.
+ * Suggests the right inner verb for a misspelt one. For a verb that can also be used alone
+ * (`quorate managers remov m1`), commander would only complain about one argument too many.
  */
 function suggestInner(verb: Command): void {
   const fail = verb.error.bind(verb);
   verb.error = (message, options) => {
     const [word] = verb.args;
-    if (options?.code !== 'commander.excessArguments' || word === undefined) return fail(message, options);
+    if (options?.code !== 'commander.excessArguments' || word === undefined)
+      return fail(message, options);
     let suggestion = '';
     const inner = new Command()
       .exitOverride()
@@ -61,10 +68,17 @@ function suggestInner(verb: Command): void {
     } catch {
       // `suggestion` has the reason.
     }
-    const same = SYNONYMS.find((words) => words.includes(word))?.find((name) => verb.commands.some((child) => child.name() === name));
-    if (same !== undefined) return fail(`error: unknown command '${word}'\n(Did you mean ${same}?)`, options);
-    if (verb.registeredArguments.length === 0 || suggestion.includes('Did you mean')) return fail(suggestion, options);
-    return fail(`${message} ${verb.name()} has no command '${word}', but ${verb.commands.map((child) => child.name()).join(', ')}.`, options);
+    const same = SYNONYMS.find((words) => words.includes(word))?.find((name) =>
+      verb.commands.some((child) => child.name() === name),
+    );
+    if (same !== undefined)
+      return fail(`error: unknown command '${word}'\n(Did you mean ${same}?)`, options);
+    if (verb.registeredArguments.length === 0 || suggestion.includes('Did you mean'))
+      return fail(suggestion, options);
+    return fail(
+      `${message} ${verb.name()} has no command '${word}', but ${verb.commands.map((child) => child.name()).join(', ')}.`,
+      options,
+    );
   };
 }
 
@@ -84,7 +98,8 @@ async function main(argv: readonly string[]): Promise<number> {
 /** Runs a command line, and sets the exit code of the process. */
 export async function run(argv: readonly string[]): Promise<void> {
   // An empty variable counts as not set.
-  for (const [name, value] of Object.entries(process.env)) if (name.startsWith('QUORATE_') && value === '') delete process.env[name];
+  for (const [name, value] of Object.entries(process.env))
+    if (name.startsWith('QUORATE_') && value === '') delete process.env[name];
   guardOutput();
   process.exitCode = await main(argv);
 }

@@ -1,7 +1,10 @@
 import { type Clock, systemClock, type Timer } from '../clock.js';
 import { columns, count, duration, isTerminal, paint } from './output.js';
 
-/** When the progress first appears, and how often it is updated: on a terminal, and without one. Milliseconds. */
+/**
+ * When the progress first appears, and how often it is updated: on a terminal, and without one.
+ * Milliseconds.
+ */
 const SILENT_MS = 1000;
 const DRAW_MS = 100;
 const LINE_MS = 3000;
@@ -13,8 +16,8 @@ export interface ProgressSnapshot {
 }
 
 /**
- * Shows the progress of long work: a bar on a terminal, otherwise a line every few seconds. Shows nothing for work that takes less than a second. Calls `snapshot`
- * for each update.
+ * Shows the progress of long work: a bar on a terminal, otherwise a line every few seconds. Shows
+ * nothing for work that takes less than a second. Calls `snapshot` for each update.
  */
 export class ProgressBar {
   readonly #label: string;
@@ -25,7 +28,11 @@ export class ProgressBar {
   #timer: Timer | null = null;
   #drawn = false;
 
-  constructor(label: string, snapshot: () => ProgressSnapshot, options: { readonly stream?: NodeJS.WriteStream; readonly clock?: Clock } = {}) {
+  constructor(
+    label: string,
+    snapshot: () => ProgressSnapshot,
+    options: { readonly stream?: NodeJS.WriteStream; readonly clock?: Clock } = {},
+  ) {
     this.#label = label;
     this.#snapshot = snapshot;
     this.#stream = options.stream ?? process.stderr;
@@ -38,7 +45,12 @@ export class ProgressBar {
   say(line: string): void {
     this.#clear();
     this.#stream.write(`${line}\n`);
-    if (isTerminal(this.#stream) && this.#timer !== null && this.#clock.nowMs() - this.#startedMs >= SILENT_MS) this.#draw();
+    if (
+      isTerminal(this.#stream) &&
+      this.#timer !== null &&
+      this.#clock.nowMs() - this.#startedMs >= SILENT_MS
+    )
+      this.#draw();
   }
 
   /** Removes the bar. */
@@ -57,7 +69,12 @@ export class ProgressBar {
 
   #draw(): void {
     const elapsedMs = this.#clock.nowMs() - this.#startedMs;
-    const line = progressLine(this.#label, this.#snapshot(), elapsedMs, isTerminal(this.#stream) ? columns(this.#stream) : null);
+    const line = progressLine(
+      this.#label,
+      this.#snapshot(),
+      elapsedMs,
+      isTerminal(this.#stream) ? columns(this.#stream) : null,
+    );
     if (!isTerminal(this.#stream)) {
       this.#stream.write(`${line}\n`);
       return;
@@ -74,7 +91,12 @@ export class ProgressBar {
 }
 
 /** With `width` null the line has no bar. */
-export function progressLine(label: string, { done, total, note }: ProgressSnapshot, elapsedMs: number, width: number | null): string {
+export function progressLine(
+  label: string,
+  { done, total, note }: ProgressSnapshot,
+  elapsedMs: number,
+  width: number | null,
+): string {
   const share = total === null || total === 0 ? null : Math.min(1, done / total);
   const numbers = total === null ? count(done) : `${count(done)}/${count(total)}`;
   const percent = share === null ? '' : ` ${Math.floor(share * 100)}%`;

@@ -15,13 +15,22 @@ const AUTHORITY = 'quorate.pem';
 const RULES = 'quorate.rules.yml';
 
 export const command = () =>
-  clusterVerb('prometheus', 'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, authority.')
-    .argument('<directory>', 'the directory for the files. Run this again after a change of the managers or of the authority')
+  clusterVerb(
+    'prometheus',
+    'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, authority.',
+  )
+    .argument(
+      '<directory>',
+      'the directory for the files. Run this again after a change of the managers or of the authority',
+    )
     .action(async (directory: string, flags: ClusterFlags) => {
       const folder = resolve(directory);
       const written = await withClient(flags, (client) => write(client, folder));
       if (flags.json === true) printJson({ directory: folder, files: written });
-      else print(`${written.join(', ')} written. Start it: prometheus --config.file=${shellWord(join(folder, CONFIGURATION))}`);
+      else
+        print(
+          `${written.join(', ')} written. Start it: prometheus --config.file=${shellWord(join(folder, CONFIGURATION))}`,
+        );
     });
 
 async function write(client: Client, folder: string): Promise<string[]> {
@@ -37,23 +46,45 @@ async function write(client: Client, folder: string): Promise<string[]> {
   if (role !== null && !existsSync(path(TOKEN))) {
     const file = newTokenFile(path(TOKEN));
     try {
-      file.write((await client.makeToken({ name: `prometheus-${wordOf(systemRandom, 4)}`, role: 'metrics', endsAtMs: null })).token);
+      file.write(
+        (
+          await client.makeToken({
+            name: `prometheus-${wordOf(systemRandom, 4)}`,
+            role: 'metrics',
+            endsAtMs: null,
+          })
+        ).token,
+      );
     } catch (error) {
       file.drop();
       throw error;
     }
   }
   // All trusted authorities, so that Prometheus keeps working when another one signs.
-  if (hasTls) writeFileSync(path(AUTHORITY), certificates.map((each) => `${each.trim()}\n`).join(''));
+  if (hasTls)
+    writeFileSync(path(AUTHORITY), certificates.map((each) => `${each.trim()}\n`).join(''));
   copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
-  writeFileSync(path(CONFIGURATION), configuration(addresses, { token: role !== null, tls: hasTls }));
+  writeFileSync(
+    path(CONFIGURATION),
+    configuration(addresses, { token: role !== null, tls: hasTls }),
+  );
   return [CONFIGURATION, RULES, ...(role === null ? [] : [TOKEN]), ...(hasTls ? [AUTHORITY] : [])];
 }
 
-/** Prometheus finds the other files next to its configuration. Workers serve metrics over plain HTTP without a token, so the token must not be sent to them. */
-export function configuration(managers: readonly string[], { token, tls }: { readonly token: boolean; readonly tls: boolean }): string {
-  const way = [...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []), ...(tls ? [`tls_config: { ca_file: ${AUTHORITY} }`] : [])];
-  const lines = (indent: number, more: readonly string[]): string => more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
+/**
+ * Prometheus finds the other files next to its configuration. Workers serve metrics over plain HTTP
+ * without a token, so the token must not be sent to them.
+ */
+export function configuration(
+  managers: readonly string[],
+  { token, tls }: { readonly token: boolean; readonly tls: boolean },
+): string {
+  const way = [
+    ...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []),
+    ...(tls ? [`tls_config: { ca_file: ${AUTHORITY} }`] : []),
+  ];
+  const lines = (indent: number, more: readonly string[]): string =>
+    more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
   const job = (name: string, component: string, own: readonly string[]): string =>
     `  - job_name: ${name}
 ${lines(4, own)}    http_sd_configs:

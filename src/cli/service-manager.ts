@@ -3,8 +3,9 @@ import { spawn } from 'node:child_process';
 /** Sends the state of the process to systemd, for a unit with Type=notify: sd_notify(3). */
 export interface ServiceManager {
   /**
-   * Reports what the process does now. The first call also reports that it has started, even if it does not serve yet. Otherwise a manager that waits for others would
-   * block a script that starts them one after the other.
+   * Reports what the process does now. The first call also reports that it has started, even if it
+   * does not serve yet. Otherwise a manager that waits for others would block a script that starts
+   * them one after the other.
    */
   status(text: string): void;
   stopping(): void;
@@ -13,21 +14,30 @@ export interface ServiceManager {
 const SILENT: ServiceManager = { status() {}, stopping() {} };
 
 /**
- * Node.js has no unix datagram sockets, so `systemd-notify` sends the messages. A small shell starts it, because a fork of a manager with gigabytes of memory would
- * block its event loop. The unit needs NotifyAccess=all, because the messages come from a child process.
+ * Node.js has no unix datagram sockets, so `systemd-notify` sends the messages. A small shell
+ * starts it, because a fork of a manager with gigabytes of memory would block its event loop. The
+ * unit needs NotifyAccess=all, because the messages come from a child process.
  */
 export function serviceManager(environment = process.env): ServiceManager {
-  const { NOTIFY_SOCKET: socket, WATCHDOG_USEC: watchdogUs = '0', WATCHDOG_PID: watched = String(process.pid) } = environment;
+  const {
+    NOTIFY_SOCKET: socket,
+    WATCHDOG_USEC: watchdogUs = '0',
+    WATCHDOG_PID: watched = String(process.pid),
+  } = environment;
   if (socket === undefined || socket === '') return SILENT;
   const script = 'while read -r message; do systemd-notify "$message"; done';
-  const shell = spawn('/bin/sh', ['-c', script], { stdio: ['pipe', 'ignore', 'inherit'], env: { PATH: environment['PATH'], NOTIFY_SOCKET: socket } });
+  const shell = spawn('/bin/sh', ['-c', script], {
+    stdio: ['pipe', 'ignore', 'inherit'],
+    env: { PATH: environment['PATH'], NOTIFY_SOCKET: socket },
+  });
   // If the shell cannot be started, systemd ends the service after TimeoutStartSec, and logs that.
   shell.on('error', () => {});
   shell.stdin.on('error', () => {});
   // It must not keep a process alive whose start has failed.
   shell.unref();
   const say = (message: string): void => void shell.stdin.write(`${message}\n`);
-  // Sent by a timer of the event loop, so that systemd restarts a process whose event loop is blocked.
+  // Sent by a timer of the event loop, so that systemd restarts a process whose event loop is
+  // blocked.
   const watchdogMs = watched === String(process.pid) ? Number(watchdogUs) / 1000 : 0;
   let started = false;
   return {

@@ -5,14 +5,25 @@ import type { Client } from '../client/client.js';
 import { TasksRefusedError } from '../client/outcomes.js';
 import { fieldsOf } from '../cluster/format/fields.js';
 import { HIDDEN } from '../cluster/words/access.js';
-import { type ExecRun, type ProgramOptions, TASK_OPTIONS, type TaskOptions } from '../cluster/words/model.js';
+import {
+  type ExecRun,
+  type ProgramOptions,
+  TASK_OPTIONS,
+  type TaskOptions,
+} from '../cluster/words/model.js';
 import type { TaskRequest, TaskView } from '../protocol/schemas.js';
 import { type ClusterFlags, clusterVerb, withClient } from './command.js';
 import { EXIT, ExitWith, errorLine, exitCodeOf, UsageError } from './exit.js';
 import { uuidv7 } from './ids.js';
 import { count, counted, note, outliveOutput, paintState, print, printJson } from './output.js';
 import { id, pairs } from './parse.js';
-import { addTaskOptions, programOptions, type TaskFlags, taskDefaults, taskRequest } from './task-flags.js';
+import {
+  addTaskOptions,
+  programOptions,
+  type TaskFlags,
+  taskDefaults,
+  taskRequest,
+} from './task-flags.js';
 import { ProgressBar } from './progress.js';
 
 interface Flags extends ClusterFlags, TaskFlags {
@@ -50,10 +61,22 @@ export const command = (): Command =>
     )
     .action(async (argv: string[], flags: Flags) => {
       if (flags.file === undefined) return submitOne(taskRequest(flags, argv, uuidv7), flags);
-      for (const name of ['id', 'handler', 'input', 'cwd', 'image', 'mount', 'user', 'network', 'pull'] as const)
-        if (flags[name] !== undefined) throw new UsageError(`--${name} is for one task: with --file, set it in each line`);
+      for (const name of [
+        'id',
+        'handler',
+        'input',
+        'cwd',
+        'image',
+        'mount',
+        'user',
+        'network',
+        'pull',
+      ] as const)
+        if (flags[name] !== undefined)
+          throw new UsageError(`--${name} is for one task: with --file, set it in each line`);
       outliveOutput('submitted tasks stay, and the rest continues');
-      if (argv.length > 0) throw new UsageError('--file and a command were given: name one of them');
+      if (argv.length > 0)
+        throw new UsageError('--file and a command were given: name one of them');
       return submitFile(flags.file, flags);
     });
 
@@ -66,8 +89,16 @@ async function submitOne(request: Named, flags: Flags): Promise<void> {
       else print(result.id);
       return;
     }
-    const bar = new ProgressBar(`waiting for ${result.id}`, () => ({ done: 0, total: null, note: '' }));
-    const stay = onLeaving(bar, () => `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`);
+    const bar = new ProgressBar(`waiting for ${result.id}`, () => ({
+      done: 0,
+      total: null,
+      note: '',
+    }));
+    const stay = onLeaving(
+      bar,
+      () =>
+        `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
+    );
     const task = await client.waitFor(result.id).finally(() => {
       stay();
       bar.stop();
@@ -78,7 +109,10 @@ async function submitOne(request: Named, flags: Flags): Promise<void> {
   });
 }
 
-/** Ctrl-C ends the wait, but not the tasks. This prints so, and then the signal ends the process. Returns a function that undoes it. */
+/**
+ * Ctrl-C ends the wait, but not the tasks. This prints so, and then the signal ends the process.
+ * Returns a function that undoes it.
+ */
 function onLeaving(bar: ProgressBar, text: () => string): () => void {
   const stay = (): void => {
     process.off('SIGINT', leave).off('SIGTERM', leave);
@@ -103,10 +137,18 @@ interface Tally {
 }
 
 async function submitFile(path: string, flags: Flags): Promise<void> {
-  const tally: Tally = { read: 0, accepted: 0, existing: 0, refused: 0, finished: 0, unsuccessful: 0 };
+  const tally: Tally = {
+    read: 0,
+    accepted: 0,
+    existing: 0,
+    refused: 0,
+    finished: 0,
+    unsuccessful: 0,
+  };
   const refuse = (line: number, error: unknown): void => {
     tally.refused += 1;
-    if (tally.refused <= REFUSALS_SHOWN) bar.say(errorLine(error).replace(/: /, `: line ${line}: `));
+    if (tally.refused <= REFUSALS_SHOWN)
+      bar.say(errorLine(error).replace(/: /, `: line ${line}: `));
     if (tally.refused === REFUSALS_SHOWN + 1) bar.say('further refusals are only counted');
   };
   const bar = new ProgressBar('submitted', () => ({
@@ -120,7 +162,13 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
       const ids: string[] = [];
       const inFlight = new Set<Promise<void>>();
       try {
-        for await (const batch of batches(path, taskDefaults(flags), { env: pairs(flags.env ?? [], '--env'), ...programOptions(flags) }, tally, refuse)) {
+        for await (const batch of batches(
+          path,
+          taskDefaults(flags),
+          { env: pairs(flags.env ?? [], '--env'), ...programOptions(flags) },
+          tally,
+          refuse,
+        )) {
           const sent = send(client, batch, tally, refuse, flags, ids)
             .catch((error: unknown) => {
               failure ??= error;
@@ -138,13 +186,17 @@ async function submitFile(path: string, flags: Flags): Promise<void> {
   } finally {
     bar.stop();
   }
-  const waited = flags.wait === true && failure === null ? `, ${count(tally.finished)} finished, ${count(tally.unsuccessful)} of them without success` : '';
+  const waited =
+    flags.wait === true && failure === null
+      ? `, ${count(tally.finished)} finished, ${count(tally.unsuccessful)} of them without success`
+      : '';
   note(
     `${counted(tally.read, 'line')} read, ${counted(tally.accepted, 'task')} submitted, ${count(tally.existing)} known before, ${count(tally.refused)} refused${waited}`,
   );
   if (failure !== null) {
     note(errorLine(failure));
-    if (exitCodeOf(failure) === EXIT.unreachable) note('if every line has an id, it is safe to submit the same file again');
+    if (exitCodeOf(failure) === EXIT.unreachable)
+      note('if every line has an id, it is safe to submit the same file again');
     throw new ExitWith(exitCodeOf(failure));
   }
   if (tally.refused > 0 || tally.unsuccessful > 0) throw new ExitWith(EXIT.failed);
@@ -155,7 +207,10 @@ interface Line {
   readonly task: Named;
 }
 
-/** Reads the file in batches, so that it can be larger than memory. Refuses lines that are no task, with their number. */
+/**
+ * Reads the file in batches, so that it can be larger than memory. Refuses lines that are no task,
+ * with their number.
+ */
 async function* batches(
   path: string,
   defaults: Omit<TaskRequest, 'run' | 'id'>,
@@ -165,13 +220,17 @@ async function* batches(
 ): AsyncGenerator<Line[]> {
   const source = path === '-' ? process.stdin : createReadStream(path);
   const opened = new Promise<never>((_, reject) => {
-    source.once('error', (error: Error) => reject(new UsageError(`--file ${path}: ${error.message}`)));
+    source.once('error', (error: Error) =>
+      reject(new UsageError(`--file ${path}: ${error.message}`)),
+    );
   });
   opened.catch(() => {});
   let batch: Line[] = [];
   let bytes = 0;
   let number = 0;
-  const lines = createInterface({ input: source, crlfDelay: Number.POSITIVE_INFINITY })[Symbol.asyncIterator]();
+  const lines = createInterface({ input: source, crlfDelay: Number.POSITIVE_INFINITY })[
+    Symbol.asyncIterator
+  ]();
   for (;;) {
     const next = await Promise.race([lines.next(), opened]);
     if (next.done === true) break;
@@ -199,7 +258,11 @@ interface CommandDefaults extends Partial<ProgramOptions> {
 }
 
 /** Parses one line. Checks only what is needed here. The manager checks the rest. */
-export function taskOfLine(text: string, defaults: Omit<TaskRequest, 'run' | 'id'>, ofCommands: CommandDefaults = { env: {} }): Named {
+export function taskOfLine(
+  text: string,
+  defaults: Omit<TaskRequest, 'run' | 'id'>,
+  ofCommands: CommandDefaults = { env: {} },
+): Named {
   let value: unknown;
   try {
     value = JSON.parse(text);
@@ -207,9 +270,13 @@ export function taskOfLine(text: string, defaults: Omit<TaskRequest, 'run' | 'id
     throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
   }
   if (typeof value !== 'object' || value === null || Array.isArray(value) || !('run' in value)) {
-    throw new UsageError('not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}', 'invalidRequest');
+    throw new UsageError(
+      'not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}',
+      'invalidRequest',
+    );
   }
-  const task = 'submittedRevision' in value ? requestFrom(value as TaskView) : (value as TaskRequest);
+  const task =
+    'submittedRevision' in value ? requestFrom(value as TaskView) : (value as TaskRequest);
   const run = withDefaults(task.run, ofCommands);
   return { ...defaults, ...task, run, id: task.id === undefined ? uuidv7() : id(task.id, 'id') };
 }
@@ -223,14 +290,26 @@ function requestFrom(view: TaskView): TaskRequest {
       'the values of its environment are hidden: list the tasks with the token that submitted them, or with an admin token',
       'invalidRequest',
     );
-  return { ...options, id: view.id, run: { ...run, ...(cwd == null ? {} : { cwd }) } } as TaskRequest;
+  return {
+    ...options,
+    id: view.id,
+    run: { ...run, ...(cwd == null ? {} : { cwd }) },
+  } as TaskRequest;
 }
 
-function withDefaults(run: TaskRequest['run'], { env, ...options }: CommandDefaults): TaskRequest['run'] {
-  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object') return run;
+function withDefaults(
+  run: TaskRequest['run'],
+  { env, ...options }: CommandDefaults,
+): TaskRequest['run'] {
+  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
+    return run;
   const { stopSignal } = options;
   const own = run.type === 'exec' ? options : stopSignal === undefined ? {} : { stopSignal };
-  return { ...own, ...run, ...(Object.keys(env).length === 0 ? {} : { env: { ...env, ...run.env } }) };
+  return {
+    ...own,
+    ...run,
+    ...(Object.keys(env).length === 0 ? {} : { env: { ...env, ...run.env } }),
+  };
 }
 
 async function send(
@@ -247,7 +326,12 @@ async function send(
   });
   for (const [at, result] of results.entries()) {
     if (result.error !== null) {
-      refuse(batch[at]?.number ?? 0, Object.assign(new Error(`${result.id}: ${result.error.detail}`), { code: result.error.code }));
+      refuse(
+        batch[at]?.number ?? 0,
+        Object.assign(new Error(`${result.id}: ${result.error.detail}`), {
+          code: result.error.code,
+        }),
+      );
       continue;
     }
     if (result.existing) tally.existing += 1;
@@ -258,7 +342,12 @@ async function send(
   }
 }
 
-async function waitForAll(client: Client, ids: readonly string[], tally: Tally, flags: Flags): Promise<void> {
+async function waitForAll(
+  client: Client,
+  ids: readonly string[],
+  tally: Tally,
+  flags: Flags,
+): Promise<void> {
   const bar = new ProgressBar('finished', () => ({
     done: tally.finished,
     total: ids.length,
@@ -266,7 +355,8 @@ async function waitForAll(client: Client, ids: readonly string[], tally: Tally, 
   }));
   const stay = onLeaving(
     bar,
-    () => `${counted(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
+    () =>
+      `${counted(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
   );
   let next = 0;
   const one = async (): Promise<void> => {

@@ -11,20 +11,37 @@ export interface Column {
 }
 
 /**
- * Formats a table with a title row, and two spaces between columns. Rows are at most `width` wide. Cells can have colours. The last column is not padded, because one
- * long cell would lengthen every row.
+ * Formats a table with a title row, and two spaces between columns. Rows are at most `width` wide.
+ * Cells can have colours. The last column is not padded, because one long cell would lengthen every
+ * row.
  */
-export function table(heads: readonly Column[], rows: readonly (readonly string[])[], width = columns(process.stdout)): string {
-  const lines = rows.map((row) => heads.map(({ most }, at) => cut((row[at] ?? '').replace(CONTROL, ' '), most ?? Number.POSITIVE_INFINITY)));
-  const widths = heads.map((head, at) => lines.reduce((widest, line) => Math.max(widest, cellsOf(line[at] as string)), head.title.length));
+export function table(
+  heads: readonly Column[],
+  rows: readonly (readonly string[])[],
+  width = columns(process.stdout),
+): string {
+  const lines = rows.map((row) =>
+    heads.map(({ most }, at) =>
+      cut((row[at] ?? '').replace(CONTROL, ' '), most ?? Number.POSITIVE_INFINITY),
+    ),
+  );
+  const widths = heads.map((head, at) =>
+    lines.reduce(
+      (widest, line) => Math.max(widest, cellsOf(line[at] as string)),
+      head.title.length,
+    ),
+  );
   const over = widths.reduce((sum, each) => sum + each, 0) + 2 * (heads.length - 1) - width;
   const shrinking = heads.findIndex((head) => head.shrinks === true);
-  if (over > 0 && shrinking >= 0) widths[shrinking] = Math.max(8, (widths[shrinking] as number) - over);
+  if (over > 0 && shrinking >= 0)
+    widths[shrinking] = Math.max(8, (widths[shrinking] as number) - over);
   const titles = heads.map((head) => paint(process.stdout, 'bold', head.title));
   return [titles, ...lines]
     .map((line) =>
       heads
-        .map((head, at) => padded(line[at] as string, widths[at] as number, head, at === heads.length - 1))
+        .map((head, at) =>
+          padded(line[at] as string, widths[at] as number, head, at === heads.length - 1),
+        )
         .join('  ')
         .trimEnd(),
     )
@@ -57,7 +74,10 @@ const CONTROL = /[\u0000-\u001a\u001c-\u001f\u007f-\u009f]|\u001b(?!\[[0-9;]*m)/
 const ASCII = /^[ -~…]*$/;
 /** Splitting text into graphemes is slow, so only this many code units of a cell are measured. */
 const MAX_MEASURED_LENGTH = 2048;
-/** The Unicode libraries slow down the start of a command, so they are loaded only for text beyond ASCII. */
+/**
+ * The Unicode libraries slow down the start of a command, so they are loaded only for text beyond
+ * ASCII.
+ */
 const load = createRequire(import.meta.url);
 
 /** The width of `text` in terminal cells, without colours. */
@@ -65,7 +85,9 @@ function cellsOf(text: string): number {
   const bare = text.replace(COLOUR, '');
   if (ASCII.test(bare)) return bare.length;
   const stringWidth = (load('string-width') as typeof import('string-width')).default;
-  return stringWidth(bare.slice(0, MAX_MEASURED_LENGTH)) + Math.max(0, bare.length - MAX_MEASURED_LENGTH);
+  return (
+    stringWidth(bare.slice(0, MAX_MEASURED_LENGTH)) + Math.max(0, bare.length - MAX_MEASURED_LENGTH)
+  );
 }
 
 /** Removes the colours if the text must be cut. */

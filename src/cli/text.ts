@@ -10,4 +10,5 @@ export const plain = (text: string): string => text.replace(ESCAPES, ' ');
 export const firstLine = (text: string): string => plain(/^[^\r\n]*/.exec(text)?.[0] ?? '');
 
 /** Quotes a word for the shell if necessary. */
-export const shellWord = (word: string): string => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+export const shellWord = (word: string): string =>
+  /^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;

@@ -4,17 +4,21 @@ import { type ClusterFlags, clusterVerb, merged, withClient } from './command.js
 import { print, printJson, time } from './output.js';
 
 export const command = (): Command =>
-  clusterVerb('upgrade', 'Finish an upgrade of the managers. quorate status shows its progress.').addCommand(
-    clusterVerb('finish', 'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.').action(
-      async (_flags: ClusterFlags, self: Command) => {
-        const flags = merged(self);
-        await withClient(flags, async (client) => {
-          const version = await client.finishUpgrade();
-          if (flags.json === true) printJson(version);
-          else print(versionText(version));
-        });
-      },
-    ),
+  clusterVerb(
+    'upgrade',
+    'Finish an upgrade of the managers. quorate status shows its progress.',
+  ).addCommand(
+    clusterVerb(
+      'finish',
+      'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
+    ).action(async (_flags: ClusterFlags, self: Command) => {
+      const flags = merged(self);
+      await withClient(flags, async (client) => {
+        const version = await client.finishUpgrade();
+        if (flags.json === true) printJson(version);
+        else print(versionText(version));
+      });
+    }),
   );
 
 /** The oldest release that managers can run, and until when. */

@@ -9,7 +9,15 @@ import type { ManagersAnswer, ManagerView } from '../protocol/manager-schemas.js
 import type { Overview } from '../protocol/overview-schemas.js';
 import type { RouteName } from '../protocol/routes.js';
 import type { ScheduleView } from '../protocol/schedule-schemas.js';
-import type { ClusterView, Explanation, LeaderAnswer, NodeView, PausesAnswer, SubmitResult, TaskView } from '../protocol/schemas.js';
+import type {
+  ClusterView,
+  Explanation,
+  LeaderAnswer,
+  NodeView,
+  PausesAnswer,
+  SubmitResult,
+  TaskView,
+} from '../protocol/schemas.js';
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { type Random, systemRandom, wordOf } from '../random.js';
 import { type EventOptions, follow } from './events.js';
@@ -22,7 +30,9 @@ import { type Caller, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 
 export interface ClientOptions {
-  /** Base URLs of one or more managers, such as http://127.0.0.1:7101. The client finds the others. */
+  /**
+   * Base URLs of one or more managers, such as http://127.0.0.1:7101. The client finds the others.
+   */
   readonly managers: readonly string[];
   /** The limit for one operation with all its retries (default 30000). */
   readonly timeoutMs?: number;
@@ -43,8 +53,9 @@ export type TaskList = AnswerOf<'listTasks'>;
 export type NodeList = AnswerOf<'listNodes'>;
 
 /**
- * A client of the cluster over a given transport. It finds the leader, repeats calls that failed, and sends concurrent submits in one request. If the cluster
- * refuses a call, the error is a QuorateError with a stable `code`.
+ * A client of the cluster over a given transport. It finds the leader, repeats calls that failed,
+ * and sends concurrent submits in one request. If the cluster refuses a call, the error is a
+ * QuorateError with a stable `code`.
  */
 export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   private readonly call: Calls;
@@ -64,18 +75,31 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const random = options.random ?? systemRandom;
     this.timeoutMs = options.timeoutMs ?? 30_000;
     this.attemptMs = options.attemptMs ?? 5000;
-    this.managers = new Managers({ addresses: options.managers, call: this.call, clock: this.clock, random });
+    this.managers = new Managers({
+      addresses: options.managers,
+      call: this.call,
+      clock: this.clock,
+      random,
+    });
     this.waiter = new TaskWaiter({
       clock: this.clock,
       timeoutMs: this.timeoutMs,
       attemptMs: this.attemptMs,
-      poll: (id, waitMs, limits) => this.operate('getTask', { params: { id }, query: { waitMs }, body: null }, limits),
+      poll: (id, waitMs, limits) =>
+        this.operate('getTask', { params: { id }, query: { waitMs }, body: null }, limits),
     });
     this.caller = { call: this.call, managers: this.managers, clock: this.clock, random };
-    this.batcher = new SubmitBatcher({ caller: this.caller, timeoutMs: this.timeoutMs, attemptMs: this.attemptMs });
+    this.batcher = new SubmitBatcher({
+      caller: this.caller,
+      timeoutMs: this.timeoutMs,
+      attemptMs: this.attemptMs,
+    });
   }
 
-  /** Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has its own outcome. */
+  /**
+   * Submits one task. Resolves when it is committed. Concurrent calls share a request, but each has
+   * its own outcome.
+   */
   submit(task: NamedTask<Run>): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
       this.enqueue(
@@ -89,9 +113,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     });
   }
 
-  /** Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError if some were refused, or if the outcome of some is unknown. */
+  /**
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
+   * if some were refused, or if the outcome of some is unknown.
+   */
   submitMany(tasks: readonly NamedTask<Run>[]): Promise<SubmitResult[]> {
-    if (!Array.isArray(tasks)) return Promise.reject(new QuorateError('invalidRequest', `tasks: expected an array, got ${kindOf(tasks)}`));
+    if (!Array.isArray(tasks))
+      return Promise.reject(
+        new QuorateError('invalidRequest', `tasks: expected an array, got ${kindOf(tasks)}`),
+      );
     return new Promise((resolve, reject) => {
       const results = new Array<SubmitResult>(tasks.length);
       let left = tasks.length;
@@ -117,14 +147,18 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate(
       'getTask',
       { params: { id }, query: { ...options }, body: null },
-      { attemptMs: this.attemptMs + (options.waitMs ?? 0), timeoutMs: this.timeoutMs + (options.waitMs ?? 0) },
+      {
+        attemptMs: this.attemptMs + (options.waitMs ?? 0),
+        timeoutMs: this.timeoutMs + (options.waitMs ?? 0),
+      },
     );
   }
 
   /**
    * Waits until the task is finished, and resolves with it. Continues after a failover.
    *
-   * @throws WaitTimeoutError after `timeoutMs`; the signal's reason; QuorateError when no manager answers for the client's `timeoutMs`.
+   * @throws WaitTimeoutError after `timeoutMs`; the signal's reason; QuorateError when no manager
+   * answers for the client's `timeoutMs`.
    */
   waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
     return this.waiter.waitFor(id, options);
@@ -134,8 +168,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('listTasks', { params: {}, query: filter, body: null });
   }
 
-  /** Iterates over all matching tasks, page by page. `reached` gets the progress of the search: the time of the last task that was checked. */
-  async *tasks(filter: Omit<TaskFilter<Name>, 'cursor'> = {}, reached: (timeMs: number) => void = () => {}): AsyncIterable<TaskView> {
+  /**
+   * Iterates over all matching tasks, page by page. `reached` gets the progress of the search: the
+   * time of the last task that was checked.
+   */
+  async *tasks(
+    filter: Omit<TaskFilter<Name>, 'cursor'> = {},
+    reached: (timeMs: number) => void = () => {},
+  ): AsyncIterable<TaskView> {
     let page = await this.listTasks(filter);
     for (;;) {
       if (page.reachedMs !== null) reached(page.reachedMs);
@@ -146,30 +186,39 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   /**
-   * The events of the cluster: `for await (const event of client.events({ after }))`. None is missing or comes twice, also after a failover. To continue after a
-   * restart or in another client, give the `cursor` of the last event as `after`.
+   * The events of the cluster: `for await (const event of client.events({ after }))`. None is
+   * missing or comes twice, also after a failover. To continue after a restart or in another
+   * client, give the `cursor` of the last event as `after`.
    *
-   * @throws CompactedError if the events after that cursor have been deleted. Its `cursor` is the oldest one that works.
+   * @throws CompactedError if the events after that cursor have been deleted. Its `cursor` is the
+   * oldest one that works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
     return follow(this.caller, options, this.timeoutMs);
   }
 
   /**
-   * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true })) process[stream].write(bytes)`. With `follow` it continues
-   * over failovers and attempts until the task is finished. A reader that is too slow learns how many bytes it has missed.
+   * The output of a task: `for await (const { stream, bytes } of client.logs(id, { follow: true }))
+   * process[stream].write(bytes)`. With `follow` it continues over failovers and attempts until the
+   * task is finished. A reader that is too slow learns how many bytes it has missed.
    */
   logs(id: string, options: LogOptions = {}): AsyncGenerator<LogPiece, void, undefined> {
     const ask = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
       const { waitMs = 0 } = query;
-      const limits = { attemptMs: this.attemptMs + waitMs, timeoutMs: this.timeoutMs + waitMs, ...(signal === undefined ? {} : { signal }) };
+      const limits = {
+        attemptMs: this.attemptMs + waitMs,
+        timeoutMs: this.timeoutMs + waitMs,
+        ...(signal === undefined ? {} : { signal }),
+      };
       return this.operate('getLog', { params: { id }, query, body: null }, limits);
     };
     return readLog(ask, options, this.clock);
   }
 
   /** The record of changes and their callers, newest first, page by page. */
-  async *changes(filter: Omit<ByHandler<QueryOf<'listChanges'>, Name>, 'cursor'> = {}): AsyncIterable<ChangeView> {
+  async *changes(
+    filter: Omit<ByHandler<QueryOf<'listChanges'>, Name>, 'cursor'> = {},
+  ): AsyncIterable<ChangeView> {
     let cursor: string | null = null;
     do {
       const page: AnswerOf<'listChanges'> = await this.operate('listChanges', {
@@ -184,7 +233,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   async cancel(id: string, reason?: string): Promise<TaskView> {
     const input = { params: { id }, query: {}, body: reason === undefined ? {} : { reason } };
-    const executed = await execute(this.caller, 'cancelTask', input, { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs });
+    const executed = await execute(this.caller, 'cancelTask', input, {
+      timeoutMs: this.timeoutMs,
+      attemptMs: this.attemptMs,
+    });
     if (executed.kind === 'ok') return executed.answer;
     if (executed.ambiguous && executed.problem.code === 'taskFinished') {
       // An earlier attempt of this call may have cancelled the task.
@@ -194,7 +246,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     throw errorOf(executed.problem);
   }
 
-  /** Runs a failed or cancelled task again, with all its attempts. If the task waits between two attempts, the next one starts at once. */
+  /**
+   * Runs a failed or cancelled task again, with all its attempts. If the task waits between two
+   * attempts, the next one starts at once.
+   */
   async retry(id: string): Promise<TaskView> {
     const executed = await execute(
       this.caller,
@@ -212,34 +267,59 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('explainTask', { params: { id }, query: {}, body: null });
   }
 
-  /** Deletes tasks that finished more than `olderMs` ago, with their results. If the answer has `more`, call it again. */
+  /**
+   * Deletes tasks that finished more than `olderMs` ago, with their results. If the answer has
+   * `more`, call it again.
+   */
   forgetTasks(olderMs: number): Promise<AnswerOf<'forgetTasks'>> {
     return this.operate('forgetTasks', { params: {}, query: {}, body: { olderMs } });
   }
 
-  /** Returns the configured limit for the size of the state, the limit in effect, and the current size, all in bytes. */
+  /**
+   * Returns the configured limit for the size of the state, the limit in effect, and the current
+   * size, all in bytes.
+   */
   getSettings(): Promise<AnswerOf<'getSettings'>> {
     return this.operate('getSettings', { params: {}, query: {}, body: null });
   }
 
-  /** Sets the limit for the size of the state (1 MiB to 1 TiB, else `invalidRequest`). Beyond it, submits are rejected with `stateFull`. Needs the admin role. */
-  updateSettings(settings: { readonly maxStateBytes: number }): Promise<AnswerOf<'updateSettings'>> {
+  /**
+   * Sets the limit for the size of the state (1 MiB to 1 TiB, else `invalidRequest`). Beyond it,
+   * submits are rejected with `stateFull`. Needs the admin role.
+   */
+  updateSettings(settings: {
+    readonly maxStateBytes: number;
+  }): Promise<AnswerOf<'updateSettings'>> {
     return this.operate('updateSettings', { params: {}, query: {}, body: settings });
   }
 
-  /** Lets the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards. */
+  /**
+   * Lets the newest cluster version that all managers know take effect now. The previous release
+   * cannot come back afterwards.
+   */
   finishUpgrade(): Promise<AnswerOf<'finishUpgrade'>> {
     return this.operate('finishUpgrade', { params: {}, query: {}, body: null });
   }
 
-  /** Stops new starts of this handler's tasks, or of all tasks. Running tasks continue. Resolves with everything that is paused. */
+  /**
+   * Stops new starts of this handler's tasks, or of all tasks. Running tasks continue. Resolves
+   * with everything that is paused.
+   */
   pause(handler?: Name): Promise<PausesAnswer> {
-    return this.operate('pause', { params: {}, query: {}, body: handler === undefined ? {} : { handler } });
+    return this.operate('pause', {
+      params: {},
+      query: {},
+      body: handler === undefined ? {} : { handler },
+    });
   }
 
   /** Starts tasks again. A handler that was paused by name must be resumed by name. */
   resume(handler?: Name): Promise<PausesAnswer> {
-    return this.operate('resume', { params: {}, query: {}, body: handler === undefined ? {} : { handler } });
+    return this.operate('resume', {
+      params: {},
+      query: {},
+      body: handler === undefined ? {} : { handler },
+    });
   }
 
   /** Reads all pages. */
@@ -247,7 +327,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const nodes: NodeView[] = [];
     let cursor: string | null = null;
     do {
-      const page: NodeList = await this.operate('listNodes', { params: {}, query: cursor === null ? {} : { cursor }, body: null });
+      const page: NodeList = await this.operate('listNodes', {
+        params: {},
+        query: cursor === null ? {} : { cursor },
+        body: null,
+      });
       for (const node of page.nodes) nodes.push(node);
       cursor = page.cursor;
     } while (cursor !== null);
@@ -305,14 +389,26 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('undrainNode', { params: { id }, query: {}, body: null });
   }
 
-  /** Removes the node, revokes its certificate and frees its name. Also works for a node whose worker has stopped. */
+  /**
+   * Removes the node, revokes its certificate and frees its name. Also works for a node whose
+   * worker has stopped.
+   */
   removeNode(id: string): Promise<void> {
     return this.remove('removeNode', id, 'nodeNotFound');
   }
 
   /** If an earlier attempt had no answer, "not found" means that it has removed the thing. */
-  private async remove(route: 'removeNode' | 'removeSchedule', id: string, gone: ErrorCode): Promise<void> {
-    const executed = await execute(this.caller, route, { params: { id }, query: {}, body: null }, { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs });
+  private async remove(
+    route: 'removeNode' | 'removeSchedule',
+    id: string,
+    gone: ErrorCode,
+  ): Promise<void> {
+    const executed = await execute(
+      this.caller,
+      route,
+      { params: { id }, query: {}, body: null },
+      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+    );
     if (executed.kind === 'ok' || (executed.ambiguous && executed.problem.code === gone)) return;
     throw errorOf(executed.problem);
   }
@@ -330,9 +426,16 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   /** Resolves when the removal is committed. The manager itself may run for a moment longer. */
   async removeManager(name: string): Promise<void> {
     const input = { params: { id: name }, query: {}, body: null };
-    const executed = await execute(this.caller, 'removeManager', input, { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs });
+    const executed = await execute(this.caller, 'removeManager', input, {
+      timeoutMs: this.timeoutMs,
+      attemptMs: this.attemptMs,
+    });
     // A leader that removes itself may not answer. The next attempt then does not find it.
-    if (executed.kind === 'refused' && !(executed.ambiguous && executed.problem.code === 'managerNotFound')) throw errorOf(executed.problem);
+    if (
+      executed.kind === 'refused' &&
+      !(executed.ambiguous && executed.problem.code === 'managerNotFound')
+    )
+      throw errorOf(executed.problem);
   }
 
   promoteManager(name: string): Promise<ManagerView> {
@@ -347,8 +450,14 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('transferLeadership', { params: { id: name }, query: {}, body: null });
   }
 
-  /** Changes the addresses of a manager. `peer` is HOST:PORT for the other managers, `api` the base URL for clients. */
-  moveManager(name: string, to: { readonly peer: string; readonly api: string }): Promise<ManagerView> {
+  /**
+   * Changes the addresses of a manager. `peer` is HOST:PORT for the other managers, `api` the base
+   * URL for clients.
+   */
+  moveManager(
+    name: string,
+    to: { readonly peer: string; readonly api: string },
+  ): Promise<ManagerView> {
     return this.operate('moveManager', { params: { id: name }, query: {}, body: to });
   }
 
@@ -357,14 +466,27 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('listTokens', { params: {}, query: {}, body: null });
   }
 
-  /** Creates a token. Only the response has its text. Retries return the same token; to repeat the call after `outcomeUnknown`, pass a random `secret` of your own. */
+  /**
+   * Creates a token. Only the response has its text. Retries return the same token; to repeat the
+   * call after `outcomeUnknown`, pass a random `secret` of your own.
+   */
   makeToken(wanted: MakeTokenBody): Promise<MadeToken> {
     // Not the client's own source of randomness, which may be seeded.
-    return this.operate('makeToken', { params: {}, query: {}, body: { ...wanted, secret: wanted.secret ?? wordOf(systemRandom, SECRET_LENGTH) } });
+    return this.operate('makeToken', {
+      params: {},
+      query: {},
+      body: { ...wanted, secret: wanted.secret ?? wordOf(systemRandom, SECRET_LENGTH) },
+    });
   }
 
-  /** Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep running. Both fields are null if the response was lost. Rejects with `tokenNotFound` or `lastAdmin`. */
-  async revokeToken(id: string): Promise<AnswerOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
+  /**
+   * Revokes a token. `schedules` has the ids of the schedules saved under its name, which keep
+   * running. Both fields are null if the response was lost. Rejects with `tokenNotFound` or
+   * `lastAdmin`.
+   */
+  async revokeToken(
+    id: string,
+  ): Promise<AnswerOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
     const executed = await execute(
       this.caller,
       'revokeToken',
@@ -372,7 +494,8 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
     );
     if (executed.kind === 'ok') return executed.answer;
-    if (executed.ambiguous && executed.problem.code === 'tokenNotFound') return { revision: null, schedules: null };
+    if (executed.ambiguous && executed.problem.code === 'tokenNotFound')
+      return { revision: null, schedules: null };
     throw errorOf(executed.problem);
   }
 
@@ -381,7 +504,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('getAuthority', { params: {}, query: {}, body: null });
   }
 
-  /** Creates a new authority that signs certificates from now on. A repeated call can create one more than needed, which does no harm. */
+  /**
+   * Creates a new authority that signs certificates from now on. A repeated call can create one
+   * more than needed, which does no harm.
+   */
   changeAuthority(): Promise<AnswerOf<'changeAuthority'>> {
     return this.operate('changeAuthority', { params: {}, query: {}, body: null });
   }
@@ -391,7 +517,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     return this.operate('dropAuthorities', { params: {}, query: {}, body: null });
   }
 
-  /** From now on backups contain the authority, encrypted for this recovery key. `publicKey` is its public half. */
+  /**
+   * From now on backups contain the authority, encrypted for this recovery key. `publicKey` is its
+   * public half.
+   */
   setRecoveryKey(publicKey: string): Promise<AnswerOf<'setRecoveryKey'>> {
     return this.operate('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
   }
@@ -413,34 +542,55 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const asked = managers.target;
     const view = await this.operate('getCluster', { params: {}, query: {}, body: null });
     if (view.role === 'leader') return view;
-    // The target may have lost leadership and still answer. Without this check it would stay the target.
+    // The target may have lost leadership and still answer. Without this check it would stay the
+    // target.
     await managers.check();
-    return managers.target === null || managers.target === asked ? view : this.operate('getCluster', { params: {}, query: {}, body: null });
+    return managers.target === null || managers.target === asked
+      ? view
+      : this.operate('getCluster', { params: {}, query: {}, body: null });
   }
 
   /** The cluster as the manager at `address` sees it. Does not retry. */
   async clusterOf(address: string): Promise<ClusterView> {
     this.checkOpen();
-    const result = await this.call.call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: this.attemptMs });
+    const result = await this.call.call(
+      address,
+      'getCluster',
+      { params: {}, query: {}, body: null },
+      { timeoutMs: this.attemptMs },
+    );
     if (result.kind === 'ok') return result.answer;
     if (result.kind === 'refused') throw errorOf(result.problem);
     if (result.lasting !== undefined) throw errorOf(result.lasting);
-    throw new QuorateError('noLeader', `the manager at ${address} could not be reached: ${result.reason}`);
+    throw new QuorateError(
+      'noLeader',
+      `the manager at ${address} could not be reached: ${result.reason}`,
+    );
   }
 
   /** The leader, from the answer with the highest term. */
   async leader(): Promise<LeaderAnswer> {
     this.checkOpen();
     const asked = this.managers.addresses.map((address) =>
-      this.call.call(address, 'getLeader', { params: {}, query: {}, body: null }, { timeoutMs: Math.min(this.attemptMs, 1000) }),
+      this.call.call(
+        address,
+        'getLeader',
+        { params: {}, query: {}, body: null },
+        { timeoutMs: Math.min(this.attemptMs, 1000) },
+      ),
     );
     let best: LeaderAnswer | null = null;
     for (const result of await Promise.all(asked)) {
       if (result.kind !== 'ok') continue;
       const { leader, term } = result.answer;
-      if (best === null || term > best.term || (term === best.term && leader !== null)) best = result.answer;
+      if (best === null || term > best.term || (term === best.term && leader !== null))
+        best = result.answer;
     }
-    if (best === null) throw new QuorateError('noLeader', `no manager answered: tried ${this.managers.addresses.join(', ')}`);
+    if (best === null)
+      throw new QuorateError(
+        'noLeader',
+        `no manager answered: tried ${this.managers.addresses.join(', ')}`,
+      );
     return best;
   }
 
@@ -463,9 +613,19 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     if (this.managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
   }
 
-  private enqueue(task: NamedTask, settle: (result: SubmitResult) => void, fail: (error: unknown) => void): void {
+  private enqueue(
+    task: NamedTask,
+    settle: (result: SubmitResult) => void,
+    fail: (error: unknown) => void,
+  ): void {
     if (typeof task !== 'object' || task === null || Array.isArray(task)) {
-      settle({ id: '', state: null, existing: false, revision: 0, error: { code: 'invalidRequest', detail: `task: expected an object, got ${kindOf(task)}` } });
+      settle({
+        id: '',
+        state: null,
+        existing: false,
+        revision: 0,
+        error: { code: 'invalidRequest', detail: `task: expected an object, got ${kindOf(task)}` },
+      });
       return;
     }
     this.batcher.add({ task, bytes: roughBytes(task), settle, fail });
@@ -474,25 +634,45 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   private async operate<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
-    limits?: { readonly attemptMs: number; readonly timeoutMs: number; readonly signal?: AbortSignal },
+    limits?: {
+      readonly attemptMs: number;
+      readonly timeoutMs: number;
+      readonly signal?: AbortSignal;
+    },
   ): Promise<AnswerOf<Name>> {
-    const executed = await execute(this.caller, name, input, { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs, ...limits });
+    const executed = await execute(this.caller, name, input, {
+      timeoutMs: this.timeoutMs,
+      attemptMs: this.attemptMs,
+      ...limits,
+    });
     if (executed.kind === 'refused') throw errorOf(executed.problem);
     this.learnManagers();
     return executed.answer;
   }
 
-  /** A client with a single address would fail with that manager, so it asks once for the others. */
+  /**
+   * A client with a single address would fail with that manager, so it asks once for the others.
+   */
   private learnManagers(): void {
     if (this.learned) return;
     this.learned = true;
     if (this.managers.addresses.length > 1 || this.managers.target === null) return;
-    void this.call.call(this.managers.target, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: this.attemptMs }).then((result) => {
-      if (result.kind === 'ok') this.managers.learn(result.answer.managers.map((manager) => manager.address));
-    });
+    void this.call
+      .call(
+        this.managers.target,
+        'getCluster',
+        { params: {}, query: {}, body: null },
+        { timeoutMs: this.attemptMs },
+      )
+      .then((result) => {
+        if (result.kind === 'ok')
+          this.managers.learn(result.answer.managers.map((manager) => manager.address));
+      });
   }
 }
 
 /** Callers without TypeScript can pass anything. */
-const kindOf = (value: unknown): string => (value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value);
-const errorOf = (problem: Problem): QuorateError => new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);
+const kindOf = (value: unknown): string =>
+  value === null ? 'null' : Array.isArray(value) ? 'an array' : typeof value;
+const errorOf = (problem: Problem): QuorateError =>
+  new QuorateError(problem.code, problem.detail, problem.retryAfterMs ?? null);

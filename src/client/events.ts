@@ -19,18 +19,39 @@ export interface EventOptions extends Omit<QueryOf<'watchEvents'>, 'type' | 'fol
 const SILENCE_MS = 15_000;
 const PAUSE_MS = 100;
 /** After these refusals another manager may serve the events, or the same one later. */
-const ELSEWHERE: ReadonlySet<ErrorCode> = new Set(['noLeader', 'overloaded', 'shuttingDown', 'notFounded', 'eraOver', 'outcomeUnknown']);
+const ELSEWHERE: ReadonlySet<ErrorCode> = new Set([
+  'noLeader',
+  'overloaded',
+  'shuttingDown',
+  'notFounded',
+  'eraOver',
+  'outcomeUnknown',
+]);
 
 /**
- * The events of the cluster. When a connection ends, the next one continues after the last event, at another manager.
+ * The events of the cluster. When a connection ends, the next one continues after the last event,
+ * at another manager.
  *
- * @throws CompactedError if the wanted events were deleted; QuorateError if no manager has served for `timeoutMs`; the signal's reason.
+ * @throws CompactedError if the wanted events were deleted; QuorateError if no manager has served
+ * for `timeoutMs`; the signal's reason.
  */
-export async function* follow({ call, managers, clock, random }: Caller, options: EventOptions, timeoutMs: number): AsyncGenerator<EventView, void, undefined> {
+export async function* follow(
+  { call, managers, clock, random }: Caller,
+  options: EventOptions,
+  timeoutMs: number,
+): AsyncGenerator<EventView, void, undefined> {
   const { types, signal, follow: follows = true, ...query } = options;
-  if (call.follow === undefined) throw new QuorateError('invalidRequest', 'the transport of this client cannot read events: it has no method `follow`');
+  if (call.follow === undefined)
+    throw new QuorateError(
+      'invalidRequest',
+      'the transport of this client cannot read events: it has no method `follow`',
+    );
   const { after: _, sinceMs: _since, ...filter } = query;
-  const wanted = { ...filter, ...(types === undefined ? {} : { type: types.join(',') }), ...(follows ? {} : { follow: 'no' as const }) };
+  const wanted = {
+    ...filter,
+    ...(types === undefined ? {} : { type: types.join(',') }),
+    ...(follows ? {} : { follow: 'no' as const }),
+  };
   const begin = query.sinceMs === undefined ? {} : { sinceMs: query.sinceMs };
   let { after } = options;
   let servedMs = clock.nowMs();
@@ -38,14 +59,22 @@ export async function* follow({ call, managers, clock, random }: Caller, options
   for (;;) {
     signal?.throwIfAborted();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
-    if (clock.nowMs() - servedMs > timeoutMs) throw new QuorateError('noLeader', `no manager serves events: ${status}`);
+    if (clock.nowMs() - servedMs > timeoutMs)
+      throw new QuorateError('noLeader', `no manager serves events: ${status}`);
     const reading = new AbortController();
     const abort = (): void => reading.abort();
     signal?.addEventListener('abort', abort);
     try {
       const address = managers.next();
-      const input = { params: {}, query: { ...wanted, ...(after === undefined ? begin : { after }) }, body: null };
-      const result = await call.follow(address, input, { silenceMs: SILENCE_MS, signal: reading.signal });
+      const input = {
+        params: {},
+        query: { ...wanted, ...(after === undefined ? begin : { after }) },
+        body: null,
+      };
+      const result = await call.follow(address, input, {
+        silenceMs: SILENCE_MS,
+        signal: reading.signal,
+      });
       if (result.kind === 'ok') {
         if (managers.addresses.length === 1) learn({ call, managers }, address);
         for await (const line of result.lines) {
@@ -57,7 +86,8 @@ export async function* follow({ call, managers, clock, random }: Caller, options
         }
         status = `the stream from ${address} ended`;
       } else {
-        if (result.kind === 'refused' && !ELSEWHERE.has(result.problem.code)) throw errorOf(result.problem);
+        if (result.kind === 'refused' && !ELSEWHERE.has(result.problem.code))
+          throw errorOf(result.problem);
         if (result.kind === 'unreachable') managers.unanswered(address, result);
         const lasting = managers.refusalSince(servedMs);
         if (lasting !== null) throw errorOf(lasting);
@@ -73,13 +103,21 @@ export async function* follow({ call, managers, clock, random }: Caller, options
 
 /** A reader with a single address would fail with that manager, so it asks for the others. */
 function learn({ call, managers }: Pick<Caller, 'call' | 'managers'>, address: string): void {
-  void call.call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: SILENCE_MS }).then((result) => {
-    if (result.kind === 'ok') managers.learn(result.answer.managers.map((manager) => manager.address));
-  });
+  void call
+    .call(address, 'getCluster', { params: {}, query: {}, body: null }, { timeoutMs: SILENCE_MS })
+    .then((result) => {
+      if (result.kind === 'ok')
+        managers.learn(result.answer.managers.map((manager) => manager.address));
+    });
 }
 
 const lost = ({ cursor }: EventLine): CompactedError =>
-  new CompactedError(`this reader was too slow: events that it had not read were deleted. The next ones begin after ${cursor}`, cursor);
+  new CompactedError(
+    `this reader was too slow: events that it had not read were deleted. The next ones begin after ${cursor}`,
+    cursor,
+  );
 
 const errorOf = ({ code, detail, retryAfterMs, cursor }: Problem): QuorateError =>
-  code === 'compacted' && cursor !== undefined ? new CompactedError(detail, cursor) : new QuorateError(code, detail, retryAfterMs ?? null);
+  code === 'compacted' && cursor !== undefined
+    ? new CompactedError(detail, cursor)
+    : new QuorateError(code, detail, retryAfterMs ?? null);

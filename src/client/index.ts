@@ -4,7 +4,15 @@ export type { ChangeKind, ChangeType, ChangeVerb } from '../cluster/words/change
 export type { ChangeView } from '../protocol/change-schemas.js';
 export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
-export type { ClusterView, Explanation, LeaderAnswer, NodeView, SubmitResult, TaskRequest, TaskView } from '../protocol/schemas.js';
+export type {
+  ClusterView,
+  Explanation,
+  LeaderAnswer,
+  NodeView,
+  SubmitResult,
+  TaskRequest,
+  TaskView,
+} from '../protocol/schemas.js';
 export { InvalidInputError } from '../protocol/jobs.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
 export type { Random } from '../random.js';
@@ -15,7 +23,12 @@ export type {
   TaskList,
 } from './client.js';
 export { type WaitOptions, WaitTimeoutError } from './wait.js';
-export { type JobOptions, QuorateClient, type QuorateClientOptions, type ScheduleOptions } from './quorate-client.js';
+export {
+  type JobOptions,
+  QuorateClient,
+  type QuorateClientOptions,
+  type ScheduleOptions,
+} from './quorate-client.js';
 export { TaskFailedError, TasksRefusedError } from './outcomes.js';
 export type { JobRequest } from './job-types.js';
 export type { EventOptions } from './events.js';

@@ -1,13 +1,24 @@
-/** A queue with one reader. `onFull` and `onDrained` are for back-pressure. `onLeft` is called when the reader stops before the end. */
+/**
+ * A queue with one reader. `onFull` and `onDrained` are for back-pressure. `onLeft` is called when
+ * the reader stops before the end.
+ */
 export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line> {
   private readonly queued: Line[] = [];
-  private readonly hooks: { readonly onFull: () => void; readonly onDrained: () => void; readonly onLeft: () => void };
+  private readonly hooks: {
+    readonly onFull: () => void;
+    readonly onDrained: () => void;
+    readonly onLeft: () => void;
+  };
   private at = 0;
   private full = false;
   private ended = false;
   private waiting: ((result: IteratorResult<Line>) => void) | null = null;
 
-  constructor(hooks: { readonly onFull: () => void; readonly onDrained: () => void; readonly onLeft: () => void }) {
+  constructor(hooks: {
+    readonly onFull: () => void;
+    readonly onDrained: () => void;
+    readonly onLeft: () => void;
+  }) {
     this.hooks = hooks;
   }
 

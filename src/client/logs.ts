@@ -6,9 +6,15 @@ import { piecesOf } from './written.js';
 export type { LogPlace };
 
 export interface LogOptions {
-  /** Continue over all attempts until the task is finished. Default: false, which ends with the current output. */
+  /**
+   * Continue over all attempts until the task is finished. Default: false, which ends with the
+   * current output.
+   */
   readonly follow?: boolean;
-  /** Where to begin: the `next` of a piece, or `{ epoch: 0, from: 0 }` for the first attempt. Default: the beginning of the latest attempt. */
+  /**
+   * Where to begin: the `next` of a piece, or `{ epoch: 0, from: 0 }` for the first attempt.
+   * Default: the beginning of the latest attempt.
+   */
   readonly after?: LogPlace;
   /** Without `after`: begin this many bytes before the end of the current output, 65536 at most. */
   readonly last?: number;
@@ -46,19 +52,42 @@ export async function* readLog(
     signal?.throwIfAborted();
     // Only the first page needs the leader, to find the latest attempt.
     const query = {
-      ...(place === null ? (last === undefined ? {} : { from: -last }) : { ...place, consistency: 'stale' as const }),
+      ...(place === null
+        ? last === undefined
+          ? {}
+          : { from: -last }
+        : { ...place, consistency: 'stale' as const }),
       ...(follow ? { waitMs: WAIT_MS } : {}),
     };
     const page = await ask(query, signal);
     const { attempt, epoch, nodeId, missing, next } = page;
     let { from } = page;
     if (missing !== null && missing !== reported)
-      yield { stream: 'stdout', bytes: Buffer.alloc(0), attempt, epoch, nodeId, skipped: 0, missing, next: place ?? { epoch, from: 0 } };
+      yield {
+        stream: 'stdout',
+        bytes: Buffer.alloc(0),
+        attempt,
+        epoch,
+        nodeId,
+        skipped: 0,
+        missing,
+        next: place ?? { epoch, from: 0 },
+      };
     reported = missing;
-    let skipped = epoch === place?.epoch ? from - place.from : place === null && last !== undefined ? 0 : from;
+    let skipped =
+      epoch === place?.epoch ? from - place.from : place === null && last !== undefined ? 0 : from;
     for (const { stream, bytes } of piecesOf(page)) {
       from += bytes.length;
-      yield { stream, bytes, attempt, epoch, nodeId, skipped, missing: null, next: { epoch, from } };
+      yield {
+        stream,
+        bytes,
+        attempt,
+        epoch,
+        nodeId,
+        skipped,
+        missing: null,
+        next: { epoch, from },
+      };
       skipped = 0;
     }
     if (next === null) return;

@@ -5,19 +5,29 @@ import type { Problem } from '../protocol/errors.js';
 import { jitter, type Random } from '../random.js';
 
 /**
- * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at growing intervals. An election takes some hundred milliseconds, and with
- * short intervals a client finds the new leader some ten milliseconds later.
+ * While no leader is known, all managers are asked every SEARCH_MS, and after SEARCH_FAST_MS at
+ * growing intervals. An election takes some hundred milliseconds, and with short intervals a client
+ * finds the new leader some ten milliseconds later.
  */
 const SEARCH_MS = 30;
 const SEARCH_MS_MAX = 500;
 const SEARCH_FAST_MS = 3000;
 
 const ASK_TIMEOUT_MS = 1000;
-/** After a leader failed, other managers may still name it. They are ignored for this long, unless the term is newer. */
+/**
+ * After a leader failed, other managers may still name it. They are ignored for this long, unless
+ * the term is newer.
+ */
 const DISTRUST_OTHERS_MS = 1000;
-/** A manager that failed can name itself as the leader again after this long. A new leader can serve one round trip after its election. */
+/**
+ * A manager that failed can name itself as the leader again after this long. A new leader can serve
+ * one round trip after its election.
+ */
 const DISTRUST_SELF_MS = 25;
-/** After this long without a leader, an older term is accepted: a cluster that was set up again starts at term 1. */
+/**
+ * After this long without a leader, an older term is accepted: a cluster that was set up again
+ * starts at term 1.
+ */
 const FORGET_TERM_MS = 5000;
 const REFUSED_REST_MS = 250;
 const ADDRESSES_MAX = 32;
@@ -51,22 +61,38 @@ export class AddressError extends TypeError {
 
 function checkAddress(address: string): void {
   const url = URL.canParse(address) ? new URL(address) : null;
-  if (url === null || (url.protocol !== 'http:' && url.protocol !== 'https:') || !/^\/*$/.test(url.pathname) || url.search !== '' || url.hash !== '')
-    throw new AddressError(`managers: ${JSON.stringify(address)} is not the base URL of a manager, such as http://127.0.0.1:7101`);
+  if (
+    url === null ||
+    (url.protocol !== 'http:' && url.protocol !== 'https:') ||
+    !/^\/*$/.test(url.pathname) ||
+    url.search !== '' ||
+    url.hash !== ''
+  )
+    throw new AddressError(
+      `managers: ${JSON.stringify(address)} is not the base URL of a manager, such as http://127.0.0.1:7101`,
+    );
   // The address is not in the message, because the password would end up in logs.
   if (url.username !== '' || url.password !== '')
-    throw new AddressError('managers: an address contains a user or password: remove it, and use a token instead');
+    throw new AddressError(
+      'managers: an address contains a user or password: remove it, and use a token instead',
+    );
 }
 
 /** @throws AddressError */
 export function checkAddresses(addresses: readonly string[]): void {
   // Callers without TypeScript can pass anything.
-  if (!Array.isArray(addresses)) throw new AddressError('managers: expected an array of base URLs, such as http://127.0.0.1:7101');
+  if (!Array.isArray(addresses))
+    throw new AddressError(
+      'managers: expected an array of base URLs, such as http://127.0.0.1:7101',
+    );
   for (const address of addresses) checkAddress(address);
-  if (addresses.length === 0) throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
+  if (addresses.length === 0)
+    throw new AddressError('managers: give at least one address, such as http://127.0.0.1:7101');
 }
 
-/** Knows the managers of the cluster, finds the leader, and chooses the manager for the next call. */
+/**
+ * Knows the managers of the cluster, finds the leader, and chooses the manager for the next call.
+ */
 export class Managers {
   /** The leader, or a follower that has forwarded a call. null while no leader is known. */
   target: string | null = null;
@@ -85,7 +111,12 @@ export class Managers {
   private turn = 0;
   private checking: Promise<void> | null = null;
 
-  constructor(options: { readonly addresses: readonly string[]; readonly call: Calls; readonly clock: Clock; readonly random: Random }) {
+  constructor(options: {
+    readonly addresses: readonly string[];
+    readonly call: Calls;
+    readonly clock: Clock;
+    readonly random: Random;
+  }) {
     this.call = options.call;
     this.clock = options.clock;
     this.random = options.random;
@@ -133,7 +164,10 @@ export class Managers {
     manager.lasting = lasting ?? null;
   }
 
-  /** Returns a lasting problem if every manager was tried after `sinceMs`, none answered, and at least one never will. Otherwise returns null. */
+  /**
+   * Returns a lasting problem if every manager was tried after `sinceMs`, none answered, and at
+   * least one never will. Otherwise returns null.
+   */
   refusalSince(sinceMs: number): Problem | null {
     let refusal: Problem | null = null;
     for (const { silentMs, lasting } of this.managers.values()) {
@@ -144,11 +178,12 @@ export class Managers {
   }
 
   /**
-   * Asks all managers until one names a leader, and resolves with it. Resolves with null after `timeoutMs` (null for no limit), after close(), and when
-   * refusalSince() has a reason to stop.
+   * Asks all managers until one names a leader, and resolves with it. Resolves with null after
+   * `timeoutMs` (null for no limit), after close(), and when refusalSince() has a reason to stop.
    */
   find(timeoutMs: number | null): Promise<string | null> {
-    if (this.target !== null || this.closed) return Promise.resolve(this.closed ? null : this.target);
+    if (this.target !== null || this.closed)
+      return Promise.resolve(this.closed ? null : this.target);
     return new Promise((resolve) => {
       const waiter: Waiter = { sinceMs: this.clock.nowMs(), resolve, timer: null };
       if (timeoutMs !== null) {
@@ -162,7 +197,10 @@ export class Managers {
     });
   }
 
-  /** Asks all managers once whether there is a newer leader than `target`. Resolves when all have answered, or after 300 ms. */
+  /**
+   * Asks all managers once whether there is a newer leader than `target`. Resolves when all have
+   * answered, or after 300 ms.
+   */
   check(): Promise<void> {
     this.checking ??= new Promise<void>((resolve) => {
       const timer = this.clock.after(CHECK_MS, resolve);
@@ -176,7 +214,9 @@ export class Managers {
     return this.checking;
   }
 
-  /** Returns each manager in turn. Followers forward calls, and answer those that need no leader. */
+  /**
+   * Returns each manager in turn. Followers forward calls, and answer those that need no leader.
+   */
   next(): string {
     const addresses = this.addresses;
     return addresses[this.turn++ % addresses.length] as string;
@@ -188,7 +228,9 @@ export class Managers {
 
   /** The last answer or error of each manager, for error messages. */
   summary(): string {
-    return [...this.managers.values()].map((manager) => `${manager.address}: ${manager.status}`).join('; ');
+    return [...this.managers.values()]
+      .map((manager) => `${manager.address}: ${manager.status}`)
+      .join('; ');
   }
 
   close(): void {
@@ -208,36 +250,51 @@ export class Managers {
     this.clock.after(jitter(this.random, searchPauseMs(nowMs - this.lostMs)), () => this.search());
   }
 
-  /** Each manager has one question at a time, and its own timeout, so one that hangs does not delay the others. */
+  /**
+   * Each manager has one question at a time, and its own timeout, so one that hangs does not delay
+   * the others.
+   */
   private async ask(manager: ManagerState): Promise<void> {
     if (manager.asking || this.closed || this.clock.nowMs() < manager.restsUntilMs) return;
     manager.asking = true;
     const query = this.cluster === null ? {} : { cluster: this.cluster.id };
-    const result = await this.call.call(manager.address, 'getLeader', { params: {}, query, body: null }, { timeoutMs: ASK_TIMEOUT_MS });
+    const result = await this.call.call(
+      manager.address,
+      'getLeader',
+      { params: {}, query, body: null },
+      { timeoutMs: ASK_TIMEOUT_MS },
+    );
     manager.asking = false;
     this.onAnswer(manager, result);
   }
 
   private onAnswer(manager: ManagerState, result: CallResult<'getLeader'>): void {
-    manager.silentMs = result.kind === 'unreachable' ? this.clock.nowMs() : Number.NEGATIVE_INFINITY;
+    manager.silentMs =
+      result.kind === 'unreachable' ? this.clock.nowMs() : Number.NEGATIVE_INFINITY;
     if (result.kind === 'unreachable') {
       manager.status = `not reached (${result.reason})`;
       manager.lasting = result.lasting ?? null;
       this.wake(null, ({ sinceMs }) => this.refusalSince(sinceMs) !== null);
       // No process listens there. It needs time to start, and refused connections are expensive.
-      if (!result.sent) manager.restsUntilMs = this.clock.nowMs() + jitter(this.random, REFUSED_REST_MS);
-    } else if (result.kind === 'refused') manager.status = `${result.problem.code} (${result.problem.detail})`;
+      if (!result.sent)
+        manager.restsUntilMs = this.clock.nowMs() + jitter(this.random, REFUSED_REST_MS);
+    } else if (result.kind === 'refused')
+      manager.status = `${result.problem.code} (${result.problem.detail})`;
     else if (!this.isOurs(result.answer.cluster)) {
       const { id, era } = result.answer.cluster;
       manager.status = `belongs to cluster ${id} in era ${era}, not to ${this.cluster?.id} in era ${this.cluster?.era}`;
-    } else if (result.answer.leader === null) manager.status = `knows no leader in term ${result.answer.term}`;
+    } else if (result.answer.leader === null)
+      manager.status = `knows no leader in term ${result.answer.term}`;
     else {
       manager.status = `says ${result.answer.leader.address} leads term ${result.answer.term}`;
       this.onLeaderNamed(result.answer.leader.address, result.answer.term, manager);
     }
   }
 
-  /** The first cluster that answers counts. Later only a newer era of the same cluster can replace it. */
+  /**
+   * The first cluster that answers counts. Later only a newer era of the same cluster can replace
+   * it.
+   */
   private isOurs(cluster: ClusterMark): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
@@ -253,7 +310,11 @@ export class Managers {
     if (term < this.term && (this.lostMs === null || nowMs - this.lostMs < FORGET_TERM_MS)) return;
     const manager = this.stateOf(leader);
     if (manager === null) return;
-    if (term <= manager.failedTerm && nowMs - manager.failedMs < (manager === by ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS)) return;
+    if (
+      term <= manager.failedTerm &&
+      nowMs - manager.failedMs < (manager === by ? DISTRUST_SELF_MS : DISTRUST_OTHERS_MS)
+    )
+      return;
     this.term = term;
     if (this.target !== manager.address) this.setTarget(manager.address);
   }
@@ -295,4 +356,6 @@ export class Managers {
 const CHECK_MS = 300;
 
 const searchPauseMs = (lostMs: number): number =>
-  lostMs < SEARCH_FAST_MS ? SEARCH_MS : Math.min(SEARCH_MS_MAX, SEARCH_MS * 2 ** (1 + (lostMs - SEARCH_FAST_MS) / 1000));
+  lostMs < SEARCH_FAST_MS
+    ? SEARCH_MS
+    : Math.min(SEARCH_MS_MAX, SEARCH_MS * 2 ** (1 + (lostMs - SEARCH_FAST_MS) / 1000));

@@ -3,9 +3,13 @@ import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.j
 import type { SubmitResult, TaskView } from '../protocol/schemas.js';
 
 /** The code of a refused task. A code that this release does not know becomes `internal`. */
-export const codeOf = ({ code }: { readonly code: string }): ErrorCode => (Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal');
+export const codeOf = ({ code }: { readonly code: string }): ErrorCode =>
+  Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
 
-/** Some tasks of a submitMany() were refused, and the others were accepted. `code` is that of the first refusal. */
+/**
+ * Some tasks of a submitMany() were refused, and the others were accepted. `code` is that of the
+ * first refusal.
+ */
 export class TasksRefusedError extends QuorateError {
   /** One result for each task, in the same order. `error` is null for an accepted task. */
   readonly results: readonly SubmitResult[];
@@ -22,9 +26,15 @@ export class TasksRefusedError extends QuorateError {
   }
 }
 
-/** A task failed or was cancelled. Has the message, `code` and `cause` of the error that its handler threw. The stack begins with that of the handler. */
+/**
+ * A task failed or was cancelled. Has the message, `code` and `cause` of the error that its handler
+ * threw. The stack begins with that of the handler.
+ */
 export class TaskFailedError extends Error {
-  /** The code of the handler's error, or else how the last attempt ended: `failed`, `timedOut`, `lost` or `cancelled`. */
+  /**
+   * The code of the handler's error, or else how the last attempt ended: `failed`, `timedOut`,
+   * `lost` or `cancelled`.
+   */
   readonly code: string | number;
   readonly taskId: string;
   readonly #task: TaskView;
@@ -34,7 +44,9 @@ export class TaskFailedError extends Error {
     const text = task.result?.error ?? `task ${task.id} ${task.state}`;
     super(first?.message ?? text, causes.length === 0 ? undefined : { cause: causeOf(causes) });
     this.name = 'TaskFailedError';
-    this.code = first?.code ?? (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.end ?? 'failed'));
+    this.code =
+      first?.code ??
+      (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.end ?? 'failed'));
     this.taskId = task.id;
     this.#task = task;
     const own = this.stack ?? '';

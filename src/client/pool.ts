@@ -15,7 +15,10 @@ export interface TlsOptions {
   readonly checkServerIdentity?: (host: string, certificate: PeerCertificate) => Error | undefined;
 }
 
-/** Called for each new connection to this base URL, so that certificates can change. Rejects if the server cannot be trusted. */
+/**
+ * Called for each new connection to this base URL, so that certificates can change. Rejects if the
+ * server cannot be trusted.
+ */
 export type Trust = (address: string) => Promise<TlsOptions>;
 
 export interface PoolOptions {
@@ -24,12 +27,15 @@ export interface PoolOptions {
   readonly trust: Trust;
 }
 
-/** Shorter than the managers' limit, so that no request meets a connection that they are closing. */
+/**
+ * Shorter than the managers' limit, so that no request meets a connection that they are closing.
+ */
 const MAX_IDLE_MS = 30_000;
 
 /**
- * The connections to one manager. A request gets its socket only after the handshake, so a request without a socket was certainly not sent. Agent does not count
- * sockets before that, so the pool enforces the limit itself.
+ * The connections to one manager. A request gets its socket only after the handshake, so a request
+ * without a socket was certainly not sent. Agent does not count sockets before that, so the pool
+ * enforces the limit itself.
  */
 export class ConnectionPool {
   readonly url: URL;
@@ -40,15 +46,23 @@ export class ConnectionPool {
   #free: number;
   #closed = false;
 
-  /** If `maxConnections` is null, each request has its own connection. Throws if `address` is not an HTTP URL. */
+  /**
+   * If `maxConnections` is null, each request has its own connection. Throws if `address` is not an
+   * HTTP URL.
+   */
   constructor(address: string, maxConnections: number | null, options: PoolOptions) {
     this.url = new URL(address);
-    if (!/^https?:$/.test(this.url.protocol)) throw new Error(`${address} must begin with http:// or https://`);
+    if (!/^https?:$/.test(this.url.protocol))
+      throw new Error(`${address} must begin with http:// or https://`);
     this.#options = options;
     this.#free = maxConnections ?? Number.POSITIVE_INFINITY;
-    this.agent = Object.assign(new Agent(maxConnections === null ? {} : { keepAlive: true, timeout: MAX_IDLE_MS }), {
-      createConnection: (_: unknown, done: (error: Error | null, socket?: Socket) => void) => void this.#connect().then((socket) => done(null, socket), done),
-    });
+    this.agent = Object.assign(
+      new Agent(maxConnections === null ? {} : { keepAlive: true, timeout: MAX_IDLE_MS }),
+      {
+        createConnection: (_: unknown, done: (error: Error | null, socket?: Socket) => void) =>
+          void this.#connect().then((socket) => done(null, socket), done),
+      },
+    );
   }
 
   /** Calls `start` when a connection is available. The caller must then call release() once. */
@@ -90,12 +104,18 @@ export class ConnectionPool {
     const host = this.url.hostname.replace(/^\[|\]$/g, '');
     const port = Number(this.url.port || (tls === null ? 80 : 443));
     // No TLS session is resumed: only a full handshake checks the certificate.
-    const socket = tls?.connect({ host, port, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ?? connect({ host, port });
+    const socket =
+      tls?.connect({ host, port, ...(isIP(host) ? {} : { servername: host }), ...trusted }) ??
+      connect({ host, port });
     this.#sockets.add(socket);
     socket.setNoDelay().on('close', () => this.#sockets.delete(socket));
-    const timer = clock.after(connectTimeoutMs, () => socket.destroy(new Error(`no connection within ${connectTimeoutMs} ms`)));
+    const timer = clock.after(connectTimeoutMs, () =>
+      socket.destroy(new Error(`no connection within ${connectTimeoutMs} ms`)),
+    );
     return new Promise<Socket>((resolve, reject) => {
-      socket.on('error', reject).once(tls === null ? 'connect' : 'secureConnect', () => resolve(socket));
+      socket
+        .on('error', reject)
+        .once(tls === null ? 'connect' : 'secureConnect', () => resolve(socket));
     }).finally(() => timer.cancel());
   }
 }

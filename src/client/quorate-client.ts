@@ -1,7 +1,13 @@
 import { v7 } from 'uuid';
 import { type Clock, systemClock } from '../clock.js';
 import type { Calls } from '../protocol/call.js';
-import { type Handlers, type InputOf, type NameOf, type ResultOf, withInput } from '../protocol/jobs.js';
+import {
+  type Handlers,
+  type InputOf,
+  type NameOf,
+  type ResultOf,
+  withInput,
+} from '../protocol/jobs.js';
 import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schedule-schemas.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
@@ -10,12 +16,20 @@ import type { AnyRun, NamedTask, RequestOf, RunOf } from './job-types.js';
 import { createHttpCall } from './http-call.js';
 import { TaskFailedError } from './outcomes.js';
 
-export interface QuorateClientOptions<Jobs extends Handlers = Handlers> extends Omit<ClientOptions, 'call'> {
-  /** The handlers of the workers, as passed to `defineHandlers`. With them the client checks inputs before it sends them. */
+export interface QuorateClientOptions<Jobs extends Handlers = Handlers>
+  extends Omit<ClientOptions, 'call'> {
+  /**
+   * The handlers of the workers, as passed to `defineHandlers`. With them the client checks inputs
+   * before it sends them.
+   */
   readonly jobs?: Jobs;
-  /** A transport that close() does not close. Default: HTTP connections that belong to this client. */
+  /**
+   * A transport that close() does not close. Default: HTTP connections that belong to this client.
+   */
   readonly call?: Calls;
-  /** The token, if the managers require one: `quorate tokens make`. Not used together with `call`. */
+  /**
+   * The token, if the managers require one: `quorate tokens make`. Not used together with `call`.
+   */
   readonly token?: string | undefined;
 }
 
@@ -26,14 +40,20 @@ export type JobOptions = Omit<TaskRequest, 'run'>;
 export type ScheduleOptions = Omit<ScheduleBody, 'id' | 'task'> & Omit<ScheduledTask, 'run'>;
 
 /** An input that can be undefined can be left out. */
-type Given<Input, Options> = undefined extends Input ? [input?: Input, options?: Options] : [input: Input, options?: Options];
+type Given<Input, Options> = undefined extends Input
+  ? [input?: Input, options?: Options]
+  : [input: Input, options?: Options];
 
 /**
- * The client for programs. It has its own HTTP connections, and gives an id to tasks without one. `QuorateClient<typeof jobs>` knows the handlers of the workers: an
- * unknown name or a wrong input does not compile, and results have their types. `Run` follows from `Jobs`. It is a parameter so that a typed client can be passed as
- * a plain `QuorateClient`.
+ * The client for programs. It has its own HTTP connections, and gives an id to tasks without one.
+ * `QuorateClient<typeof jobs>` knows the handlers of the workers: an unknown name or a wrong input
+ * does not compile, and results have their types. `Run` follows from `Jobs`. It is a parameter so
+ * that a typed client can be passed as a plain `QuorateClient`.
  */
-export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun = RunOf<Jobs>> extends Client<NameOf<Jobs>, Run> {
+export class QuorateClient<
+  Jobs extends Handlers = Handlers,
+  Run extends AnyRun = RunOf<Jobs>,
+> extends Client<NameOf<Jobs>, Run> {
   readonly #ownCall: Calls | null;
   readonly #clock: Clock;
   readonly #random: Random;
@@ -42,7 +62,10 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
   #idSeq = 0;
 
   constructor(options: QuorateClientOptions<Jobs>) {
-    const ownCall = options.call === undefined ? createHttpCall(options.token === undefined ? {} : { token: options.token }) : null;
+    const ownCall =
+      options.call === undefined
+        ? createHttpCall(options.token === undefined ? {} : { token: options.token })
+        : null;
     super({ ...options, call: options.call ?? (ownCall as Calls) });
     this.#ownCall = ownCall;
     this.#clock = options.clock ?? systemClock;
@@ -51,29 +74,45 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
   }
 
   /**
-   * Submits one task. Resolves when it is committed. A task without an id gets a UUID v7, so that a repeated request is the same task. Concurrent calls share a
-   * request, but each has its own outcome.
+   * Submits one task. Resolves when it is committed. A task without an id gets a UUID v7, so that a
+   * repeated request is the same task. Concurrent calls share a request, but each has its own
+   * outcome.
    *
-   * @throws QuorateError invalidRequest, taskConflict, stateFull, overloaded, noLeader, or outcomeUnknown (submit again with the same id); InvalidInputError.
+   * @throws QuorateError invalidRequest, taskConflict, stateFull, overloaded, noLeader, or
+   * outcomeUnknown (submit again with the same id); InvalidInputError.
    */
   override submit(task: RequestOf<Run>): Promise<SubmitResult>;
-  override submit<Name extends NameOf<Jobs>>(name: Name, ...given: Given<InputOf<Jobs, Name>, JobOptions>): Promise<SubmitResult>;
-  override submit(what: RequestOf<Run> | string, input?: unknown, options?: JobOptions): Promise<SubmitResult> {
-    return typeof what === 'string' ? this.#submitJob(what, input, options) : super.submit(this.#named(what));
+  override submit<Name extends NameOf<Jobs>>(
+    name: Name,
+    ...given: Given<InputOf<Jobs, Name>, JobOptions>
+  ): Promise<SubmitResult>;
+  override submit(
+    what: RequestOf<Run> | string,
+    input?: unknown,
+    options?: JobOptions,
+  ): Promise<SubmitResult> {
+    return typeof what === 'string'
+      ? this.#submitJob(what, input, options)
+      : super.submit(this.#named(what));
   }
 
   /**
-   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError if some were refused, or if the outcome of some is unknown. Then
-   * it is safe to submit them again with the same ids, so give ids to tasks that must not get lost.
+   * Submits tasks in order, and resolves with one result for each. Rejects with TasksRefusedError
+   * if some were refused, or if the outcome of some is unknown. Then it is safe to submit them
+   * again with the same ids, so give ids to tasks that must not get lost.
    */
   override submitMany(tasks: readonly RequestOf<Run>[]): Promise<SubmitResult[]> {
-    return super.submitMany(Array.isArray(tasks) ? tasks.map((task) => this.#named(task)) : (tasks as never));
+    return super.submitMany(
+      Array.isArray(tasks) ? tasks.map((task) => this.#named(task)) : (tasks as never),
+    );
   }
 
   /**
-   * Runs a handler on a worker: submits a task, waits for its end, and resolves with the result of the handler. If `signal` aborts, the task is cancelled.
+   * Runs a handler on a worker: submits a task, waits for its end, and resolves with the result of
+   * the handler. If `signal` aborts, the task is cancelled.
    *
-   * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and waitFor() throw.
+   * @throws TaskFailedError as the handler threw; the signal's reason; and what submit() and
+   * waitFor() throw.
    */
   async run<Name extends NameOf<Jobs>>(
     name: Name,
@@ -87,22 +126,33 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
       if (task.state !== 'succeeded') throw new TaskFailedError(task);
       return (task.result?.value ?? null) as ResultOf<Jobs, Name>;
     } catch (error) {
-      // The caller gets the reason of its abort, even if the task has ended meanwhile or cannot be cancelled.
-      if (signal?.aborted === true) await this.cancel(id, 'the caller does not wait for the result any more').catch(() => {});
+      // The caller gets the reason of its abort, even if the task has ended meanwhile or cannot be
+      // cancelled.
+      if (signal?.aborted === true)
+        await this.cancel(id, 'the caller does not wait for the result any more').catch(() => {});
       throw error;
     }
   }
 
   /**
-   * Runs a handler at certain times. Creates the schedule, or changes it if it exists, so a program can call this at each start.
+   * Runs a handler at certain times. Creates the schedule, or changes it if it exists, so a program
+   * can call this at each start.
    *
-   * @throws QuorateError invalidRequest: a pattern that never comes due, an unknown time zone; InvalidInputError.
+   * @throws QuorateError invalidRequest: a pattern that never comes due, an unknown time zone;
+   * InvalidInputError.
    */
-  async schedule<Name extends NameOf<Jobs>>(id: string, name: Name, input: InputOf<Jobs, Name>, options: ScheduleOptions): Promise<ScheduleView> {
+  async schedule<Name extends NameOf<Jobs>>(
+    id: string,
+    name: Name,
+    input: InputOf<Jobs, Name>,
+    options: ScheduleOptions,
+  ): Promise<ScheduleView> {
     const { cron, timeZone, every, at, overlap, missed, ...task } = options;
     await this.#check(name, input);
     const timetable = { cron, timeZone, every, at, overlap, missed };
-    const given = Object.fromEntries(Object.entries(timetable).filter(([, value]) => value !== undefined)) as Omit<ScheduleBody, 'id' | 'task'>;
+    const given = Object.fromEntries(
+      Object.entries(timetable).filter(([, value]) => value !== undefined),
+    ) as Omit<ScheduleBody, 'id' | 'task'>;
     return this.putSchedule({ id, ...given, task: { ...task, run: runOf(name, input) as Run } });
   }
 
@@ -118,14 +168,16 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
 
   /** Refuses an input that the worker would refuse, if this client knows the handlers. */
   async #check(name: string, input: unknown): Promise<void> {
-    const handler = this.#jobs !== null && Object.hasOwn(this.#jobs, name) ? this.#jobs[name] : undefined;
+    const handler =
+      this.#jobs !== null && Object.hasOwn(this.#jobs, name) ? this.#jobs[name] : undefined;
     // The worker gets the input as JSON, where a Date is a string.
     if (typeof handler === 'object') await withInput(name, handler.input, asJson(input), () => {});
   }
 
   /** Adds an id if there is none. The client refuses a value that is not an object. */
   #named(task: RequestOf<Run>): NamedTask<Run> {
-    const nameless = typeof task === 'object' && task !== null && !Array.isArray(task) && task.id === undefined;
+    const nameless =
+      typeof task === 'object' && task !== null && !Array.isArray(task) && task.id === undefined;
     return (nameless ? { ...task, id: this.#newId() } : task) as NamedTask<Run>;
   }
 
@@ -140,5 +192,9 @@ export class QuorateClient<Jobs extends Handlers = Handlers, Run extends AnyRun 
   }
 }
 
-const runOf = (name: string, input: unknown): AnyRun => ({ type: 'handler', name, ...(input === undefined ? {} : { input }) });
+const runOf = (name: string, input: unknown): AnyRun => ({
+  type: 'handler',
+  name,
+  ...(input === undefined ? {} : { input }),
+});
 const asJson = (value: unknown): unknown => JSON.parse(JSON.stringify(value) ?? 'null');

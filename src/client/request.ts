@@ -15,21 +15,36 @@ export interface Outgoing {
 }
 
 /** Returns the request of a call, or why its input cannot be encoded. */
-export function requestOf<Name extends RouteName>(name: Name, input: CallInput<Name>): Outgoing | { readonly kind: 'refused'; readonly problem: Problem } {
+export function requestOf<Name extends RouteName>(
+  name: Name,
+  input: CallInput<Name>,
+): Outgoing | { readonly kind: 'refused'; readonly problem: Problem } {
   const { method, label } = compiled[name];
   let body: string | null = null;
   if (input.body !== null) {
     try {
       body = JSON.stringify(input.body) ?? null;
     } catch (error) {
-      return { kind: 'refused', problem: problem('invalidRequest', `the body of ${label} cannot be written as JSON: ${messageOf(error)}`) };
+      return {
+        kind: 'refused',
+        problem: problem(
+          'invalidRequest',
+          `the body of ${label} cannot be written as JSON: ${messageOf(error)}`,
+        ),
+      };
     }
   }
   try {
     return { kind: 'request', method, target: targetOf(name, input), body, label };
   } catch {
     // encodeURIComponent throws a URIError for half of a surrogate pair.
-    return { kind: 'refused', problem: problem('invalidRequest', `${label}: an id or a value is not valid Unicode: it has half of a surrogate pair`) };
+    return {
+      kind: 'refused',
+      problem: problem(
+        'invalidRequest',
+        `${label}: an id or a value is not valid Unicode: it has half of a surrogate pair`,
+      ),
+    };
   }
 }
 
@@ -40,7 +55,9 @@ interface CompiledRoute {
   readonly label: string;
 }
 
-const compiled = Object.fromEntries(Object.entries(routes).map(([name, route]) => [name, compile(route)])) as Record<RouteName, CompiledRoute>;
+const compiled = Object.fromEntries(
+  Object.entries(routes).map(([name, route]) => [name, compile(route)]),
+) as Record<RouteName, CompiledRoute>;
 
 function compile(route: Route): CompiledRoute {
   const names: string[] = [];
@@ -60,11 +77,15 @@ function compile(route: Route): CompiledRoute {
 }
 
 /** The encoded path and query of a call. */
-export function targetOf(name: RouteName, input: { readonly params: unknown; readonly query: unknown }): string {
+export function targetOf(
+  name: RouteName,
+  input: { readonly params: unknown; readonly query: unknown },
+): string {
   const route = compiled[name];
   const params = input.params as Record<string, string>;
   let target = route.parts[0] as string;
-  for (let at = 0; at < route.names.length; at++) target += encodeURIComponent(String(params[route.names[at] as string])) + route.parts[at + 1];
+  for (let at = 0; at < route.names.length; at++)
+    target += encodeURIComponent(String(params[route.names[at] as string])) + route.parts[at + 1];
   const query = input.query as Record<string, unknown>;
   let separator = '?';
   for (const key of Object.keys(query)) {

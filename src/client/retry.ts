@@ -28,35 +28,59 @@ export type Executed<Name extends RouteName> =
 
 /** How often a call that waits for its answer checks for a newer leader. */
 const CHECK_LEADER_MS = 750;
-/** After this long without a known leader, the call goes to any manager, which may reach a leader that this process does not. */
+/**
+ * After this long without a known leader, the call goes to any manager, which may reach a leader
+ * that this process does not.
+ */
 const FIND_MS = 1000;
-/** If the time left was shorter than this, a missing answer does not mean that the manager failed. */
+/**
+ * If the time left was shorter than this, a missing answer does not mean that the manager failed.
+ */
 const FAIR_ATTEMPT_MS = 250;
 
 /**
- * Carries out one operation. Repeats it, also at other managers, until it is answered or `timeoutMs` is over. That is safe, because all operations of the API can be
- * sent again when their outcome is unknown.
+ * Carries out one operation. Repeats it, also at other managers, until it is answered or
+ * `timeoutMs` is over. That is safe, because all operations of the API can be sent again when their
+ * outcome is unknown.
  *
- * @throws QuorateError noLeader, overloaded, or outcomeUnknown when a write may have been carried out; the signal's reason when aborted.
+ * @throws QuorateError noLeader, overloaded, or outcomeUnknown when a write may have been carried
+ * out; the signal's reason when aborted.
  */
-export async function execute<Name extends RouteName>(caller: Caller, name: Name, input: CallInput<Name>, limits: CallLimits): Promise<Executed<Name>> {
+export async function execute<Name extends RouteName>(
+  caller: Caller,
+  name: Name,
+  input: CallInput<Name>,
+  limits: CallLimits,
+): Promise<Executed<Name>> {
   const { managers, clock } = caller;
   const startedMs = clock.nowMs();
   const deadlineMs = startedMs + limits.timeoutMs;
-  const leaderless = routes[name].where === 'local' || (input.query as { readonly consistency?: string }).consistency === 'stale';
+  const leaderless =
+    routes[name].where === 'local' ||
+    (input.query as { readonly consistency?: string }).consistency === 'stale';
   let ambiguous = false;
   let code: ErrorCode = 'noLeader';
   let last = 'no manager names a leader';
   for (let attempt = 0; ; attempt++) {
     limits.signal?.throwIfAborted();
-    const address = managers.target ?? (leaderless ? null : await managers.find(Math.min(FIND_MS, deadlineMs - clock.nowMs()))) ?? managers.next();
+    const address =
+      managers.target ??
+      (leaderless ? null : await managers.find(Math.min(FIND_MS, deadlineMs - clock.nowMs()))) ??
+      managers.next();
     if (managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
     const leftMs = deadlineMs - clock.nowMs();
     if (leftMs <= 0 && attempt > 0) break;
     if (leftMs <= 0 && managers.target === null && !leaderless) break;
     const lasting = managers.refusalSince(startedMs);
     if (lasting !== null) return { kind: 'refused', problem: lasting, ambiguous };
-    const result = await attemptAt(caller, address, name, input, Math.max(1, Math.min(limits.attemptMs, leftMs)), limits.signal);
+    const result = await attemptAt(
+      caller,
+      address,
+      name,
+      input,
+      Math.max(1, Math.min(limits.attemptMs, leftMs)),
+      limits.signal,
+    );
     if (result.kind === 'ok') {
       if (!leaderless) managers.succeeded(address);
       return { ...result, ambiguous };
@@ -90,26 +114,44 @@ export async function execute<Name extends RouteName>(caller: Caller, name: Name
         if (refusal.code === 'outcomeUnknown') ambiguous = true;
       }
     }
-    // find() limits the rate of calls that need a leader. For the others there is a pause after each round.
-    if (leaderless && attempt % managers.addresses.length === managers.addresses.length - 1) waitMs = jitter(caller.random, 100);
-    if (waitMs > 0) await pause(clock, Math.min(waitMs, Math.max(0, deadlineMs - clock.nowMs())), limits.signal);
+    // find() limits the rate of calls that need a leader. For the others there is a pause after
+    // each round.
+    if (leaderless && attempt % managers.addresses.length === managers.addresses.length - 1)
+      waitMs = jitter(caller.random, 100);
+    if (waitMs > 0)
+      await pause(clock, Math.min(waitMs, Math.max(0, deadlineMs - clock.nowMs())), limits.signal);
   }
   limits.signal?.throwIfAborted();
   const write = routes[name].method !== 'GET';
   const what = `${routes[name].method} ${routes[name].path} did not succeed within ${limits.timeoutMs} ms. Last: ${last}. Managers: ${managers.summary()}.`;
-  if (write && ambiguous) throw new QuorateError('outcomeUnknown', `${what} It may have been carried out: repeating it with the same id is safe.`);
+  if (write && ambiguous)
+    throw new QuorateError(
+      'outcomeUnknown',
+      `${what} It may have been carried out: repeating it with the same id is safe.`,
+    );
   throw new QuorateError(
     code,
     `${what} ${code === 'overloaded' ? 'Send less, or try again later.' : 'Check that a majority of the managers runs and can be reached.'}`,
   );
 }
 
-const RETRIED: ReadonlySet<ErrorCode> = new Set(['overloaded', 'noLeader', 'outcomeUnknown', 'shuttingDown', 'notFounded', 'wrongCluster', 'eraOver']);
+const RETRIED: ReadonlySet<ErrorCode> = new Set([
+  'overloaded',
+  'noLeader',
+  'outcomeUnknown',
+  'shuttingDown',
+  'notFounded',
+  'wrongCluster',
+  'eraOver',
+]);
 const MIN_WAIT_MS = 25;
 
 type AttemptResult<Name extends RouteName> = CallResult<Name> | { readonly kind: 'moved' };
 
-/** One attempt at one manager. Ends early if another manager has become the leader, because the connection to a dead leader can stay half-open. */
+/**
+ * One attempt at one manager. Ends early if another manager has become the leader, because the
+ * connection to a dead leader can stay half-open.
+ */
 function attemptAt<Name extends RouteName>(
   caller: Caller,
   address: string,
@@ -119,7 +161,12 @@ function attemptAt<Name extends RouteName>(
   signal: AbortSignal | undefined,
 ): Promise<AttemptResult<Name>> {
   const { managers, clock } = caller;
-  const calling = caller.call.call(address, name, input, signal === undefined ? { timeoutMs } : { timeoutMs, signal });
+  const calling = caller.call.call(
+    address,
+    name,
+    input,
+    signal === undefined ? { timeoutMs } : { timeoutMs, signal },
+  );
   if (timeoutMs <= CHECK_LEADER_MS) return calling;
   return new Promise((resolve) => {
     let answered = false;

@@ -21,7 +21,10 @@ export class Semaphore {
     return this.waiters.length > 0;
   }
 
-  /** Resolves to true when the caller may run: it must then call release(). Resolves to false if the deadline or the signal comes first. */
+  /**
+   * Resolves to true when the caller may run: it must then call release(). Resolves to false if the
+   * deadline or the signal comes first.
+   */
   acquire(deadlineMs: number, signal: AbortSignal | undefined): Promise<boolean> {
     if (this.acquired < this.max) {
       this.acquired++;
@@ -36,7 +39,9 @@ export class Semaphore {
       };
       const giveUp = (): void => settle(false);
       const waiter: Waiter = { gone: false, admit: () => settle(true) };
-      const timer = Number.isFinite(deadlineMs) ? this.clock.after(Math.max(0, deadlineMs - this.clock.nowMs()), giveUp) : null;
+      const timer = Number.isFinite(deadlineMs)
+        ? this.clock.after(Math.max(0, deadlineMs - this.clock.nowMs()), giveUp)
+        : null;
       signal?.addEventListener('abort', giveUp);
       this.waiters.push(waiter);
     });

@@ -15,7 +15,10 @@ export interface Submission {
 
 const TASKS_MAX = 1000;
 const BYTES_MAX = 4 << 20;
-/** With fewer tasks than this in flight the next request does not wait, so that a single submit is as fast next to another one as alone. */
+/**
+ * With fewer tasks than this in flight the next request does not wait, so that a single submit is
+ * as fast next to another one as alone.
+ */
 const GATHER_BEHIND = 4;
 
 export interface SubmitBatcherOptions {
@@ -25,8 +28,9 @@ export interface SubmitBatcherOptions {
 }
 
 /**
- * Sends concurrent submits in one request. Tasks that arrive while enough others are in flight go with the next one, in order. There is no timer: a request leaves when the
- * event loop has finished the work at hand, so that calls in one loop share it.
+ * Sends concurrent submits in one request. Tasks that arrive while enough others are in flight go
+ * with the next one, in order. There is no timer: a request leaves when the event loop has finished
+ * the work at hand, so that calls in one loop share it.
  */
 export class SubmitBatcher {
   private readonly options: SubmitBatcherOptions;
@@ -57,10 +61,16 @@ export class SubmitBatcher {
     this.closed = true;
     const left = this.queue;
     this.queue = [];
-    for (const submission of left) submission.fail(new QuorateError('shuttingDown', 'the client was closed before this task was sent'));
+    for (const submission of left)
+      submission.fail(
+        new QuorateError('shuttingDown', 'the client was closed before this task was sent'),
+      );
   }
 
-  /** Schedules the next request. Callers that just got their answer may submit again at once, and can share it. */
+  /**
+   * Schedules the next request. Callers that just got their answer may submit again at once, and
+   * can share it.
+   */
   private schedule(): void {
     if (this.scheduled || this.queue.length === 0 || this.inFlight >= GATHER_BEHIND) return;
     this.scheduled = true;
@@ -97,7 +107,10 @@ export class SubmitBatcher {
     return this.queue.splice(0, count);
   }
 
-  /** Never rejects. If a request is refused as a whole, it is halved until the invalid task is alone. */
+  /**
+   * Never rejects. If a request is refused as a whole, it is halved until the invalid task is
+   * alone.
+   */
   private async send(batch: readonly Submission[]): Promise<void> {
     this.stats.requests++;
     this.stats.tasks += batch.length;
@@ -111,8 +124,15 @@ export class SubmitBatcher {
       );
       if (executed.kind === 'ok') {
         const results = 'results' in executed.answer ? executed.answer.results : [executed.answer];
-        if (results.length !== batch.length) throw new QuorateError('internal', `a manager answered ${batch.length} tasks with ${results.length} results`);
-        for (let at = 0; at < batch.length; at++) (batch[at] as Submission).settle(ownResult(results[at] as SubmitResult, executed.ambiguous));
+        if (results.length !== batch.length)
+          throw new QuorateError(
+            'internal',
+            `a manager answered ${batch.length} tasks with ${results.length} results`,
+          );
+        for (let at = 0; at < batch.length; at++)
+          (batch[at] as Submission).settle(
+            ownResult(results[at] as SubmitResult, executed.ambiguous),
+          );
         return;
       }
       const { code, detail, retryAfterMs } = executed.problem;
@@ -137,12 +157,20 @@ export class SubmitBatcher {
   }
 }
 
-/** If an earlier attempt had no answer, it may have submitted this task, which has finished since. That is no refusal. */
+/**
+ * If an earlier attempt had no answer, it may have submitted this task, which has finished since.
+ * That is no refusal.
+ */
 function ownResult(result: SubmitResult, ambiguous: boolean): SubmitResult {
-  return ambiguous && result.error?.code === 'taskFinished' ? { ...result, existing: true, error: null } : result;
+  return ambiguous && result.error?.code === 'taskFinished'
+    ? { ...result, existing: true, error: null }
+    : result;
 }
 
-/** The approximate length of `value` as JSON, without escapes and wide characters. Stops when it exceeds `budget`, or nests deeper than a manager accepts. */
+/**
+ * The approximate length of `value` as JSON, without escapes and wide characters. Stops when it
+ * exceeds `budget`, or nests deeper than a manager accepts.
+ */
 export function roughBytes(value: unknown, budget = BYTES_MAX, depth = 0): number {
   if (typeof value === 'string') return value.length + 2;
   if (typeof value !== 'object' || value === null || depth > DEPTH_MAX) return 8;

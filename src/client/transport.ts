@@ -16,7 +16,10 @@ import { type Outgoing, requestOf } from './request.js';
 export interface HttpCallOptions {
   /** The most connections to each manager for short calls (default 128). Further calls wait. */
   readonly connections?: number;
-  /** The most connections to each manager for long polls (`waitMs`), which must not block short calls (default 256). */
+  /**
+   * The most connections to each manager for long polls (`waitMs`), which must not block short
+   * calls (default 256).
+   */
   readonly waitingConnections?: number;
   readonly connectTimeoutMs?: number;
   readonly answerBytesMax?: number;
@@ -24,7 +27,10 @@ export interface HttpCallOptions {
   readonly clock?: Clock;
   /** The token, if the managers require one: `quorate tokens make`. */
   readonly token?: string;
-  /** Which authorities to trust at an https address. Default: the one that the token names, else those of Node.js. */
+  /**
+   * Which authorities to trust at an https address. Default: the one that the token names, else
+   * those of Node.js.
+   */
   readonly trust?: Trust;
   /** Receives the `date` header of each response. */
   readonly onDate?: (date: string | undefined) => void;
@@ -34,7 +40,10 @@ type Failure = Exclude<CallResult<RouteName>, { readonly kind: 'ok' }>;
 /** `bytes` rejects if the response is incomplete. */
 export type Download = { readonly kind: 'ok'; readonly bytes: AsyncIterable<Uint8Array> } | Failure;
 
-/** A CallPort on node:http (decision 0033). Each request has its own timeout, because a socket does not always notice that its peer is gone. */
+/**
+ * A CallPort on node:http (decision 0033). Each request has its own timeout, because a socket does
+ * not always notice that its peer is gone.
+ */
 export class HttpTransport implements CallPort {
   readonly #options: HttpCallOptions & PoolOptions;
   readonly #pools = new Map<string, ConnectionPool>();
@@ -42,31 +51,67 @@ export class HttpTransport implements CallPort {
   #generation = 0;
 
   /** The signal that `createTrust` receives is aborted by close(). */
-  constructor(options: Omit<HttpCallOptions, 'trust'>, createTrust: (signal: AbortSignal) => Trust) {
+  constructor(
+    options: Omit<HttpCallOptions, 'trust'>,
+    createTrust: (signal: AbortSignal) => Trust,
+  ) {
     const { connectTimeoutMs = 2000, clock = systemClock } = options;
-    this.#options = { ...options, connectTimeoutMs, clock, trust: createTrust(this.#closing.signal) };
+    this.#options = {
+      ...options,
+      connectTimeoutMs,
+      clock,
+      trust: createTrust(this.#closing.signal),
+    };
   }
 
-  call<Name extends RouteName>(address: string, name: Name, input: CallInput<Name>, options: CallOptions): Promise<CallResult<Name>> {
+  call<Name extends RouteName>(
+    address: string,
+    name: Name,
+    input: CallInput<Name>,
+    options: CallOptions,
+  ): Promise<CallResult<Name>> {
     return this.#request<Name, CallResult<Name>>(address, name, input, options, null);
   }
 
-  watch(address: string, input: CallInput<'watchAssignments'>, options: WatchOptions): Promise<Watched<AssignmentLine>> {
+  watch(
+    address: string,
+    input: CallInput<'watchAssignments'>,
+    options: WatchOptions,
+  ): Promise<Watched<AssignmentLine>> {
     return this.#stream(address, 'watchAssignments', input, options);
   }
 
-  follow(address: string, input: CallInput<'watchEvents'>, options: WatchOptions): Promise<Watched<EventLine>> {
+  follow(
+    address: string,
+    input: CallInput<'watchEvents'>,
+    options: WatchOptions,
+  ): Promise<Watched<EventLine>> {
     return this.#stream(address, 'watchEvents', input, options);
   }
 
-  download<Name extends RouteName>(address: string, name: Name, input: CallInput<Name>, silenceMs: number): Promise<Download> {
-    return this.#request<Name, Download>(address, name, input, { timeoutMs: silenceMs }, (response) => ({
-      kind: 'ok',
-      bytes: response.setTimeout(silenceMs, () => response.destroy(new Error(`nothing received for ${silenceMs} ms`))),
-    }));
+  download<Name extends RouteName>(
+    address: string,
+    name: Name,
+    input: CallInput<Name>,
+    silenceMs: number,
+  ): Promise<Download> {
+    return this.#request<Name, Download>(
+      address,
+      name,
+      input,
+      { timeoutMs: silenceMs },
+      (response) => ({
+        kind: 'ok',
+        bytes: response.setTimeout(silenceMs, () =>
+          response.destroy(new Error(`nothing received for ${silenceMs} ms`)),
+        ),
+      }),
+    );
   }
 
-  /** Later calls use new connections. Calls in progress finish on the old ones, which then time out. */
+  /**
+   * Later calls use new connections. Calls in progress finish on the old ones, which then time out.
+   */
   reconnect(): void {
     this.#generation++;
   }
@@ -76,15 +121,29 @@ export class HttpTransport implements CallPort {
     for (const pool of this.#pools.values()) pool.close();
   }
 
-  #stream<Name extends RouteName, Line>(address: string, name: Name, input: CallInput<Name>, options: WatchOptions): Promise<Watched<Line>> {
+  #stream<Name extends RouteName, Line>(
+    address: string,
+    name: Name,
+    input: CallInput<Name>,
+    options: WatchOptions,
+  ): Promise<Watched<Line>> {
     const { clock, lineBytesMax = 64 << 20 } = this.#options;
-    return this.#request<Name, Watched<Line>>(address, name, input, { ...options, timeoutMs: options.silenceMs }, (response) => ({
-      kind: 'ok',
-      lines: readLines(response, clock, options.silenceMs, lineBytesMax),
-    }));
+    return this.#request<Name, Watched<Line>>(
+      address,
+      name,
+      input,
+      { ...options, timeoutMs: options.silenceMs },
+      (response) => ({
+        kind: 'ok',
+        lines: readLines(response, clock, options.silenceMs, lineBytesMax),
+      }),
+    );
   }
 
-  /** Resolves with the first of: the response, an error, the timeout, an abort. `stream` takes over a successful response; if it is null, the body is parsed as JSON. */
+  /**
+   * Resolves with the first of: the response, an error, the timeout, an abort. `stream` takes over
+   * a successful response; if it is null, the body is parsed as JSON.
+   */
   #request<Name extends RouteName, Result>(
     address: string,
     name: Name,
@@ -100,7 +159,14 @@ export class HttpTransport implements CallPort {
     if (signal?.aborted === true) return Promise.resolve(unreachable(false, 'aborted'));
     let pool: ConnectionPool;
     try {
-      pool = this.#pool(address, stream !== null ? 'stream' : (input.query as { readonly waitMs?: number }).waitMs === undefined ? 'short' : 'poll');
+      pool = this.#pool(
+        address,
+        stream !== null
+          ? 'stream'
+          : (input.query as { readonly waitMs?: number }).waitMs === undefined
+            ? 'short'
+            : 'poll',
+      );
     } catch (error) {
       return Promise.resolve(broken(false, error, address));
     }
@@ -133,27 +199,44 @@ export class HttpTransport implements CallPort {
           chunks.push(chunk);
           bytes += chunk.length;
           if (bytes <= answerBytesMax) return;
-          resolve({ kind: 'refused', problem: problem('internal', `${label}: the response is larger than ${answerBytesMax} bytes`) });
+          resolve({
+            kind: 'refused',
+            problem: problem(
+              'internal',
+              `${label}: the response is larger than ${answerBytesMax} bytes`,
+            ),
+          });
           response.destroy();
         });
-        response.on('end', () => resolve(readAnswer(label, statusCode, chunks, bytes) as Result | Failure));
+        response.on('end', () =>
+          resolve(readAnswer(label, statusCode, chunks, bytes) as Result | Failure),
+        );
       };
       const start = (): void => {
         try {
-          request = this.#send(pool, outgoing, options).on('response', onResponse).on('error', fail).once('close', pool.release);
+          request = this.#send(pool, outgoing, options)
+            .on('response', onResponse)
+            .on('error', fail)
+            .once('close', pool.release);
         } catch (error) {
           pool.release();
           fail(error);
         }
       };
-      const timer = clock.after(timeoutMs, () => fail(`no answer within ${Math.round(timeoutMs)} ms`));
+      const timer = clock.after(timeoutMs, () =>
+        fail(`no answer within ${Math.round(timeoutMs)} ms`),
+      );
       signal?.addEventListener('abort', onAbort);
       pool.acquire(start);
     });
   }
 
   /** Throws if a header has an invalid character. */
-  #send({ agent, url }: ConnectionPool, { method, target, body }: Outgoing, options: CallOptions): ClientRequest {
+  #send(
+    { agent, url }: ConnectionPool,
+    { method, target, body }: Outgoing,
+    options: CallOptions,
+  ): ClientRequest {
     const { token } = this.#options;
     const authorization = options.authorization ?? (token === undefined ? null : bearer(token));
     // PERF: Node.js writes an array of names and values without building a map first.
@@ -170,17 +253,33 @@ export class HttpTransport implements CallPort {
     let pool = this.#pools.get(key);
     if (pool === undefined) {
       const { connections = 128, waitingConnections = 256 } = this.#options;
-      pool = new ConnectionPool(address, { short: connections, poll: waitingConnections, stream: null }[kind], this.#options);
+      pool = new ConnectionPool(
+        address,
+        { short: connections, poll: waitingConnections, stream: null }[kind],
+        this.#options,
+      );
       this.#pools.set(key, pool);
     }
     return pool;
   }
 }
 
-/** Parses NDJSON with back-pressure. Ends with the response, at an invalid line, or after `silenceMs` without a byte. */
-function readLines<Line>(response: IncomingMessage, clock: Clock, silenceMs: number, maxLineBytes: number): AsyncIterable<Line> {
+/**
+ * Parses NDJSON with back-pressure. Ends with the response, at an invalid line, or after
+ * `silenceMs` without a byte.
+ */
+function readLines<Line>(
+  response: IncomingMessage,
+  clock: Clock,
+  silenceMs: number,
+  maxLineBytes: number,
+): AsyncIterable<Line> {
   const splitter = new LineSplitter(maxLineBytes);
-  const lines = new LineQueue<Line>({ onFull: () => response.pause(), onDrained: () => response.resume(), onLeft: () => response.destroy() });
+  const lines = new LineQueue<Line>({
+    onFull: () => response.pause(),
+    onDrained: () => response.resume(),
+    onLeft: () => response.destroy(),
+  });
   let activeAt = clock.nowMs();
   const checkSilence = (): void => {
     // While a slow reader has paused the stream, silence is normal.

@@ -6,18 +6,28 @@ import type { TlsOptions, Trust } from './pool.js';
 
 export type { TlsOptions, Trust };
 
-/** For this server name a manager presents its certificate from the cluster's own authority, even if it has another one for browsers. */
+/**
+ * For this server name a manager presents its certificate from the cluster's own authority, even if
+ * it has another one for browsers.
+ */
 export const CLUSTER_NAME = 'manager.quorate.internal';
 
-/** The authority of a cluster issues server certificates only to its managers. So a server with such a certificate is a manager, whatever its address is. */
+/**
+ * The authority of a cluster issues server certificates only to its managers. So a server with such
+ * a certificate is a manager, whatever its address is.
+ */
 export function isManager(_host: string, certificate: PeerCertificate): Error | undefined {
   if (certifiedAs(certificate.subjectaltname)?.kind === 'manager') return undefined;
-  return new QuorateError('certificateForeign', 'the certificate of the server is not that of a manager');
+  return new QuorateError(
+    'certificateForeign',
+    'the certificate of the server is not that of a manager',
+  );
 }
 
 /**
- * Trusts the authority that the token names, and gets its certificate from the first manager. Without such a token, trusts the authorities of the system.
- * `signal` ends the requests for that certificate.
+ * Trusts the authority that the token names, and gets its certificate from the first manager.
+ * Without such a token, trusts the authorities of the system. `signal` ends the requests for that
+ * certificate.
  */
 export function trustOf(token: string | undefined, signal?: AbortSignal): Trust {
   const authority = token === undefined ? null : (parseToken(token)?.authority ?? null);
@@ -27,7 +37,11 @@ export function trustOf(token: string | undefined, signal?: AbortSignal): Trust 
   const asking = new Map<string, Promise<string>>();
   return async (address) => {
     if (found === null) {
-      const asked = asking.get(address) ?? import('./first-contact.js').then(({ authorityAt }) => authorityAt(address, authority, signal));
+      const asked =
+        asking.get(address) ??
+        import('./first-contact.js').then(({ authorityAt }) =>
+          authorityAt(address, authority, signal),
+        );
       asking.set(address, asked);
       try {
         found = await asked;

@@ -10,13 +10,18 @@ export interface WaitOptions {
   readonly timeoutMs?: number;
 }
 
-/** The task did not finish within the time that its caller was ready to wait. The task itself continues. */
+/**
+ * The task did not finish within the time that its caller was ready to wait. The task itself
+ * continues.
+ */
 export class WaitTimeoutError extends Error {
   readonly code = 'waitTimeout';
   /** The last known state of the task, or null. */
   readonly task: TaskView | null;
   constructor(id: string, timeoutMs: number, task: TaskView | null) {
-    super(`task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or ask explain('${id}') why`);
+    super(
+      `task ${id} is ${task === null ? 'not finished' : task.state} after ${timeoutMs} ms of waiting: wait longer, or ask explain('${id}') why`,
+    );
     this.name = 'WaitTimeoutError';
     this.task = task;
   }
@@ -53,7 +58,8 @@ export class TaskWaiter {
   async waitFor(id: string, { signal, timeoutMs }: WaitOptions): Promise<TaskView> {
     const { polls } = this;
     const { clock, attemptMs, poll } = this.options;
-    const deadlineMs = timeoutMs === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + timeoutMs;
+    const deadlineMs =
+      timeoutMs === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + timeoutMs;
     // A program can use one signal for many waits: that is no leak.
     if (signal instanceof AbortSignal) setMaxListeners(Number.MAX_SAFE_INTEGER, signal);
     let task: TaskView | null = null;
@@ -66,11 +72,21 @@ export class TaskWaiter {
       try {
         const leftMs = deadlineMs - clock.nowMs();
         if (leftMs <= 0 && task !== null) throw new WaitTimeoutError(id, timeoutMs as number, task);
-        const waitMs = Math.max(0, Math.min(Math.floor(leftMs), polls.hasWaiters ? SHORT_POLL_MS : POLL_MS));
-        const limits = { attemptMs: attemptMs + waitMs, timeoutMs: Math.min(this.options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS) };
+        const waitMs = Math.max(
+          0,
+          Math.min(Math.floor(leftMs), polls.hasWaiters ? SHORT_POLL_MS : POLL_MS),
+        );
+        const limits = {
+          attemptMs: attemptMs + waitMs,
+          timeoutMs: Math.min(this.options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
+        };
         task = await poll(id, waitMs, signal === undefined ? limits : { ...limits, signal });
       } catch (error) {
-        if (error instanceof QuorateError && TIMED_OUT.has(error.code) && clock.nowMs() >= deadlineMs)
+        if (
+          error instanceof QuorateError &&
+          TIMED_OUT.has(error.code) &&
+          clock.nowMs() >= deadlineMs
+        )
           throw new WaitTimeoutError(id, timeoutMs as number, task);
         throw error;
       } finally {

@@ -1,7 +1,10 @@
 import { isUtf8 } from 'node:buffer';
 import type { AttemptResult } from '../cluster/words/model.js';
 
-/** The bytes of stdout and stderr as they are in results and logs: see NO_RESULT in cluster/words/model.ts. */
+/**
+ * The bytes of stdout and stderr as they are in results and logs: see NO_RESULT in
+ * cluster/words/model.ts.
+ */
 export type Written = Pick<AttemptResult, 'output' | 'outputTurns' | 'outputBase64'>;
 
 /** `turns` has the lengths in bytes of alternating parts: stdout, stderr, stdout... */
@@ -11,7 +14,8 @@ export const writtenOf = (bytes: Buffer, turns: readonly number[]): Written => (
   outputBase64: isUtf8(bytes) ? null : bytes.toString('base64'),
 });
 
-export const bytesOf = ({ output, outputBase64 }: Written): Buffer => (outputBase64 === null ? Buffer.from(output) : Buffer.from(outputBase64, 'base64'));
+export const bytesOf = ({ output, outputBase64 }: Written): Buffer =>
+  outputBase64 === null ? Buffer.from(output) : Buffer.from(outputBase64, 'base64');
 
 /** Leaves out the first `skipped` bytes. */
 export function writtenBehind(written: Written, skipped: number): Written {
@@ -35,13 +39,17 @@ export function turnsBetween(turns: readonly number[], from: number, to: number)
 }
 
 /** Splits the bytes by stream, in the order in which they were written. */
-export function piecesOf(written: Written): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] {
+export function piecesOf(
+  written: Written,
+): { readonly stream: 'stdout' | 'stderr'; readonly bytes: Buffer }[] {
   const bytes = bytesOf(written);
   let from = 0;
   const turns = written.outputTurns.length === 0 ? [bytes.length] : written.outputTurns;
   return turns.flatMap((length, turn) => {
     const piece = bytes.subarray(from, from + length);
     from += length;
-    return length === 0 ? [] : [{ stream: turn % 2 === 0 ? ('stdout' as const) : ('stderr' as const), bytes: piece }];
+    return length === 0
+      ? []
+      : [{ stream: turn % 2 === 0 ? ('stdout' as const) : ('stderr' as const), bytes: piece }];
   });
 }

@@ -1,6 +1,9 @@
 import { useEffect, useState } from 'preact/hooks';
 
-/** The view and its filters, stored in the address after the #, so that a link shows others the same. */
+/**
+ * The view and its filters, stored in the address after the #, so that a link shows others the
+ * same.
+ */
 export interface Place {
   /** For example `tasks`, or `tasks` and an id. */
   readonly path: readonly string[];
@@ -18,8 +21,13 @@ const read = (): Place => {
   };
 };
 
-export function linkTo(path: readonly string[], query: { readonly [name: string]: string | undefined } = {}): string {
-  const given = Object.entries(query).filter((each): each is [string, string] => each[1] !== undefined && each[1] !== '');
+export function linkTo(
+  path: readonly string[],
+  query: { readonly [name: string]: string | undefined } = {},
+): string {
+  const given = Object.entries(query).filter(
+    (each): each is [string, string] => each[1] !== undefined && each[1] !== '',
+  );
   return `#/${path.map(encodeURIComponent).join('/')}${given.length === 0 ? '' : `?${new URLSearchParams(given)}`}`;
 }
 

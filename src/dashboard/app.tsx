@@ -16,11 +16,19 @@ import { Tasks } from './views/tasks.js';
 
 const LOOK_MS = 2000;
 const EVENTS_KEPT = 30;
-/** The types of events that are listed. Ordinary events of tasks are not: there can be thousands a second. */
+/**
+ * The types of events that are listed. Ordinary events of tasks are not: there can be thousands a
+ * second.
+ */
 const NEWS =
   'task.failed,node.ready,node.draining,node.lost,node.removed,handler,cluster.paused,cluster.active,schedule.active,schedule.paused,schedule.removed,manager,era';
 /** Errors that another token can fix. */
-const OUTSIDE: ReadonlySet<string> = new Set(['tokenMissing', 'tokenUnknown', 'tokenForeign', 'roleMissing']);
+const OUTSIDE: ReadonlySet<string> = new Set([
+  'tokenMissing',
+  'tokenUnknown',
+  'tokenForeign',
+  'roleMissing',
+]);
 
 const VIEWS = [
   { name: 'Now', path: [] },
@@ -52,27 +60,49 @@ export function App() {
       </main>
     );
   const [view = '', id] = place.path;
-  const seen: Seen = { overview, events, role: caller.answer?.role ?? (caller.answer === null ? 'read' : null), name: caller.answer?.name ?? '' };
-  const leader = overview.cluster.managers.find(({ serverId }) => serverId === overview.cluster.leader);
+  const seen: Seen = {
+    overview,
+    events,
+    role: caller.answer?.role ?? (caller.answer === null ? 'read' : null),
+    name: caller.answer?.name ?? '',
+  };
+  const leader = overview.cluster.managers.find(
+    ({ serverId }) => serverId === overview.cluster.leader,
+  );
   return (
     <>
-      <button type="button" class="skip" onClick={() => document.getElementById('content')?.focus()}>
+      <button
+        type="button"
+        class="skip"
+        onClick={() => document.getElementById('content')?.focus()}
+      >
         Skip to content
       </button>
       <header>
         <a class="name" href={linkTo([])}>
-          <img src="/icon.svg" alt="" width="20" height="20" /> <span>{overview.cluster.clusterId}</span>
+          <img src="/icon.svg" alt="" width="20" height="20" />{' '}
+          <span>{overview.cluster.clusterId}</span>
         </a>
         <nav aria-label="Views">
           {VIEWS.map(({ name, path }) => (
-            <a key={name} href={linkTo(path)} aria-current={(path[0] ?? '') === view ? 'page' : undefined}>
+            <a
+              key={name}
+              href={linkTo(path)}
+              aria-current={(path[0] ?? '') === view ? 'page' : undefined}
+            >
               {name}
             </a>
           ))}
         </nav>
         <span class={`state ${error === null && live ? 'good' : 'warn'}`}>
           <i aria-hidden="true" />
-          {error !== null ? 'not live' : live ? (leader === undefined ? 'live, no leader' : `live, ${leader.name} leads`) : 'connecting'}
+          {error !== null
+            ? 'not live'
+            : live
+              ? leader === undefined
+                ? 'live, no leader'
+                : `live, ${leader.name} leads`
+              : 'connecting'}
         </span>
         {caller.answer?.role != null && <Leave name={caller.answer.name} />}
       </header>
@@ -112,7 +142,15 @@ function Leave({ name }: { readonly name: string }) {
 }
 
 /** Warns that the page shows old data. */
-function Trouble({ error, since, managers }: { readonly error: Refused | null; readonly since: number; readonly managers: Overview['cluster']['managers'] }) {
+function Trouble({
+  error,
+  since,
+  managers,
+}: {
+  readonly error: Refused | null;
+  readonly since: number;
+  readonly managers: Overview['cluster']['managers'];
+}) {
   if (error === null) return <div role="status" />;
   const old = `What you see is ${duration(Date.now() - since)} old.`;
   const others = managers.filter(({ address }) => new URL(address).host !== location.host);
@@ -134,8 +172,8 @@ function Trouble({ error, since, managers }: { readonly error: Refused | null; r
         </>
       ) : (
         <>
-          <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue, and nothing is lost.{' '}
-          {error.code === 'noLeader' ? '' : error.message}
+          <b>There is no leader.</b> {old} An election takes about a second. Running tasks continue,
+          and nothing is lost. {error.code === 'noLeader' ? '' : error.message}
         </>
       )}
     </div>
@@ -144,7 +182,10 @@ function Trouble({ error, since, managers }: { readonly error: Refused | null; r
 
 /** Reads the overview from the leader, or without one from the manager of this page. */
 function useOverview() {
-  const [state, setState] = useState<{ readonly overview: Overview | null; readonly error: Refused | null }>({ overview: null, error: null });
+  const [state, setState] = useState<{
+    readonly overview: Overview | null;
+    readonly error: Refused | null;
+  }>({ overview: null, error: null });
   const since = useRef(Date.now());
   const again = useCallback(async (): Promise<void> => {
     try {
@@ -154,7 +195,9 @@ function useOverview() {
       setState({ overview, error: null });
     } catch (failed) {
       const error = failed as Refused;
-      const stale = OUTSIDE.has(error.code) ? null : await ask('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
+      const stale = OUTSIDE.has(error.code)
+        ? null
+        : await ask('getOverview', { query: { consistency: 'stale' } }).catch(() => null);
       setState((before) => ({ overview: stale ?? before.overview, error }));
     }
   }, []);
@@ -162,8 +205,14 @@ function useOverview() {
   return { ...state, since: since.current, again };
 }
 
-/** Returns recent events, newest first. A hidden page has no connection, and continues after its last event when it is visible again. */
-function useNews(entered: boolean): { readonly events: readonly EventView[]; readonly live: boolean } {
+/**
+ * Returns recent events, newest first. A hidden page has no connection, and continues after its
+ * last event when it is visible again.
+ */
+function useNews(entered: boolean): {
+  readonly events: readonly EventView[];
+  readonly live: boolean;
+} {
   const [events, setEvents] = useState<readonly EventView[]>([]);
   const [live, setLive] = useState(false);
   useEffect(() => {
@@ -173,7 +222,10 @@ function useNews(entered: boolean): { readonly events: readonly EventView[]; rea
       setEvents((before) => {
         const last = before[0];
         const later = some.filter(
-          ({ revision, place }) => last === undefined || revision > last.revision || (revision === last.revision && place > last.place),
+          ({ revision, place }) =>
+            last === undefined ||
+            revision > last.revision ||
+            (revision === last.revision && place > last.place),
         );
         return [...later.slice(-EVENTS_KEPT).reverse(), ...before].slice(0, EVENTS_KEPT);
       });

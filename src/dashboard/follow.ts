@@ -11,12 +11,22 @@ const AGAIN_MS = 1000;
 export interface Follower {
   /** Called with new events, in order. */
   told(events: readonly EventView[]): void;
-  /** Called with true when data arrives, and with false when the stream breaks. It then continues after the last event. */
+  /**
+   * Called with true when data arrives, and with false when the stream breaks. It then continues
+   * after the last event.
+   */
   live(now: boolean): void;
 }
 
-/** Reads events until `signal` aborts, and reconnects after errors. Only events that the record no longer has are skipped. */
-export async function follow(filter: { readonly type?: string; readonly task?: string }, follower: Follower, signal: AbortSignal): Promise<void> {
+/**
+ * Reads events until `signal` aborts, and reconnects after errors. Only events that the record no
+ * longer has are skipped.
+ */
+export async function follow(
+  filter: { readonly type?: string; readonly task?: string },
+  follower: Follower,
+  signal: AbortSignal,
+): Promise<void> {
   let after: string | undefined;
   while (!signal.aborted) {
     await untilSeen();
@@ -29,15 +39,24 @@ export async function follow(filter: { readonly type?: string; readonly task?: s
     document.addEventListener('visibilitychange', hidden);
     let silence = setTimeout(stop, SILENCE_MS);
     try {
-      const response = await fetch(`${routes.watchEvents.path}${queryText({ ...filter, after })}`, { signal: broken.signal });
-      if (response.status === 410) after = ((await response.json()) as { readonly cursor?: string }).cursor;
+      const response = await fetch(`${routes.watchEvents.path}${queryText({ ...filter, after })}`, {
+        signal: broken.signal,
+      });
+      if (response.status === 410)
+        after = ((await response.json()) as { readonly cursor?: string }).cursor;
       else if (response.ok && response.body !== null) {
         const splitter = new LineSplitter();
         const reader = response.body.getReader();
-        for (let { value, done } = await reader.read(); !done; { value, done } = await reader.read()) {
+        for (
+          let { value, done } = await reader.read();
+          !done;
+          { value, done } = await reader.read()
+        ) {
           clearTimeout(silence);
           silence = setTimeout(stop, SILENCE_MS);
-          const lines = splitter.push(value as Uint8Array).map(({ text }) => JSON.parse(text as string) as EventLine);
+          const lines = splitter
+            .push(value as Uint8Array)
+            .map(({ text }) => JSON.parse(text as string) as EventLine);
           if (lines.length === 0) continue;
           after = lines.at(-1)?.cursor ?? after;
           follower.live(true);

@@ -11,9 +11,15 @@ export interface Asked<Answer> {
   again(): void;
 }
 
-/** Waits until the page is visible. Browsers limit the connections to one manager over all tabs, so hidden pages use none. */
+/**
+ * Waits until the page is visible. Browsers limit the connections to one manager over all tabs, so
+ * hidden pages use none.
+ */
 export const untilSeen = async (): Promise<void> => {
-  while (document.hidden) await new Promise((resolve) => document.addEventListener('visibilitychange', resolve, { once: true }));
+  while (document.hidden)
+    await new Promise((resolve) =>
+      document.addEventListener('visibilitychange', resolve, { once: true }),
+    );
 };
 
 /** Calls `work` now, and then every `everyMs` while the page is visible. 0: only once. */
@@ -40,9 +46,17 @@ export function useRepeated(work: () => Promise<unknown>, everyMs: number): void
 }
 
 /** Calls the API, and repeats it every `everyMs`. */
-export function useAnswer<Name extends AnsweringRoute>(name: Name, given: Given<Name>, everyMs: number): Asked<AnswerOf<Name>> {
+export function useAnswer<Name extends AnsweringRoute>(
+  name: Name,
+  given: Given<Name>,
+  everyMs: number,
+): Asked<AnswerOf<Name>> {
   const key = JSON.stringify(given);
-  const [state, setState] = useState<{ readonly key: string; readonly answer: AnswerOf<Name> | null; readonly error: Refused | null }>({
+  const [state, setState] = useState<{
+    readonly key: string;
+    readonly answer: AnswerOf<Name> | null;
+    readonly error: Refused | null;
+  }>({
     key,
     answer: null,
     error: null,
@@ -54,16 +68,32 @@ export function useAnswer<Name extends AnsweringRoute>(name: Name, given: Given<
       const answer = await ask(name, JSON.parse(key) as Given<Name>);
       if (turn === latest.current) setState({ key, answer, error: null });
     } catch (error) {
-      if (turn === latest.current) setState((before) => ({ key, answer: before.key === key ? before.answer : null, error: error as Refused }));
+      if (turn === latest.current)
+        setState((before) => ({
+          key,
+          answer: before.key === key ? before.answer : null,
+          error: error as Refused,
+        }));
     }
   }, [name, key]);
   useRepeated(again, everyMs);
-  return { answer: state.key === key ? state.answer : null, error: state.key === key ? state.error : null, again: () => void again() };
+  return {
+    answer: state.key === key ? state.answer : null,
+    error: state.key === key ? state.error : null,
+    again: () => void again(),
+  };
 }
 
 /** The progress and the error of something that the user started. */
-export function useAction(done: () => void): { readonly busy: boolean; readonly error: string | null; run(work: () => Promise<unknown>): void } {
-  const [state, setState] = useState<{ readonly busy: boolean; readonly error: string | null }>({ busy: false, error: null });
+export function useAction(done: () => void): {
+  readonly busy: boolean;
+  readonly error: string | null;
+  run(work: () => Promise<unknown>): void;
+} {
+  const [state, setState] = useState<{ readonly busy: boolean; readonly error: string | null }>({
+    busy: false,
+    error: null,
+  });
   return {
     ...state,
     run: (work) => {
@@ -73,7 +103,11 @@ export function useAction(done: () => void): { readonly busy: boolean; readonly 
           setState({ busy: false, error: null });
           done();
         },
-        (error: unknown) => setState({ busy: false, error: error instanceof Refused ? error.message : String(error) }),
+        (error: unknown) =>
+          setState({
+            busy: false,
+            error: error instanceof Refused ? error.message : String(error),
+          }),
       );
     },
   };

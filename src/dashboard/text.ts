@@ -3,7 +3,8 @@ import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 export const count = (value: number): string => NUMBER.format(value);
-export const counted = (value: number, one: string, many = `${one}s`): string => `${count(value)} ${value === 1 ? one : many}`;
+export const counted = (value: number, one: string, many = `${one}s`): string =>
+  `${count(value)} ${value === 1 ? one : many}`;
 
 /** For example 0.2 s, 14 s, 3 min, 5 h, 12 d. */
 export function duration(ms: number): string {
@@ -27,9 +28,15 @@ export const heardDate = (atMs: number): void => {
 export const dateMs = (): number => Date.now() + aheadMs;
 
 export const clockTime = (atMs: number, seconds = false): string =>
-  new Date(atMs).toLocaleTimeString('en-GB', { hour: '2-digit', minute: '2-digit', ...(seconds ? { second: '2-digit' } : {}) });
-export const dayTime = (atMs: number): string => new Date(atMs).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
-export const fullTime = (atMs: number): string => new Date(atMs).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
+  new Date(atMs).toLocaleTimeString('en-GB', {
+    hour: '2-digit',
+    minute: '2-digit',
+    ...(seconds ? { second: '2-digit' } : {}),
+  });
+export const dayTime = (atMs: number): string =>
+  new Date(atMs).toLocaleString('en-GB', { weekday: 'short', hour: '2-digit', minute: '2-digit' });
+export const fullTime = (atMs: number): string =>
+  new Date(atMs).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'medium' });
 
 /** Describes in one line what a task runs. */
 export function runText(run: unknown): string {
@@ -50,7 +57,9 @@ export function runText(run: unknown): string {
   };
   if (type !== 'handler')
     return (image === undefined ? argv : [`[${image}]`, ...command])
-      .map((word) => (/^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`))
+      .map((word) =>
+        /^[\w@%+=:,./[\]-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`,
+      )
       .join(' ');
   return input === undefined || input === null ? name : `${name} ${JSON.stringify(input)}`;
 }
@@ -58,7 +67,8 @@ export function runText(run: unknown): string {
 /** The roles of people. Each includes the ones before it. */
 const PEOPLE: readonly Role[] = ROLES.slice(0, ROLES.indexOf('admin') + 1);
 /** `role` is null if the managers require no tokens. */
-export const mayDo = (role: Role | null, need: Role): boolean => role === null || PEOPLE.indexOf(role) >= PEOPLE.indexOf(need);
+export const mayDo = (role: Role | null, need: Role): boolean =>
+  role === null || PEOPLE.indexOf(role) >= PEOPLE.indexOf(need);
 
 const DID: { readonly [type: string]: string } = {
   'task.failed': 'failed',
@@ -78,4 +88,6 @@ const DID: { readonly [type: string]: string } = {
 
 /** Describes what happened. */
 export const didText = ({ type, verb }: EventView): string =>
-  type === 'manager.changed' ? verb.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`) : (DID[type] ?? type);
+  type === 'manager.changed'
+    ? verb.replace(/[A-Z]/g, (letter) => ` ${letter.toLowerCase()}`)
+    : (DID[type] ?? type);

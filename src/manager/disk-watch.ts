@@ -5,18 +5,29 @@ import { promisify } from 'node:util';
 import { RESERVE } from '../../storage/directory.js';
 import type { Clock, Timer } from '../clock.js';
 import type { Logger } from '../logger.js';
-import { type DiskLevel, type DiskRoom, levelOf, thresholdsOf, reserveBytes } from './shared/disk-room.js';
+import {
+  type DiskLevel,
+  type DiskRoom,
+  levelOf,
+  thresholdsOf,
+  reserveBytes,
+} from './shared/disk-room.js';
 import type { Compactor } from '../../storage/compactor.js';
 
 /** A fast writer fills half a gigabyte in a few seconds. */
 const CHECK_MS = 1000;
 /** A manager that runs only for a moment needs no reserve file. */
 const RESERVE_AFTER_MS = 10_000;
-/** Space is reclaimed when less than this share of the disk is free, which is before the alert fires. */
+/**
+ * Space is reclaimed when less than this share of the disk is free, which is before the alert
+ * fires.
+ */
 const RECLAIM_BELOW = 0.2;
 /** It is also reclaimed when the database takes more than this share. */
 const RECLAIM_ABOVE = 0.1;
-/** While the level is ample, a compaction is followed by a pause of this many times its duration. */
+/**
+ * While the level is ample, a compaction is followed by a pause of this many times its duration.
+ */
 const RECLAIM_PAUSE_FACTOR = 10;
 const MAX_RECLAIM_PAUSE_MS = 20_000;
 
@@ -27,8 +38,9 @@ export interface WatchedData {
 }
 
 /**
- * Watches the free space of the data directory's disk, and keeps a reserve file there. When the disk is full the reserve is deleted, so that the database can
- * still write, and free space by compaction.
+ * Watches the free space of the data directory's disk, and keeps a reserve file there. When the
+ * disk is full the reserve is deleted, so that the database can still write, and free space by
+ * compaction.
  */
 export class DiskWatch {
   /** Null if it could not be read. */
@@ -50,7 +62,13 @@ export class DiskWatch {
   #reclaiming = false;
   #reclaimAtMs = 0;
 
-  constructor(directory: string, reserveMax: number, clock: Clock, logger: Logger, data: WatchedData) {
+  constructor(
+    directory: string,
+    reserveMax: number,
+    clock: Clock,
+    logger: Logger,
+    data: WatchedData,
+  ) {
     this.#data = data;
     this.directory = directory;
     this.reserve = join(directory, RESERVE);
@@ -101,30 +119,48 @@ export class DiskWatch {
       if (bavail * bsize > thresholdsOf(this.room.sizeBytes).out / 4) void this.#reclaim(this.room);
     } catch (error) {
       this.room = null;
-      this.logger.log('warn', `the free space on the disk of ${this.directory} cannot be read: ${(error as Error).message}`);
+      this.logger.log(
+        'warn',
+        `the free space on the disk of ${this.directory} cannot be read: ${(error as Error).message}`,
+      );
     }
     if (!this.closed) this.timer = this.clock.after(CHECK_MS, () => void this.check());
   }
 
   async #reclaim({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
     const startedMs = this.clock.nowMs();
-    const worthwhile = freeBytes < RECLAIM_BELOW * sizeBytes || this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
+    const worthwhile =
+      freeBytes < RECLAIM_BELOW * sizeBytes ||
+      this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
     const due = this.level !== 'ample' || (worthwhile && startedMs >= this.#reclaimAtMs);
     if (!due || this.#reclaiming || this.closed) return;
     this.#reclaiming = true;
     await this.#data.compactor
       .run()
-      .catch((error: Error) => this.logger.log('warn', `the database in ${this.directory} cannot be compacted: ${error.message}`));
+      .catch((error: Error) =>
+        this.logger.log(
+          'warn',
+          `the database in ${this.directory} cannot be compacted: ${error.message}`,
+        ),
+      );
     this.#reclaiming = false;
-    this.#reclaimAtMs = this.clock.nowMs() + Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs));
+    this.#reclaimAtMs =
+      this.clock.nowMs() +
+      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs));
   }
 
   private async setLevel(room: DiskRoom): Promise<void> {
     const level = levelOf(room);
-    if (level !== this.level) this.logger.log(level === 'ample' ? 'info' : 'warn', `the disk of ${this.directory} has ${LEVEL_TEXT[level]}`, { ...room });
+    if (level !== this.level)
+      this.logger.log(
+        level === 'ample' ? 'info' : 'warn',
+        `the disk of ${this.directory} has ${LEVEL_TEXT[level]}`,
+        { ...room },
+      );
     this.level = level;
     if (level === 'out' && this.hasReserve) await this.releaseReserve();
-    else if (level === 'ample' && !this.hasReserve && !this.reserveFailed) await this.createReserve(room);
+    else if (level === 'ample' && !this.hasReserve && !this.reserveFailed)
+      await this.createReserve(room);
   }
 
   private async releaseReserve(): Promise<void> {
@@ -132,15 +168,24 @@ export class DiskWatch {
     await unlink(this.reserve);
     this.hasReserve = false;
     this.releasedBytes = size;
-    this.logger.log('warn', `the reserve file of ${size} bytes was deleted, so that the database can still write: free space on this disk`, {
-      file: this.reserve,
-    });
+    this.logger.log(
+      'warn',
+      `the reserve file of ${size} bytes was deleted, so that the database can still write: free space on this disk`,
+      {
+        file: this.reserve,
+      },
+    );
   }
 
   /** `fallocate` reserves the blocks without writing them. */
   private async createReserve({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
     const bytes = reserveBytes(sizeBytes, this.reserveMax);
-    if (bytes === 0 || freeBytes < 2 * bytes + thresholdsOf(sizeBytes).low || this.clock.nowMs() - this.startedMs < RESERVE_AFTER_MS) return;
+    if (
+      bytes === 0 ||
+      freeBytes < 2 * bytes + thresholdsOf(sizeBytes).low ||
+      this.clock.nowMs() - this.startedMs < RESERVE_AFTER_MS
+    )
+      return;
     try {
       await promisify(execFile)('fallocate', ['--length', String(bytes), this.reserve]);
       this.hasReserve = true;
@@ -148,7 +193,10 @@ export class DiskWatch {
     } catch (error) {
       this.reserveFailed = true;
       await unlink(this.reserve).catch(() => {});
-      this.logger.log('info', `no reserve file can be kept on the disk of ${this.directory}: ${(error as Error).message.trim()}`);
+      this.logger.log(
+        'info',
+        `no reserve file can be kept on the disk of ${this.directory}: ${(error as Error).message.trim()}`,
+      );
     }
   }
 }

@@ -48,13 +48,22 @@ export interface RunningManager {
   readonly apiAddress: string;
   readonly replica: Replica;
   readonly config: ManagerConfig;
-  /** Hands leadership over, ends streams and calls, writes the state to disk, and closes everything. May be called again. */
+  /**
+   * Hands leadership over, ends streams and calls, writes the state to disk, and closes everything.
+   * May be called again.
+   */
   stop(): Promise<void>;
-  /** Resolves (never rejects) if the manager stops itself, because the disk failed or an invariant was broken. */
+  /**
+   * Resolves (never rejects) if the manager stops itself, because the disk failed or an invariant
+   * was broken.
+   */
   readonly failed: Promise<Error>;
 }
 
-/** This disk has no place in its cluster any more. Its data is kept, but it must not be started again as it is. */
+/**
+ * This disk has no place in its cluster any more. Its data is kept, but it must not be started
+ * again as it is.
+ */
 export class RetiredError extends Error {
   readonly code: FinalCode;
   constructor(code: RetiredError['code'], text: string) {
@@ -65,8 +74,9 @@ export class RetiredError extends Error {
 }
 
 /**
- * Opens the data directory, the peer port, the replica and the API, in this order. Resolves when the API is served, which may be before there is a leader (see
- * /readyz). Rejects with ConfigError, StorageError, ListenError or RetiredError, after closing whatever was opened.
+ * Opens the data directory, the peer port, the replica and the API, in this order. Resolves when
+ * the API is served, which may be before there is a leader (see /readyz). Rejects with ConfigError,
+ * StorageError, ListenError or RetiredError, after closing whatever was opened.
  */
 export async function startManager(
   configured: ManagerConfig,
@@ -76,14 +86,23 @@ export async function startManager(
     readonly random?: Random;
     /** Null or absent without TLS. */
     readonly ring?: Keyring | null;
-    /** API addresses where other managers may be found that are not at their address in the address book. */
+    /**
+     * API addresses where other managers may be found that are not at their address in the address
+     * book.
+     */
     readonly hints?: readonly string[];
     /** The disk's new place in its cluster (founding/). Given at the first start only. */
     readonly first?: { readonly bootstrap: Configuration; readonly known: KnownBook };
   } = {},
 ): Promise<RunningManager> {
   const config = fitToMachine(configured);
-  const { logger = stderrLogger('info', { manager: config.name }), clock = systemClock, random = systemRandom, ring = null, first } = options;
+  const {
+    logger = stderrLogger('info', { manager: config.name }),
+    clock = systemClock,
+    random = systemRandom,
+    ring = null,
+    first,
+  } = options;
   const { listen } = config;
   const version = packageVersion();
   const closers: (() => Promise<void> | void)[] = [() => ring?.close()];
@@ -101,7 +120,8 @@ export async function startManager(
   const fail = (error: Error): void => {
     if (fatal !== null) return;
     fatal = error;
-    // Closing ends the calls that would never be answered. The caller of startManager decides whether the process ends.
+    // Closing ends the calls that would never be answered. The caller of startManager decides
+    // whether the process ends.
     void stop()
       .catch(() => undefined)
       .then(() => settle(error));
@@ -116,7 +136,8 @@ export async function startManager(
   try {
     const book = new PeerBook(config.directory);
     if (book.damage !== null) logger.log('error', book.damage);
-    // Before the storage gives the directory its identity, so that an interrupted first start can be repeated.
+    // Before the storage gives the directory its identity, so that an interrupted first start can
+    // be repeated.
     if (first !== undefined) book.saveBook(first.known);
     const opened = await openLevelStorage({
       directory: config.directory,
@@ -135,7 +156,8 @@ export async function startManager(
     });
 
     const directory = new Members(book.book, (known) => book.saveBook(known), config.reach);
-    // Its own address book may already say that it was removed, even if no other manager can be reached.
+    // Its own address book may already say that it was removed, even if no other manager can be
+    // reached.
     const out = removalReason(directory, config.serverId, config.name);
     if (out !== null) throw new RetiredError('managerOut', out);
     if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
@@ -143,7 +165,9 @@ export async function startManager(
       clusterId: config.clusterId,
       serverId: config.serverId,
       name: config.name,
-      start: nextStart(config.directory, (previous) => startAfter(previous, book.seen.get(config.serverId), wordOf(random, 12))),
+      start: nextStart(config.directory, (previous) =>
+        startAfter(previous, book.seen.get(config.serverId), wordOf(random, 12)),
+      ),
       at: config.at,
       members: directory,
       listen: listen.peer,
@@ -152,9 +176,13 @@ export async function startManager(
       onRetired: (code, text) => {
         try {
           // After a restart this disk might meet only a peer that does not know yet.
-          if (code === 'diskRolledBack' || code === 'diskCopied') book.saveRejection({ code, text });
+          if (code === 'diskRolledBack' || code === 'diskCopied')
+            book.saveRejection({ code, text });
         } catch (error) {
-          logger.log('error', `the rejection of this disk could not be saved, so do not start it again: ${(error as Error).message}`);
+          logger.log(
+            'error',
+            `the rejection of this disk could not be saved, so do not start it again: ${(error as Error).message}`,
+          );
         }
         retire(code, text);
       },
@@ -167,10 +195,16 @@ export async function startManager(
     });
 
     warnOfSmallHeap(config, storage, logger);
-    const disk: DiskWatch = new DiskWatch(config.directory, config.limits.reserveBytesMax, clock, logger, {
-      backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
-      compactor: opened.compactor,
-    });
+    const disk: DiskWatch = new DiskWatch(
+      config.directory,
+      config.limits.reserveBytesMax,
+      clock,
+      logger,
+      {
+        backlogBytes: () => (running ? backlogBytes(replica.state) : 0),
+        compactor: opened.compactor,
+      },
+    );
     await disk.start();
     closers.push(() => disk.close());
 
@@ -195,27 +229,74 @@ export async function startManager(
     closers.push(() => call.close());
     const addresses = (options.hints ?? []).filter((address) => address !== config.at.api);
     closers.push(
-      findMoved({ addresses, clusterId: config.clusterId, members: directory, silentMs: (server) => replica.membership.facts.silentMs(server), call, clock }),
+      findMoved({
+        addresses,
+        clusterId: config.clusterId,
+        members: directory,
+        silentMs: (server) => replica.membership.facts.silentMs(server),
+        call,
+        clock,
+      }),
     );
     const coming = commitInitialAccess(replica, config.directory, clock);
     closers.push(() => coming.close());
     if (ring !== null) {
-      // An open connection keeps the certificate of its handshake, which will expire or lose its CA.
+      // An open connection keeps the certificate of its handshake, which will expire or lose its
+      // CA.
       ring.onChange(() => call.reconnect());
     }
     const console = newConsoleKey(random, config.clusterId);
-    const gate = config.tokens === true ? new Gate({ replica, call, clock, console: console.token, isComing: coming.isPending, ring }) : null;
+    const gate =
+      config.tokens === true
+        ? new Gate({
+            replica,
+            call,
+            clock,
+            console: console.token,
+            isComing: coming.isPending,
+            ring,
+          })
+        : null;
     closers.push(() => gate?.close());
     let http: HttpServer | null = null;
-    const backups = config.backups === undefined ? null : scheduleBackups({ replica, clock, version, logger }, config.backups);
+    const backups =
+      config.backups === undefined
+        ? null
+        : scheduleBackups({ replica, clock, version, logger }, config.backups);
     closers.push(() => backups?.stop());
-    const metrics = createMetrics({ replica, transport, backups, http: () => http?.stats ?? null, writeSeconds, disk, version, clock });
+    const metrics = createMetrics({
+      replica,
+      transport,
+      backups,
+      http: () => http?.stats ?? null,
+      writeSeconds,
+      disk,
+      version,
+      clock,
+    });
     const questions = new Questions(clock);
-    const handlers = createHandlers({ replica, config, call, questions, clock, random, logger, version, over: retire, ring });
+    const handlers = createHandlers({
+      replica,
+      config,
+      call,
+      questions,
+      clock,
+      random,
+      logger,
+      version,
+      over: retire,
+      ring,
+    });
     if (ring !== null) {
-      const caller = { ...ANYBODY, name: `manager ${config.serverId}`, role: 'manager', boundTo: String(config.serverId) } as const;
+      const caller = {
+        ...ANYBODY,
+        name: `manager ${config.serverId}`,
+        role: 'manager',
+        boundTo: String(config.serverId),
+      } as const;
       const context = { forwarded: false, signal: new AbortController().signal, caller };
-      const record = (serial: string) => handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
+      const record = (serial: string) =>
+        handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
       closers.push(syncAuthorities(ring, { replica, call, record, clock, logger }));
     }
     const guard = new HttpGuard(directory, config.allowHosts);
@@ -223,7 +304,8 @@ export async function startManager(
       handlers,
       guard,
       gate,
-      tls: ring === null ? null : { ring, own: config.apiCertificate ?? null, address: config.at.api },
+      tls:
+        ring === null ? null : { ring, own: config.apiCertificate ?? null, address: config.at.api },
       limits: config.limits,
       listen: listen.api,
       health: healthOf(new Readiness(replica, clock), () => fatal),
@@ -244,14 +326,23 @@ export async function startManager(
       clock,
       logger,
     });
-    acceptLines(server.app.server, lines, { guard, gate, textBytesMax: config.limits.bodyBytesMax });
+    acceptLines(server.app.server, lines, {
+      guard,
+      gate,
+      textBytesMax: config.limits.bodyBytesMax,
+    });
     closers.push(() => server.close());
     closers.push(() => lines.close());
     const apiAddress = await server.listen().catch((error: unknown) => {
       throw listenError(error, 'the API', listen.api, '--listen');
     });
     if (gate !== null) {
-      const write = (): void => console.write(config.directory, apiAddress, ring === null ? null : authorityWord(ring.authorities));
+      const write = (): void =>
+        console.write(
+          config.directory,
+          apiAddress,
+          ring === null ? null : authorityWord(ring.authorities),
+        );
       write();
       ring?.onChange(write);
     }
@@ -294,11 +385,13 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
 }
 
 /**
- * The configuration for a disk that has its place. With fewer than three managers the others cannot restore what a damaged disk has lost: then the storage must
- * refuse to open it.
+ * The configuration for a disk that has its place. With fewer than three managers the others cannot
+ * restore what a damaged disk has lost: then the storage must refuse to open it.
  */
 function laterStart(self: ServerId, { text }: KnownBook): Configuration {
-  return bookOf({ book: text }).managers.filter(hasJoined).length < 3 ? plainConfiguration([self]) : UNKNOWN_CLUSTER;
+  return bookOf({ book: text }).managers.filter(hasJoined).length < 3
+    ? plainConfiguration([self])
+    : UNKNOWN_CLUSTER;
 }
 
 function healthOf(readiness: Readiness, fatal: () => Error | null): Health {

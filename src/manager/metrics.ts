@@ -49,7 +49,10 @@ export interface MetricsSources {
   readonly clock: Clock;
 }
 
-/** The page /metrics. PERF: hot paths only increment plain numbers, which are read here at each scrape. */
+/**
+ * The page /metrics. PERF: hot paths only increment plain numbers, which are read here at each
+ * scrape.
+ */
 export function createMetrics(sources: MetricsSources): MetricsPage {
   const { replica, transport, http, writeSeconds, disk, backups, version, clock } = sources;
   const page = new MetricsPage(version);
@@ -58,73 +61,198 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     Object.entries(values).map(([name, value]) => [{ [label]: name }, value]);
 
   // A witness holds no state. No sample is right there; zero would be wrong.
-  gauge('tasks', 'Tasks by state; finished ones as long as they are kept; none on a witness', ['state'], () =>
-    replica.isWitness ? [] : each('state', replica.state.counts as unknown as { [state: string]: number }),
+  gauge(
+    'tasks',
+    'Tasks by state; finished ones as long as they are kept; none on a witness',
+    ['state'],
+    () =>
+      replica.isWitness
+        ? []
+        : each('state', replica.state.counts as unknown as { [state: string]: number }),
   );
-  gauge('tasks_longest_wait_seconds', 'The longest time that a task which could run has waited; none on a witness', () => {
-    if (replica.isWitness) return [];
-    const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
-    return since === null ? 0 : Math.max(0, replica.clusterMs() - since) / 1000;
-  });
+  gauge(
+    'tasks_longest_wait_seconds',
+    'The longest time that a task which could run has waited; none on a witness',
+    () => {
+      if (replica.isWitness) return [];
+      const since = longestWaitSinceMs(replica.state.queues, replica.state.paused);
+      return since === null ? 0 : Math.max(0, replica.clusterMs() - since) / 1000;
+    },
+  );
   gauge('nodes', 'Nodes by state; none on a witness', ['state'], () => {
     if (replica.isWitness) return [];
     const counts = { ready: 0, draining: 0, lost: 0 };
     for (const node of replica.state.nodes.values()) counts[node.state] += 1;
     return each('state', counts);
   });
-  gauge('nodes_connected', 'Nodes whose workers get their assignments from this manager; 0 unless it leads', () => replica.stats.watches);
-  gauge('state_bytes', 'The size of the state: tasks (unfinished ones, schedules and unique keys) and nodes; none on a witness', ['kind'], () =>
-    replica.isWitness ? [] : each('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
+  gauge(
+    'nodes_connected',
+    'Nodes whose workers get their assignments from this manager; 0 unless it leads',
+    () => replica.stats.watches,
   );
-  gauge('state_limit_bytes', 'The size at which new tasks or nodes are rejected; none on a witness', ['kind'], () =>
-    replica.isWitness ? [] : each('kind', { tasks: stateLimitOf(replica.state.settings), nodes: nodeLimitOf(replica.state) }),
+  gauge(
+    'state_bytes',
+    'The size of the state: tasks (unfinished ones, schedules and unique keys) and nodes; none on a witness',
+    ['kind'],
+    () =>
+      replica.isWitness
+        ? []
+        : each('kind', { tasks: stateBytes(replica.state), nodes: replica.state.usage.nodeBytes }),
   );
-  gauge('state_revision', 'The log index of the last applied command; none on a witness', () => (replica.isWitness ? [] : replica.state.revision));
+  gauge(
+    'state_limit_bytes',
+    'The size at which new tasks or nodes are rejected; none on a witness',
+    ['kind'],
+    () =>
+      replica.isWitness
+        ? []
+        : each('kind', {
+            tasks: stateLimitOf(replica.state.settings),
+            nodes: nodeLimitOf(replica.state),
+          }),
+  );
+  gauge('state_revision', 'The log index of the last applied command; none on a witness', () =>
+    replica.isWitness ? [] : replica.state.revision,
+  );
 
   gauge('raft_is_leader', '1 while this manager leads', () => (replica.isLeader ? 1 : 0));
-  gauge('raft_has_leader', '1 while this manager knows a leader', () => (replica.leaderId === 0 ? 0 : 1));
-  gauge('raft_is_witness', '1 if this manager is a witness: it votes and acknowledges, and holds no state', () => (replica.isWitness ? 1 : 0));
+  gauge('raft_has_leader', '1 while this manager knows a leader', () =>
+    replica.leaderId === 0 ? 0 : 1,
+  );
+  gauge(
+    'raft_is_witness',
+    '1 if this manager is a witness: it votes and acknowledges, and holds no state',
+    () => (replica.isWitness ? 1 : 0),
+  );
   gauge('raft_term', 'The current term', () => replica.status().term);
-  gauge('raft_commit_index', 'The highest log index known to be committed', () => replica.status().commit);
-  gauge('raft_first_index', 'The first index of the log; earlier entries are part of the state only', () => replica.status().firstIndex);
+  gauge(
+    'raft_commit_index',
+    'The highest log index known to be committed',
+    () => replica.status().commit,
+  );
+  gauge(
+    'raft_first_index',
+    'The first index of the log; earlier entries are part of the state only',
+    () => replica.status().firstIndex,
+  );
   gauge('raft_last_index', 'The last index of the log', () => replica.status().lastIndex);
-  gauge('raft_durable_index', 'The last index of the log that is on disk here', () => replica.status().durableIndex);
-  gauge('raft_applied_index', 'The last index applied to the state', () => replica.stats.appliedIndex);
-  gauge('raft_repairing', '1 while this manager does not vote, because its disk may have lost acknowledged entries', () => (replica.repair === null ? 0 : 1));
-  counter('raft_leaderships_total', 'Times this manager became leader', () => replica.stats.leaderships);
-  counter('raft_transfers_total', 'Times this manager handed leadership over, or tried to', ['outcome'], () => [
-    [{ outcome: 'success' }, replica.stats.transfersDone],
-    [{ outcome: 'failure' }, replica.stats.transfers - replica.stats.transfersDone],
-  ]);
-  counter('raft_messages_sent_total', 'Raft messages handed to the transport', () => replica.stats.messagesSent);
+  gauge(
+    'raft_durable_index',
+    'The last index of the log that is on disk here',
+    () => replica.status().durableIndex,
+  );
+  gauge(
+    'raft_applied_index',
+    'The last index applied to the state',
+    () => replica.stats.appliedIndex,
+  );
+  gauge(
+    'raft_repairing',
+    '1 while this manager does not vote, because its disk may have lost acknowledged entries',
+    () => (replica.repair === null ? 0 : 1),
+  );
+  counter(
+    'raft_leaderships_total',
+    'Times this manager became leader',
+    () => replica.stats.leaderships,
+  );
+  counter(
+    'raft_transfers_total',
+    'Times this manager handed leadership over, or tried to',
+    ['outcome'],
+    () => [
+      [{ outcome: 'success' }, replica.stats.transfersDone],
+      [{ outcome: 'failure' }, replica.stats.transfers - replica.stats.transfersDone],
+    ],
+  );
+  counter(
+    'raft_messages_sent_total',
+    'Raft messages handed to the transport',
+    () => replica.stats.messagesSent,
+  );
 
-  counter('proposals_total', 'Calls that proposed something', () => replica.stats.proposals.proposals);
-  counter('commands_proposed_total', 'Commands proposed here', () => replica.stats.proposals.commands);
+  counter(
+    'proposals_total',
+    'Calls that proposed something',
+    () => replica.stats.proposals.proposals,
+  );
+  counter(
+    'commands_proposed_total',
+    'Commands proposed here',
+    () => replica.stats.proposals.commands,
+  );
   counter('commands_applied_total', 'Commands applied here', () => replica.stats.commandsApplied);
-  counter('entries_applied_total', 'Log entries with commands applied here', () => replica.stats.blocksApplied);
-  counter('proposals_rejected_total', 'Proposals rejected because the queues were full', () => replica.stats.proposals.refused);
-  counter('proposals_unknown_total', 'Proposals that failed with outcomeUnknown', () => replica.stats.proposals.unknown);
-  gauge('pending_commands', 'Commands waiting for their commit', () => replica.stats.pendingCommands);
-  gauge('pending_bytes', 'Bytes of commands waiting for their commit', () => replica.stats.pendingBytes);
+  counter(
+    'entries_applied_total',
+    'Log entries with commands applied here',
+    () => replica.stats.blocksApplied,
+  );
+  counter(
+    'proposals_rejected_total',
+    'Proposals rejected because the queues were full',
+    () => replica.stats.proposals.refused,
+  );
+  counter(
+    'proposals_unknown_total',
+    'Proposals that failed with outcomeUnknown',
+    () => replica.stats.proposals.unknown,
+  );
+  gauge(
+    'pending_commands',
+    'Commands waiting for their commit',
+    () => replica.stats.pendingCommands,
+  );
+  gauge(
+    'pending_bytes',
+    'Bytes of commands waiting for their commit',
+    () => replica.stats.pendingBytes,
+  );
   counter('reads_total', 'Linearizable reads served', () => replica.stats.readsServed);
-  counter('read_rounds_total', 'Rounds of heartbeats that served them', () => replica.stats.readRounds);
+  counter(
+    'read_rounds_total',
+    'Rounds of heartbeats that served them',
+    () => replica.stats.readRounds,
+  );
 
   // Work of leaders. Each manager counts its own, so queries must sum over all managers.
   const { led } = replica;
-  counter('tasks_finished_total', 'Tasks that finished while this manager led, by outcome and handler', ['handler', 'outcome'], () =>
-    [...led.ends.byHandler].flatMap(([handler, ends]) => Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count])),
+  counter(
+    'tasks_finished_total',
+    'Tasks that finished while this manager led, by outcome and handler',
+    ['handler', 'outcome'],
+    () =>
+      [...led.ends.byHandler].flatMap(([handler, ends]) =>
+        Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
+      ),
   );
   register(led.waitSeconds);
   register(led.runSeconds);
   counter('nodes_lost_total', 'Nodes that this manager declared lost', () => led.nodesLost);
-  gauge('raft_lag_seconds', 'How old the newest log entry is that each other manager has; on the leader only', ['manager'], () =>
-    [...replica.membership.lag.read(clock.nowMs())].map(([id, ms]): Sample => [{ manager: replica.members.entry(id)?.name ?? String(id) }, ms / 1000]),
+  gauge(
+    'raft_lag_seconds',
+    'How old the newest log entry is that each other manager has; on the leader only',
+    ['manager'],
+    () =>
+      [...replica.membership.lag.read(clock.nowMs())].map(
+        ([id, ms]): Sample => [
+          { manager: replica.members.entry(id)?.name ?? String(id) },
+          ms / 1000,
+        ],
+      ),
   );
 
-  counter('backups_total', 'Backups that this manager made by itself, while it led', ['outcome'], () =>
-    each('outcome', { success: backups?.stats.made ?? 0, failure: backups?.stats.failed ?? 0 }),
+  counter(
+    'backups_total',
+    'Backups that this manager made by itself, while it led',
+    ['outcome'],
+    () =>
+      each('outcome', { success: backups?.stats.made ?? 0, failure: backups?.stats.failed ?? 0 }),
   );
-  gauge('backup_interval_seconds', 'The configured interval between backups; 0 if there is none', () => (backups?.everyMs ?? 0) / 1000);
+  gauge(
+    'backup_interval_seconds',
+    'The configured interval between backups; 0 if there is none',
+    () => (backups?.everyMs ?? 0) / 1000,
+  );
   gauge(
     'backup_last_success_timestamp_seconds',
     'When the newest backup was made, as of when this manager last led; 0 if there was none',
@@ -132,7 +260,11 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   register(writeSeconds);
-  counter('storage_write_bytes_total', 'Bytes of log entries written', () => replica.stats.storage.entryBytes);
+  counter(
+    'storage_write_bytes_total',
+    'Bytes of log entries written',
+    () => replica.stats.storage.entryBytes,
+  );
   counter('storage_entries_total', 'Log entries written', () => replica.stats.storage.entries);
   gauge('storage_free_bytes', 'Free space where the data directory is', async () => {
     const { bavail, bsize } = await statfs(replica.config.directory);
@@ -142,25 +274,58 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
     const { blocks, bsize } = await statfs(replica.config.directory);
     return blocks * bsize;
   });
-  gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () => (replica.disksNearlyFull ? 1 : 0));
-  gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () => disk.usedBytes());
-  gauge('state_dirty_records', 'Changed records that are in the log, but not yet in the persisted state', () => replica.stats.dirtyRecords);
-
-  gauge('clock_offset_seconds', "How far this machine's clock is ahead of the median of the managers' clocks; none while they do not agree", () => {
-    const { clockOffsetMs } = replica;
-    return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
-  });
-  gauge('certificate_expiration_timestamp_seconds', 'When the certificates of this manager expire, in seconds since 1970; none without TLS', ['use'], () =>
-    Object.entries(http()?.certificates ?? {}).map(([use, pem]): Sample => [{ use }, Date.parse(new X509Certificate(pem).validTo) / 1000]),
+  gauge('storage_nearly_full', '1 while the cluster rejects submits for lack of disk space', () =>
+    replica.disksNearlyFull ? 1 : 0,
+  );
+  gauge('storage_used_bytes', 'The size of the data directory, without the reserve file', () =>
+    disk.usedBytes(),
+  );
+  gauge(
+    'state_dirty_records',
+    'Changed records that are in the log, but not yet in the persisted state',
+    () => replica.stats.dirtyRecords,
   );
 
-  gauge('peers_connected', 'Other managers that this one is connected to', () => transport.peersLinked);
+  gauge(
+    'clock_offset_seconds',
+    "How far this machine's clock is ahead of the median of the managers' clocks; none while they do not agree",
+    () => {
+      const { clockOffsetMs } = replica;
+      return clockOffsetMs === null ? [] : clockOffsetMs / 1000;
+    },
+  );
+  gauge(
+    'certificate_expiration_timestamp_seconds',
+    'When the certificates of this manager expire, in seconds since 1970; none without TLS',
+    ['use'],
+    () =>
+      Object.entries(http()?.certificates ?? {}).map(
+        ([use, pem]): Sample => [{ use }, Date.parse(new X509Certificate(pem).validTo) / 1000],
+      ),
+  );
+
+  gauge(
+    'peers_connected',
+    'Other managers that this one is connected to',
+    () => transport.peersLinked,
+  );
   counter('peer_messages_total', 'Messages on the peer port', ['direction'], () =>
-    each('direction', { sent: transport.stats.messagesSent, received: transport.stats.messagesReceived, dropped: transport.stats.messagesDropped }),
+    each('direction', {
+      sent: transport.stats.messagesSent,
+      received: transport.stats.messagesReceived,
+      dropped: transport.stats.messagesDropped,
+    }),
   );
-  counter('peer_connections_total', 'Connections that this manager made to other managers', () => transport.stats.linksMade);
-  counter('peer_rejected_total', 'Connections on the peer port that were rejected or closed, by reason', ['reason'], () =>
-    each('reason', transport.stats.rejected),
+  counter(
+    'peer_connections_total',
+    'Connections that this manager made to other managers',
+    () => transport.stats.linksMade,
+  );
+  counter(
+    'peer_rejected_total',
+    'Connections on the peer port that were rejected or closed, by reason',
+    ['reason'],
+    () => each('reason', transport.stats.rejected),
   );
   counter('snapshots_total', 'Snapshots streamed between managers', ['outcome'], () =>
     each('outcome', {
@@ -183,13 +348,33 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
           ],
     ),
   );
-  gauge('http_assignment_streams', 'Streams of assignments that are open', () => http()?.watchers ?? 0);
+  gauge(
+    'http_assignment_streams',
+    'Streams of assignments that are open',
+    () => http()?.watchers ?? 0,
+  );
   gauge('http_event_streams', 'Streams of events that are open', () => http()?.readers ?? 0);
-  gauge('http_connections', 'Connections to the API that are open', () => http()?.connections() ?? 0);
-  counter('http_connections_dropped_total', 'Connections rejected because there were too many', () => http()?.connectionsDropped ?? 0);
+  gauge(
+    'http_connections',
+    'Connections to the API that are open',
+    () => http()?.connections() ?? 0,
+  );
+  counter(
+    'http_connections_dropped_total',
+    'Connections rejected because there were too many',
+    () => http()?.connectionsDropped ?? 0,
+  );
 
-  counter('event_loop_stalls_total', 'Times the event loop was blocked for several ticks', () => replica.stats.stalls);
-  counter('event_loop_stall_seconds_total', 'Total time for which the event loop was blocked', () => replica.stats.stallMs / 1000);
+  counter(
+    'event_loop_stalls_total',
+    'Times the event loop was blocked for several ticks',
+    () => replica.stats.stalls,
+  );
+  counter(
+    'event_loop_stall_seconds_total',
+    'Total time for which the event loop was blocked',
+    () => replica.stats.stallMs / 1000,
+  );
 
   return page;
 }

@@ -24,10 +24,14 @@ export interface OpenOptions {
 }
 
 /**
- * Starts a manager from its flags. A blank disk first gets a place in a cluster. Resolves with null if `stop` settles while it waits for that. Rejects with
- * ConfigError, StorageError, ListenError, or RetiredError if the disk has no place any more.
+ * Starts a manager from its flags. A blank disk first gets a place in a cluster. Resolves with null
+ * if `stop` settles while it waits for that. Rejects with ConfigError, StorageError, ListenError,
+ * or RetiredError if the disk has no place any more.
  */
-export async function openManager(flags: ManagerOptions, { logger, clock = systemClock, stop, onWait, token }: OpenOptions): Promise<RunningManager | null> {
+export async function openManager(
+  flags: ManagerOptions,
+  { logger, clock = systemClock, stop, onWait, token }: OpenOptions,
+): Promise<RunningManager | null> {
   const { settings: given, expected } = managerSettings(flags);
   const { settings, hints } = await isolateFromOrigin(
     given,
@@ -46,8 +50,12 @@ export async function openManager(flags: ManagerOptions, { logger, clock = syste
   if (entered === null) return null;
   const { config, first } = entered;
   const others = (): string[] => {
-    const { managers } = bookOf({ book: first?.known.text ?? new PeerBook(config.directory).book.text });
-    return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter((api) => api !== config.at.api);
+    const { managers } = bookOf({
+      book: first?.known.text ?? new PeerBook(config.directory).book.text,
+    });
+    return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter(
+      (api) => api !== config.at.api,
+    );
   };
   const ring = await openKeyring(config, {
     token: () => token?.() ?? readJoinToken(config.directory),
@@ -58,7 +66,13 @@ export async function openManager(flags: ManagerOptions, { logger, clock = syste
     logger: logger(config.name),
     stop,
   });
-  const manager = await startManager(config, { logger: logger(config.name), clock, hints, ring, ...(first === null ? {} : { first }) });
+  const manager = await startManager(config, {
+    logger: logger(config.name),
+    clock,
+    hints,
+    ring,
+    ...(first === null ? {} : { first }),
+  });
   removeIntent(config.directory);
   return manager;
 }

@@ -27,12 +27,19 @@ export function fitToMachine(config: ManagerConfig): ManagerConfig {
 }
 
 /** Must be called before the state is loaded, which a heap that is too small may not survive. */
-export function warnOfSmallHeap({ name, heapCapacityBytes }: ManagerConfig, storage: Storage, logger: Logger): void {
+export function warnOfSmallHeap(
+  { name, heapCapacityBytes }: ManagerConfig,
+  storage: Storage,
+  logger: Logger,
+): void {
   const meta = storage.getState(META_KEY);
   try {
-    const { maxStateBytes } = (meta === undefined ? undefined : decodeMeta(meta).settings) ?? DEFAULT_SETTINGS;
+    const { maxStateBytes } =
+      (meta === undefined ? undefined : decodeMeta(meta).settings) ?? DEFAULT_SETTINGS;
     if (heapCapacityBytes !== undefined && heapCapacityBytes < maxStateBytes)
-      logger.log('warn', heapTooSmallText(name, heapCapacityBytes, maxStateBytes), { code: 'heapTooSmall' });
+      logger.log('warn', heapTooSmallText(name, heapCapacityBytes, maxStateBytes), {
+        code: 'heapTooSmall',
+      });
   } catch (error) {
     throw asTooOld(error);
   }

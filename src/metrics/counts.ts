@@ -1,4 +1,7 @@
-/** Each handler adds a series for each outcome. After this many handlers, all others share one name. The names with brackets cannot be those of handlers. */
+/**
+ * Each handler adds a series for each outcome. After this many handlers, all others share one name.
+ * The names with brackets cannot be those of handlers.
+ */
 const HANDLERS_MAX = 50;
 const PROGRAMS = '(programs)';
 const OTHERS = '(others)';

@@ -2,35 +2,52 @@ import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom
 
 export type Sample = readonly [labels: { readonly [name: string]: string }, value: number];
 /** Reads a metric without or with labels. An empty list exports no sample. */
-type Source = [read: () => number | [] | Promise<number>] | [labelNames: readonly string[], read: () => readonly Sample[]];
+type Source =
+  | [read: () => number | [] | Promise<number>]
+  | [labelNames: readonly string[], read: () => readonly Sample[]];
 
 /** The buckets for how long a task waits or runs, in seconds. */
 export const TASK_BUCKETS = [0.01, 0.1, 0.5, 2, 10, 60, 300, 1800, 7200, 43_200];
 
 /** Creates the histogram `quorate_NAME`. It is exported once it is registered with a page. */
-export function createHistogram(name: string, help: string, buckets: number[], labelNames: readonly string[] = []): Histogram {
+export function createHistogram(
+  name: string,
+  help: string,
+  buckets: number[],
+  labelNames: readonly string[] = [],
+): Histogram {
   return new Histogram({ name: `quorate_${name}`, help, buckets, labelNames, registers: [] });
 }
 
-/** The standard `process_*` and `nodejs_*` metrics. Their monitors cannot be stopped, so all pages of a process share them. */
+/**
+ * The standard `process_*` and `nodejs_*` metrics. Their monitors cannot be stopped, so all pages
+ * of a process share them.
+ */
 let processRegistry: Registry | null = null;
 
 function createProcessRegistry(): Registry {
   const register = new Registry();
   collectDefaultMetrics({ register, eventLoopMonitoringPrecision: 20 });
-  // Gauges that are named like counters, which promtool rejects. Each is the sum of the gauge without `_total`.
-  for (const kind of ['handles', 'requests', 'resources']) register.removeSingleMetric(`nodejs_active_${kind}_total`);
+  // Gauges that are named like counters, which promtool rejects. Each is the sum of the gauge
+  // without `_total`.
+  for (const kind of ['handles', 'requests', 'resources'])
+    register.removeSingleMetric(`nodejs_active_${kind}_total`);
   return register;
 }
 
-/** The metrics of one manager or worker, apart from the global registry of an application. Counters and gauges are read at each scrape. */
+/**
+ * The metrics of one manager or worker, apart from the global registry of an application. Counters
+ * and gauges are read at each scrape.
+ */
 export class MetricsPage {
   readonly #registry: Registry;
 
   constructor(version: string) {
     processRegistry ??= createProcessRegistry();
     this.#registry = Registry.merge([processRegistry]);
-    this.gauge('build_info', 'Always 1, with the version as a label', ['version'], () => [[{ version }, 1]]);
+    this.gauge('build_info', 'Always 1, with the version as a label', ['version'], () => [
+      [{ version }, 1],
+    ]);
   }
 
   get contentType(): string {
@@ -39,11 +56,15 @@ export class MetricsPage {
 
   /** The text of all metrics, or of the one with this full name. */
   scrape(name?: string): Promise<string> {
-    return name !== undefined ? this.#registry.getSingleMetricAsString(name) : this.#registry.metrics();
+    return name !== undefined
+      ? this.#registry.getSingleMetricAsString(name)
+      : this.#registry.metrics();
   }
 
-  readonly counter = (name: string, help: string, ...source: Source): Counter => new Counter(this.#configure(name, help, source));
-  readonly gauge = (name: string, help: string, ...source: Source): Gauge => new Gauge(this.#configure(name, help, source));
+  readonly counter = (name: string, help: string, ...source: Source): Counter =>
+    new Counter(this.#configure(name, help, source));
+  readonly gauge = (name: string, help: string, ...source: Source): Gauge =>
+    new Gauge(this.#configure(name, help, source));
   readonly register = (histogram: Histogram): void => this.#registry.registerMetric(histogram);
 
   #configure(name: string, help: string, source: Source) {

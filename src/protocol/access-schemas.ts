@@ -4,7 +4,10 @@ import { Id, Labels } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;
 const RoleSchema = Type.Enum([...ROLES]);
-const TimeOrNull = Type.Union([Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }), Type.Null()]);
+const TimeOrNull = Type.Union([
+  Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
+  Type.Null(),
+]);
 
 /** Times are milliseconds since 1970. A token with `endsAtMs` null does not expire. */
 export const TokenViewSchema = Type.Object({
@@ -25,7 +28,13 @@ const TokenSecret = Type.String({
 });
 
 export const MakeTokenBodySchema = Type.Object(
-  { name: Id, role: RoleSchema, endsAtMs: Type.Optional(TimeOrNull), secret: Type.Optional(TokenSecret), labels: Type.Optional(Labels) },
+  {
+    name: Id,
+    role: RoleSchema,
+    endsAtMs: Type.Optional(TimeOrNull),
+    secret: Type.Optional(TokenSecret),
+    labels: Type.Optional(Labels),
+  },
   closed,
 );
 export type MakeTokenBody = Static<typeof MakeTokenBodySchema>;
@@ -35,30 +44,58 @@ export const MadeTokenSchema = Type.Object({ ...TokenViewSchema.properties, toke
 export type MadeToken = Static<typeof MadeTokenSchema>;
 
 /** `role` is null if the manager requires no tokens. Then every caller may do everything. */
-export const CallerSchema = Type.Object({ name: Type.String(), role: Type.Union([RoleSchema, Type.Null()]) });
+export const CallerSchema = Type.Object({
+  name: Type.String(),
+  role: Type.Union([RoleSchema, Type.Null()]),
+});
 
 const Pem = Type.String({ maxLength: 4096, pattern: '^-----BEGIN ' });
 
-/** The `name` is the server id of a manager, or the node id of a worker. `hosts` are the names and addresses of a manager. */
+/**
+ * The `name` is the server id of a manager, or the node id of a worker. `hosts` are the names and
+ * addresses of a manager.
+ */
 export const CertifyBodySchema = Type.Object(
   {
     kind: Type.Enum(['manager', 'worker']),
     name: Id,
     publicKey: Pem,
-    joinSecret: Type.Optional(Type.String({ maxLength: 128, description: "For a manager's first certificate: the secret whose hash it joined with" })),
-    hosts: Type.Optional(Type.Array(Type.String({ minLength: 1, maxLength: 253, pattern: '^[A-Za-z0-9.:_-]+$' }), { maxItems: 16 })),
+    joinSecret: Type.Optional(
+      Type.String({
+        maxLength: 128,
+        description: "For a manager's first certificate: the secret whose hash it joined with",
+      }),
+    ),
+    hosts: Type.Optional(
+      Type.Array(Type.String({ minLength: 1, maxLength: 253, pattern: '^[A-Za-z0-9.:_-]+$' }), {
+        maxItems: 16,
+      }),
+    ),
   },
   closed,
 );
 
 export type CertifyBody = Static<typeof CertifyBodySchema>;
 
-export const RecordCertificateBodySchema = Type.Object({ serial: Type.String({ pattern: '^[0-9A-F]{32}$' }) }, closed);
+export const RecordCertificateBodySchema = Type.Object(
+  { serial: Type.String({ pattern: '^[0-9A-F]{32}$' }) },
+  closed,
+);
 
-/** `chain` has cross-signed certificates of newer authorities, which must be sent after the certificate. */
-export const CertifyAnswerSchema = Type.Object({ certificate: Type.String(), chain: Type.Array(Type.String()), authorities: Type.Array(Type.String()) });
+/**
+ * `chain` has cross-signed certificates of newer authorities, which must be sent after the
+ * certificate.
+ */
+export const CertifyAnswerSchema = Type.Object({
+  certificate: Type.String(),
+  chain: Type.Array(Type.String()),
+  authorities: Type.Array(Type.String()),
+});
 export type CertifyAnswer = Static<typeof CertifyAnswerSchema>;
 export const AuthorityAnswerSchema = Type.Object({ certificates: Type.Array(Type.String()) });
 
 /** The public half of a recovery key, as SPKI in base64. */
-export const RecoveryKeyBodySchema = Type.Object({ publicKey: Type.String({ maxLength: 200, pattern: '^[A-Za-z0-9+/]+=*$' }) }, closed);
+export const RecoveryKeyBodySchema = Type.Object(
+  { publicKey: Type.String({ maxLength: 200, pattern: '^[A-Za-z0-9+/]+=*$' }) },
+  closed,
+);

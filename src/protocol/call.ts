@@ -10,7 +10,10 @@ export interface Unreachable {
   /** If false, the request did not reach the manager. */
   readonly sent: boolean;
   readonly reason: string;
-  /** Set if another try cannot succeed, because the manager belongs to another cluster or does not use TLS. */
+  /**
+   * Set if another try cannot succeed, because the manager belongs to another cluster or does not
+   * use TLS.
+   */
   readonly lasting?: Problem;
 }
 
@@ -24,7 +27,10 @@ export interface CallOptions {
   readonly timeoutMs: number;
   readonly signal?: AbortSignal;
   readonly forwarded?: boolean;
-  /** The header of the original caller, if a manager forwards its call. Default: the header of the port. */
+  /**
+   * The header of the original caller, if a manager forwards its call. Default: the header of the
+   * port.
+   */
   readonly authorization?: string | null;
 }
 
@@ -40,15 +46,32 @@ export interface WatchOptions {
 }
 
 /**
- * The port through which clients, workers and followers call a manager. The real one uses HTTP (src/client/http-call.ts). The simulation has one with a faulty network.
- * `address` is a base URL such as http://127.0.0.1:7101. The methods never reject.
+ * The port through which clients, workers and followers call a manager. The real one uses HTTP
+ * (src/client/http-call.ts). The simulation has one with a faulty network. `address` is a base URL
+ * such as http://127.0.0.1:7101. The methods never reject.
  */
 export interface CallPort {
-  call<Name extends RouteName>(address: string, route: Name, input: CallInput<Name>, options: CallOptions): Promise<CallResult<Name>>;
-  /** Opens the stream of watchAssignments. The iterable ends with the stream, also after an error, or after `silenceMs` without a byte. */
-  watch(address: string, input: CallInput<'watchAssignments'>, options: WatchOptions): Promise<Watched<AssignmentLine>>;
+  call<Name extends RouteName>(
+    address: string,
+    route: Name,
+    input: CallInput<Name>,
+    options: CallOptions,
+  ): Promise<CallResult<Name>>;
+  /**
+   * Opens the stream of watchAssignments. The iterable ends with the stream, also after an error,
+   * or after `silenceMs` without a byte.
+   */
+  watch(
+    address: string,
+    input: CallInput<'watchAssignments'>,
+    options: WatchOptions,
+  ): Promise<Watched<AssignmentLine>>;
   /** Opens the stream of watchEvents. Optional, because only readers of events need it. */
-  follow?(address: string, input: CallInput<'watchEvents'>, options: WatchOptions): Promise<Watched<EventLine>>;
+  follow?(
+    address: string,
+    input: CallInput<'watchEvents'>,
+    options: WatchOptions,
+  ): Promise<Watched<EventLine>>;
   close(): Promise<void>;
 }
 

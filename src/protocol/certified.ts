@@ -1,19 +1,32 @@
-/** The owner of a certificate from the cluster's authority. The certificate has it as a URI: `quorate:CLUSTER/manager/3`, `quorate:CLUSTER/worker/build-1/TOKEN`. */
+/**
+ * The owner of a certificate from the cluster's authority. The certificate has it as a URI:
+ * `quorate:CLUSTER/manager/3`, `quorate:CLUSTER/worker/build-1/TOKEN`.
+ */
 export interface CertifiedAs {
   readonly clusterId: string;
   readonly kind: 'manager' | 'worker';
   /** The server id of a manager, the node id of a worker. */
   readonly name: string;
-  /** The id of the token with which a worker got the certificate. Revoking the token also revokes the certificate. Empty for managers. */
+  /**
+   * The id of the token with which a worker got the certificate. Revoking the token also revokes
+   * the certificate. Empty for managers.
+   */
   readonly token: string;
 }
 
 export const nameInCertificate = ({ clusterId, kind, name, token }: CertifiedAs): string =>
   `quorate:${clusterId}/${kind}/${name}${token === '' ? '' : `/${token}`}`;
 
-/** Parses the alternative names of a certificate, in the format of Node.js. Returns null if the certificate is not from a cluster's authority. */
+/**
+ * Parses the alternative names of a certificate, in the format of Node.js. Returns null if the
+ * certificate is not from a cluster's authority.
+ */
 export function certifiedAs(alternativeNames: string | undefined): CertifiedAs | null {
   const [, clusterId, kind, name, token = ''] =
-    /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/.exec(alternativeNames ?? '') ?? [];
-  return name === undefined ? null : { clusterId: clusterId as string, kind: kind as CertifiedAs['kind'], name, token };
+    /(?:^|, )URI:quorate:([^/,"]+)\/(manager|worker)\/([^/,"]+)(?:\/([^/,"]+))?(?:,|$)/.exec(
+      alternativeNames ?? '',
+    ) ?? [];
+  return name === undefined
+    ? null
+    : { clusterId: clusterId as string, kind: kind as CertifiedAs['kind'], name, token };
 }

@@ -4,7 +4,10 @@ import { Id } from './schemas.js';
 
 const TextOrNull = Type.Union([Type.String(), Type.Null()]);
 
-/** One change: who did what to which thing. `type` names the event: task.succeeded, node.lost, token.removed. */
+/**
+ * One change: who did what to which thing. `type` names the event: task.succeeded, node.lost,
+ * token.removed.
+ */
 export const ChangeViewSchema = Type.Object({
   revision: Type.Integer(),
   place: Type.Integer(),

@@ -1,4 +1,7 @@
-/** An era of the cluster. `recover` and `restore` begin a new one. Two eras with the same number and different words were begun independently. */
+/**
+ * An era of the cluster. `recover` and `restore` begin a new one. Two eras with the same number and
+ * different words were begun independently.
+ */
 export interface Era {
   readonly number: number;
   readonly word: string;
@@ -18,15 +21,24 @@ export function compareEras(ours: Era, theirs: Era): 'same' | 'older' | 'newer' 
   return theirs.word === ours.word ? 'same' : 'stranger';
 }
 
-/** A cluster and its newest known era. Clients and workers remember it, and refuse managers of any other. */
+/**
+ * A cluster and its newest known era. Clients and workers remember it, and refuse managers of any
+ * other.
+ */
 export interface ClusterMark {
   readonly id: string;
   /** In the format of `eraText`. */
   readonly era: string;
 }
 
-/** older: `other` is in an era that is over. other: it is another cluster, or one that was recovered independently. */
-export function compareClusters(known: ClusterMark, other: ClusterMark): 'same' | 'newer' | 'older' | 'other' {
+/**
+ * older: `other` is in an era that is over. other: it is another cluster, or one that was recovered
+ * independently.
+ */
+export function compareClusters(
+  known: ClusterMark,
+  other: ClusterMark,
+): 'same' | 'newer' | 'older' | 'other' {
   const [ours, theirs] = [parseEra(known.era), parseEra(other.era)];
   if (known.id !== other.id || ours === null || theirs === null) return 'other';
   const order = compareEras(ours, theirs);

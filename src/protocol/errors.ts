@@ -1,4 +1,7 @@
-/** The codes of `application/problem+json` answers (RFC 9457) with their HTTP status. They are stable. */
+/**
+ * The codes of `application/problem+json` answers (RFC 9457) with their HTTP status. They are
+ * stable.
+ */
 export const ERROR_STATUS = {
   invalidRequest: 400,
   bodyTooLarge: 413,
@@ -9,7 +12,10 @@ export const ERROR_STATUS = {
   tokenUnknown: 401,
   /** The token belongs to another cluster. */
   tokenForeign: 401,
-  /** The certificate is not from the authority of this cluster, or belongs to another node or manager. */
+  /**
+   * The certificate is not from the authority of this cluster, or belongs to another node or
+   * manager.
+   */
   certificateForeign: 401,
   /** The worker's join token was revoked, or its node was removed or has a new worker. */
   certificateRevoked: 401,
@@ -34,9 +40,15 @@ export const ERROR_STATUS = {
   /** The task could not start or end before its deadline, and was not accepted. */
   deadlinePassed: 409,
   nodeNotFound: 404,
-  /** The node has a newer registration. The worker must stop, or register again if the incarnation is its own. */
+  /**
+   * The node has a newer registration. The worker must stop, or register again if the incarnation
+   * is its own.
+   */
   sessionSuperseded: 409,
-  /** The node belongs to another worker or join token. The worker must use another id, or wait if there is a `Retry-After`. */
+  /**
+   * The node belongs to another worker or join token. The worker must use another id, or wait if
+   * there is a `Retry-After`.
+   */
   nodeTaken: 409,
   managerNotFound: 404,
   /** Another manager has this name or address. */
@@ -56,17 +68,29 @@ export const ERROR_STATUS = {
   cursorExpired: 410,
   /** The wanted events were deleted or undone. `cursor` is the position to begin again. */
   compacted: 410,
-  /** The cluster is not founded yet, or this manager has not joined it yet. The request was not accepted. */
+  /**
+   * The cluster is not founded yet, or this manager has not joined it yet. The request was not
+   * accepted.
+   */
   notFounded: 503,
-  /** A limit of this manager is reached. `Retry-After` has the pause before the next try. The request was not accepted. */
+  /**
+   * A limit of this manager is reached. `Retry-After` has the pause before the next try. The
+   * request was not accepted.
+   */
   overloaded: 429,
-  /** The state of the cluster is at its size limit. `Retry-After` has the pause before the next try. The request had no effect. */
+  /**
+   * The state of the cluster is at its size limit. `Retry-After` has the pause before the next try.
+   * The request had no effect.
+   */
   stateFull: 429,
   /** The disks of most managers are nearly full, so no more tasks are accepted. */
   storageNearlyFull: 507,
   /** This manager knows no leader, or cannot reach it. The request was not accepted. */
   noLeader: 503,
-  /** The leader changed during the write, which may have been carried out. It is safe to repeat it with the same id. */
+  /**
+   * The leader changed during the write, which may have been carried out. It is safe to repeat it
+   * with the same id.
+   */
   outcomeUnknown: 503,
   shuttingDown: 503,
   internal: 500,
@@ -75,9 +99,13 @@ export const ERROR_STATUS = {
 export type ErrorCode = keyof typeof ERROR_STATUS;
 
 /** How to pass a token, for error messages. Programs and people at a terminal both see them. */
-export const GIVE_TOKEN = "the option 'token' of QuorateClient and Worker; on the command line --token-file FILE, or quorate login";
+export const GIVE_TOKEN =
+  "the option 'token' of QuorateClient and Worker; on the command line --token-file FILE, or quorate login";
 
-/** Refusals that depend on the caller's token or address, not on its request. Another try cannot succeed until a person changes these. */
+/**
+ * Refusals that depend on the caller's token or address, not on its request. Another try cannot
+ * succeed until a person changes these.
+ */
 const LASTING: ReadonlySet<string> = new Set<ErrorCode>([
   'tokenMissing',
   'tokenUnknown',
@@ -103,9 +131,24 @@ export interface Problem {
   readonly cursor?: string;
 }
 
-export function problem(code: ErrorCode, detail: string, retryAfterMs?: number, cursor?: string): Problem {
-  const base = { type: `urn:quorate:error:${code}`, title: TITLE[code], status: ERROR_STATUS[code], code, detail };
-  return { ...base, ...(retryAfterMs === undefined ? {} : { retryAfterMs }), ...(cursor === undefined ? {} : { cursor }) };
+export function problem(
+  code: ErrorCode,
+  detail: string,
+  retryAfterMs?: number,
+  cursor?: string,
+): Problem {
+  const base = {
+    type: `urn:quorate:error:${code}`,
+    title: TITLE[code],
+    status: ERROR_STATUS[code],
+    code,
+    detail,
+  };
+  return {
+    ...base,
+    ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
+    ...(cursor === undefined ? {} : { cursor }),
+  };
 }
 
 const TITLE: Record<ErrorCode, string> = {
@@ -155,11 +198,19 @@ const TITLE: Record<ErrorCode, string> = {
   internal: 'Something unexpected happened',
 };
 
-/** An error with a stable code. The handlers of the API throw it, and the client throws it again for its caller. */
+/**
+ * An error with a stable code. The handlers of the API throw it, and the client throws it again for
+ * its caller.
+ */
 export class QuorateError extends Error {
   readonly code: ErrorCode;
   readonly retryAfterMs: number | null;
-  constructor(code: ErrorCode, detail: string, retryAfterMs: number | null = null, options?: ErrorOptions) {
+  constructor(
+    code: ErrorCode,
+    detail: string,
+    retryAfterMs: number | null = null,
+    options?: ErrorOptions,
+  ) {
     super(detail, options);
     this.name = 'QuorateError';
     this.code = code;
@@ -167,7 +218,10 @@ export class QuorateError extends Error {
   }
 }
 
-/** The wanted events were deleted. `cursor` is the position to begin again. The events before it are lost for this reader. */
+/**
+ * The wanted events were deleted. `cursor` is the position to begin again. The events before it are
+ * lost for this reader.
+ */
 export class CompactedError extends QuorateError {
   readonly cursor: string;
   constructor(detail: string, cursor: string) {

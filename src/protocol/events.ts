@@ -5,10 +5,16 @@ import type { ChangeView } from './change-schemas.js';
 /** An event. A stream with `after: cursor` continues after it, on any manager. */
 export type EventView = ChangeView & { readonly cursor: string };
 
-/** Why a manager ends a stream. Another stream can continue from the cursor of the last line. After `compacted`, the events before that cursor are lost. */
+/**
+ * Why a manager ends a stream. Another stream can continue from the cursor of the last line. After
+ * `compacted`, the events before that cursor are lost.
+ */
 export type EventsEnd = 'shuttingDown' | 'slow' | 'compacted' | 'upToDate';
 
-/** A line of the stream. A heartbeat (`beat`) means that there are no more matching events before its cursor. */
+/**
+ * A line of the stream. A heartbeat (`beat`) means that there are no more matching events before
+ * its cursor.
+ */
 export type EventLine =
   | EventView
   | { readonly type: 'beat'; readonly cursor: string }

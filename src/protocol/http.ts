@@ -18,7 +18,13 @@ import {
   TaskStateSchema,
   TaskViewSchema,
 } from './schemas.js';
-import { BeatsBodySchema, RegisterAnswerSchema, RegisterBodySchema, ReportsAnswerSchema, ReportsBodySchema } from './worker-schemas.js';
+import {
+  BeatsBodySchema,
+  RegisterAnswerSchema,
+  RegisterBodySchema,
+  ReportsAnswerSchema,
+  ReportsBodySchema,
+} from './worker-schemas.js';
 import {
   JoinAnswerSchema,
   JoinBodySchema,
@@ -42,7 +48,12 @@ import {
 import { ChangeFilterFields, ChangesAnswerSchema } from './change-schemas.js';
 import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
 import { FailuresAnswerSchema, OverviewSchema } from './overview-schemas.js';
-import { CalendarSchema, ScheduleBodySchema, SchedulesAnswerSchema, ScheduleViewSchema } from './schedule-schemas.js';
+import {
+  CalendarSchema,
+  ScheduleBodySchema,
+  SchedulesAnswerSchema,
+  ScheduleViewSchema,
+} from './schedule-schemas.js';
 import type { RouteName } from './routes.js';
 
 /** The schemas of the requests and answers of a route. */
@@ -63,7 +74,9 @@ const Limit = Type.Optional(Type.Integer({ minimum: 1, maximum: 1000 }));
 const Cursor = Type.Optional(Type.String({ maxLength: 512 }));
 const read = Type.Object({ consistency: Consistency }, closed);
 
-const When = Type.Optional(Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]));
+const When = Type.Optional(
+  Type.Union([Type.Integer({ minimum: 0 }), Type.String({ maxLength: 64 })]),
+);
 const TaskQuerySchema = Type.Object(
   {
     state: Type.Optional(TaskStateSchema),
@@ -74,7 +87,13 @@ const TaskQuerySchema = Type.Object(
     /** Compared with the time at which a task finished, or was submitted if it is not finished. */
     since: When,
     until: When,
-    text: Type.Optional(Type.String({ minLength: 1, maxLength: 256, description: 'A text in the id, command, input, output, value or error' })),
+    text: Type.Optional(
+      Type.String({
+        minLength: 1,
+        maxLength: 256,
+        description: 'A text in the id, command, input, output, value or error',
+      }),
+    ),
     order: Type.Optional(Type.Enum(['newest', 'oldest'])),
     limit: Limit,
     cursor: Cursor,
@@ -83,7 +102,10 @@ const TaskQuerySchema = Type.Object(
   closed,
 );
 
-/** One contract for each route. The server's validation, the types of server and client, and the OpenAPI document are derived from it. */
+/**
+ * One contract for each route. The server's validation, the types of server and client, and the
+ * OpenAPI document are derived from it.
+ */
 export const contracts = {
   submitTasks: { params: none, query: none, body: SubmitBodySchema, answer: SubmitAnswerSchema },
   listTasks: {
@@ -94,18 +116,30 @@ export const contracts = {
       tasks: Type.Array(TaskViewSchema),
       cursor: Type.Union([Type.String(), Type.Null()]),
       reachedMs: Type.Union([Type.Number(), Type.Null()], {
-        description: 'The time of the last task that was checked for this page: the progress of the search',
+        description:
+          'The time of the last task that was checked for this page: the progress of the search',
       }),
       revision: Type.Integer(),
     }),
   },
   getTask: {
     params: byId,
-    query: Type.Object({ waitMs: Type.Optional(Type.Integer({ minimum: 0, maximum: 60_000 })), consistency: Consistency }, closed),
+    query: Type.Object(
+      {
+        waitMs: Type.Optional(Type.Integer({ minimum: 0, maximum: 60_000 })),
+        consistency: Consistency,
+      },
+      closed,
+    ),
     body: null,
     answer: TaskViewSchema,
   },
-  cancelTask: { params: byId, query: none, body: Type.Object({ reason: Type.Optional(Type.String({ maxLength: 1024 })) }, closed), answer: TaskViewSchema },
+  cancelTask: {
+    params: byId,
+    query: none,
+    body: Type.Object({ reason: Type.Optional(Type.String({ maxLength: 1024 })) }, closed),
+    answer: TaskViewSchema,
+  },
   retryTask: { params: byId, query: none, body: null, answer: TaskViewSchema },
   getLog: { params: byId, query: LogQuerySchema, body: null, answer: LogPageSchema },
   explainTask: { params: byId, query: none, body: null, answer: ExplanationSchema },
@@ -120,7 +154,12 @@ export const contracts = {
   },
   getSchedule: { params: byId, query: read, body: null, answer: ScheduleViewSchema },
   putSchedule: { params: none, query: none, body: ScheduleBodySchema, answer: ScheduleViewSchema },
-  removeSchedule: { params: byId, query: none, body: null, answer: Type.Object({ revision: Type.Integer() }) },
+  removeSchedule: {
+    params: byId,
+    query: none,
+    body: null,
+    answer: Type.Object({ revision: Type.Integer() }),
+  },
   pauseSchedule: { params: byId, query: none, body: null, answer: ScheduleViewSchema },
   resumeSchedule: { params: byId, query: none, body: null, answer: ScheduleViewSchema },
   getCalendar: { params: none, query: read, body: null, answer: CalendarSchema },
@@ -128,51 +167,105 @@ export const contracts = {
     params: none,
     query: Type.Object({ limit: Limit, cursor: Cursor, consistency: Consistency }, closed),
     body: null,
-    answer: Type.Object({ nodes: Type.Array(NodeViewSchema), cursor: Type.Union([Type.String(), Type.Null()]), revision: Type.Integer() }),
+    answer: Type.Object({
+      nodes: Type.Array(NodeViewSchema),
+      cursor: Type.Union([Type.String(), Type.Null()]),
+      revision: Type.Integer(),
+    }),
   },
   getNode: { params: byId, query: read, body: null, answer: NodeViewSchema },
-  registerNode: { params: none, query: none, body: RegisterBodySchema, answer: RegisterAnswerSchema },
+  registerNode: {
+    params: none,
+    query: none,
+    body: RegisterBodySchema,
+    answer: RegisterAnswerSchema,
+  },
   drainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
   undrainNode: { params: byId, query: none, body: null, answer: NodeViewSchema },
-  removeNode: { params: byId, query: none, body: null, answer: Type.Object({ revision: Type.Integer() }) },
+  removeNode: {
+    params: byId,
+    query: none,
+    body: null,
+    answer: Type.Object({ revision: Type.Integer() }),
+  },
   reportNode: { params: byId, query: none, body: ReportsBodySchema, answer: ReportsAnswerSchema },
   leaveNode: {
     params: byId,
     query: none,
-    body: Type.Object({ session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) }, closed),
+    body: Type.Object(
+      { session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
+      closed,
+    ),
     answer: Type.Object({ revision: Type.Integer() }),
   },
-  beatNodes: { params: none, query: none, body: BeatsBodySchema, answer: Type.Object({ revision: Type.Integer() }) },
+  beatNodes: {
+    params: none,
+    query: none,
+    body: BeatsBodySchema,
+    answer: Type.Object({ revision: Type.Integer() }),
+  },
   watchAssignments: {
     params: byId,
-    query: Type.Object({ session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) }, closed),
+    query: Type.Object(
+      { session: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) },
+      closed,
+    ),
     body: null,
     answer: null,
   },
-  getLeader: { params: none, query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed), body: null, answer: LeaderAnswerSchema },
+  getLeader: {
+    params: none,
+    query: Type.Object({ cluster: Type.Optional(Type.String({ maxLength: 128 })) }, closed),
+    body: null,
+    answer: LeaderAnswerSchema,
+  },
   getManager: { params: none, query: none, body: null, answer: ManagerIdentitySchema },
   listManagers: { params: none, query: none, body: null, answer: ManagersAnswerSchema },
   joinCluster: { params: none, query: none, body: JoinBodySchema, answer: JoinAnswerSchema },
   removeManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
   promoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
   demoteManager: { params: byId, query: none, body: null, answer: ManagerViewSchema },
-  moveManager: { params: byId, query: none, body: MoveManagerBodySchema, answer: ManagerViewSchema },
+  moveManager: {
+    params: byId,
+    query: none,
+    body: MoveManagerBodySchema,
+    answer: ManagerViewSchema,
+  },
   transferLeadership: { params: byId, query: none, body: null, answer: ManagerViewSchema },
   mayStopManager: { params: byId, query: none, body: null, answer: MayStopAnswerSchema },
   getSettings: { params: none, query: none, body: null, answer: SettingsViewSchema },
-  updateSettings: { params: none, query: none, body: SettingsBodySchema, answer: SettingsViewSchema },
+  updateSettings: {
+    params: none,
+    query: none,
+    body: SettingsBodySchema,
+    answer: SettingsViewSchema,
+  },
   finishUpgrade: { params: none, query: none, body: null, answer: ClusterVersionSchema },
   getCluster: { params: none, query: none, body: null, answer: ClusterViewSchema },
   getOverview: { params: none, query: read, body: null, answer: OverviewSchema },
   listFailures: {
     params: none,
-    query: Type.Object({ handler: Type.Optional(Id), since: When, until: When, cursor: Cursor, consistency: Consistency }, closed),
+    query: Type.Object(
+      {
+        handler: Type.Optional(Id),
+        since: When,
+        until: When,
+        cursor: Cursor,
+        consistency: Consistency,
+      },
+      closed,
+    ),
     body: null,
     answer: FailuresAnswerSchema,
   },
   listTargets: { params: none, query: none, body: null, answer: TargetsAnswerSchema },
   getBackup: { params: none, query: none, body: null, answer: null },
-  setRecoveryKey: { params: none, query: none, body: RecoveryKeyBodySchema, answer: Type.Object({ revision: Type.Integer() }) },
+  setRecoveryKey: {
+    params: none,
+    query: none,
+    body: RecoveryKeyBodySchema,
+    answer: Type.Object({ revision: Type.Integer() }),
+  },
   listChanges: {
     params: none,
     query: Type.Object(
@@ -206,24 +299,48 @@ export const contracts = {
     body: null,
     answer: null,
   },
-  createLogin: { params: none, query: none, body: null, answer: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }) },
+  createLogin: {
+    params: none,
+    query: none,
+    body: null,
+    answer: Type.Object({ credential: Type.String(), expiresAt: Type.Integer() }),
+  },
   deleteLogin: { params: none, query: none, body: null, answer: Type.Object({}) },
   getCaller: { params: none, query: none, body: null, answer: CallerSchema },
   getAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   certify: { params: none, query: none, body: CertifyBodySchema, answer: CertifyAnswerSchema },
-  recordCertificate: { params: none, query: none, body: RecordCertificateBodySchema, answer: Type.Object({ revision: Type.Integer() }) },
+  recordCertificate: {
+    params: none,
+    query: none,
+    body: RecordCertificateBodySchema,
+    answer: Type.Object({ revision: Type.Integer() }),
+  },
   changeAuthority: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
   dropAuthorities: { params: none, query: none, body: null, answer: AuthorityAnswerSchema },
-  listTokens: { params: none, query: none, body: null, answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }) },
+  listTokens: {
+    params: none,
+    query: none,
+    body: null,
+    answer: Type.Object({ tokens: Type.Array(TokenViewSchema) }),
+  },
   makeToken: { params: none, query: none, body: MakeTokenBodySchema, answer: MadeTokenSchema },
-  revokeToken: { params: byId, query: none, body: null, answer: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }) },
+  revokeToken: {
+    params: byId,
+    query: none,
+    body: null,
+    answer: Type.Object({ revision: Type.Integer(), schedules: Type.Array(Type.String()) }),
+  },
 } as const satisfies Record<RouteName, Contract>;
 
 type Contracts = typeof contracts;
 export type ParamsOf<Name extends RouteName> = Static<Contracts[Name]['params']>;
 export type QueryOf<Name extends RouteName> = Static<Contracts[Name]['query']>;
-export type BodyOf<Name extends RouteName> = Contracts[Name]['body'] extends TSchema ? Static<Contracts[Name]['body']> : null;
-export type AnswerOf<Name extends RouteName> = Contracts[Name]['answer'] extends TSchema ? Static<Contracts[Name]['answer']> : never;
+export type BodyOf<Name extends RouteName> = Contracts[Name]['body'] extends TSchema
+  ? Static<Contracts[Name]['body']>
+  : null;
+export type AnswerOf<Name extends RouteName> = Contracts[Name]['answer'] extends TSchema
+  ? Static<Contracts[Name]['answer']>
+  : never;
 
 export interface CallInput<Name extends RouteName> {
   readonly params: ParamsOf<Name>;

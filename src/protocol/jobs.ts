@@ -3,11 +3,17 @@
 /** The second argument of a handler. */
 export interface HandlerContext {
   readonly taskId: string;
-  /** The fencing token of this attempt. Each assignment in the cluster has a larger one. Pass it to systems that must refuse writes of older attempts. */
+  /**
+   * The fencing token of this attempt. Each assignment in the cluster has a larger one. Pass it to
+   * systems that must refuse writes of older attempts.
+   */
   readonly epoch: number;
   /** 1 for the first try. */
   readonly attempt: number;
-  /** Aborted when the attempt must stop. The reason is a StoppedError. After the grace of the task the attempt counts as ended, even if the handler still runs. */
+  /**
+   * Aborted when the attempt must stop. The reason is a StoppedError. After the grace of the task
+   * the attempt counts as ended, even if the handler still runs.
+   */
   readonly signal: AbortSignal;
   /** The ids of its devices, by kind. No other attempt uses them until this one ends. */
   readonly devices: { readonly [kind: string]: readonly string[] };
@@ -15,11 +21,17 @@ export interface HandlerContext {
   readonly secrets: { readonly [name: string]: string };
   /** Reports the progress: `fraction` from 0 to 1 or null, and a short message. */
   readonly progress: (fraction: number | null, message?: string | null) => void;
-  /** Writes a line to the log of this attempt. `quorate logs -f ID` shows it at once, and the last 64 KiB stay with the result. */
+  /**
+   * Writes a line to the log of this attempt. `quorate logs -f ID` shows it at once, and the last
+   * 64 KiB stay with the result.
+   */
   readonly log: (text: string) => void;
 }
 
-/** A schema of any library that implements https://standardschema.dev, such as zod, valibot and arktype. */
+/**
+ * A schema of any library that implements https://standardschema.dev, such as zod, valibot and
+ * arktype.
+ */
 export interface StandardSchema<Input = unknown, Output = Input> {
   readonly '~standard': {
     readonly version: 1;
@@ -30,7 +42,12 @@ export interface StandardSchema<Input = unknown, Output = Input> {
 }
 type StandardResult<Output> =
   | { readonly value: Output; readonly issues?: undefined }
-  | { readonly issues: readonly { readonly message: string; readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined }[] };
+  | {
+      readonly issues: readonly {
+        readonly message: string;
+        readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+      }[];
+    };
 
 // biome-ignore lint/suspicious/noExplicitAny: a schema of any input and output
 export type AnySchema = StandardSchema<any, any>;
@@ -67,7 +84,10 @@ type Given<Entry> = Entry extends { readonly run: (...given: never[]) => infer R
 // biome-ignore lint/suspicious/noConfusingVoidType: a handler that returns nothing has this type
 type Nothing = undefined | void;
 type Unwritten = ((...given: never[]) => unknown) | symbol;
-/** The type of a value after it was written as JSON and parsed: a Date is a string, and undefined is null. */
+/**
+ * The type of a value after it was written as JSON and parsed: a Date is a string, and undefined is
+ * null.
+ */
 export type AsJson<Value> = 0 extends 1 & Value
   ? Value
   : unknown extends Value
@@ -81,10 +101,17 @@ export type AsJson<Value> = 0 extends 1 & Value
           : Value extends readonly unknown[]
             ? { [At in keyof Value]: AsJson<Value[At]> }
             : Value extends object
-              ? { [Key in keyof Value as Value[Key] extends Unwritten ? never : Key]: AsJson<Exclude<Value[Key], undefined>> | Extract<Value[Key], undefined> }
+              ? {
+                  [Key in keyof Value as Value[Key] extends Unwritten ? never : Key]:
+                    | AsJson<Exclude<Value[Key], undefined>>
+                    | Extract<Value[Key], undefined>;
+                }
               : never;
 
-/** The schema of a handler refused an input. The task fails at once, because another try would be refused, too. */
+/**
+ * The schema of a handler refused an input. The task fails at once, because another try would be
+ * refused, too.
+ */
 export class InvalidInputError extends Error {
   readonly code = 'invalidInput';
   readonly final = true;
@@ -96,10 +123,20 @@ export class InvalidInputError extends Error {
   }
 }
 
-/** Parses the input with the schema, and calls `next` with the result. A schema can be asynchronous, and then this returns a promise. Throws or rejects with InvalidInputError. */
-export function withInput(name: string, schema: AnySchema, input: unknown, next: (checked: unknown) => unknown): unknown {
+/**
+ * Parses the input with the schema, and calls `next` with the result. A schema can be asynchronous,
+ * and then this returns a promise. Throws or rejects with InvalidInputError.
+ */
+export function withInput(
+  name: string,
+  schema: AnySchema,
+  input: unknown,
+  next: (checked: unknown) => unknown,
+): unknown {
   const result = schema['~standard'].validate(input);
-  return 'then' in result ? result.then((late) => next(checkedValue(name, late))) : next(checkedValue(name, result));
+  return 'then' in result
+    ? result.then((late) => next(checkedValue(name, late)))
+    : next(checkedValue(name, result));
 }
 
 const ISSUES_SHOWN = 5;

@@ -5,22 +5,35 @@ import type { LogAnswer, LogQuestion } from './log-schemas.js';
 import type { AssignmentLine } from './worker-schemas.js';
 
 /**
- * The protocol between a worker and a manager, over a WebSocket that stays open (docs/decisions/0012-the-workers-line.md). Each message is a JSON object. Calls have the
- * same inputs and answers as in the HTTP API.
+ * The protocol between a worker and a manager, over a WebSocket that stays open
+ * (docs/decisions/0012-the-workers-line.md). Each message is a JSON object. Calls have the same
+ * inputs and answers as in the HTTP API.
  */
 export const LINE_PATH = '/v1/line';
 /** The routes that can be called over a line. */
-export const LINE_ROUTES = ['registerNode', 'reportNode', 'getNode', 'leaveNode', 'watchAssignments'] as const;
+export const LINE_ROUTES = [
+  'registerNode',
+  'reportNode',
+  'getNode',
+  'leaveNode',
+  'watchAssignments',
+] as const;
 export type LineRoute = (typeof LINE_ROUTES)[number];
 
 export type FromWorker =
-  /** Asks for a `leader` message, and keeps a silent line alive. `cluster` and `node` are those of the worker's registration. */
+  /**
+   * Asks for a `leader` message, and keeps a silent line alive. `cluster` and `node` are those of
+   * the worker's registration.
+   */
   | { readonly hello: true; readonly cluster?: ClusterMark; readonly node?: string }
   /** The worker chooses the `id`, and the answer has the same one. */
   | { readonly id: number; readonly call: LineRoute; readonly input: CallInput<LineRoute> }
   /** Ends the stream with this id. */
   | { readonly stop: number }
-  /** A heartbeat. `got` is how many assignment lines have arrived over this connection. If the worker is lost, it never started assignments in later lines. */
+  /**
+   * A heartbeat. `got` is how many assignment lines have arrived over this connection. If the
+   * worker is lost, it never started assignments in later lines.
+   */
   | { readonly beat: Beat; readonly got: number }
   | Told;
 
@@ -29,7 +42,9 @@ export interface Told {
   readonly told: number;
   readonly log: LogAnswer;
 }
-/** A question to the worker. The manager chooses the number `ask`, and the answer has the same one. */
+/**
+ * A question to the worker. The manager chooses the number `ask`, and the answer has the same one.
+ */
 export interface Ask {
   readonly ask: number;
   readonly log: LogQuestion;
@@ -57,7 +72,10 @@ export interface LeaderWord {
   readonly term: number;
   /** The base URL of the leader's API, or null if this manager knows no leader. */
   readonly address: string | null;
-  /** This manager leads, and the worker can register now. A new leader invites its workers one after the other. */
+  /**
+   * This manager leads, and the worker can register now. A new leader invites its workers one after
+   * the other.
+   */
   readonly ready: boolean;
 }
 
@@ -65,7 +83,10 @@ export interface LeaderWord {
 export interface Wire {
   /** Calls `written` when the text has left the memory of this process, or the connection broke. */
   send(text: string, written?: () => void): void;
-  /** Sends buffered messages now, instead of together with the next ones. Missing if nothing is buffered. */
+  /**
+   * Sends buffered messages now, instead of together with the next ones. Missing if nothing is
+   * buffered.
+   */
   flush?(): void;
   /** Closes the connection. `onClosed` follows. */
   close(): void;
@@ -80,7 +101,8 @@ export interface WireEvents {
 }
 
 /**
- * Opens a wire to the manager with this base URL. `cluster` is the id of the worker's cluster, or null. A manager with an empty disk refuses the connection, but learns
- * from the id that a cluster exists, and does not found another one.
+ * Opens a wire to the manager with this base URL. `cluster` is the id of the worker's cluster, or
+ * null. A manager with an empty disk refuses the connection, but learns from the id that a cluster
+ * exists, and does not found another one.
  */
 export type Dial = (address: string, events: WireEvents, cluster: string | null) => Wire;

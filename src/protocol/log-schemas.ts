@@ -10,11 +10,17 @@ const written = { output, outputTurns, outputBase64 };
 /** How much of the output stays with a result. */
 export const LAST_BYTES_MAX = 65_536;
 
-/** A position in the log of a task: `from` bytes after the beginning of the attempt with this epoch, or of the first one after it. */
+/**
+ * A position in the log of a task: `from` bytes after the beginning of the attempt with this epoch,
+ * or of the first one after it.
+ */
 const LogPlaceSchema = Type.Object({ epoch: Place, from: Place }, closed);
 export type LogPlace = Static<typeof LogPlaceSchema>;
 
-/** A piece of the log of a task. The log is the output of all attempts in order. A piece belongs to one attempt. */
+/**
+ * A piece of the log of a task. The log is the output of all attempts in order. A piece belongs to
+ * one attempt.
+ */
 export const LogPageSchema = Type.Object({
   /** The state of the task, as the answering manager knows it. */
   state: TaskStateSchema,
@@ -22,10 +28,17 @@ export const LogPageSchema = Type.Object({
   attempt: Type.Integer(),
   epoch: Type.Integer(),
   nodeId: Type.Union([Type.String(), Type.Null()]),
-  from: Type.Integer({ description: 'The position of the first byte. If it is larger than requested, the bytes in between are lost' }),
+  from: Type.Integer({
+    description:
+      'The position of the first byte. If it is larger than requested, the bytes in between are lost',
+  }),
   ...written,
-  missing: Type.Union([Type.String(), Type.Null()], { description: 'Why a part of the output may be missing now, for people' }),
-  next: Type.Union([LogPlaceSchema, Type.Null()], { description: 'Where to continue, or null if this was all and the task is finished' }),
+  missing: Type.Union([Type.String(), Type.Null()], {
+    description: 'Why a part of the output may be missing now, for people',
+  }),
+  next: Type.Union([LogPlaceSchema, Type.Null()], {
+    description: 'Where to continue, or null if this was all and the task is finished',
+  }),
 });
 export type LogPage = Static<typeof LogPageSchema>;
 
@@ -36,8 +49,14 @@ export interface LogQuestion extends LogPlace {
   readonly waitMs: number;
 }
 
-/** `over` means that the attempt has ended, and this is the end of its output. null means that the worker has no output of this attempt. */
-export const LogAnswerSchema = Type.Union([Type.Object({ from: Place, to: Place, ...written, over: Type.Boolean() }, closed), Type.Null()]);
+/**
+ * `over` means that the attempt has ended, and this is the end of its output. null means that the
+ * worker has no output of this attempt.
+ */
+export const LogAnswerSchema = Type.Union([
+  Type.Object({ from: Place, to: Place, ...written, over: Type.Boolean() }, closed),
+  Type.Null(),
+]);
 export type LogAnswer = Static<typeof LogAnswerSchema>;
 
 export const LogQuerySchema = Type.Object(
@@ -46,17 +65,25 @@ export const LogQuerySchema = Type.Object(
       Type.Integer({
         minimum: 0,
         maximum: Number.MAX_SAFE_INTEGER,
-        description: 'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt',
+        description:
+          'The epoch of an attempt. 0 begins with the first one. Default: the latest attempt',
       }),
     ),
     from: Type.Optional(
       Type.Integer({
         minimum: -LAST_BYTES_MAX,
         maximum: Number.MAX_SAFE_INTEGER,
-        description: 'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
+        description:
+          'How many bytes of its output to skip. A negative number counts from the current end. Default: 0',
       }),
     ),
-    waitMs: Type.Optional(Type.Integer({ minimum: 0, maximum: 60_000, description: 'How long the answer can wait for new output' })),
+    waitMs: Type.Optional(
+      Type.Integer({
+        minimum: 0,
+        maximum: 60_000,
+        description: 'How long the answer can wait for new output',
+      }),
+    ),
     consistency: Type.Optional(Type.Enum(['linearizable', 'stale'])),
   },
   closed,

@@ -9,7 +9,11 @@ const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type
 const PeerAddress = Type.String({ minLength: 3, maxLength: 300 });
 /** Base URL */
 const ApiAddress = Type.String({ pattern: '^https?://[^/?#@ ]+$', maxLength: 300 });
-const Labels = Type.Record(Type.String({ minLength: 1, maxLength: 128 }), Type.String({ maxLength: 256 }), { maxProperties: 64, ...closed });
+const Labels = Type.Record(
+  Type.String({ minLength: 1, maxLength: 128 }),
+  Type.String({ maxLength: 256 }),
+  { maxProperties: 64, ...closed },
+);
 
 /** The committed address book as text, with its log index. */
 const BookSchema = Type.Object({ index: Type.Integer({ minimum: 0 }), text: Type.String() });
@@ -22,7 +26,10 @@ export const ManagerIdentitySchema = Type.Object({
   era: Nullable(Type.String()),
   peer: Type.String(),
   api: Type.String(),
-  /** For a manager without a cluster: the manager that will found it, those of --expect, and what this one waits for. */
+  /**
+   * For a manager without a cluster: the manager that will found it, those of --expect, and what
+   * this one waits for.
+   */
   follows: Nullable(Type.String()),
   expects: Type.Array(Type.String()),
   waitsFor: Nullable(Type.String()),
@@ -34,7 +41,10 @@ export const JoinBodySchema = Type.Object(
   {
     clusterId: Id,
     name: Id,
-    /** The first 32 hexadecimal digits of the SHA-256 of a secret that the joining disk chooses once. */
+    /**
+     * The first 32 hexadecimal digits of the SHA-256 of a secret that the joining disk chooses
+     * once.
+     */
     key: Id,
     peer: PeerAddress,
     api: ApiAddress,
@@ -70,5 +80,12 @@ export const ManagersAnswerSchema = Type.Object({
 export type ManagersAnswer = Static<typeof ManagersAnswerSchema>;
 
 export const MoveManagerBodySchema = Type.Object({ peer: PeerAddress, api: ApiAddress }, closed);
-/** `ok` means that the cluster keeps working without the manager. Otherwise `code` and `reason` say why not. */
-export const MayStopAnswerSchema = Type.Object({ ok: Type.Boolean(), code: Nullable(Type.String()), reason: Nullable(Type.String()) });
+/**
+ * `ok` means that the cluster keeps working without the manager. Otherwise `code` and `reason` say
+ * why not.
+ */
+export const MayStopAnswerSchema = Type.Object({
+  ok: Type.Boolean(),
+  code: Nullable(Type.String()),
+  reason: Nullable(Type.String()),
+});

@@ -8,7 +8,10 @@ export interface NdjsonLine {
   readonly number: number;
 }
 
-/** Splits a byte stream into its non-blank lines. A line is reported as too long as soon as it exceeds `maxLineBytes`, and its rest is skipped. */
+/**
+ * Splits a byte stream into its non-blank lines. A line is reported as too long as soon as it
+ * exceeds `maxLineBytes`, and its rest is skipped.
+ */
 export class LineSplitter {
   readonly #maxLineBytes: number;
   #parts: Uint8Array[] = [];
@@ -38,12 +41,15 @@ export class LineSplitter {
 
   /** Ends the current line. Call it at the end of a stream whose last line may lack a newline. */
   end(): NdjsonLine[] {
-    const text = this.#bytes > this.#maxLineBytes ? '' : decoder.decode(concat(this.#parts, this.#bytes));
+    const text =
+      this.#bytes > this.#maxLineBytes ? '' : decoder.decode(concat(this.#parts, this.#bytes));
     const number = this.#number++;
     this.#parts = [];
     this.#bytes = 0;
     // A stream may begin with a byte order mark (RFC 8259, section 8.1).
-    return text.trim() === '' ? [] : [{ text: number === 1 ? text.replace(/^\ufeff/, '') : text, number }];
+    return text.trim() === ''
+      ? []
+      : [{ text: number === 1 ? text.replace(/^\ufeff/, '') : text, number }];
   }
 }
 

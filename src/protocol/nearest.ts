@@ -1,6 +1,9 @@
 import { distance as editDistance } from 'fastest-levenshtein';
 
-/** Returns the known word that is most similar to `word`, or null if none is similar. Ignores case and separators. */
+/**
+ * Returns the known word that is most similar to `word`, or null if none is similar. Ignores case
+ * and separators.
+ */
 export function nearest(word: string, known: readonly string[]): string | null {
   const wanted = bare(word);
   let found: string | null = null;

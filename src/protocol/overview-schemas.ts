@@ -4,25 +4,36 @@ import { ClusterViewSchema } from './schemas.js';
 
 const Counts = Type.Array(Type.Integer());
 
-/** The first page of the dashboard. The size of this answer depends only on the number of nodes. Times are milliseconds since 1970. */
+/**
+ * The first page of the dashboard. The size of this answer depends only on the number of nodes.
+ * Times are milliseconds since 1970.
+ */
 export const OverviewSchema = Type.Object({
   atMs: Type.Number(),
   wants: Type.Array(
     Type.Object({
       level: Type.Enum(['bad', 'warn']),
       text: Type.String(),
-      about: Type.Union([Type.String(), Type.Null()], { description: 'The page of the dashboard with details: the part of its address after #/' }),
+      about: Type.Union([Type.String(), Type.Null()], {
+        description: 'The page of the dashboard with details: the part of its address after #/',
+      }),
     }),
     { description: 'Problems that need a person, worst first' },
   ),
   cluster: ClusterViewSchema,
-  managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], { description: 'As the leader knows them, or null if another manager answers' }),
+  managers: Type.Union([Type.Array(ManagerViewSchema), Type.Null()], {
+    description: 'As the leader knows them, or null if another manager answers',
+  }),
   nodes: Type.Object(
     {
       ids: Type.Array(Type.String()),
-      states: Type.String({ description: 'One letter for each node: r for ready, d for draining, l for lost' }),
+      states: Type.String({
+        description: 'One letter for each node: r for ready, d for draining, l for lost',
+      }),
       tasks: Counts,
-      filled: Type.Array(Type.Integer(), { description: 'The highest usage of its cores, memory and slots, in per cent' }),
+      filled: Type.Array(Type.Integer(), {
+        description: 'The highest usage of its cores, memory and slots, in per cent',
+      }),
     },
     { description: 'Columns, in the order of the ids' },
   ),
@@ -30,7 +41,9 @@ export const OverviewSchema = Type.Object({
     {
       stepMs: Type.Integer(),
       fromMs: Type.Number({ description: 'The beginning of the first step' }),
-      knownFromMs: Type.Number({ description: 'Tasks that ended earlier are not counted yet, or were deleted' }),
+      knownFromMs: Type.Number({
+        description: 'Tasks that ended earlier are not counted yet, or were deleted',
+      }),
       succeeded: Counts,
       failed: Counts,
       cancelled: Counts,
@@ -43,7 +56,9 @@ export type Overview = Static<typeof OverviewSchema>;
 /** Failed tasks with similar errors, from one page. */
 export const FailureFamilySchema = Type.Object({
   what: Type.String({ description: 'The handler, or the name of the program' }),
-  error: Type.String({ description: 'The common text of the errors, with … for numbers, ids and quoted names' }),
+  error: Type.String({
+    description: 'The common text of the errors, with … for numbers, ids and quoted names',
+  }),
   sample: Type.String({ description: 'The newest of these errors' }),
   count: Type.Integer(),
   firstMs: Type.Number(),
@@ -55,5 +70,7 @@ export type FailureFamily = Static<typeof FailureFamilySchema>;
 export const FailuresAnswerSchema = Type.Object({
   families: Type.Array(FailureFamilySchema),
   cursor: Type.Union([Type.String(), Type.Null()]),
-  reachedMs: Type.Union([Type.Number(), Type.Null()], { description: 'The end of the last task that was checked for this page' }),
+  reachedMs: Type.Union([Type.Number(), Type.Null()], {
+    description: 'The end of the last task that was checked for this page',
+  }),
 });

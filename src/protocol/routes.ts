@@ -1,21 +1,24 @@
 import type { Role } from '../cluster/words/access.js';
 
 /**
- * A route of the API. Paths appear only in this file. The schemas of requests and answers are in http.ts, under the same names. They are separate because a command
- * needs only the routes, and loading the schemas takes longer than its request.
+ * A route of the API. Paths appear only in this file. The schemas of requests and answers are in
+ * http.ts, under the same names. They are separate because a command needs only the routes, and
+ * loading the schemas takes longer than its request.
  */
 export interface Route {
   readonly method: 'GET' | 'POST' | 'DELETE';
   /** In the format of fastify: /v1/tasks/:id */
   readonly path: string;
   /**
-   * Which manager answers. leader: only the leader, and the others forward the request. any: every manager, from its own copy of the state. local: each manager, about
-   * itself. A read with `consistency=stale` is always answered by the manager that gets it.
+   * Which manager answers. leader: only the leader, and the others forward the request. any: every
+   * manager, from its own copy of the state. local: each manager, about itself. A read with
+   * `consistency=stale` is always answered by the manager that gets it.
    */
   readonly where: 'leader' | 'any' | 'local';
   /**
-   * The role that a caller needs, if the manager requires tokens. anybody: no token is needed. known: any valid token. certificate: the token of a machine, or its
-   * certificate, even if that has expired.
+   * The role that a caller needs, if the manager requires tokens. anybody: no token is needed.
+   * known: any valid token. certificate: the token of a machine, or its certificate, even if that
+   * has expired.
    */
   readonly role: Need;
   readonly summary: string;
@@ -66,7 +69,8 @@ export const routes = {
     path: '/v1/tasks/:id/retry',
     where: 'leader',
     role: 'submit',
-    summary: 'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once',
+    summary:
+      'Run a failed or cancelled task again, with all its attempts. If it waits between two attempts, the next one starts at once',
   },
   explainTask: {
     method: 'GET',
@@ -80,7 +84,8 @@ export const routes = {
     path: '/v1/tasks/forget',
     where: 'leader',
     role: 'operate',
-    summary: 'Delete tasks that finished more than `olderMs` ago, with their results. If the answer has `more`, call it again',
+    summary:
+      'Delete tasks that finished more than `olderMs` ago, with their results. If the answer has `more`, call it again',
   },
   pause: {
     method: 'POST',
@@ -185,7 +190,8 @@ export const routes = {
     path: '/v1/nodes/:id',
     where: 'leader',
     role: 'operate',
-    summary: 'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
+    summary:
+      'Remove the node, revoke its certificate and free its name; its attempts are lost at once',
   },
   reportNode: {
     method: 'POST',
@@ -199,14 +205,16 @@ export const routes = {
     path: '/v1/nodes/:id/leave',
     where: 'leader',
     role: 'worker',
-    summary: 'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
+    summary:
+      'A worker that stops removes its node from the registry. A draining node stays listed as lost, and is still draining when it comes back',
   },
   beatNodes: {
     method: 'POST',
     path: '/v1/beats',
     where: 'leader',
     role: 'worker',
-    summary: 'Heartbeats of many workers, which a manager forwards to the leader. Those of old sessions are ignored',
+    summary:
+      'Heartbeats of many workers, which a manager forwards to the leader. Those of old sessions are ignored',
   },
   watchAssignments: {
     method: 'GET',
@@ -304,7 +312,8 @@ export const routes = {
     path: '/v1/upgrade/finish',
     where: 'leader',
     role: 'admin',
-    summary: 'Let the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards',
+    summary:
+      'Let the newest cluster version that all managers know take effect now. The previous release cannot come back afterwards',
   },
   getCluster: {
     method: 'GET',
@@ -318,7 +327,8 @@ export const routes = {
     path: '/v1/overview',
     where: 'leader',
     role: 'read',
-    summary: 'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
+    summary:
+      'The first page of the dashboard: managers, nodes and their tasks, and how many tasks ended in the last hours. Up to a second old',
   },
   listFailures: {
     method: 'GET',
@@ -333,42 +343,48 @@ export const routes = {
     path: '/v1/prometheus/targets',
     where: 'leader',
     role: 'metrics',
-    summary: 'The targets for http_sd_configs of Prometheus. 503 while there is no leader, so that Prometheus keeps its targets',
+    summary:
+      'The targets for http_sd_configs of Prometheus. 503 while there is no leader, so that Prometheus keeps its targets',
   },
   getBackup: {
     method: 'GET',
     path: '/v1/backup',
     where: 'local',
     role: 'admin',
-    summary: 'A backup of the cluster as one compressed file with checksums. Any manager but a witness has it',
+    summary:
+      'A backup of the cluster as one compressed file with checksums. Any manager but a witness has it',
   },
   setRecoveryKey: {
     method: 'POST',
     path: '/v1/recovery-key',
     where: 'leader',
     role: 'admin',
-    summary: 'Set a new recovery key, for which backups encrypt the authority. The cluster gets only its public half',
+    summary:
+      'Set a new recovery key, for which backups encrypt the authority. The cluster gets only its public half',
   },
   listChanges: {
     method: 'GET',
     path: '/v1/changes',
     where: 'any',
     role: 'read',
-    summary: 'The record of changes: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and authorities',
+    summary:
+      'The record of changes: who did what to which task, node or other thing, newest first. Only admins see changes of tokens and authorities',
   },
   watchEvents: {
     method: 'GET',
     path: '/v1/events',
     where: 'any',
     role: 'read',
-    summary: 'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
+    summary:
+      'The stream of events, as NDJSON, or as server-sent events for `accept: text/event-stream`. Every manager can continue after a cursor',
   },
   createLogin: {
     method: 'POST',
     path: '/v1/login',
     where: 'leader',
     role: 'read',
-    summary: "Exchange the request's token for a credential that expires after a day, for the dashboard's cookie",
+    summary:
+      "Exchange the request's token for a credential that expires after a day, for the dashboard's cookie",
   },
   deleteLogin: {
     method: 'DELETE',
@@ -389,7 +405,8 @@ export const routes = {
     path: '/v1/authority',
     where: 'local',
     role: 'anybody',
-    summary: 'The certificates of the authorities of this cluster, newest last. Compare their fingerprints before you trust them',
+    summary:
+      'The certificates of the authorities of this cluster, newest last. Compare their fingerprints before you trust them',
   },
   certify: {
     method: 'POST',
@@ -410,7 +427,8 @@ export const routes = {
     path: '/v1/authority',
     where: 'leader',
     role: 'admin',
-    summary: 'Create a new authority, which signs from now on. Earlier ones stay trusted until they are removed',
+    summary:
+      'Create a new authority, which signs from now on. Earlier ones stay trusted until they are removed',
   },
   dropAuthorities: {
     method: 'DELETE',
@@ -438,7 +456,8 @@ export const routes = {
     path: '/v1/tokens/:id',
     where: 'leader',
     role: 'admin',
-    summary: 'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
+    summary:
+      'Revoke a token, and end its logins and open streams. Its schedules keep running, and the response lists them',
   },
 } as const satisfies Record<string, Route>;
 
@@ -446,5 +465,8 @@ export type RouteName = keyof typeof routes;
 /** The routes that answer with a JSON value, not with a stream. */
 export type AnsweringRoute = Exclude<RouteName, 'watchAssignments' | 'watchEvents' | 'getBackup'>;
 
-/** A follower that forwards a request to the leader sets this header to 1, so that it is not forwarded twice. */
+/**
+ * A follower that forwards a request to the leader sets this header to 1, so that it is not
+ * forwarded twice.
+ */
 export const FORWARDED_HEADER = 'x-quorate-forwarded';

@@ -9,11 +9,15 @@ const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {
     'What happens at a due time while the previous task is not finished. allow: both run. skip: the new one is skipped. replace: the previous one is cancelled, and the new one runs when it has ended',
 });
 const MissedSchema = Type.Enum(['one', 'all'], {
-  description: 'Which missed due times are made up for. one: the newest of the last hour. all: the oldest 100',
+  description:
+    'Which missed due times are made up for. one: the newest of the last hour. all: the oldest 100',
 });
 
 /** The options of a task, without those that make sense for a single task only. */
-const ScheduledTaskSchema = Type.Object((({ id: _id, ...rest }) => omitTimeOptions(rest))(TaskRequestSchema.properties), closed);
+const ScheduledTaskSchema = Type.Object(
+  (({ id: _id, ...rest }) => omitTimeOptions(rest))(TaskRequestSchema.properties),
+  closed,
+);
 export type ScheduledTask = Static<typeof ScheduledTaskSchema>;
 
 /** One of `cron`, `every` and `at`. */
@@ -21,8 +25,18 @@ export const ScheduleBodySchema = Type.Object(
   {
     /** Shorter than the id of a task, because the ids of its tasks begin with it. */
     id: Type.String({ pattern: ID_PATTERN, maxLength: 96 }),
-    cron: Type.Optional(Type.String({ maxLength: 256, description: 'Five fields: minute, hour, day of the month, month, day of the week' })),
-    timeZone: Type.Optional(Type.String({ maxLength: 64, description: 'The time zone for cron, such as Europe/Berlin (default: UTC)' })),
+    cron: Type.Optional(
+      Type.String({
+        maxLength: 256,
+        description: 'Five fields: minute, hour, day of the month, month, day of the week',
+      }),
+    ),
+    timeZone: Type.Optional(
+      Type.String({
+        maxLength: 64,
+        description: 'The time zone for cron, such as Europe/Berlin (default: UTC)',
+      }),
+    ),
     every: Type.Optional(Duration('The interval between due times, at least 1s')),
     at: Type.Optional(Time('The only due time')),
     overlap: Type.Optional(OverlapSchema),
@@ -45,19 +59,31 @@ export const ScheduleViewSchema = Type.Object({
   overlap: OverlapSchema,
   missed: MissedSchema,
   paused: Type.Boolean(),
-  next: Type.Array(Type.Number(), { description: 'The next due times: five for a single schedule, one in a list. None if the schedule is paused or over' }),
-  lastDueMs: Type.Union([Type.Number(), Type.Null()], { description: 'The last due time that submitted a task' }),
+  next: Type.Array(Type.Number(), {
+    description:
+      'The next due times: five for a single schedule, one in a list. None if the schedule is paused or over',
+  }),
+  lastDueMs: Type.Union([Type.Number(), Type.Null()], {
+    description: 'The last due time that submitted a task',
+  }),
   lastTaskId: Type.Union([Type.String(), Type.Null()]),
   submitted: Type.Integer({ description: 'How many tasks it has submitted' }),
-  skipped: Type.Integer({ description: 'Due times that were skipped because the previous task was not finished' }),
-  leftOut: Type.Integer({ description: 'Missed due times that were not made up for. At most 1,000 are counted for each outage' }),
+  skipped: Type.Integer({
+    description: 'Due times that were skipped because the previous task was not finished',
+  }),
+  leftOut: Type.Integer({
+    description:
+      'Missed due times that were not made up for. At most 1,000 are counted for each outage',
+  }),
   madeAtMs: Type.Number(),
   revision: Type.Integer(),
   task: Type.Object(
     (({ id: _id, run, submittedBy, ...rest }) => ({
       run,
       submittedBy,
-      ...(Object.fromEntries(Object.entries(rest).filter(([name]) => name in ScheduledTaskSchema.properties)) as Pick<
+      ...(Object.fromEntries(
+        Object.entries(rest).filter(([name]) => name in ScheduledTaskSchema.properties),
+      ) as Pick<
         typeof rest,
         Extract<keyof typeof rest, keyof typeof ScheduledTaskSchema.properties>
       >),
@@ -70,7 +96,9 @@ export const CalendarSchema = Type.Object({
   fromMs: Type.Number(),
   stepMs: Type.Integer(),
   dues: Type.Array(Type.Integer(), { description: 'The number of due times in each step' }),
-  counted: Type.Integer({ description: 'How many schedules are counted. With very many schedules not all are' }),
+  counted: Type.Integer({
+    description: 'How many schedules are counted. With very many schedules not all are',
+  }),
   schedules: Type.Integer(),
 });
 export type Calendar = Static<typeof CalendarSchema>;

@@ -1,14 +1,24 @@
 import { type Static, Type } from 'typebox';
-import { DEVICE_ID_PATTERN, DEVICE_KIND_PATTERN, ID_PATTERN, SECRET_NAME_PATTERN } from '../cluster/words/ids.js';
+import {
+  DEVICE_ID_PATTERN,
+  DEVICE_KIND_PATTERN,
+  ID_PATTERN,
+  SECRET_NAME_PATTERN,
+} from '../cluster/words/ids.js';
 import type { Constraint, ContainerOptions, TaskOptions, Thrown } from '../cluster/words/model.js';
 import { IMAGE_CHARS_MAX } from './image-name.js';
 
 const closed = { additionalProperties: false } as const;
 export const Id = Type.String({ pattern: ID_PATTERN, maxLength: 128 });
-const Label = Type.String({ minLength: 1, maxLength: 128, pattern: '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$' });
+const Label = Type.String({
+  minLength: 1,
+  maxLength: 128,
+  pattern: '^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$',
+});
 const LabelValue = Type.String({ maxLength: 256 });
 export const Labels = Type.Record(Label, LabelValue, { maxProperties: 64, ...closed });
-const Milliseconds = (maximum: number, description: string) => Type.Integer({ minimum: 0, maximum, description });
+const Milliseconds = (maximum: number, description: string) =>
+  Type.Integer({ minimum: 0, maximum, description });
 const DAY_MS = 86_400_000;
 /** 9999-12-31T23:59:59.999Z */
 const YEAR_9999_MS = 253_402_300_799_999;
@@ -25,44 +35,67 @@ export const ResourcesSchema = Type.Object(
   closed,
 );
 
-const Devices = Type.Record(Type.String({ pattern: DEVICE_KIND_PATTERN }), Type.Integer({ minimum: 1, maximum: 10_000 }), {
-  maxProperties: 64,
-  ...closed,
-  description: 'How many devices of each kind the task needs for itself: { "gpu": 2 }',
-});
+const Devices = Type.Record(
+  Type.String({ pattern: DEVICE_KIND_PATTERN }),
+  Type.Integer({ minimum: 1, maximum: 10_000 }),
+  {
+    maxProperties: 64,
+    ...closed,
+    description: 'How many devices of each kind the task needs for itself: { "gpu": 2 }',
+  },
+);
 export const SecretName = Type.String({ pattern: SECRET_NAME_PATTERN });
 export const DeviceIds = Type.Record(
   Type.String({ pattern: DEVICE_KIND_PATTERN }),
-  Type.Unsafe<readonly string[]>(Type.Array(Type.String({ pattern: DEVICE_ID_PATTERN }), { maxItems: 10_000 })),
+  Type.Unsafe<readonly string[]>(
+    Type.Array(Type.String({ pattern: DEVICE_ID_PATTERN }), { maxItems: 10_000 }),
+  ),
   { maxProperties: 64, ...closed },
 );
 
 /** Signals that a program can catch or that end it, by name (signal(7)). */
-const STOP_SIGNAL_PATTERN = '^SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|ALRM|TERM|CONT|PWR|WINCH|IO|RTMIN(\\+[0-9]{1,2})?|RTMAX(-[0-9]{1,2})?)$';
+const STOP_SIGNAL_PATTERN =
+  '^SIG(HUP|INT|QUIT|ABRT|KILL|USR1|USR2|ALRM|TERM|CONT|PWR|WINCH|IO|RTMIN(\\+[0-9]{1,2})?|RTMAX(-[0-9]{1,2})?)$';
 
 /** The names that a process can have. Some shells drop names such as `a.b`. */
 const ENVIRONMENT_NAME_PATTERN = '^[^=\\x00-\\x1f\\x7f]{1,256}$';
 
 type SchemasOf<Table> = { readonly [Name in keyof Table]: Type.TSchema };
 
-const Environment = Type.Record(Type.String({ pattern: ENVIRONMENT_NAME_PATTERN }), Type.String({ maxLength: 131_072 }), { maxProperties: 1024, ...closed });
+const Environment = Type.Record(
+  Type.String({ pattern: ENVIRONMENT_NAME_PATTERN }),
+  Type.String({ maxLength: 131_072 }),
+  { maxProperties: 1024, ...closed },
+);
 
 const AbsolutePath = Type.String({ pattern: '^/', maxLength: 4096 });
 
 /** The schemas of the options of a container (CONTAINER_OPTIONS in cluster/words/model.ts). */
 const ContainerSchemas = {
-  command: Type.Array(Type.String({ maxLength: 131_072 }), { maxItems: 4096, description: 'Replaces the command of the image, but not its entry point' }),
+  command: Type.Array(Type.String({ maxLength: 131_072 }), {
+    maxItems: 4096,
+    description: 'Replaces the command of the image, but not its entry point',
+  }),
   env: Environment,
   cwd: AbsolutePath,
   mounts: Type.Array(
     Type.Object(
       { source: AbsolutePath, target: AbsolutePath, readOnly: Type.Optional(Type.Boolean()) },
-      { ...closed, description: "A file or folder of the worker's machine, and its path in the container" },
+      {
+        ...closed,
+        description: "A file or folder of the worker's machine, and its path in the container",
+      },
     ),
     { maxItems: 64 },
   ),
-  user: Type.String({ pattern: '^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?$', description: 'USER, UID, USER:GROUP or UID:GID' }),
-  network: Type.String({ pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$', description: 'none, host, or a network that the engine has' }),
+  user: Type.String({
+    pattern: '^[A-Za-z0-9_][A-Za-z0-9_.-]{0,63}(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,63})?$',
+    description: 'USER, UID, USER:GROUP or UID:GID',
+  }),
+  network: Type.String({
+    pattern: '^[A-Za-z0-9][A-Za-z0-9_.-]{0,127}$',
+    description: 'none, host, or a network that the engine has',
+  }),
   pull: Type.Enum(['missing', 'always', 'never'], { description: 'When the image is pulled' }),
   stopSignal: Type.String({ pattern: STOP_SIGNAL_PATTERN }),
 } satisfies SchemasOf<ContainerOptions>;
@@ -76,7 +109,12 @@ export const RunSchema = Type.Union([
       cwd: Type.Optional(Type.String({ minLength: 1, maxLength: 4096 })),
       stopSignal: Type.Optional(Type.String({ pattern: STOP_SIGNAL_PATTERN })),
       mergeOutput: Type.Optional(Type.Boolean()),
-      finishMs: Type.Optional(Milliseconds(3_600_000, 'How long processes that the program has started may run after its end')),
+      finishMs: Type.Optional(
+        Milliseconds(
+          3_600_000,
+          'How long processes that the program has started may run after its end',
+        ),
+      ),
     },
     closed,
   ),
@@ -88,7 +126,10 @@ export const RunSchema = Type.Union([
     },
     closed,
   ),
-  Type.Object({ type: Type.Literal('handler'), name: Id, input: Type.Optional(Type.Unknown()) }, closed),
+  Type.Object(
+    { type: Type.Literal('handler'), name: Id, input: Type.Optional(Type.Unknown()) },
+    closed,
+  ),
 ]);
 
 export const ConstraintSchema = Type.Object(
@@ -101,14 +142,20 @@ export const ConstraintSchema = Type.Object(
 );
 
 export const Time = (description: string) =>
-  Type.Union([Type.Integer({ minimum: 0, maximum: YEAR_9999_MS }), Type.String({ maxLength: 64 })], {
-    description: `${description}: milliseconds since 1970, or an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00`,
-  });
+  Type.Union(
+    [Type.Integer({ minimum: 0, maximum: YEAR_9999_MS }), Type.String({ maxLength: 64 })],
+    {
+      description: `${description}: milliseconds since 1970, or an ISO 8601 time with its offset, like 2026-12-24T18:00:00+01:00`,
+    },
+  );
 
 export const Duration = (description: string) =>
-  Type.Union([Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }), Type.String({ maxLength: 64 })], {
-    description: `${description}: milliseconds, or a text like 90s, 10m or 1h30m`,
-  });
+  Type.Union(
+    [Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }), Type.String({ maxLength: 64 })],
+    {
+      description: `${description}: milliseconds, or a text like 90s, 10m or 1h30m`,
+    },
+  );
 const UniqueKey = Type.String({ minLength: 1, maxLength: 256 });
 const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
   description:
@@ -119,14 +166,31 @@ const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
 const OptionSchemas = {
   priority: Type.Integer({ minimum: -1000, maximum: 1000, description: 'Higher first' }),
   resources: Type.Partial(ResourcesSchema, closed),
-  constraints: Type.Array(ConstraintSchema, { maxItems: 32, description: 'On which nodes the task may run. All must match' }),
-  attemptsMax: Type.Integer({ minimum: 1, maximum: 1000, description: 'How many attempts there are in all' }),
+  constraints: Type.Array(ConstraintSchema, {
+    maxItems: 32,
+    description: 'On which nodes the task may run. All must match',
+  }),
+  attemptsMax: Type.Integer({
+    minimum: 1,
+    maximum: 1000,
+    description: 'How many attempts there are in all',
+  }),
   backoffMs: Milliseconds(DAY_MS, 'The pause before the second attempt. Doubles with each'),
-  backoffMaxMs: Milliseconds(DAY_MS, 'The longest pause. If it is not longer than backoffMs, all are the same'),
-  finalExitCodes: Type.Unsafe<readonly number[]>(
-    Type.Array(Type.Integer({ minimum: 1, maximum: 255 }), { maxItems: 255, description: 'A program that ends with one of these is not tried again' }),
+  backoffMaxMs: Milliseconds(
+    DAY_MS,
+    'The longest pause. If it is not longer than backoffMs, all are the same',
   ),
-  backoffJitter: Type.Number({ minimum: 0, maximum: 1, description: 'The random share of each pause' }),
+  finalExitCodes: Type.Unsafe<readonly number[]>(
+    Type.Array(Type.Integer({ minimum: 1, maximum: 255 }), {
+      maxItems: 255,
+      description: 'A program that ends with one of these is not tried again',
+    }),
+  ),
+  backoffJitter: Type.Number({
+    minimum: 0,
+    maximum: 1,
+    description: 'The random share of each pause',
+  }),
   notBefore: Time('The earliest start'),
   delay: Duration('The time between the submit and the earliest start'),
   startBefore: Time('The task fails if it has not started by then'),
@@ -137,7 +201,9 @@ const OptionSchemas = {
       Type.Object(
         {
           key: UniqueKey,
-          for: Type.Optional(Duration('How long the key stays taken after the submit, even if the task has ended')),
+          for: Type.Optional(
+            Duration('How long the key stays taken after the submit, even if the task has ended'),
+          ),
           onConflict: Type.Optional(OnConflict),
         },
         closed,
@@ -153,12 +219,15 @@ const OptionSchemas = {
   secrets: Type.Unsafe<readonly string[]>(
     Type.Array(SecretName, {
       maxItems: 256,
-      description: 'Names of secrets of the worker. A program gets them as variables, a handler as context.secrets',
+      description:
+        'Names of secrets of the worker. A program gets them as variables, a handler as context.secrets',
     }),
   ),
   timeoutMs: Milliseconds(365 * DAY_MS, 'The longest run of one attempt, or 0 for no limit'),
   graceMs: Milliseconds(3_600_000, 'The time between the request to stop and SIGKILL'),
-  keepLog: Duration('How long the whole log of each attempt stays on its node after its end, if there is enough space'),
+  keepLog: Duration(
+    'How long the whole log of each attempt stays on its node after its end, if there is enough space',
+  ),
 } satisfies SchemasOf<Omit<TaskOptions, 'submittedBy'>>;
 
 /** The same options in a view, where all defaults are filled in. */
@@ -169,21 +238,45 @@ const OptionViewSchemas = {
   notBefore: Type.Integer(),
   delay: Type.Integer(),
   keepLog: Type.Integer(),
-  unique: Type.Union([Type.Object({ key: Type.String(), for: Type.Integer(), onConflict: OnConflict }), Type.Null()]),
+  unique: Type.Union([
+    Type.Object({ key: Type.String(), for: Type.Integer(), onConflict: OnConflict }),
+    Type.Null(),
+  ]),
   startBefore: Type.Integer(),
   endBefore: Type.Integer(),
-  submittedBy: Type.String({ description: "The name of the submitter's token, or empty if the managers require none" }),
+  submittedBy: Type.String({
+    description: "The name of the submitter's token, or empty if the managers require none",
+  }),
 };
 
-/** The task that a client submits. Everything but `run` has a default. Without an id the cluster chooses one (UUID v7). */
-export const TaskRequestSchema = Type.Object({ id: Type.Optional(Id), run: RunSchema, ...Type.Partial(Type.Object(OptionSchemas)).properties }, closed);
+/**
+ * The task that a client submits. Everything but `run` has a default. Without an id the cluster
+ * chooses one (UUID v7).
+ */
+export const TaskRequestSchema = Type.Object(
+  { id: Type.Optional(Id), run: RunSchema, ...Type.Partial(Type.Object(OptionSchemas)).properties },
+  closed,
+);
 export type TaskRequest = Static<typeof TaskRequestSchema>;
 
-export const SubmitBodySchema = Type.Union([TaskRequestSchema, Type.Array(TaskRequestSchema, { minItems: 1, maxItems: 10_000 })]);
+export const SubmitBodySchema = Type.Union([
+  TaskRequestSchema,
+  Type.Array(TaskRequestSchema, { minItems: 1, maxItems: 10_000 }),
+]);
 
-export const TaskStateSchema = Type.Enum(['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled']);
+export const TaskStateSchema = Type.Enum([
+  'pending',
+  'assigned',
+  'running',
+  'succeeded',
+  'failed',
+  'cancelled',
+]);
 
-/** The result for each submitted task. `existing` means that it was submitted before. `error` is set if it was refused, which does not affect the others. */
+/**
+ * The result for each submitted task. `existing` means that it was submitted before. `error` is set
+ * if it was refused, which does not affect the others.
+ */
 export const SubmitResultSchema = Type.Object({
   id: Type.String(),
   state: Type.Union([TaskStateSchema, Type.Null()]),
@@ -192,7 +285,10 @@ export const SubmitResultSchema = Type.Object({
   error: Type.Union([Type.Object({ code: Type.String(), detail: Type.String() }), Type.Null()]),
 });
 export type SubmitResult = Static<typeof SubmitResultSchema>;
-export const SubmitAnswerSchema = Type.Union([SubmitResultSchema, Type.Object({ results: Type.Array(SubmitResultSchema) })]);
+export const SubmitAnswerSchema = Type.Union([
+  SubmitResultSchema,
+  Type.Object({ results: Type.Array(SubmitResultSchema) }),
+]);
 
 export const Nullable = <T extends Type.TSchema>(schema: T) => Type.Union([schema, Type.Null()]);
 
@@ -219,7 +315,9 @@ export const AttemptResultSchema = Type.Object({
   output: Type.String({ maxLength: 262_144 }),
   outputTruncated: Type.Boolean(),
   outputFrom: Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER }),
-  outputTurns: Type.Unsafe<readonly number[]>(Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 })),
+  outputTurns: Type.Unsafe<readonly number[]>(
+    Type.Array(Type.Integer({ minimum: 0, maximum: 262_144 }), { maxItems: 10_000 }),
+  ),
   outputBase64: Nullable(Type.String({ maxLength: 349_528 })),
   value: Type.Unknown(),
   error: Nullable(Type.String({ maxLength: 65_536 })),
@@ -227,7 +325,10 @@ export const AttemptResultSchema = Type.Object({
   final: Type.Boolean(),
 });
 
-export const ProgressSchema = Type.Object({ fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })), message: Nullable(Type.String({ maxLength: 1024 })) });
+export const ProgressSchema = Type.Object({
+  fraction: Nullable(Type.Number({ minimum: 0, maximum: 1 })),
+  message: Nullable(Type.String({ maxLength: 1024 })),
+});
 
 export const TaskViewSchema = Type.Object({
   id: Type.String(),
@@ -241,7 +342,10 @@ export const TaskViewSchema = Type.Object({
   backoffUntilMs: Type.Number(),
   aloneUntilMs: Type.Number(),
   submittedAtMs: Type.Number(),
-  retriedAtMs: Type.Number({ description: 'When the finished task was retried. Its attempts are counted from then on. 0 if never' }),
+  retriedAtMs: Type.Number({
+    description:
+      'When the finished task was retried. Its attempts are counted from then on. 0 if never',
+  }),
   finishedAtMs: Nullable(Type.Number()),
   revision: Type.Integer(),
   submittedRevision: Type.Integer(),
@@ -271,13 +375,22 @@ export const NodeViewSchema = Type.Object({
   usedDevices: Type.Record(Type.String(), Type.Integer()),
   /** The names of its secrets. */
   secrets: Type.Unsafe<readonly string[]>(Type.Array(Type.String())),
-  limits: Type.Boolean({ description: 'Whether programs are limited to the memory and processor time that they asked for' }),
+  limits: Type.Boolean({
+    description:
+      'Whether programs are limited to the memory and processor time that they asked for',
+  }),
   /** HOST:PORT of the metrics of its worker, or null. */
   metrics: Nullable(Type.String()),
   tasks: Type.Integer(),
-  /** How long a handler has blocked the worker's main loop, or 0. null if not known (a stale read of a follower). */
+  /**
+   * How long a handler has blocked the worker's main loop, or 0. null if not known (a stale read of
+   * a follower).
+   */
   busyMs: Nullable(Type.Integer()),
-  /** The token with which it joined, even if that has expired. null if it needed none, or if the token was revoked. */
+  /**
+   * The token with which it joined, even if that has expired. null if it needed none, or if the
+   * token was revoked.
+   */
   joinToken: Nullable(Type.Object({ id: Type.String(), name: Type.String() })),
   incarnation: Type.String(),
   session: Type.Integer(),
@@ -288,7 +401,10 @@ export const NodeViewSchema = Type.Object({
 export type NodeView = Static<typeof NodeViewSchema>;
 
 /** The id of a cluster and its era (era.ts). */
-export const ClusterMarkSchema = Type.Object({ id: Type.String({ maxLength: 128 }), era: Type.String({ maxLength: 64 }) });
+export const ClusterMarkSchema = Type.Object({
+  id: Type.String({ maxLength: 128 }),
+  era: Type.String({ maxLength: 64 }),
+});
 
 export const LeaderAnswerSchema = Type.Object({
   leader: Nullable(Type.Object({ serverId: Type.Integer(), address: Type.String() })),
@@ -300,15 +416,23 @@ export type LeaderAnswer = Static<typeof LeaderAnswerSchema>;
 /** Without `handler` it applies to all tasks. */
 export const PauseBodySchema = Type.Object({ handler: Type.Optional(Id) }, closed);
 /** An entry with `handler` null means that all tasks are paused. */
-const PausesSchema = Type.Array(Type.Object({ handler: Nullable(Type.String()), sinceMs: Type.Number() }));
+const PausesSchema = Type.Array(
+  Type.Object({ handler: Nullable(Type.String()), sinceMs: Type.Number() }),
+);
 /** `olderMs` is the least time since the tasks finished. */
-export const ForgetBodySchema = Type.Object({ olderMs: Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }) }, closed);
+export const ForgetBodySchema = Type.Object(
+  { olderMs: Type.Integer({ minimum: 0, maximum: DURATION_MS_MAX }) },
+  closed,
+);
 export const ForgetAnswerSchema = Type.Object({ forgotten: Type.Integer(), more: Type.Boolean() });
 
 export const PausesAnswerSchema = Type.Object({ paused: PausesSchema });
 export type PausesAnswer = Static<typeof PausesAnswerSchema>;
 
-/** The cluster version in effect. `release` is the oldest release that can read the log. `next` takes effect at `atMs`. */
+/**
+ * The cluster version in effect. `release` is the oldest release that can read the log. `next`
+ * takes effect at `atMs`.
+ */
 export const ClusterVersionSchema = Type.Object({
   number: Type.Integer(),
   release: Type.String(),
@@ -349,8 +473,14 @@ export const ClusterViewSchema = Type.Object({
     Type.Object({
       freeBytes: Type.Number(),
       sizeBytes: Type.Number(),
-      compactionBytes: Type.Optional(Type.Number({ description: 'Free space that the database needs for its next compaction' })),
-      backlogBytes: Type.Optional(Type.Number({ description: 'Free space that is kept for finishing or cancelling the unfinished tasks' })),
+      compactionBytes: Type.Optional(
+        Type.Number({ description: 'Free space that the database needs for its next compaction' }),
+      ),
+      backlogBytes: Type.Optional(
+        Type.Number({
+          description: 'Free space that is kept for finishing or cancelling the unfinished tasks',
+        }),
+      ),
     }),
   ),
   /** Problems for a person, such as tasks that fit on no node. */
@@ -366,14 +496,18 @@ export const SettingsBodySchema = Type.Object(
     maxStateBytes: Type.Integer({
       minimum: 2 ** 20,
       maximum: 2 ** 40,
-      description: 'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
+      description:
+        'The limit for the size of all unfinished tasks, schedules and unique keys. Default: 1 GiB',
     }),
   },
   closed,
 );
 export const SettingsViewSchema = Type.Object({
   ...SettingsBodySchema.properties,
-  stateLimitBytes: Type.Integer({ description: 'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that' }),
+  stateLimitBytes: Type.Integer({
+    description:
+      'The limit in effect: less than maxStateBytes if the heap of a manager is too small for that',
+  }),
   stateBytes: Type.Integer({ description: 'The current size' }),
 });
 export type SettingsView = Static<typeof SettingsViewSchema>;
@@ -388,15 +522,24 @@ export const ExplanationSchema = Type.Object({
   start: Nullable(
     Type.Object(
       {
-        text: Type.String({ description: 'A text such as `in 4 to 9 minutes`, or that there is no estimate yet' }),
+        text: Type.String({
+          description: 'A text such as `in 4 to 9 minutes`, or that there is no estimate yet',
+        }),
         fromMs: Nullable(Type.Number()),
         toMs: Nullable(Type.Number()),
       },
-      { description: 'When the task will probably start, in milliseconds from now. null if it does not wait for a free node' },
+      {
+        description:
+          'When the task will probably start, in milliseconds from now. null if it does not wait for a free node',
+      },
     ),
   ),
   nodes: Type.Array(
-    Type.Object({ nodeId: Type.String(), fits: Type.Boolean(), reasons: Type.Array(Type.Object({ code: Type.String(), detail: Type.String() })) }),
+    Type.Object({
+      nodeId: Type.String(),
+      fits: Type.Boolean(),
+      reasons: Type.Array(Type.Object({ code: Type.String(), detail: Type.String() })),
+    }),
   ),
 });
 export type Explanation = Static<typeof ExplanationSchema>;
@@ -410,5 +553,12 @@ export const ProblemSchema = Type.Object({
   retryAfterMs: Type.Optional(Type.Integer()),
 });
 
-/** For http_sd_configs of Prometheus, which refuses the whole answer if one value is not a string. */
-export const TargetsAnswerSchema = Type.Array(Type.Object({ targets: Type.Array(Type.String()), labels: Type.Record(Type.String(), Type.String()) }));
+/**
+ * For http_sd_configs of Prometheus, which refuses the whole answer if one value is not a string.
+ */
+export const TargetsAnswerSchema = Type.Array(
+  Type.Object({
+    targets: Type.Array(Type.String()),
+    labels: Type.Record(Type.String(), Type.String()),
+  }),
+);

@@ -1,25 +1,34 @@
 import { ROLES, type Role } from '../cluster/words/access.js';
 
-/** The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_AUTHORITY` if the cluster has TLS. */
+/**
+ * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_AUTHORITY` if the cluster has TLS.
+ */
 export interface TokenText {
   readonly role: Role;
   /** Eight hexadecimal digits that are computed from the cluster's id. */
   readonly cluster: string;
   readonly id: string;
   readonly secret: string;
-  /** The first 32 hexadecimal digits of the SHA-256 of the authority's certificate. With it a client can check a manager at the first contact. */
+  /**
+   * The first 32 hexadecimal digits of the SHA-256 of the authority's certificate. With it a client
+   * can check a manager at the first contact.
+   */
   readonly authority: string | null;
 }
 
 /** 40 characters out of 31 are 198 random bits. */
 export const SECRET_LENGTH = 40;
 
-const TOKEN = new RegExp(`^quorate_(${ROLES.join('|')})_([0-9a-f]{8})_([a-z0-9]{8})_([a-z0-9]{40})(?:_([0-9a-f]{32}))?$`);
+const TOKEN = new RegExp(
+  `^quorate_(${ROLES.join('|')})_([0-9a-f]{8})_([a-z0-9]{8})_([a-z0-9]{40})(?:_([0-9a-f]{32}))?$`,
+);
 
 /** Returns null if the text is not a token. */
 export function parseToken(text: string): TokenText | null {
   const [, role, cluster, id, secret, authority = null] = TOKEN.exec(text) ?? [];
-  return secret === undefined ? null : { role: role as Role, cluster: cluster as string, id: id as string, secret, authority };
+  return secret === undefined
+    ? null
+    : { role: role as Role, cluster: cluster as string, id: id as string, secret, authority };
 }
 
 export const tokenText = ({ role, cluster, id, secret, authority }: TokenText): string =>

@@ -1,5 +1,11 @@
 import { type Static, Type } from 'typebox';
-import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../cluster/words/model.js';
+import type {
+  ContainerRun,
+  DeviceCounts,
+  ExecRun,
+  Resources,
+  RunOptions,
+} from '../cluster/words/model.js';
 import {
   AbilitiesSchema,
   AttemptResultSchema,
@@ -13,12 +19,21 @@ import {
   SecretName,
 } from './schemas.js';
 
-/** What a worker and the leader send each other: registration, reports, heartbeats and assignments. Unknown fields are ignored, because the other side can be newer. */
+/**
+ * What a worker and the leader send each other: registration, reports, heartbeats and assignments.
+ * Unknown fields are ignored, because the other side can be newer.
+ */
 
-export const HeldSchema = Type.Object({ taskId: Id, epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }) });
+export const HeldSchema = Type.Object({
+  taskId: Id,
+  epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
+});
 
 export const RegisterBodySchema = Type.Object({
-  /** The cluster of the worker's last registration. Managers of another cluster or an old era refuse the worker. */
+  /**
+   * The cluster of the worker's last registration. Managers of another cluster or an old era refuse
+   * the worker.
+   */
   cluster: Type.Optional(ClusterMarkSchema),
   id: Id,
   /** What the worker can run. If it is missing, the worker gets all types of tasks. */
@@ -28,18 +43,27 @@ export const RegisterBodySchema = Type.Object({
   /** The ids of its devices, by kind. Each serves one attempt at a time. */
   devices: Type.Optional(DeviceIds),
   /** The names of its secrets. The values never leave the worker. */
-  secrets: Type.Optional(Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 }))),
-  /** Whether programs are limited to the memory and processor time that they asked for. Default: false. */
+  secrets: Type.Optional(
+    Type.Unsafe<readonly string[]>(Type.Array(SecretName, { maxItems: 10_000 })),
+  ),
+  /**
+   * Whether programs are limited to the memory and processor time that they asked for. Default:
+   * false.
+   */
   limits: Type.Optional(Type.Boolean()),
   /** HOST:PORT of its metrics. */
   metrics: Type.Optional(Type.String({ pattern: '^[^\\s/@]+:\\d{1,5}$', maxLength: 300 })),
   /**
-   * KEY.START: the key stays the same over restarts of the worker, and the second part is new each time. The registration is refused (nodeTaken) if a connected worker
-   * with another key serves the node. An incarnation without a dot always takes the node over.
+   * KEY.START: the key stays the same over restarts of the worker, and the second part is new each
+   * time. The registration is refused (nodeTaken) if a connected worker with another key serves the
+   * node. An incarnation without a dot always takes the node over.
    */
   incarnation: Id,
   held: Type.Array(HeldSchema, { maxItems: 100_000 }),
-  /** The session of this worker's last registration. Missing at its start. Refused (sessionSuperseded) if another worker has registered the node since. */
+  /**
+   * The session of this worker's last registration. Missing at its start. Refused
+   * (sessionSuperseded) if another worker has registered the node since.
+   */
   session: Type.Optional(Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER })),
 });
 export type RegisterBody = Static<typeof RegisterBodySchema>;
@@ -70,7 +94,10 @@ export const ReportItemSchema = Type.Union([
   Type.Object({
     taskId: Id,
     epoch: Type.Integer({ minimum: 1, maximum: Number.MAX_SAFE_INTEGER }),
-    /** returned: the worker could not finish the attempt, for example because it stops. The task does not lose a try. */
+    /**
+     * returned: the worker could not finish the attempt, for example because it stops. The task
+     * does not lose a try.
+     */
     state: Type.Enum(['succeeded', 'failed', 'timedOut', 'cancelled', 'returned']),
     result: Type.Optional(ReportedResultSchema),
   }),
@@ -81,7 +108,10 @@ export const ReportsBodySchema = Type.Object({
 });
 export type ReportsBody = Static<typeof ReportsBodySchema>;
 /** `verdicts[i]` belongs to `items[i]`. A report without items is a heartbeat. */
-export const ReportsAnswerSchema = Type.Object({ verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown'])), revision: Type.Integer() });
+export const ReportsAnswerSchema = Type.Object({
+  verdicts: Type.Array(Type.Enum(['accepted', 'superseded', 'unknown'])),
+  revision: Type.Integer(),
+});
 export type ReportsAnswer = Static<typeof ReportsAnswerSchema>;
 
 /** `stillMs` is how long a handler has blocked the worker's main loop, or 0. */
@@ -101,18 +131,29 @@ export interface Assignment extends RunOptions {
   readonly taskId: string;
   readonly epoch: number;
   readonly attempt: number;
-  readonly run: ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string; readonly input: unknown };
-  /** The limits for a program or container. Missing if the task asked for no memory and no processor time. */
+  readonly run:
+    | ExecRun
+    | ContainerRun
+    | { readonly type: 'handler'; readonly name: string; readonly input: unknown };
+  /**
+   * The limits for a program or container. Missing if the task asked for no memory and no processor
+   * time.
+   */
   readonly resources?: Resources;
   /** Missing if the task needs no devices. */
   readonly devices?: DeviceCounts;
   readonly secrets?: readonly string[];
 }
-/** A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision) is older than one it has seen. */
+/**
+ * A line of GET /v1/nodes/{id}/assignments (NDJSON). A worker ignores a line whose (term, revision)
+ * is older than one it has seen.
+ */
 export type AssignmentLine =
   /**
-   * All assignments of the node. This is the first line. The worker must stop any other attempt. An attempt in `stop` is also in `assignments` until its end was reported.
-   * `later` has the epochs of assignments that did not fit into this line. Those that the worker has not started follow in `change` lines.
+   * All assignments of the node. This is the first line. The worker must stop any other attempt. An
+   * attempt in `stop` is also in `assignments` until its end was reported. `later` has the epochs
+   * of assignments that did not fit into this line. Those that the worker has not started follow in
+   * `change` lines.
    */
   | {
       readonly type: 'set';
@@ -122,11 +163,24 @@ export type AssignmentLine =
       readonly stop: readonly StopOrder[];
       readonly later?: readonly number[];
     }
-  | { readonly type: 'change'; readonly term: number; readonly revision: number; readonly start: readonly Assignment[]; readonly stop: readonly StopOrder[] }
+  | {
+      readonly type: 'change';
+      readonly term: number;
+      readonly revision: number;
+      readonly start: readonly Assignment[];
+      readonly stop: readonly StopOrder[];
+    }
   | { readonly type: 'beat'; readonly term: number; readonly revision: number }
   /** The last line. `leader` is the address of the next leader, or null. */
-  | { readonly type: 'end'; readonly reason: 'leadershipMoved' | 'sessionSuperseded' | 'nodeRemoved' | 'shuttingDown'; readonly leader: string | null };
-/** cancelled: the worker stops the attempt, and reports `cancelled`. superseded: it stops the attempt without a report. */
+  | {
+      readonly type: 'end';
+      readonly reason: 'leadershipMoved' | 'sessionSuperseded' | 'nodeRemoved' | 'shuttingDown';
+      readonly leader: string | null;
+    };
+/**
+ * cancelled: the worker stops the attempt, and reports `cancelled`. superseded: it stops the
+ * attempt without a report.
+ */
 export interface StopOrder {
   readonly taskId: string;
   readonly epoch: number;

@@ -32,7 +32,10 @@ export interface Run {
 /** Runs of similar tasks by their key, the last started first. */
 export type Runs = ReadonlyMap<string, readonly Run[]>;
 
-/** The most runs that are used. More are used for a task with more tasks before it, because the last minute says little about a backlog of hours. */
+/**
+ * The most runs that are used. More are used for a task with more tasks before it, because the last
+ * minute says little about a backlog of hours.
+ */
 const RUNS_MAX = 200;
 
 /**
@@ -40,7 +43,10 @@ const RUNS_MAX = 200;
  * Idle time is left out, because it says nothing about the speed of a queue.
  */
 function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: ClusterTime): number {
-  const spans = runs.map(({ waitedFromMs, endedMs }) => ({ fromMs: waitedFromMs, toMs: endedMs ?? nowMs }));
+  const spans = runs.map(({ waitedFromMs, endedMs }) => ({
+    fromMs: waitedFromMs,
+    toMs: endedMs ?? nowMs,
+  }));
   spans.push({ fromMs: waitingSinceMs, toMs: nowMs });
   spans.sort((a, b) => a.fromMs - b.fromMs);
   let busy = 0;
@@ -54,9 +60,11 @@ function busyMs(runs: readonly Run[], waitingSinceMs: ClusterTime, nowMs: Cluste
 }
 
 /**
- * Estimates when a pending task will start, from the rate at which similar tasks have started recently while any were waiting or
- * running. Large tasks hardly start while small ones take all free resources, so their rate increases when the small ones are done.
- * Returns null if too few similar tasks have started. `nowMs` is the cluster's time, which may be later than that of the state.
+ * Estimates when a pending task will start, from the rate at which similar tasks have started
+ * recently while any were waiting or running. Large tasks hardly start while small ones take all
+ * free resources, so their rate increases when the small ones are done. Returns null if too few
+ * similar tasks have started. `nowMs` is the cluster's time, which may be later than that of the
+ * state.
  */
 export function estimateStart(
   { nodes, queues }: ClusterState,
@@ -74,9 +82,15 @@ export function estimateStart(
   const turnMs = untilStarted(countBefore(requirement, spec.priority, queuedSeq) + 1, requirement);
   if (turnMs === null) return null;
   let othersMs = 0;
-  for (const other of queues.active) if (other !== requirement) othersMs = Math.max(othersMs, untilStarted(other.placeable, other) ?? 0);
+  for (const other of queues.active)
+    if (other !== requirement)
+      othersMs = Math.max(othersMs, untilStarted(other.placeable, other) ?? 0);
   const hinderedMs = Math.min(turnMs, othersMs);
-  const expectedMs = Math.max(EXPECTED_MS_MIN * SPREAD, hinderedMs + (turnMs - hinderedMs) * (hinderedMs > 0 ? shareOf(nodes.values(), requirement) : 1));
+  const expectedMs = Math.max(
+    EXPECTED_MS_MIN * SPREAD,
+    hinderedMs +
+      (turnMs - hinderedMs) * (hinderedMs > 0 ? shareOf(nodes.values(), requirement) : 1),
+  );
   return { fromMs: expectedMs / SPREAD, toMs: expectedMs * SPREAD };
 }
 
@@ -87,7 +101,11 @@ function shareOf(nodes: Iterable<NodeEntry>, requirement: Requirement): number {
   for (const { capacity, assigned } of nodes)
     for (const task of assigned.values()) {
       const { cpuMillis, memoryMiB, slots } = task.requirement.resources;
-      const takes = Math.max(cpuMillis / (capacity.cpuMillis || 1), memoryMiB / (capacity.memoryMiB || 1), slots / (capacity.slots || 1));
+      const takes = Math.max(
+        cpuMillis / (capacity.cpuMillis || 1),
+        memoryMiB / (capacity.memoryMiB || 1),
+        slots / (capacity.slots || 1),
+      );
       all += takes;
       if (task.requirement === requirement) ours += takes;
     }
@@ -105,6 +123,9 @@ const SOON_MS = 10_000;
 export function startText({ fromMs, toMs }: Estimate): string {
   if (toMs <= SOON_MS) return 'in a few seconds';
   const { ms, name } = UNITS.find((unit) => toMs >= 2 * unit.ms) ?? UNITS[2];
-  const round = (value: number): string => (value < 2 * ms ? String(Math.max(1, Math.round((value / ms) * 2)) / 2) : String(Math.round(value / ms)));
+  const round = (value: number): string =>
+    value < 2 * ms
+      ? String(Math.max(1, Math.round((value / ms) * 2)) / 2)
+      : String(Math.round(value / ms));
   return `in ${round(fromMs)} to ${round(toMs)} ${name}`;
 }

@@ -5,7 +5,9 @@ import type { Constraint, DeviceCounts, Resources, Task } from '../cluster/words
 import type { NodeEntry } from '../cluster/state/state.js';
 import type { AlonePlan } from './alone.js';
 
-/** Reasons with `Busy` end when other tasks end. The others stay until the node or the task changes. */
+/**
+ * Reasons with `Busy` end when other tasks end. The others stay until the node or the task changes.
+ */
 export type ReasonCode =
   | 'nodeLost'
   | 'nodeNotConnected'
@@ -31,38 +33,65 @@ export interface Reason {
   readonly detail: string;
 }
 
-/** Why a node cannot run a task. Empty if and only if mayRun (src/cluster/state/fit.ts) is true, which a test checks. */
-export function whyNot(node: NodeEntry, { resources, constraints, devices, secrets, run }: Needs): Reason[] {
+/**
+ * Why a node cannot run a task. Empty if and only if mayRun (src/cluster/state/fit.ts) is true,
+ * which a test checks.
+ */
+export function whyNot(
+  node: NodeEntry,
+  { resources, constraints, devices, secrets, run }: Needs,
+): Reason[] {
   const reasons: Reason[] = [];
-  if (node.state === 'lost') reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not answer' });
-  if (node.state === 'draining') reasons.push({ code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' });
+  if (node.state === 'lost')
+    reasons.push({ code: 'nodeLost', detail: 'the node is lost: its worker does not answer' });
+  if (node.state === 'draining')
+    reasons.push({ code: 'nodeDraining', detail: 'the node is draining: it gets no new tasks' });
   if (!canRun(node, run)) reasons.push(missingAbility(run));
   for (const constraint of constraints) {
     if (!satisfies(node.labels, constraint))
-      reasons.push({ code: 'labelMismatch', detail: `wanted ${constraintText(constraint)}, ${labelText(node, constraint.label)}` });
+      reasons.push({
+        code: 'labelMismatch',
+        detail: `wanted ${constraintText(constraint)}, ${labelText(node, constraint.label)}`,
+      });
   }
-  for (const name of secrets) if (!node.secrets.includes(name)) reasons.push({ code: 'secretMissing', detail: `its worker has no secret ${name}` });
+  for (const name of secrets)
+    if (!node.secrets.includes(name))
+      reasons.push({ code: 'secretMissing', detail: `its worker has no secret ${name}` });
   for (const kind in devices) addDeviceReason(reasons, node, kind, devices[kind] as number);
-  if (!hasNoCapacity(node)) for (const name of NAMES) addResourceReason(reasons, node, resources, name);
-  // A worker that is stopped registers without capacity. That says nothing about the next worker of a lost node.
+  if (!hasNoCapacity(node))
+    for (const name of NAMES) addResourceReason(reasons, node, resources, name);
+  // A worker that is stopped registers without capacity. That says nothing about the next worker of
+  // a lost node.
   else if (node.state !== 'lost' && !hasRoom(node, resources))
-    reasons.push({ code: 'nodeOffersNothing', detail: 'the node offers nothing at the moment: its worker is being stopped, or was started without capacity' });
+    reasons.push({
+      code: 'nodeOffersNothing',
+      detail:
+        'the node offers nothing at the moment: its worker is being stopped, or was started without capacity',
+    });
   return reasons;
 }
 
 function missingAbility(run: Needs['run']): Reason {
   switch (run.type) {
     case 'exec':
-      return { code: 'programsNotAllowed', detail: 'its worker runs no programs of the machine: they need --allow exec there' };
+      return {
+        code: 'programsNotAllowed',
+        detail: 'its worker runs no programs of the machine: they need --allow exec there',
+      };
     case 'container':
-      return { code: 'noContainers', detail: 'its worker runs no containers: they need --allow container there, and a container engine that answers' };
+      return {
+        code: 'noContainers',
+        detail:
+          'its worker runs no containers: they need --allow container there, and a container engine that answers',
+      };
     case 'handler':
       return { code: 'handlerMissing', detail: `its worker has no handler ${run.name}` };
   }
 }
 
 /** A worker that is being stopped registers without capacity (src/worker/session.ts). */
-export const hasNoCapacity = ({ capacity }: NodeEntry): boolean => capacity.cpuMillis === 0 && capacity.memoryMiB === 0 && capacity.slots === 0;
+export const hasNoCapacity = ({ capacity }: NodeEntry): boolean =>
+  capacity.cpuMillis === 0 && capacity.memoryMiB === 0 && capacity.slots === 0;
 
 const NAMES = ['cpuMillis', 'memoryMiB', 'slots'] as const;
 const CODES = {
@@ -70,21 +99,32 @@ const CODES = {
   memoryMiB: ['memoryInsufficient', 'memoryBusy'],
   slots: ['slotsInsufficient', 'slotsBusy'],
 } as const;
-const UNITS = { cpuMillis: ['core', 'cores'], memoryMiB: ['MiB of memory', 'MiB of memory'], slots: ['slot', 'slots'] } as const;
+const UNITS = {
+  cpuMillis: ['core', 'cores'],
+  memoryMiB: ['MiB of memory', 'MiB of memory'],
+  slots: ['slot', 'slots'],
+} as const;
 /** In cores rather than millicores. */
-const amountOf = (resources: Resources, name: keyof Resources): number => (name === 'cpuMillis' ? resources.cpuMillis / 1000 : resources[name]);
+const amountOf = (resources: Resources, name: keyof Resources): number =>
+  name === 'cpuMillis' ? resources.cpuMillis / 1000 : resources[name];
 /** `0.5 cores`, `512 MiB of memory`, `1 slot` */
 export const amountText = (resources: Resources, name: keyof Resources): string => {
   const amount = amountOf(resources, name);
   return `${amount} ${UNITS[name][amount === 1 ? 0 : 1]}`;
 };
 
-function addResourceReason(reasons: Reason[], { capacity, used }: NodeEntry, needed: Resources, name: keyof Resources): void {
+function addResourceReason(
+  reasons: Reason[],
+  { capacity, used }: NodeEntry,
+  needed: Resources,
+  name: keyof Resources,
+): void {
   if (needed[name] === 0 || needed[name] <= capacity[name] - used[name]) return;
   const [never, busy] = CODES[name];
   const free = Math.max(0, capacity[name] - used[name]);
   const numbers = `needs ${amountText(needed, name)}, ${amountOf({ ...capacity, [name]: free }, name)} free of ${amountOf(capacity, name)}`;
-  if (needed[name] > capacity[name]) reasons.push({ code: never, detail: `${numbers}: can never fit here` });
+  if (needed[name] > capacity[name])
+    reasons.push({ code: never, detail: `${numbers}: can never fit here` });
   else reasons.push({ code: busy, detail: `${numbers}: busy with other tasks` });
 }
 
@@ -92,8 +132,16 @@ function addDeviceReason(reasons: Reason[], node: NodeEntry, kind: string, neede
   const offered = devicesOf(node, kind);
   const free = Math.max(0, offered - (node.usedDevices.get(kind) ?? 0));
   if (needed > offered)
-    reasons.push({ code: 'devicesInsufficient', detail: offered === 0 ? `it offers no ${kind}` : `needs ${needed} ${kind}, it offers ${offered}` });
-  else if (needed > free) reasons.push({ code: 'devicesBusy', detail: `needs ${needed} ${kind}, ${free} free of ${offered}: busy with other tasks` });
+    reasons.push({
+      code: 'devicesInsufficient',
+      detail:
+        offered === 0 ? `it offers no ${kind}` : `needs ${needed} ${kind}, it offers ${offered}`,
+    });
+  else if (needed > free)
+    reasons.push({
+      code: 'devicesBusy',
+      detail: `needs ${needed} ${kind}, ${free} free of ${offered}: busy with other tasks`,
+    });
 }
 
 /** `2 gpu and 1 fpga` */
@@ -115,17 +163,36 @@ export function constraintText({ label, operator, values }: Constraint): string 
   }
 }
 
-const labelText = ({ labels }: NodeEntry, label: string): string => (Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`);
+const labelText = ({ labels }: NodeEntry, label: string): string =>
+  Object.hasOwn(labels, label) ? `has ${label}=${labels[label]}` : `has no label ${label}`;
 
-/** Why a task may not run beside the tasks of the node, or null. Checks mayJoin, and whether the node is reserved for another task. */
-export function whyNotBeside(node: NodeEntry, task: Task, nowMs: ClusterTime, reserved: AlonePlan['reserved']): Reason | null {
+/**
+ * Why a task may not run beside the tasks of the node, or null. Checks mayJoin, and whether the
+ * node is reserved for another task.
+ */
+export function whyNotBeside(
+  node: NodeEntry,
+  task: Task,
+  nowMs: ClusterTime,
+  reserved: AlonePlan['reserved'],
+): Reason | null {
   const tasks = node.assigned.size;
   if (task.aloneUntilMs > nowMs)
     return tasks === 0
       ? null
-      : { code: 'othersRunThere', detail: `the task must run alone, and ${tasks === 1 ? 'another one runs' : `${tasks} others run`} there` };
+      : {
+          code: 'othersRunThere',
+          detail: `the task must run alone, and ${tasks === 1 ? 'another one runs' : `${tasks} others run`} there`,
+        };
   const other = aloneOn(node, nowMs);
-  if (other !== null) return { code: 'keptForOne', detail: `task ${other.spec.id} runs there alone, because the worker process ended under it` };
+  if (other !== null)
+    return {
+      code: 'keptForOne',
+      detail: `task ${other.spec.id} runs there alone, because the worker process ended under it`,
+    };
   if (reserved?.node !== node) return null;
-  return { code: 'keptForOne', detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process ended under it` };
+  return {
+    code: 'keptForOne',
+    detail: `it gets nothing new, so that task ${reserved.task.spec.id} can run there alone: the worker process ended under it`,
+  };
 }

@@ -2,7 +2,12 @@ import type { Command } from '../cluster/words/command.js';
 import type { Needs, NodeEntry } from '../cluster/state/entries.js';
 import { addDevices } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
-import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../cluster/words/model.js';
+import {
+  type DeviceCounts,
+  NO_DEVICES,
+  type Resources,
+  type TaskSpec,
+} from '../cluster/words/model.js';
 import type { TaskId } from '../cluster/words/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
@@ -17,13 +22,18 @@ interface Step {
   /** The queuedSeqs of tasks that it assigns. */
   readonly tasks: number[];
   /** Resources that it takes from a node, or frees with -1. */
-  readonly uses: { readonly node: NodeEntry; readonly needs: Pick<Needs, 'resources' | 'devices'>; readonly times: 1 | -1 }[];
+  readonly uses: {
+    readonly node: NodeEntry;
+    readonly needs: Pick<Needs, 'resources' | 'devices'>;
+    readonly times: 1 | -1;
+  }[];
 }
 
 /**
- * What blocks that are proposed but not applied yet will change for placement: the tasks that they assign, and the
- * resources that they take and free. With it a plan need not wait for them (docs/decisions/0007). It is a guess, because a
- * report may turn out to be outdated. A wrong guess costs only one pair of the plan, because `assign` checks again.
+ * What blocks that are proposed but not applied yet will change for placement: the tasks that they
+ * assign, and the resources that they take and free. With it a plan need not wait for them
+ * (docs/decisions/0007). It is a guess, because a report may turn out to be outdated. A wrong guess
+ * costs only one pair of the plan, because `assign` checks again.
  */
 export class InFlight {
   readonly #steps: Step[] = [];
@@ -36,7 +46,10 @@ export class InFlight {
     return this.#tasks.has(queuedSeq);
   }
 
-  /** Resources that the blocks will take from the node in addition to its current usage, or null. Negative if they free more. */
+  /**
+   * Resources that the blocks will take from the node in addition to its current usage, or null.
+   * Negative if they free more.
+   */
   usedBy(node: NodeEntry): Resources | null {
     return this.#used.get(node) ?? null;
   }
@@ -60,7 +73,12 @@ export class InFlight {
 
   /** Adds assignments to the last block. `newTasks` are tasks that the same block submits. */
   complete(state: ClusterState, pairs: Pairs, newTasks: readonly TaskSpec[] = []): void {
-    this.#assign(state, this.#steps[this.#steps.length - 1] as Step, pairs, new Map(newTasks.map((spec) => [spec.id, spec])));
+    this.#assign(
+      state,
+      this.#steps[this.#steps.length - 1] as Step,
+      pairs,
+      new Map(newTasks.map((spec) => [spec.id, spec])),
+    );
   }
 
   /** Called when the block of these commands was applied or rejected. */
@@ -72,7 +90,12 @@ export class InFlight {
     for (const { node, needs, times } of uses) this.#use(node, needs, times === 1 ? -1 : 1);
   }
 
-  #assign(state: ClusterState, step: Step, pairs: Pairs, newTasks: ReadonlyMap<TaskId, TaskSpec> = NO_TASKS): void {
+  #assign(
+    state: ClusterState,
+    step: Step,
+    pairs: Pairs,
+    newTasks: ReadonlyMap<TaskId, TaskSpec> = NO_TASKS,
+  ): void {
     for (const { taskId, nodeId } of pairs) {
       const task = state.tasks.get(taskId);
       const needs = task?.spec ?? newTasks.get(taskId);
@@ -102,7 +125,11 @@ export class InFlight {
     return room;
   }
 
-  #use(node: NodeEntry, { resources: { cpuMillis, memoryMiB, slots }, devices }: Pick<Needs, 'resources' | 'devices'>, times: 1 | -1): void {
+  #use(
+    node: NodeEntry,
+    { resources: { cpuMillis, memoryMiB, slots }, devices }: Pick<Needs, 'resources' | 'devices'>,
+    times: 1 | -1,
+  ): void {
     if (devices !== NO_DEVICES) this.#useDevices(node, devices, times);
     let used = this.#used.get(node);
     if (used === undefined) {

@@ -17,11 +17,16 @@ export interface Group {
 /** The tasks that these commands submit and that may start at once. */
 export function newTasksOf(commands: readonly Command[], nowMs: ClusterTime): TaskSpec[] {
   const newTasks: TaskSpec[] = [];
-  for (const command of commands) if (command.type === 'submit' && command.task.delay === 0 && command.task.notBefore <= nowMs) newTasks.push(command.task);
+  for (const command of commands)
+    if (command.type === 'submit' && command.task.delay === 0 && command.task.notBefore <= nowMs)
+      newTasks.push(command.task);
   return newTasks;
 }
 
-/** Groups the tasks by their needs. Their order is after all pending tasks. PERF: computes a key only if a task differs from the one before it. */
+/**
+ * Groups the tasks by their needs. Their order is after all pending tasks. PERF: computes a key
+ * only if a task differs from the one before it.
+ */
 export function groupByNeeds({ queuedSeq }: ClusterState, newTasks: readonly TaskSpec[]): Group[] {
   const groups = new Map<string, Group>();
   let latest: Group | null = null;
@@ -38,7 +43,10 @@ export function groupByNeeds({ queuedSeq }: ClusterState, newTasks: readonly Tas
 }
 
 /** The tasks of a group in order of placement, without those that were submitted before. */
-export function* inOrder(state: ClusterState, { tasks }: Group): Generator<WaitingTask, void, undefined> {
+export function* inOrder(
+  state: ClusterState,
+  { tasks }: Group,
+): Generator<WaitingTask, void, undefined> {
   tasks.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
   for (const task of tasks) if (state.tasks.get(task.spec.id) === undefined) yield task;
 }

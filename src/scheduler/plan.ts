@@ -12,7 +12,16 @@ import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { InFlight } from './in-flight.js';
 import { planAlone } from './alone.js';
 import { groupByNeeds, inOrder, type WaitingTask } from './new-tasks.js';
-import { fits, fitsNeeds, isBetter, openRooms, type Room, RoomHeap, type Rooms, takeFrom } from './room.js';
+import {
+  fits,
+  fitsNeeds,
+  isBetter,
+  openRooms,
+  type Room,
+  RoomHeap,
+  type Rooms,
+  takeFrom,
+} from './room.js';
 
 const NOTHING_IN_FLIGHT = new InFlight();
 const everywhere = (): boolean => true;
@@ -26,12 +35,15 @@ export interface Pair {
 export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state.queues);
 
 /**
- * Chooses nodes for up to pairsMax tasks, by priority and then by age. Each task gets the node with the most free resources, so that load spreads.
- * Tasks that must run alone come first (alone.ts). A task that fits nowhere does not delay tasks with other needs. The state is not changed.
+ * Chooses nodes for up to pairsMax tasks, by priority and then by age. Each task gets the node with
+ * the most free resources, so that load spreads. Tasks that must run alone come first (alone.ts). A
+ * task that fits nowhere does not delay tasks with other needs. The state is not changed.
  *
- * `reaches` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the cluster's time, which
- * may be later than that of the state. `newTasks` are submitted by the next block, and placed after all pending tasks.
- * PERF: nodes + requirements x (nodes with room, or those with a wanted label if fewer) + pairs x log nodes.
+ * `reaches` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the
+ * cluster's time, which may be later than that of the state. `newTasks` are submitted by the next
+ * block, and placed after all pending tasks.
+ * PERF: nodes + requirements x (nodes with room, or those with a wanted label if fewer) + pairs x
+ * log nodes.
  */
 export function plan(
   state: ClusterState,
@@ -42,12 +54,26 @@ export function plan(
   newTasks: readonly TaskSpec[] = [],
 ): Pair[] {
   const { active } = state.queues;
-  if (pairsMax <= 0 || (newTasks.length === 0 && !hasPlaceable(state)) || state.paused.has(EVERYTHING)) return [];
+  if (
+    pairsMax <= 0 ||
+    (newTasks.length === 0 && !hasPlaceable(state)) ||
+    state.paused.has(EVERYTHING)
+  )
+    return [];
   const alone = planAlone(state, pairsMax, inFlight, reaches, nowMs);
   const pairs: Pair[] = [];
   for (const { task, node } of alone.pairs) pairs.push({ taskId: task.spec.id, nodeId: node.id });
-  const closed = (node: NodeEntry): boolean => alone.reserved?.node === node || alone.pairs.some((pair) => pair.node === node) || aloneOn(node, nowMs) !== null;
-  const rooms = openRooms(state, newTasks.length === 0 ? active : [...active, ...newTasks], inFlight, reaches, closed);
+  const closed = (node: NodeEntry): boolean =>
+    alone.reserved?.node === node ||
+    alone.pairs.some((pair) => pair.node === node) ||
+    aloneOn(node, nowMs) !== null;
+  const rooms = openRooms(
+    state,
+    newTasks.length === 0 ? active : [...active, ...newTasks],
+    inFlight,
+    reaches,
+    closed,
+  );
   if (rooms.list.length === 0) return pairs;
   const queues = new Heap<PlanQueue>(goesFirst);
   const open = (needs: Needs, tasks: () => Iterator<WaitingTask, void>): void => {
@@ -58,7 +84,11 @@ export function plan(
   };
   for (const requirement of active) open(requirement, () => placeableTasks(requirement));
   for (const group of groupByNeeds(state, newTasks)) open(group.needs, () => inOrder(state, group));
-  for (let queue = queues.first; queue !== undefined && pairs.length < pairsMax; queue = queues.first) {
+  for (
+    let queue = queues.first;
+    queue !== undefined && pairs.length < pairsMax;
+    queue = queues.first
+  ) {
     const room = bestRoom(state, queue, rooms);
     if (room === null) {
       queues.remove();
@@ -90,7 +120,10 @@ interface PlanQueue {
 }
 
 function goesFirst({ task: a }: PlanQueue, { task: b }: PlanQueue): boolean {
-  return a.spec.priority > b.spec.priority || (a.spec.priority === b.spec.priority && a.queuedSeq < b.queuedSeq);
+  return (
+    a.spec.priority > b.spec.priority ||
+    (a.spec.priority === b.spec.priority && a.queuedSeq < b.queuedSeq)
+  );
 }
 
 /** The next task that no block in flight assigns, or null. */
@@ -102,7 +135,10 @@ function nextTask(walk: Iterator<WaitingTask, void>, inFlight: InFlight): Waitin
   }
 }
 
-/** PERF: the first tasks of a queue scan all rooms, which allocates nothing. A heap of rooms pays only for more tasks. */
+/**
+ * PERF: the first tasks of a queue scan all rooms, which allocates nothing. A heap of rooms pays
+ * only for more tasks.
+ */
 const SCANS_MAX = 8;
 
 function bestRoom(state: ClusterState, queue: PlanQueue, rooms: Rooms): Room | null {
@@ -111,18 +147,29 @@ function bestRoom(state: ClusterState, queue: PlanQueue, rooms: Rooms): Room | n
   queue.candidates ??= candidates(state, needs, rooms);
   if (queue.placed++ < SCANS_MAX) return bestOf(queue.candidates, needs);
   queue.rooms = new RoomHeap(needs);
-  for (const room of queue.candidates) if (fitsNeeds(room, needs) && isSuitable(room.node, needs)) queue.rooms.add(room);
+  for (const room of queue.candidates)
+    if (fitsNeeds(room, needs) && isSuitable(room.node, needs)) queue.rooms.add(room);
   return queue.rooms.best();
 }
 
 function bestOf(candidates: readonly Room[], needs: Needs): Room | null {
   let best: Room | null = null;
-  for (const room of candidates) if (fitsNeeds(room, needs) && (best === null || isBetter(room, best)) && isSuitable(room.node, needs)) best = room;
+  for (const room of candidates)
+    if (
+      fitsNeeds(room, needs) &&
+      (best === null || isBetter(room, best)) &&
+      isSuitable(room.node, needs)
+    )
+      best = room;
   return best;
 }
 
 /** All rooms, or only those of nodes with a required label or handler if they are fewer. */
-function candidates(state: ClusterState, { constraints, run }: Needs, rooms: Rooms): readonly Room[] {
+function candidates(
+  state: ClusterState,
+  { constraints, run }: Needs,
+  rooms: Rooms,
+): readonly Room[] {
   const bound = smallestCandidates(state.labels, constraints, run);
   if (bound === null || bound.size >= rooms.list.length) return rooms.list;
   const some: Room[] = [];

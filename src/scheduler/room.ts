@@ -23,11 +23,17 @@ export interface Rooms {
   readonly list: readonly Room[];
   /** PERF: created only when it is needed. */
   byNode(): ReadonlyMap<NodeEntry, Room>;
-  /** The largest free amount of each resource on any node. A task that does not fit into this fits nowhere. */
+  /**
+   * The largest free amount of each resource on any node. A task that does not fit into this fits
+   * nowhere.
+   */
   readonly most: Resources;
 }
 
-/** Computes the free resources at the start of a plan. PERF: allocates only for nodes with enough of them. */
+/**
+ * Computes the free resources at the start of a plan. PERF: allocates only for nodes with enough of
+ * them.
+ */
 export function openRooms(
   state: ClusterState,
   wanting: Iterable<{ readonly resources: Resources }>,
@@ -64,13 +70,32 @@ export function openRooms(
 }
 
 /** Returns null if the node has less than `least`. */
-function roomOf(node: NodeEntry, inFlight: Resources | null, devices: ReadonlyMap<string, number> | null, least: Resources): Room | null {
+function roomOf(
+  node: NodeEntry,
+  inFlight: Resources | null,
+  devices: ReadonlyMap<string, number> | null,
+  least: Resources,
+): Room | null {
   const { capacity, used } = node;
   const cpuMillis = capacity.cpuMillis - used.cpuMillis - (inFlight?.cpuMillis ?? 0);
   const memoryMiB = capacity.memoryMiB - used.memoryMiB - (inFlight?.memoryMiB ?? 0);
   const slots = capacity.slots - used.slots - (inFlight?.slots ?? 0);
-  if (!(enough(cpuMillis, least.cpuMillis) && enough(memoryMiB, least.memoryMiB) && enough(slots, least.slots))) return null;
-  const room: Room = { node, devices: devices === null ? null : new Map(devices), cpuMillis, memoryMiB, slots, share: 0 };
+  if (
+    !(
+      enough(cpuMillis, least.cpuMillis) &&
+      enough(memoryMiB, least.memoryMiB) &&
+      enough(slots, least.slots)
+    )
+  )
+    return null;
+  const room: Room = {
+    node,
+    devices: devices === null ? null : new Map(devices),
+    cpuMillis,
+    memoryMiB,
+    slots,
+    share: 0,
+  };
   room.share = shareOf(room);
   return room;
 }
@@ -79,17 +104,29 @@ function roomOf(node: NodeEntry, inFlight: Resources | null, devices: ReadonlyMa
 const enough = (left: number, needed: number): boolean => needed === 0 || needed <= left;
 
 export const fits = (room: Resources, needed: Resources): boolean =>
-  enough(room.cpuMillis, needed.cpuMillis) && enough(room.memoryMiB, needed.memoryMiB) && enough(room.slots, needed.slots);
+  enough(room.cpuMillis, needed.cpuMillis) &&
+  enough(room.memoryMiB, needed.memoryMiB) &&
+  enough(room.slots, needed.slots);
 
-export const fitsNeeds = (room: Room, { resources, devices }: Pick<Needs, 'resources' | 'devices'>): boolean =>
-  fits(room, resources) && (devices === NO_DEVICES || devicesLeft(room, devices));
+export const fitsNeeds = (
+  room: Room,
+  { resources, devices }: Pick<Needs, 'resources' | 'devices'>,
+): boolean => fits(room, resources) && (devices === NO_DEVICES || devicesLeft(room, devices));
 
 function devicesLeft({ node, devices }: Room, needed: DeviceCounts): boolean {
-  for (const kind in needed) if ((needed[kind] as number) > devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0) - (devices?.get(kind) ?? 0)) return false;
+  for (const kind in needed)
+    if (
+      (needed[kind] as number) >
+      devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0) - (devices?.get(kind) ?? 0)
+    )
+      return false;
   return true;
 }
 
-export function takeFrom(room: Room, { resources: needed, devices }: Pick<Needs, 'resources' | 'devices'>): void {
+export function takeFrom(
+  room: Room,
+  { resources: needed, devices }: Pick<Needs, 'resources' | 'devices'>,
+): void {
   if (devices !== NO_DEVICES) {
     room.devices ??= new Map();
     addDevices(room.devices, devices, 1);
@@ -109,8 +146,12 @@ function shareOf({ node, cpuMillis, memoryMiB, slots }: Room): number {
   return share;
 }
 
-/** Prefers the larger free share; among equals the node that registered first, so that the plan does not depend on the order of a Map. */
-export const isBetter = (a: Room, b: Room): boolean => a.share > b.share || (a.share === b.share && a.node.session < b.node.session);
+/**
+ * Prefers the larger free share; among equals the node that registered first, so that the plan does
+ * not depend on the order of a Map.
+ */
+export const isBetter = (a: Room, b: Room): boolean =>
+  a.share > b.share || (a.share === b.share && a.node.session < b.node.session);
 
 /** A room with its share when it was last sorted. */
 interface Place {
@@ -118,11 +159,13 @@ interface Place {
   share: number;
 }
 
-const placeBefore = (a: Place, b: Place): boolean => a.share > b.share || (a.share === b.share && a.room.node.session < b.room.node.session);
+const placeBefore = (a: Place, b: Place): boolean =>
+  a.share > b.share || (a.share === b.share && a.room.node.session < b.room.node.session);
 
 /**
- * The rooms that tasks with the same needs may use, the best first. Other tasks take from the same rooms, so their
- * order may be outdated. As rooms only shrink, it is enough to check the first one, and to sort it again or remove it.
+ * The rooms that tasks with the same needs may use, the best first. Other tasks take from the same
+ * rooms, so their order may be outdated. As rooms only shrink, it is enough to check the first one,
+ * and to sort it again or remove it.
  */
 export class RoomHeap {
   readonly #needed: Needs;

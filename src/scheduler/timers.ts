@@ -3,7 +3,8 @@ import type { ClusterTime } from '../cluster/words/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /**
- * The next time of the cluster at which a `tick` is due, because a delay, a backoff or a deadline ends; or null.
+ * The next time of the cluster at which a `tick` is due, because a delay, a backoff or a deadline
+ * ends; or null.
  */
 export function nextDueMs({ queues, deadlines }: ClusterState): ClusterTime | null {
   const delayed = queues.delayed.first;

@@ -36,14 +36,20 @@ export interface Executors {
 
 interface Attempt {
   readonly assignment: Assignment;
-  /** null while it waits for an older attempt of the same task to end, or for devices that others still use. */
+  /**
+   * null while it waits for an older attempt of the same task to end, or for devices that others
+   * still use.
+   */
   run: RunningAttempt | null;
   given: Given;
   /** Hides the secrets in its output. null if it has none. */
   mask: Mask | null;
   /** Why it was told to stop, or null. A superseded attempt is not reported. */
   reason: StopReason | null;
-  /** When it began. Before that, the negative of how long an earlier process of this worker has run it. */
+  /**
+   * When it began. Before that, the negative of how long an earlier process of this worker has run
+   * it.
+   */
   startedMs: number;
   timeout: Timer | null;
   /** A newer attempt of the same task. It starts when this one has ended. */
@@ -75,10 +81,27 @@ export interface AttemptsOptions {
   readonly onOffer: () => void;
 }
 
-/** Starts the attempts of this node, stops them, and puts their ends into the outbox. No epoch is started twice. */
+/**
+ * Starts the attempts of this node, stops them, and puts their ends into the outbox. No epoch is
+ * started twice.
+ */
 export class Attempts {
-  readonly stats: AttemptStats = { started: 0, succeeded: 0, failed: 0, timedOut: 0, cancelled: 0, returned: 0, superseded: 0 };
-  readonly ends = new EndCounts({ succeeded: 0, failed: 0, timedOut: 0, cancelled: 0, returned: 0 });
+  readonly stats: AttemptStats = {
+    started: 0,
+    succeeded: 0,
+    failed: 0,
+    timedOut: 0,
+    cancelled: 0,
+    returned: 0,
+    superseded: 0,
+  };
+  readonly ends = new EndCounts({
+    succeeded: 0,
+    failed: 0,
+    timedOut: 0,
+    cancelled: 0,
+    returned: 0,
+  });
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
   private readonly executors: Executors;
@@ -118,7 +141,8 @@ export class Attempts {
   /** The longest grace of the attempts here. */
   get graceMs(): number {
     let longest = 0;
-    for (const { assignment } of this.byEpoch.values()) longest = Math.max(longest, assignment.graceMs);
+    for (const { assignment } of this.byEpoch.values())
+      longest = Math.max(longest, assignment.graceMs);
     return longest;
   }
 
@@ -133,7 +157,9 @@ export class Attempts {
   /** The attempts that still count. */
   held(): { taskId: string; epoch: number }[] {
     const held: { taskId: string; epoch: number }[] = [];
-    for (const { assignment, reason } of this.byEpoch.values()) if (reason !== 'superseded') held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
+    for (const { assignment, reason } of this.byEpoch.values())
+      if (reason !== 'superseded')
+        held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
     return held;
   }
 
@@ -141,10 +167,22 @@ export class Attempts {
   start(assignment: Assignment, ranMs = 0): void {
     if (this.byEpoch.has(assignment.epoch)) return;
     if (this.closed) {
-      this.report(assignment, ending(stoppedState('shutdown'), { error: stoppedText('shutdown', 0) }));
+      this.report(
+        assignment,
+        ending(stoppedState('shutdown'), { error: stoppedText('shutdown', 0) }),
+      );
       return;
     }
-    const attempt: Attempt = { assignment, run: null, given: NOTHING_GIVEN, mask: null, reason: null, startedMs: -ranMs, timeout: null, next: null };
+    const attempt: Attempt = {
+      assignment,
+      run: null,
+      given: NOTHING_GIVEN,
+      mask: null,
+      reason: null,
+      startedMs: -ranMs,
+      timeout: null,
+      next: null,
+    };
     this.byEpoch.set(assignment.epoch, attempt);
     const earlier = this.byTask.get(assignment.taskId);
     if (earlier === undefined) {
@@ -172,18 +210,31 @@ export class Attempts {
     const before = this.byTask.get(assignment.taskId);
     if (before?.next === attempt) before.next = null;
     if (reason !== 'superseded')
-      this.report(assignment, ending(stoppedState(reason), { error: `${stoppedText(reason, assignment.timeoutMs)} before it was started` }));
+      this.report(
+        assignment,
+        ending(stoppedState(reason), {
+          error: `${stoppedText(reason, assignment.timeoutMs)} before it was started`,
+        }),
+      );
     if (before === attempt) this.leaveDeviceQueue(attempt);
     this.wakeIfIdle();
   }
 
-  /** Reports the end of an attempt that was cancelled before it reached this worker: the cluster waits for it. */
+  /**
+   * Reports the end of an attempt that was cancelled before it reached this worker: the cluster
+   * waits for it.
+   */
   neverStarted(taskId: string, epoch: number): void {
-    const { state, result, bytes } = ending('cancelled', { error: 'cancelled before it was started' });
+    const { state, result, bytes } = ending('cancelled', {
+      error: 'cancelled before it was started',
+    });
     this.outbox.end({ taskId, epoch, state, result: reported(result) }, bytes);
   }
 
-  /** Starts no more attempts. Those that run may finish within `drainMs`, and are then stopped within `graceMs`. Resolves when all have ended. */
+  /**
+   * Starts no more attempts. Those that run may finish within `drainMs`, and are then stopped
+   * within `graceMs`. Resolves when all have ended.
+   */
   async close(reason: 'shutdown' | 'superseded', graceMs: number, drainMs = 0): Promise<void> {
     this.closed = true;
     for (const [epoch, { run }] of [...this.byEpoch]) if (run === null) this.stop(epoch, reason);
@@ -197,14 +248,30 @@ export class Attempts {
     await this.idle();
   }
 
-  /** The process ends now, and the attempt `by` caused it. That one gets this state and error. The others return to the cluster, at no cost of a try. */
-  processEnds(by: { readonly taskId: string; readonly epoch: number }, state: 'failed' | 'timedOut', error: string): void {
+  /**
+   * The process ends now, and the attempt `by` caused it. That one gets this state and error. The
+   * others return to the cluster, at no cost of a try.
+   */
+  processEnds(
+    by: { readonly taskId: string; readonly epoch: number },
+    state: 'failed' | 'timedOut',
+    error: string,
+  ): void {
     for (const { assignment, mask, reason } of this.byEpoch.values()) {
       const { taskId, epoch, timeoutMs } = assignment;
       if (reason === 'superseded') continue;
-      if (epoch === by.epoch && taskId === by.taskId) this.report(assignment, ending(state, { error: mask?.text(error) ?? error }));
-      else if (reason !== null) this.report(assignment, ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) }));
-      else this.report(assignment, ending('returned', { error: `task ${by.taskId} ended the worker` }));
+      if (epoch === by.epoch && taskId === by.taskId)
+        this.report(assignment, ending(state, { error: mask?.text(error) ?? error }));
+      else if (reason !== null)
+        this.report(
+          assignment,
+          ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) }),
+        );
+      else
+        this.report(
+          assignment,
+          ending('returned', { error: `task ${by.taskId} ended the worker` }),
+        );
     }
   }
 
@@ -227,7 +294,10 @@ export class Attempts {
     this.serveDeviceQueue();
   }
 
-  /** Starts queued attempts in their order. Otherwise one that needs many devices could wait for ever while others take them one by one. */
+  /**
+   * Starts queued attempts in their order. Otherwise one that needs many devices could wait for
+   * ever while others take them one by one.
+   */
   private serveDeviceQueue(): void {
     if (this.closed) return;
     for (let attempt = this.deviceQueue[0]; attempt !== undefined; attempt = this.deviceQueue[0]) {
@@ -243,18 +313,30 @@ export class Attempts {
       }
       this.byEpoch.delete(assignment.epoch);
       this.byTask.delete(assignment.taskId);
-      this.report(assignment, ending('returned', { error: 'the devices that it needs are still used by an attempt that could not be ended' }));
+      this.report(
+        assignment,
+        ending('returned', {
+          error: 'the devices that it needs are still used by an attempt that could not be ended',
+        }),
+      );
       if (attempt.next !== null) this.begin(attempt.next);
     }
   }
 
-  /** Some attempts cannot be ended: a handler that ignores its signal, a process that hangs in a driver. Their devices are free only when they are gone. */
+  /**
+   * Some attempts cannot be ended: a handler that ignores its signal, a process that hangs in a
+   * driver. Their devices are free only when they are gone.
+   */
   private releaseDevices({ assignment, run, given: { devices } }: Attempt): void {
     const leftover = run?.leftover?.() ?? null;
     this.devices.mark(devices, leftover === null ? 'free' : 'stuck');
     if (leftover === null) return;
     const names = { taskId: assignment.taskId, epoch: assignment.epoch, devices };
-    this.logger.log('warn', 'a part of an attempt could not be ended: its devices are not offered until that part is gone', names);
+    this.logger.log(
+      'warn',
+      'a part of an attempt could not be ended: its devices are not offered until that part is gone',
+      names,
+    );
     this.onOffer();
     void leftover.then(() => {
       this.logger.log('info', 'the devices of an attempt are free again', names);
@@ -279,7 +361,10 @@ export class Attempts {
     const ranMs = -attempt.startedMs;
     attempt.startedMs += this.clock.nowMs();
     const executor = this.executors[run.type];
-    const over = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
+    const over = (end: AttemptEnding): RunningAttempt => ({
+      stop() {},
+      done: Promise.resolve(end),
+    });
     try {
       const refused = this.readSecrets(attempt);
       const output = this.logs.begin(assignment);
@@ -287,31 +372,50 @@ export class Attempts {
       const hooks: ExecutorHooks = {
         progress: (fraction, message) => {
           if (attempt.reason === null)
-            this.outbox.running(taskId, epoch, { fraction, message: message === null ? null : (attempt.mask?.text(message) ?? message) });
+            this.outbox.running(taskId, epoch, {
+              fraction,
+              message: message === null ? null : (attempt.mask?.text(message) ?? message),
+            });
         },
         output,
       };
-      if (executor === undefined) attempt.run = over(failure(`this worker does not run ${run.type} tasks: constrain the task to nodes that do`));
-      else attempt.run = refused === null ? executor.start(assignment, hooks, attempt.given) : over(refused);
+      if (executor === undefined)
+        attempt.run = over(
+          failure(
+            `this worker does not run ${run.type} tasks: constrain the task to nodes that do`,
+          ),
+        );
+      else
+        attempt.run =
+          refused === null ? executor.start(assignment, hooks, attempt.given) : over(refused);
     } catch (error) {
       // Executors must not throw. If one does, only this attempt fails, not the worker.
       attempt.run = over(failure(`the ${run.type} executor failed: ${thrownText(error)}`));
     }
     // PERF: most tasks have no timeout, and need no timer.
-    if (timeoutMs > 0) attempt.timeout = this.clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
+    if (timeoutMs > 0)
+      attempt.timeout = this.clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
     this.outbox.running(taskId, epoch, null);
     void attempt.run.done.then(
       (end) => this.ended(attempt, end),
-      (error) => this.ended(attempt, failure(`the ${run.type} executor failed: ${thrownText(error)}`)),
+      (error) =>
+        this.ended(attempt, failure(`the ${run.type} executor failed: ${thrownText(error)}`)),
     );
   }
 
-  /** Reads the secrets that the attempt needs. Returns how it ends if one is missing, otherwise null. */
+  /**
+   * Reads the secrets that the attempt needs. Returns how it ends if one is missing, otherwise
+   * null.
+   */
   private readSecrets(attempt: Attempt): AttemptEnding | null {
     const { secrets } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;
     const source = this.secrets();
-    if (source === null) return refusal('secretMissing', `the task needs ${secrets.join(', ')}, and this worker has no secrets`);
+    if (source === null)
+      return refusal(
+        'secretMissing',
+        `the task needs ${secrets.join(', ')}, and this worker has no secrets`,
+      );
     try {
       attempt.given = { ...attempt.given, secrets: source.read(secrets) };
       attempt.mask = new Mask(attempt.given.secrets);
@@ -331,7 +435,10 @@ export class Attempts {
     this.byTask.delete(assignment.taskId);
     if (attempt.reason === 'superseded') {
       this.stats.superseded++;
-      this.logger.log('info', 'a superseded attempt has ended', { taskId: assignment.taskId, epoch: assignment.epoch });
+      this.logger.log('info', 'a superseded attempt has ended', {
+        taskId: assignment.taskId,
+        epoch: assignment.epoch,
+      });
     } else {
       this.stats[end.state]++;
       this.ends.count(end.state, assignment.run.type === 'handler' ? assignment.run.name : null);
@@ -353,10 +460,19 @@ export class Attempts {
 
   private report(assignment: Assignment, end: AttemptEnding): void {
     this.events.ended(assignment, end);
-    this.outbox.end({ taskId: assignment.taskId, epoch: assignment.epoch, state: end.state, result: reported(end.result) }, end.bytes);
+    this.outbox.end(
+      {
+        taskId: assignment.taskId,
+        epoch: assignment.epoch,
+        state: end.state,
+        result: reported(end.result),
+      },
+      end.bytes,
+    );
   }
 
   private wakeIfIdle(): void {
-    if (this.byEpoch.size === 0 && this.idleWaiters.length > 0) for (const resolve of this.idleWaiters.splice(0)) resolve();
+    if (this.byEpoch.size === 0 && this.idleWaiters.length > 0)
+      for (const resolve of this.idleWaiters.splice(0)) resolve();
   }
 }

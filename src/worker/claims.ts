@@ -8,9 +8,11 @@ import { deviceVariable } from './given.js';
 const RETRY_MS = 500;
 
 /**
- * Two workers on one machine find the same GPUs, but each device must belong to one of them. A worker claims a device with a socket of its name, which the kernel
- * frees with the process (the abstract names of Linux, unix(7)). Programs of a killed worker may use a device for some more seconds. So a worker offers only the
- * devices that it has claimed, and keeps trying to claim the others.
+ * Two workers on one machine find the same GPUs, but each device must belong to one of them. A
+ * worker claims a device with a socket of its name, which the kernel frees with the process (the
+ * abstract names of Linux, unix(7)). Programs of a killed worker may use a device for some more
+ * seconds. So a worker offers only the devices that it has claimed, and keeps trying to claim the
+ * others.
  */
 export class Claims {
   readonly #devices: Devices;
@@ -21,7 +23,12 @@ export class Claims {
   #timer: Timer | null = null;
   #closed = false;
 
-  constructor(options: { readonly devices: Devices; readonly clock: Clock; readonly logger: Logger; readonly onOffer: () => void }) {
+  constructor(options: {
+    readonly devices: Devices;
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly onOffer: () => void;
+  }) {
     this.#devices = options.devices;
     this.#clock = options.clock;
     this.#logger = options.logger;
@@ -64,9 +71,14 @@ export class Claims {
     const left: Record<string, string[]> = {};
     for (const [kind, ids] of Object.entries(wanted)) {
       const variable = `${deviceVariable(kind)}=`;
-      const used = new Set(inUse.filter((each) => each.startsWith(variable)).flatMap((each) => each.slice(variable.length).split(',')));
+      const used = new Set(
+        inUse
+          .filter((each) => each.startsWith(variable))
+          .flatMap((each) => each.slice(variable.length).split(',')),
+      );
       for (const id of ids) {
-        if (!used.has(id) && (await this.#hold(`quorate ${kind} ${id}`))) this.#devices.mark({ [kind]: [id] }, 'free');
+        if (!used.has(id) && (await this.#hold(`quorate ${kind} ${id}`)))
+          this.#devices.mark({ [kind]: [id] }, 'free');
         else left[kind] = [...(left[kind] ?? []), id];
       }
     }
@@ -78,7 +90,8 @@ export class Claims {
     return new Promise((resolve) => {
       const socket = createServer((connection) => connection.destroy());
       socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code !== 'EADDRINUSE'));
-      // Some releases of Node.js pad the name to 107 characters, others do not. The end of an id differs more than its beginning.
+      // Some releases of Node.js pad the name to 107 characters, others do not. The end of an id
+      // differs more than its beginning.
       socket.listen({ path: `\0${name.slice(-107).padEnd(107, '\0')}` }, () => {
         socket.unref();
         this.#sockets.push(socket);
@@ -89,4 +102,5 @@ export class Claims {
   }
 }
 
-const isEmpty = (devices: DeviceIds): boolean => Object.values(devices).every((ids) => ids.length === 0);
+const isEmpty = (devices: DeviceIds): boolean =>
+  Object.values(devices).every((ids) => ids.length === 0);

@@ -2,7 +2,10 @@ import { readFileSync } from 'node:fs';
 import { availableParallelism, totalmem } from 'node:os';
 import { dirname, join, relative } from 'node:path';
 
-/** Finds the control groups of this process on Linux (cgroups(7), versions 1 and 2) and their limits. */
+/**
+ * Finds the control groups of this process on Linux (cgroups(7), versions 1 and 2) and their
+ * limits.
+ */
 
 export type Controller = 'memory' | 'cpu' | 'pids';
 
@@ -14,25 +17,45 @@ export interface Place {
   readonly directory: string;
 }
 
-/** `groups` is the text of /proc/self/cgroup, `mounts` that of /proc/self/mountinfo. Returns null if the controller is not mounted. */
+/**
+ * `groups` is the text of /proc/self/cgroup, `mounts` that of /proc/self/mountinfo. Returns null if
+ * the controller is not mounted.
+ */
 export function placeOf(controller: Controller, groups: string, mounts: string): Place | null {
   const mounted = mounts.split('\n').flatMap((line) => {
     const [before = '', after = ''] = line.split(' - ');
     const [, , , root = '', mount = ''] = before.split(' ');
     const [type = '', , options = ''] = after.split(' ');
     return type === 'cgroup' || type === 'cgroup2'
-      ? [{ root, mount, version: type === 'cgroup' ? (1 as const) : (2 as const), options: options.split(',') }]
+      ? [
+          {
+            root,
+            mount,
+            version: type === 'cgroup' ? (1 as const) : (2 as const),
+            options: options.split(','),
+          },
+        ]
       : [];
   });
   const joined = groups.split('\n').map((line) => /^\d+:([^:]*):(.*)$/.exec(line) ?? []);
   // A controller belongs to one version at a time.
   for (const version of [1, 2] as const) {
-    const at = mounted.find((each) => each.version === version && (version === 2 || each.options.includes(controller)));
-    const [, , path] = joined.find(([, controllers]) => (version === 1 ? controllers?.split(',').includes(controller) : controllers === '')) ?? [];
+    const at = mounted.find(
+      (each) => each.version === version && (version === 2 || each.options.includes(controller)),
+    );
+    const [, , path] =
+      joined.find(([, controllers]) =>
+        version === 1 ? controllers?.split(',').includes(controller) : controllers === '',
+      ) ?? [];
     if (at === undefined || path === undefined) continue;
-    // In a container, the mount's root is the container's own group. Version 1 still shows the path outside of the container.
+    // In a container, the mount's root is the container's own group. Version 1 still shows the path
+    // outside of the container.
     const below = relative(at.root, path);
-    return { version, mount: at.mount, directory: below.startsWith('..') ? at.mount : join(at.mount, below) };
+    return {
+      version,
+      mount: at.mount,
+      directory: below.startsWith('..') ? at.mount : join(at.mount, below),
+    };
   }
   return null;
 }
@@ -43,24 +66,36 @@ export function ownPlace(controller: Controller): Place | null {
   return groups === null || mounts === null ? null : placeOf(controller, groups, mounts);
 }
 
-/** The smallest limit of a group and its ancestors, in bytes, millicores or processes. Infinity if there is none. */
+/**
+ * The smallest limit of a group and its ancestors, in bytes, millicores or processes. Infinity if
+ * there is none.
+ */
 export function limitAt(controller: Controller, { version, mount, directory }: Place): number {
   let least = Number.POSITIVE_INFINITY;
-  for (let group = directory; group.startsWith(mount); group = dirname(group)) least = Math.min(least, limitOf(controller, version, group));
+  for (let group = directory; group.startsWith(mount); group = dirname(group))
+    least = Math.min(least, limitOf(controller, version, group));
   return least;
 }
 
 /** The limit of one group, without its ancestors. */
 export function limitOf(controller: Controller, version: 1 | 2, group: string): number {
   const words = (name: string): string[] => (textOf(join(group, name)) ?? '').trim().split(' ');
-  const amount = (text: string | undefined): number => (text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY);
-  if (controller === 'memory') return amount(words(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
+  const amount = (text: string | undefined): number =>
+    text !== undefined && /^\d+$/.test(text) ? Number(text) : Number.POSITIVE_INFINITY;
+  if (controller === 'memory')
+    return amount(words(version === 1 ? 'memory.limit_in_bytes' : 'memory.max')[0]);
   if (controller === 'pids') return amount(words('pids.max')[0]);
-  const [quota, period] = version === 1 ? [words('cpu.cfs_quota_us')[0], words('cpu.cfs_period_us')[0]] : words('cpu.max');
+  const [quota, period] =
+    version === 1
+      ? [words('cpu.cfs_quota_us')[0], words('cpu.cfs_period_us')[0]]
+      : words('cpu.max');
   return (1000 * amount(quota)) / Number(period || Number.NaN) || Number.POSITIVE_INFINITY;
 }
 
-/** The processors and memory that this process may use. A container or a systemd unit can have less than the machine. */
+/**
+ * The processors and memory that this process may use. A container or a systemd unit can have less
+ * than the machine.
+ */
 export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: number } {
   const limit = (controller: Controller): number => {
     const place = ownPlace(controller);
@@ -75,15 +110,21 @@ export function ownLimits(): { readonly cpuMillis: number; readonly memoryMiB: n
 /** The default limit on the processes and threads of one attempt. */
 export const DEFAULT_MAX_PROCESSES = 4096;
 
-/** How much of `totalMiB` tasks may use together. The rest is reserved for the kernel, the worker and a manager beside it. */
-export const allocatableMiB = (totalMiB: number): number => Math.floor(Math.max(totalMiB / 2, totalMiB * 0.95 - 384));
+/**
+ * How much of `totalMiB` tasks may use together. The rest is reserved for the kernel, the worker
+ * and a manager beside it.
+ */
+export const allocatableMiB = (totalMiB: number): number =>
+  Math.floor(Math.max(totalMiB / 2, totalMiB * 0.95 - 384));
 
 /** The memory that tasks may use here. A configured capacity can only lower it. */
-export const maxTaskMemoryMiB = (capacityMiB = 0): number => Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
+export const maxTaskMemoryMiB = (capacityMiB = 0): number =>
+  Math.min(capacityMiB || Number.POSITIVE_INFINITY, allocatableMiB(ownLimits().memoryMiB));
 
 /**
- * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers tasks without a request, then other tasks, then the worker.
- * Kubernetes gives the worker a high score already, so only the maximum is above it.
+ * The oom_score_adj of a task that requested `memoryMiB`. When memory runs out, the kernel prefers
+ * tasks without a request, then other tasks, then the worker. Kubernetes gives the worker a high
+ * score already, so only the maximum is above it.
  */
 export function oomScoreAdjFor(memoryMiB: number): number {
   return memoryMiB === 0 || Number(textOf('/proc/self/oom_score_adj')) > 0 ? 1000 : 500;
@@ -91,7 +132,11 @@ export function oomScoreAdjFor(memoryMiB: number): number {
 
 /** How many processes of a group the kernel has killed for lack of memory. */
 export function countOomKills(version: 1 | 2, group: string): number {
-  return Number(/^oom_kill (\d+)/m.exec(textOf(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '')?.[1] ?? 0);
+  return Number(
+    /^oom_kill (\d+)/m.exec(
+      textOf(join(group, version === 1 ? 'memory.oom_control' : 'memory.events')) ?? '',
+    )?.[1] ?? 0,
+  );
 }
 
 /** Returns null if the file cannot be read. */

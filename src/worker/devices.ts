@@ -7,8 +7,8 @@ export type DeviceIds = Given['devices'];
 type State = 'free' | 'taken' | 'stuck';
 
 /**
- * The devices of this node. The cluster counts them, and the worker chooses the ids, because only the worker knows when the last process of an attempt is gone
- * (docs/decisions/0023).
+ * The devices of this node. The cluster counts them, and the worker chooses the ids, because only
+ * the worker knows when the last process of an attempt is gone (docs/decisions/0023).
  */
 export class Devices {
   readonly #states = new Map<string, Map<string, State>>();
@@ -27,17 +27,24 @@ export class Devices {
 
   /** The devices that the cluster can assign. */
   get offer(): DeviceIds {
-    return Object.fromEntries([...this.#states.keys()].map((kind) => [kind, this.#ids(kind, (state) => state !== 'stuck')]));
+    return Object.fromEntries(
+      [...this.#states.keys()].map((kind) => [kind, this.#ids(kind, (state) => state !== 'stuck')]),
+    );
   }
 
   /** Whether the node offers enough devices of each kind, free or taken. */
   offers(wanted: DeviceCounts): boolean {
-    return Object.entries(wanted).every(([kind, count]) => count <= this.#ids(kind, (state) => state !== 'stuck').length);
+    return Object.entries(wanted).every(
+      ([kind, count]) => count <= this.#ids(kind, (state) => state !== 'stuck').length,
+    );
   }
 
   /** Takes the wanted number of each kind, or returns null if not all of them are free. */
   take(wanted: DeviceCounts): DeviceIds | null {
-    const taken = Object.entries(wanted).map(([kind, count]) => [kind, this.#ids(kind, (state) => state === 'free').slice(0, count)] as const);
+    const taken = Object.entries(wanted).map(
+      ([kind, count]) =>
+        [kind, this.#ids(kind, (state) => state === 'free').slice(0, count)] as const,
+    );
     if (taken.some(([kind, ids]) => ids.length < (wanted[kind] as number))) return null;
     const devices = Object.fromEntries(taken);
     this.mark(devices, 'taken');
@@ -45,7 +52,8 @@ export class Devices {
   }
 
   mark(devices: DeviceIds, state: State): void {
-    for (const [kind, ids] of Object.entries(devices)) for (const id of ids) this.#states.get(kind)?.set(id, state);
+    for (const [kind, ids] of Object.entries(devices))
+      for (const id of ids) this.#states.get(kind)?.set(id, state);
   }
 
   #ids(kind: string, are: (state: State) => boolean): string[] {

@@ -33,21 +33,41 @@ export interface Equipment {
   readonly close: () => void;
 }
 
-/** With managers on this machine only, a client that can submit tasks can run programs here anyway. */
-const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean => handlers === undefined && managers.every(isLoopback);
+/**
+ * With managers on this machine only, a client that can submit tasks can run programs here anyway.
+ */
+const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
+  handlers === undefined && managers.every(isLoopback);
 
-export function executorsOf(options: WorkerOptions, devices: Devices, nodeId: () => string, clock: Clock, logger: Logger): Equipment {
+export function executorsOf(
+  options: WorkerOptions,
+  devices: Devices,
+  nodeId: () => string,
+  clock: Clock,
+  logger: Logger,
+): Equipment {
   const { maxProcesses } = options;
   if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
     throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
-  const runsPrograms = options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
+  const runsPrograms =
+    options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
   const execUser = runsPrograms ? execUserOf(options, logger) : null;
   const { handler, handlers, close } = handlersOf(options, clock, logger);
-  const noPrograms = { containment: Promise.resolve(null), limits: false, maxMemoryMiB: null, execUser, handlers, close };
+  const noPrograms = {
+    containment: Promise.resolve(null),
+    limits: false,
+    maxMemoryMiB: null,
+    execUser,
+    handlers,
+    close,
+  };
   if (options.executors !== undefined) return { executors: options.executors, ...noPrograms };
   if (!runsPrograms) return { executors: { handler }, ...noPrograms };
   // Before the executor starts processes: they inherit the control group that this may change.
-  const limits = openLimits(clock, logger, { maxMemoryMiB: options.capacity?.memoryMiB, maxProcesses });
+  const limits = openLimits(clock, logger, {
+    maxMemoryMiB: options.capacity?.memoryMiB,
+    maxProcesses,
+  });
   const exec = createExecExecutor({
     get nodeId() {
       return nodeId();
@@ -75,7 +95,10 @@ export function executorsOf(options: WorkerOptions, devices: Devices, nodeId: ()
   };
 }
 
-function execUserOf({ execUser, token, managers, secrets }: WorkerOptions, logger: Logger): ExecUser | null {
+function execUserOf(
+  { execUser, token, managers, secrets }: WorkerOptions,
+  logger: Logger,
+): ExecUser | null {
   const development = token === undefined && managers.every(isLoopback);
   const user = chooseExecUser(execUser, development);
   if (user !== null) {
@@ -91,29 +114,55 @@ function execUserOf({ execUser, token, managers, secrets }: WorkerOptions, logge
   return user;
 }
 
-function handlersOf(options: WorkerOptions, clock: Clock, logger: Logger): { readonly handler: Executor } & Pick<Equipment, 'handlers' | 'close'> {
+function handlersOf(
+  options: WorkerOptions,
+  clock: Clock,
+  logger: Logger,
+): { readonly handler: Executor } & Pick<Equipment, 'handlers' | 'close'> {
   const { handlers = {}, maxBlockMs = MAX_BLOCK_MS } = options;
   if (handlers instanceof URL) {
-    const threads = createHandlerThreads({ module: handlers, threads: threadsOf(options), clock, logger });
+    const threads = createHandlerThreads({
+      module: handlers,
+      threads: threadsOf(options),
+      clock,
+      logger,
+    });
     return { handler: threads, handlers: threads.handlers, close: () => threads.close() };
   }
   if (options.threads !== undefined)
     throw new TypeError(
       'threads: functions cannot be sent to other threads. Give handlers as the URL of their module: new URL("./handlers.js", import.meta.url)',
     );
-  return { handler: createHandlerExecutor({ handlers, clock, logger, maxBlockMs }), handlers: Promise.resolve(Object.keys(handlers)), close: () => {} };
+  return {
+    handler: createHandlerExecutor({ handlers, clock, logger, maxBlockMs }),
+    handlers: Promise.resolve(Object.keys(handlers)),
+    close: () => {},
+  };
 }
 
 export function threadsOf({ threads = availableParallelism() }: WorkerOptions): number {
-  if (!Number.isInteger(threads) || threads < 1) throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
+  if (!Number.isInteger(threads) || threads < 1)
+    throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
   return threads;
 }
 
 /** Returns null if tasks may not run containers here. */
-export function containersOf(options: WorkerOptions, rest: Omit<ContainerOptions, 'socket' | 'rules' | 'limits'>): ContainerExecutor | null {
-  const { containers = options.exec !== false && runsProgramsByDefault(options), executors } = options;
+export function containersOf(
+  options: WorkerOptions,
+  rest: Omit<ContainerOptions, 'socket' | 'rules' | 'limits'>,
+): ContainerExecutor | null {
+  const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
+    options;
   const socket = options.engine ?? engineSocket();
   if (containers === false || executors !== undefined || socket === null) return null;
-  const limits = { maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB), maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES };
-  return new ContainerExecutor({ ...rest, socket, limits, rules: containers === true ? ANYTHING : containers });
+  const limits = {
+    maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),
+    maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
+  };
+  return new ContainerExecutor({
+    ...rest,
+    socket,
+    limits,
+    rules: containers === true ? ANYTHING : containers,
+  });
 }

@@ -18,13 +18,18 @@ export interface CompletedEvent extends AttemptEvent {
 }
 export interface FailedEvent extends AttemptEvent {
   readonly state: 'failed' | 'timedOut';
-  /** The text that the task shows as its error. For an error that a handler threw it has the stack. */
+  /**
+   * The text that the task shows as its error. For an error that a handler threw it has the stack.
+   */
   readonly error: string | null;
   readonly exitCode: number | null;
   readonly signal: string | null;
 }
 
-/** Events about attempts that ended on this worker. The cluster may decide otherwise: it may have assigned the task elsewhere meanwhile. */
+/**
+ * Events about attempts that ended on this worker. The cluster may decide otherwise: it may have
+ * assigned the task elsewhere meanwhile.
+ */
 export interface WorkerEvents {
   completed: CompletedEvent;
   /** The last attempt of the task failed. */
@@ -35,7 +40,11 @@ export interface WorkerEvents {
 export type WorkerListener<Name extends keyof WorkerEvents> = (event: WorkerEvents[Name]) => void;
 
 export class Events {
-  readonly #listeners: { readonly [Name in keyof WorkerEvents]: Set<WorkerListener<Name>> } = { completed: new Set(), failed: new Set(), retrying: new Set() };
+  readonly #listeners: { readonly [Name in keyof WorkerEvents]: Set<WorkerListener<Name>> } = {
+    completed: new Set(),
+    failed: new Set(),
+    retrying: new Set(),
+  };
   readonly #logger: Logger;
 
   constructor(logger: Logger) {
@@ -51,12 +60,28 @@ export class Events {
   }
 
   /** PERF: creates no event objects without listeners. */
-  ended({ taskId, epoch, attempt, attemptsMax, run }: Assignment, { state, result }: AttemptEnding): void {
-    const common = (): AttemptEvent => ({ taskId, epoch, attempt, attemptsMax, handler: run.type === 'handler' ? run.name : null });
-    if (state === 'succeeded') this.#emit('completed', () => ({ ...common(), value: result.value }));
+  ended(
+    { taskId, epoch, attempt, attemptsMax, run }: Assignment,
+    { state, result }: AttemptEnding,
+  ): void {
+    const common = (): AttemptEvent => ({
+      taskId,
+      epoch,
+      attempt,
+      attemptsMax,
+      handler: run.type === 'handler' ? run.name : null,
+    });
+    if (state === 'succeeded')
+      this.#emit('completed', () => ({ ...common(), value: result.value }));
     else if (state === 'failed' || state === 'timedOut') {
       const { error, exitCode, signal } = result;
-      this.#emit(attempt < attemptsMax ? 'retrying' : 'failed', () => ({ ...common(), state, error, exitCode, signal }));
+      this.#emit(attempt < attemptsMax ? 'retrying' : 'failed', () => ({
+        ...common(),
+        state,
+        error,
+        exitCode,
+        signal,
+      }));
     }
   }
 
@@ -68,7 +93,10 @@ export class Events {
       try {
         listener(event);
       } catch (error) {
-        this.#logger.log('error', `a listener of '${name}' threw`, { taskId: event.taskId, error: error instanceof Error ? error.stack : String(error) });
+        this.#logger.log('error', `a listener of '${name}' threw`, {
+          taskId: event.taskId,
+          error: error instanceof Error ? error.stack : String(error),
+        });
       }
     }
   }

@@ -4,11 +4,15 @@ import { LOOP_HELD } from './line/ask-main.js';
 import { turnsNow } from './line/thread.js';
 
 /**
- * An error that a handler throws outside of its promise would end the whole process, with every task in it. This file finds the attempt whose code threw, so
- * that only that attempt fails. Errors of other code have their usual effect.
+ * An error that a handler throws outside of its promise would end the whole process, with every
+ * task in it. This file finds the attempt whose code threw, so that only that attempt fails. Errors
+ * of other code have their usual effect.
  */
 interface GuardedWorker {
-  /** The process ends now, and nothing asynchronous runs any more. `by` is the attempt that caused it, or null, and `state` how that attempt ends. */
+  /**
+   * The process ends now, and nothing asynchronous runs any more. `by` is the attempt that caused
+   * it, or null, and `state` how that attempt ends.
+   */
   processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void;
 }
 const workers = new Set<GuardedWorker>();
@@ -18,7 +22,10 @@ export function guardProcess(worker: GuardedWorker): () => void {
   if (workers.size === 0) {
     // Before the program's own listeners, because those may throw.
     process.on('uncaughtException', onUncaught).prependListener('exit', onExit);
-    Object.defineProperty(globalThis, Symbol.for(LOOP_HELD), { value: onLoopHeld, configurable: true });
+    Object.defineProperty(globalThis, Symbol.for(LOOP_HELD), {
+      value: onLoopHeld,
+      configurable: true,
+    });
   }
   workers.add(worker);
   return () => {
@@ -39,7 +46,8 @@ function onUncaught(error: unknown): void {
     attempt.threwAside(error);
     return;
   }
-  // A program with its own listener decides what happens. Otherwise the process ends as it would without this listener.
+  // A program with its own listener decides what happens. Otherwise the process ends as it would
+  // without this listener.
   if (process.listenerCount('uncaughtException') > 1) return;
   process.stderr.write(`${inspect(error)}\n`);
   process.exit(1);
@@ -49,8 +57,9 @@ let held: Error | null = null;
 let exiting = false;
 
 /**
- * Called in the middle of the code that has blocked the main loop for `heldMs`, since its turn number `turn`. Ends the process if that is too long. Otherwise
- * returns after how many milliseconds to call again, or 0 for never.
+ * Called in the middle of the code that has blocked the main loop for `heldMs`, since its turn
+ * number `turn`. Ends the process if that is too long. Otherwise returns after how many
+ * milliseconds to call again, or 0 for never.
  */
 function onLoopHeld(heldMs: number, turn: number): number {
   const by = responsible();
@@ -67,7 +76,11 @@ function onLoopHeld(heldMs: number, turn: number): number {
 
 function onExit(code: number): void {
   exiting = true;
-  const how = held ?? new Error(`the handler called process.exit(${code}), which ends the worker: return or throw instead`);
+  const how =
+    held ??
+    new Error(
+      `the handler called process.exit(${code}), which ends the worker: return or throw instead`,
+    );
   // The stack then begins where the handler made the call.
   if (held === null) Error.captureStackTrace(how, process.exit);
   const by = responsible();

@@ -9,12 +9,17 @@ export interface Given {
 export const NOTHING_GIVEN: Given = { devices: {}, secrets: {} };
 
 /** `QUORATE_DEVICE_GPU` */
-export const deviceVariable = (kind: string): string => `QUORATE_DEVICE_${kind.toUpperCase().replaceAll('-', '_')}`;
+export const deviceVariable = (kind: string): string =>
+  `QUORATE_DEVICE_${kind.toUpperCase().replaceAll('-', '_')}`;
 
-/** The environment variables for a program: secrets under their names, devices as `QUORATE_DEVICE_GPU=0,1`, and GPUs also as CUDA expects them. */
+/**
+ * The environment variables for a program: secrets under their names, devices as
+ * `QUORATE_DEVICE_GPU=0,1`, and GPUs also as CUDA expects them.
+ */
 export function variablesOf({ devices, secrets }: Given): Record<string, string> {
   const variables: Record<string, string> = { ...secrets };
-  for (const [kind, ids] of Object.entries(devices)) variables[deviceVariable(kind)] = ids.join(',');
+  for (const [kind, ids] of Object.entries(devices))
+    variables[deviceVariable(kind)] = ids.join(',');
   if (devices['gpu'] !== undefined) variables['CUDA_VISIBLE_DEVICES'] = devices['gpu'].join(',');
   return variables;
 }

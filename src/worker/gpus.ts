@@ -2,12 +2,16 @@ import { spawn } from 'node:child_process';
 import type { Clock } from '../clock.js';
 import type { Logger } from '../logger.js';
 
-/** A healthy driver without persistence mode may need seconds. One that hangs never answers, and its nvidia-smi cannot be killed. */
+/**
+ * A healthy driver without persistence mode may need seconds. One that hangs never answers, and its
+ * nvidia-smi cannot be killed.
+ */
 const ANSWER_MS = 20_000;
 
 /**
- * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another order. A GPU that is divided into instances (MIG) is replaced by
- * its instances. Returns none without nvidia-smi, or if it does not answer.
+ * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another
+ * order. A GPU that is divided into instances (MIG) is replaced by its instances. Returns none
+ * without nvidia-smi, or if it does not answer.
  */
 export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[]> {
   return new Promise((resolve) => {
@@ -17,7 +21,12 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
       if (over) return;
       over = true;
       timer.cancel();
-      if (flaw !== null) logger.log('warn', 'nvidia-smi could not list the GPUs: this worker offers none. Name them with --device gpu=0,1', { reason: flaw });
+      if (flaw !== null)
+        logger.log(
+          'warn',
+          'nvidia-smi could not list the GPUs: this worker offers none. Name them with --device gpu=0,1',
+          { reason: flaw },
+        );
       resolve(gpus);
     };
     const timer = clock.after(ANSWER_MS, () => {
@@ -30,13 +39,21 @@ export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[
     child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
       text += chunk;
     });
-    // 'close' follows. EACCES: this user may not read a folder in PATH, and the other folders have no nvidia-smi.
-    child.on('error', (error: NodeJS.ErrnoException) => end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message));
-    child.on('close', (code, signal) => (code === 0 ? end(gpusIn(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`)));
+    // 'close' follows. EACCES: this user may not read a folder in PATH, and the other folders have
+    // no nvidia-smi.
+    child.on('error', (error: NodeJS.ErrnoException) =>
+      end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),
+    );
+    child.on('close', (code, signal) =>
+      code === 0 ? end(gpusIn(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`),
+    );
   });
 }
 
-/** Reads lines like `GPU 0: NVIDIA A100 (UUID: GPU-5c89852c-...)`, with its instances below: `  MIG 1g.5gb Device 0: (UUID: MIG-...)`. */
+/**
+ * Reads lines like `GPU 0: NVIDIA A100 (UUID: GPU-5c89852c-...)`, with its instances below:
+ * `  MIG 1g.5gb Device 0: (UUID: MIG-...)`.
+ */
 export function gpusIn(text: string): string[] {
   const found: string[] = [];
   let whole: string | null = null;

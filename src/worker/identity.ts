@@ -7,7 +7,8 @@ import type { Logger } from '../logger.js';
 import { type Random, uuidBytes } from '../random.js';
 
 /**
- * Which worker this is. A worker that restarts has the same key, and gets its node back. A second copy has another key, and serves another node.
+ * Which worker this is. A worker that restarts has the same key, and gets its node back. A second
+ * copy has another key, and serves another node.
  */
 export interface Identity {
   /** A random UUID, made at the first start. */
@@ -17,7 +18,10 @@ export interface Identity {
   readonly keysFile: string | null;
   /** The folder for logs of tasks, or null if they are not stored. */
   readonly logsFolder: string | null;
-  /** From now on this worker serves another node, because a worker of the same name has the first one. */
+  /**
+   * From now on this worker serves another node, because a worker of the same name has the first
+   * one.
+   */
   rename(nodeId: string): void;
   release(): Promise<void>;
 }
@@ -44,7 +48,10 @@ export function newIdentity(nodeId: string, random: Random): Identity {
 
 const keyOf = (random: Random): string => stringify(versioned(uuidBytes(random)));
 
-/** QUORATE_STATE, or /var/lib/quorate for root, or the state folder of the XDG base directory specification for other users. */
+/**
+ * QUORATE_STATE, or /var/lib/quorate for root, or the state folder of the XDG base directory
+ * specification for other users.
+ */
 export function defaultStateFolder(): string {
   const given = process.env['QUORATE_STATE'];
   if (given !== undefined && given !== '') return given;
@@ -53,21 +60,34 @@ export function defaultStateFolder(): string {
 }
 
 /**
- * Opens the identity that is stored under `folder` for a worker of this name and these managers. The first copy on a machine serves the node `name`, the second
- * `name-2`, and so on. Each holds a lock until its process ends. Rejects if the folder cannot be used.
+ * Opens the identity that is stored under `folder` for a worker of this name and these managers.
+ * The first copy on a machine serves the node `name`, the second `name-2`, and so on. Each holds a
+ * lock until its process ends. Rejects if the folder cannot be used.
  */
-export async function openIdentity(folder: string, name: string, managers: readonly string[], random: Random, logger: Logger): Promise<Identity> {
+export async function openIdentity(
+  folder: string,
+  name: string,
+  managers: readonly string[],
+  random: Random,
+  logger: Logger,
+): Promise<Identity> {
   const cluster = [...managers].sort()[0] as string;
   const places = join(folder, 'workers', new URL(cluster).host.replace(/[^A-Za-z0-9.-]/g, '_'));
   for (let copy = 1; copy <= COPIES_MAX; copy += 1) {
     const nodeId = copy === 1 ? name : `${name}-${copy}`;
     const place = join(places, nodeId.replaceAll(':', '_'));
     mkdirSync(place, { recursive: true });
-    // Only this directory: its parents may also hold the data of a manager that runs as another user.
+    // Only this directory: its parents may also hold the data of a manager that runs as another
+    // user.
     chmodSync(place, 0o700);
     const lock = await lockFolder(join(place, 'lock'));
     if (lock !== null) {
-      if (copy > 1) logger.log('warn', `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`, { nodeId });
+      if (copy > 1)
+        logger.log(
+          'warn',
+          `another worker named ${name} runs on this machine: this one serves the node ${nodeId}`,
+          { nodeId },
+        );
       return new KeptIdentity(place, lock, nodeId, random);
     }
   }
@@ -110,7 +130,10 @@ class KeptIdentity implements Identity {
   /** Atomic, but not synced: after a power loss the file may be gone, and this is a new worker. */
   private write(): void {
     const path = join(this.place, FILE);
-    writeFileSync(`${path}.new`, `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies Kept)}\n`);
+    writeFileSync(
+      `${path}.new`,
+      `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies Kept)}\n`,
+    );
     renameSync(`${path}.new`, path);
   }
 }
@@ -119,7 +142,9 @@ class KeptIdentity implements Identity {
 function read(path: string): Kept | null {
   try {
     const { key, nodeId } = JSON.parse(readFileSync(path, 'utf8')) as Partial<Kept>;
-    return typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key) && typeof nodeId === 'string' ? { key, nodeId } : null;
+    return typeof key === 'string' && /^[0-9a-f-]{36}$/.test(key) && typeof nodeId === 'string'
+      ? { key, nodeId }
+      : null;
   } catch {
     return null;
   }

@@ -3,11 +3,25 @@ export type { Clock, Timer } from '../clock.js';
 export type { Logger, LogLevel } from '../logger.js';
 export type { CallPort, CallResult } from '../protocol/call.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
-export { type CheckedHandler, type Handler, type HandlerContext, type Handlers, InvalidInputError, type StandardSchema } from '../protocol/jobs.js';
+export {
+  type CheckedHandler,
+  type Handler,
+  type HandlerContext,
+  type Handlers,
+  InvalidInputError,
+  type StandardSchema,
+} from '../protocol/jobs.js';
 export type { Random } from '../random.js';
 export type { Executors } from './attempts.js';
 export type { CompletedEvent, FailedEvent, WorkerEvents, WorkerListener } from './events.js';
-export type { AttemptEnding, AttemptResult, Executor, ExecutorHooks, RunningAttempt, StopReason } from './executors/executor.js';
+export type {
+  AttemptEnding,
+  AttemptResult,
+  Executor,
+  ExecutorHooks,
+  RunningAttempt,
+  StopReason,
+} from './executors/executor.js';
 export type { ContainerRules } from './containers/rules.js';
 export { defineHandlers, StoppedError } from './executors/handler.js';
 export { FinalError } from './executors/thrown.js';

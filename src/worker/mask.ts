@@ -3,12 +3,14 @@ import type { Given } from './given.js';
 
 /** Replaces a secret. */
 const MASK = '***';
-/** Shorter values are not masked: with `1` or `yes` as a secret, half of the output would be gone. */
+/**
+ * Shorter values are not masked: with `1` or `yes` as a secret, half of the output would be gone.
+ */
 const LENGTH_MIN = 4;
 
 /**
- * Replaces secrets in the output and result of an attempt before they leave the worker. Finds a value as a whole, and each of its lines. Does not find a value in
- * another form, such as base64.
+ * Replaces secrets in the output and result of an attempt before they leave the worker. Finds a
+ * value as a whole, and each of its lines. Does not find a value in another form, such as base64.
  */
 export class Mask {
   /** Longest first. */
@@ -16,7 +18,9 @@ export class Mask {
 
   constructor(secrets: Given['secrets']) {
     const values = Object.values(secrets).flatMap((value) => [value, ...value.split(/\r?\n/)]);
-    this.#values = [...new Set(values)].filter((value) => value.length >= LENGTH_MIN).sort((a, b) => b.length - a.length);
+    this.#values = [...new Set(values)]
+      .filter((value) => value.length >= LENGTH_MIN)
+      .sort((a, b) => b.length - a.length);
   }
 
   get isEmpty(): boolean {
@@ -31,10 +35,13 @@ export class Mask {
 
   json(value: Json): Json {
     if (typeof value === 'string') return this.text(value);
-    if (typeof value === 'number') return this.#values.some((secret) => String(value).includes(secret)) ? MASK : value;
+    if (typeof value === 'number')
+      return this.#values.some((secret) => String(value).includes(secret)) ? MASK : value;
     if (typeof value !== 'object' || value === null) return value;
     if (Array.isArray(value)) return value.map((each: Json) => this.json(each));
-    return Object.fromEntries(Object.entries(value).map(([key, each]) => [this.text(key), this.json(each as Json)]));
+    return Object.fromEntries(
+      Object.entries(value).map(([key, each]) => [this.text(key), this.json(each as Json)]),
+    );
   }
 
   /** The output in the result is masked already, as a stream. */
@@ -54,7 +61,10 @@ export class Mask {
   }
 }
 
-/** A secret can be split between two chunks. So the end of a chunk is held back while it could be the beginning of a secret. */
+/**
+ * A secret can be split between two chunks. So the end of a chunk is held back while it could be
+ * the beginning of a secret.
+ */
 export class MaskedStream {
   /** As latin1, one character per byte, longest first. */
   readonly #values: readonly string[];
@@ -65,7 +75,8 @@ export class MaskedStream {
   }
 
   write(chunk: Uint8Array): Uint8Array {
-    const text = this.#held + Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length).toString('latin1');
+    const text =
+      this.#held + Buffer.from(chunk.buffer, chunk.byteOffset, chunk.length).toString('latin1');
     return this.#pass(text, true);
   }
 
@@ -100,12 +111,19 @@ export class MaskedStream {
     return first;
   }
 
-  /** Returns where an incomplete value at the end of the text begins, or the length of the text if there is none. */
+  /**
+   * Returns where an incomplete value at the end of the text begins, or the length of the text if
+   * there is none.
+   */
   #begun(text: string, from: number): number {
     let first = text.length;
     for (const value of this.#values) {
       const start = value.charAt(0);
-      for (let at = text.indexOf(start, Math.max(from, text.length - value.length + 1)); at >= 0 && at < first; at = text.indexOf(start, at + 1))
+      for (
+        let at = text.indexOf(start, Math.max(from, text.length - value.length + 1));
+        at >= 0 && at < first;
+        at = text.indexOf(start, at + 1)
+      )
         if (value.startsWith(text.slice(at))) first = at;
     }
     return first;

@@ -20,7 +20,10 @@ export interface MetricsOptions {
 
 export interface MetricsServer {
   readonly port: number;
-  /** HOST:PORT for other machines. Has the name of this machine if the worker listens on all addresses. */
+  /**
+   * HOST:PORT for other machines. Has the name of this machine if the worker listens on all
+   * addresses.
+   */
   readonly reachedAt: string;
   close(): Promise<void>;
 }
@@ -28,29 +31,53 @@ export interface MetricsServer {
 const CONNECTIONS_MAX = 100;
 const ALL_ADDRESSES = ['0.0.0.0', '::'];
 
-/** Serves `/metrics`, `/healthz` and `/readyz` of a worker. Rejects with the address and the reason if it cannot listen there. */
+/**
+ * Serves `/metrics`, `/healthz` and `/readyz` of a worker. Rejects with the address and the reason
+ * if it cannot listen there.
+ */
 export async function serveMetrics(options: MetricsOptions): Promise<MetricsServer> {
   const { listen, session } = options;
   const page = pageOf(options);
   const answer = async (path: string | undefined, response: ServerResponse): Promise<void> => {
-    if (path === '/metrics') response.setHeader('content-type', page.contentType).end(await page.scrape());
+    if (path === '/metrics')
+      response.setHeader('content-type', page.contentType).end(await page.scrape());
     else if (path === '/healthz') send(response, 200, { status: 'ok' });
-    else if (path !== '/readyz') refuse(response, problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'));
+    else if (path !== '/readyz')
+      refuse(response, problem('routeNotFound', 'a worker serves /metrics, /healthz and /readyz'));
     else if (session.isRegistered) send(response, 200, { status: 'ok' });
-    else refuse(response, problem('noLeader', 'this worker is not registered: it is looking for the leader of its cluster', 1000));
+    else
+      refuse(
+        response,
+        problem(
+          'noLeader',
+          'this worker is not registered: it is looking for the leader of its cluster',
+          1000,
+        ),
+      );
   };
   const server = createServer((request, response) => {
-    if (request.method === 'GET' || request.method === 'HEAD') void answer(request.url?.split('?')[0], response).catch(() => response.destroy());
-    else refuse(response.setHeader('allow', 'GET, HEAD'), problem('methodNotAllowed', `${request.method} is not allowed here: use GET or HEAD`));
+    if (request.method === 'GET' || request.method === 'HEAD')
+      void answer(request.url?.split('?')[0], response).catch(() => response.destroy());
+    else
+      refuse(
+        response.setHeader('allow', 'GET, HEAD'),
+        problem('methodNotAllowed', `${request.method} is not allowed here: use GET or HEAD`),
+      );
   });
   server.maxConnections = CONNECTIONS_MAX;
   try {
     server.listen({ host: listen.host, port: listen.port });
     await once(server, 'listening');
   } catch (error) {
-    const code = (error as NodeJS.ErrnoException).code === 'EADDRINUSE' ? 'addressInUse' : 'addressUnavailable';
+    const code =
+      (error as NodeJS.ErrnoException).code === 'EADDRINUSE'
+        ? 'addressInUse'
+        : 'addressUnavailable';
     throw Object.assign(
-      new Error(`metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`, { cause: error }),
+      new Error(
+        `metrics cannot be served on ${listen.host}:${listen.port} (${(error as Error).message}): choose another address`,
+        { cause: error },
+      ),
       { code },
     );
   }
@@ -71,17 +98,37 @@ export async function serveMetrics(options: MetricsOptions): Promise<MetricsServ
 function pageOf({ attempts, logs, session, slots }: MetricsOptions): MetricsPage {
   const page = new MetricsPage(packageVersion());
   const { counter, gauge } = page;
-  gauge('worker_registered', '1 while this worker is registered with a leader', () => (session.isRegistered ? 1 : 0));
+  gauge('worker_registered', '1 while this worker is registered with a leader', () =>
+    session.isRegistered ? 1 : 0,
+  );
   gauge('worker_slots', 'Tasks that this worker offers to run at once', () => slots);
   gauge('worker_running', 'Attempts that run here', () => attempts.size);
-  counter('worker_attempts_total', 'Attempts that finished here, by outcome and handler', ['handler', 'outcome'], () =>
-    [...attempts.ends.byHandler].flatMap(([handler, ends]) => Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count])),
+  counter(
+    'worker_attempts_total',
+    'Attempts that finished here, by outcome and handler',
+    ['handler', 'outcome'],
+    () =>
+      [...attempts.ends.byHandler].flatMap(([handler, ends]) =>
+        Object.entries(ends).map(([outcome, count]): Sample => [{ handler, outcome }, count]),
+      ),
   );
-  attempts.runSeconds = createHistogram('worker_run_duration_seconds', 'How long attempts ran here', TASK_BUCKETS);
+  attempts.runSeconds = createHistogram(
+    'worker_run_duration_seconds',
+    'How long attempts ran here',
+    TASK_BUCKETS,
+  );
   page.register(attempts.runSeconds);
   gauge('worker_log_bytes', "Logs of tasks on this worker's disk", () => logs.diskBytes);
-  counter('worker_registrations_total', 'Times this worker registered, which it does anew with each leader', () => session.stats.registrations);
-  counter('worker_reports_total', 'Reports that a leader acknowledged', () => session.stats.reports);
+  counter(
+    'worker_registrations_total',
+    'Times this worker registered, which it does anew with each leader',
+    () => session.stats.registrations,
+  );
+  counter(
+    'worker_reports_total',
+    'Reports that a leader acknowledged',
+    () => session.stats.reports,
+  );
   return page;
 }
 
@@ -89,6 +136,13 @@ function refuse(response: ServerResponse, answer: ReturnType<typeof problem>): v
   send(response, answer.status, answer, 'application/problem+json');
 }
 
-function send(response: ServerResponse, status: number, body: object, type = 'application/json'): void {
-  response.writeHead(status, { 'content-type': `${type}; charset=utf-8` }).end(JSON.stringify(body));
+function send(
+  response: ServerResponse,
+  status: number,
+  body: object,
+  type = 'application/json',
+): void {
+  response
+    .writeHead(status, { 'content-type': `${type}; charset=utf-8` })
+    .end(JSON.stringify(body));
 }

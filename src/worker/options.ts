@@ -11,47 +11,82 @@ import type { LinePort } from './line/line-port.js';
 import type { Resources } from '../cluster/words/model.js';
 
 export interface WorkerOptions {
-  /** The node this worker serves. If another worker serves it already, this one gets a node of its own with a similar name: see `Worker.nodeId`. */
+  /**
+   * The node this worker serves. If another worker serves it already, this one gets a node of its
+   * own with a similar name: see `Worker.nodeId`.
+   */
   readonly nodeId: string;
   /** Base URLs of one or more managers. */
   readonly managers: readonly string[];
   /** The worker's token, if the managers require one: `quorate tokens make NAME --role worker`. */
   readonly token?: string | undefined;
   readonly labels?: { readonly [label: string]: string };
-  /** Default: the cores and memory of the machine (less a reserve if it limits programs), and 10 slots, or one slot for each of `threads`. */
+  /**
+   * Default: the cores and memory of the machine (less a reserve if it limits programs), and 10
+   * slots, or one slot for each of `threads`.
+   */
   readonly capacity?: Partial<Resources>;
   /**
-   * The ids of the devices that the worker offers, by kind: `{ gpu: ['0', '1'] }`. Each serves one attempt at a time. Default: the GPUs that `nvidia-smi` lists.
-   * `{ gpu: [] }` offers none.
+   * The ids of the devices that the worker offers, by kind: `{ gpu: ['0', '1'] }`. Each serves one
+   * attempt at a time. Default: the GPUs that `nvidia-smi` lists. `{ gpu: [] }` offers none.
    */
   readonly devices?: { readonly [kind: string]: readonly string[] };
-  /** A directory with one file for each secret of this worker: docs/worker.md. Default: no secrets. */
+  /**
+   * A directory with one file for each secret of this worker: docs/worker.md. Default: no secrets.
+   */
   readonly secrets?: string;
-  /** The functions that tasks can run, by name. Or the file URL of a module whose default export is `defineHandlers({...})`: its functions run in threads. */
+  /**
+   * The functions that tasks can run, by name. Or the file URL of a module whose default export is
+   * `defineHandlers({...})`: its functions run in threads.
+   */
   readonly handlers?: Handlers | URL;
-  /** How many threads run the handlers of a module. Each runs one attempt at a time. Default: the number of cores. */
+  /**
+   * How many threads run the handlers of a module. Each runs one attempt at a time. Default: the
+   * number of cores.
+   */
   readonly threads?: number;
   /**
-   * How long a handler that does not run in a thread may compute without an `await`. After that the worker ends, and its other tasks run elsewhere. For a task
-   * with a timeout, its timeout and grace count instead. Default: 5 minutes.
+   * How long a handler that does not run in a thread may compute without an `await`. After that the
+   * worker ends, and its other tasks run elsewhere. For a task with a timeout, its timeout and
+   * grace count instead. Default: 5 minutes.
    */
   readonly maxBlockMs?: number;
-  /** Whether tasks may run programs here. Default: only if no handlers are given and all managers are on this machine. */
+  /**
+   * Whether tasks may run programs here. Default: only if no handlers are given and all managers
+   * are on this machine.
+   */
   readonly exec?: boolean;
   /**
-   * The name or id of the user that programs run as. The constructor throws an error with the code `invalidConfig` if the worker cannot switch to it.
-   * Default for root: `quorate-task` if it exists, else `nobody`, except in a local cluster without tokens. Otherwise the worker's own user.
+   * The name or id of the user that programs run as. The constructor throws an error with the code
+   * `invalidConfig` if the worker cannot switch to it. Default for root: `quorate-task` if it
+   * exists, else `nobody`, except in a local cluster without tokens. Otherwise the worker's own
+   * user.
    */
   readonly execUser?: string;
-  /** The most processes and threads of one program or container. Programs need control groups for this. Default: 4096. */
+  /**
+   * The most processes and threads of one program or container. Programs need control groups for
+   * this. Default: 4096.
+   */
   readonly maxProcesses?: number;
-  /** Whether tasks may run containers here, and what the containers may use. Default: as for `exec`, with any mounts, users and networks. */
+  /**
+   * Whether tasks may run containers here, and what the containers may use. Default: as for `exec`,
+   * with any mounts, users and networks.
+   */
   readonly containers?: boolean | ContainerRules;
-  /** The unix socket of the container engine. Default: the one in DOCKER_HOST, else that of Docker or Podman. */
+  /**
+   * The unix socket of the container engine. Default: the one in DOCKER_HOST, else that of Docker
+   * or Podman.
+   */
   readonly engine?: string;
-  /** How the worker finds all processes that a program starts: docs/worker.md. Default: the best way that works on this machine. */
+  /**
+   * How the worker finds all processes that a program starts: docs/worker.md. Default: the best way
+   * that works on this machine.
+   */
   readonly containment?: Containment;
-  /** Where this worker serves `/metrics`, `/healthz` and `/readyz`. Port 0 takes a free one: see `Worker.metricsPort`. Default: nowhere. */
+  /**
+   * Where this worker serves `/metrics`, `/healthz` and `/readyz`. Port 0 takes a free one: see
+   * `Worker.metricsPort`. Default: nowhere.
+   */
   readonly listenMetrics?: Endpoint;
   /** For tests: replaces the WebSockets, which run in a thread. */
   readonly line?: LinePort;
@@ -60,13 +95,15 @@ export interface WorkerOptions {
   /** `console`, pino or a similar logger. Default: warnings and errors go to stderr. */
   readonly logger?: Logger | ForeignLogger;
   /**
-   * The folder for the worker's identity, which lets it keep its node across restarts. With null, each start is a new worker. Default: QUORATE_STATE, else
-   * /var/lib/quorate for root and ~/.local/state/quorate for other users.
+   * The folder for the worker's identity, which lets it keep its node across restarts. With null,
+   * each start is a new worker. Default: QUORATE_STATE, else /var/lib/quorate for root and
+   * ~/.local/state/quorate for other users.
    */
   readonly state?: string | null;
   /**
-   * The most disk space for logs of tasks under `state`, in bytes. A log longer than 64 KiB is stored there while its task runs, or for as long as the task asks.
-   * 0 stores none. Default: 1 GiB, or a tenth of the disk if that is less.
+   * The most disk space for logs of tasks under `state`, in bytes. A log longer than 64 KiB is
+   * stored there while its task runs, or for as long as the task asks. 0 stores none. Default: 1
+   * GiB, or a tenth of the disk if that is less.
    */
   readonly logBytesMax?: number;
   /** For tests: replaces the identity under `state`. */

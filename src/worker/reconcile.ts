@@ -8,7 +8,8 @@ export interface StateVersion {
 
 export type ViewLine = Extract<AssignmentLine, { readonly type: 'set' | 'change' }>;
 
-export const isOlder = (line: StateVersion, seen: StateVersion): boolean => line.term < seen.term || (line.term === seen.term && line.revision < seen.revision);
+export const isOlder = (line: StateVersion, seen: StateVersion): boolean =>
+  line.term < seen.term || (line.term === seen.term && line.revision < seen.revision);
 
 export interface LocalAttempts {
   /** The epochs of attempts that run here or wait to start. */
@@ -25,8 +26,9 @@ export interface Orders {
 }
 
 /**
- * Compares what should run with what runs. A `set` line lists all assignments of the node, so any other attempt must stop. A `change` line lists new orders only.
- * A known attempt is never started again. The caller must carry out stops before starts.
+ * Compares what should run with what runs. A `set` line lists all assignments of the node, so any
+ * other attempt must stop. A `change` line lists new orders only. A known attempt is never started
+ * again. The caller must carry out stops before starts.
  */
 export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
   const orders: Orders = { stop: [], start: [], neverStarted: [] };
@@ -36,7 +38,8 @@ export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
     for (const assignment of assignments) wanted.add(assignment.epoch);
     for (const stop of line.stop) wanted.add(stop.epoch);
     for (const epoch of line.later ?? []) wanted.add(epoch);
-    for (const epoch of local.running) if (!wanted.has(epoch)) orders.stop.push({ epoch, reason: 'superseded' });
+    for (const epoch of local.running)
+      if (!wanted.has(epoch)) orders.stop.push({ epoch, reason: 'superseded' });
   }
   for (const stop of line.stop) {
     if (local.isKnown(stop.epoch)) orders.stop.push({ epoch: stop.epoch, reason: stop.reason });
@@ -51,8 +54,9 @@ export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
 }
 
 /**
- * Epochs of attempts that ended here, and whose report was answered. A delayed line that is older than the answer may still list them, so they are remembered
- * until a line at least as new as the answer has arrived.
+ * Epochs of attempts that ended here, and whose report was answered. A delayed line that is older
+ * than the answer may still list them, so they are remembered until a line at least as new as the
+ * answer has arrived.
  */
 export class EndedEpochs {
   private readonly epochs = new Set<number>();
@@ -71,7 +75,10 @@ export class EndedEpochs {
 
   /** Forgets the epochs that no line after this revision can list. */
   forgetUntil(revision: number): void {
-    while (this.at < this.queue.length && (this.queue[this.at] as { revision: number }).revision <= revision) {
+    while (
+      this.at < this.queue.length &&
+      (this.queue[this.at] as { revision: number }).revision <= revision
+    ) {
       this.epochs.delete((this.queue[this.at++] as { epoch: number }).epoch);
     }
     if (this.at > 1024 && this.at * 2 > this.queue.length) {

@@ -27,7 +27,10 @@ export interface ReportStats {
   items: number;
 }
 
-/** Why reports to a manager end. lost: it does not lead any more, or cannot be reached. unregistered: it does not know the node. superseded: the node has a newer session. */
+/**
+ * Why reports to a manager end. lost: it does not lead any more, or cannot be reached.
+ * unregistered: it does not know the node. superseded: the node has a newer session.
+ */
 export type ReportsEnd = 'lost' | 'unregistered' | 'superseded';
 
 const TIMEOUT_MS = 3000;
@@ -70,7 +73,10 @@ export class ReportSender {
       this.sentMs = clock.nowMs();
       const { nodeId, line } = this.options;
       const input = { params: { id: nodeId }, query: {}, body: { session, items } };
-      const result = await line.call(leader, 'reportNode', input, { timeoutMs: TIMEOUT_MS, signal: over });
+      const result = await line.call(leader, 'reportNode', input, {
+        timeoutMs: TIMEOUT_MS,
+        signal: over,
+      });
       if (result.kind === 'ok' && result.answer.verdicts.length === items.length) {
         this.onAnswer(items, result.answer);
         failures = 0;
@@ -84,7 +90,8 @@ export class ReportSender {
         line.failed(leader, `accepted none of ${failures} reports`);
         return 'lost';
       }
-      const retryAfterMs = result.kind === 'refused' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
+      const retryAfterMs =
+        result.kind === 'refused' ? (result.problem.retryAfterMs ?? RETRY_MS) : RETRY_MS;
       await pause(clock, retryAfterMs + jitter(random, retryAfterMs), over);
     }
     return 'lost';
@@ -101,13 +108,22 @@ export class ReportSender {
       const verdict = verdicts[at];
       if (state !== 'running') this.endedEpochs.add(epoch, revision);
       if (verdict === 'accepted') continue;
-      logger.log('info', 'the cluster did not accept the report of an attempt', { taskId, epoch, state, verdict });
+      logger.log('info', 'the cluster did not accept the report of an attempt', {
+        taskId,
+        epoch,
+        state,
+        verdict,
+      });
       if (state === 'running') attempts.stop(epoch, 'superseded');
     }
   }
 
   /** Returns why reports to this manager must end, or null if the report can be sent again. */
-  private onFailure(leader: string, items: readonly ReportItem[], result: CallResult<'reportNode'>): ReportsEnd | null {
+  private onFailure(
+    leader: string,
+    items: readonly ReportItem[],
+    result: CallResult<'reportNode'>,
+  ): ReportsEnd | null {
     const { line, logger } = this.options;
     if (result.kind === 'unreachable') {
       line.failed(leader, `not reached (${result.reason})`);
@@ -115,7 +131,11 @@ export class ReportSender {
     }
     if (result.kind === 'ok') {
       const { verdicts } = result.answer;
-      logger.log('error', 'a manager answered a report with the wrong number of verdicts', { leader, items: items.length, verdicts: verdicts.length });
+      logger.log('error', 'a manager answered a report with the wrong number of verdicts', {
+        leader,
+        items: items.length,
+        verdicts: verdicts.length,
+      });
       return null;
     }
     const { code, detail } = result.problem;
@@ -138,7 +158,10 @@ export class ReportSender {
     }
   }
 
-  /** An item that managers always refuse must not block the others. Smaller reports find it. It is then replaced by a plain failure, and dropped if that is refused, too. */
+  /**
+   * An item that managers always refuse must not block the others. Smaller reports find it. It is
+   * then replaced by a plain failure, and dropped if that is refused, too.
+   */
   private isolateRefused(items: readonly ReportItem[], detail: string): void {
     const { outbox, logger } = this.options;
     if (items.length > 1) {
@@ -151,7 +174,10 @@ export class ReportSender {
     logger.log('error', 'a manager refused the report of an attempt', { taskId, epoch, detail });
     const failed = ending('failed', { error: `${REFUSED} ${detail}`.slice(0, 1000) });
     if (item.state !== 'running' && item.result?.error?.startsWith(REFUSED) !== true)
-      outbox.end({ taskId, epoch, state: failed.state, result: reported(failed.result) }, failed.bytes);
+      outbox.end(
+        { taskId, epoch, state: failed.state, result: reported(failed.result) },
+        failed.bytes,
+      );
     else outbox.drop(epoch);
   }
 
@@ -163,7 +189,10 @@ export class ReportSender {
     });
   }
 
-  /** An urgent item leaves when the event loop has finished the work at hand. PERF: only progress needs a timer, so an idle worker has none. */
+  /**
+   * An urgent item leaves when the event loop has finished the work at hand. PERF: only progress
+   * needs a timer, so an idle worker has none.
+   */
   private onItem(urgent: boolean): void {
     if (this.endWait === null) return;
     const { clock } = this.options;

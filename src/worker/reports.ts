@@ -14,8 +14,9 @@ const isEnd = (item: ReportItem): item is EndItem => item.state !== 'running';
 const RUNNING_BYTES = 150;
 
 /**
- * The reports that the cluster still needs: the latest item of each attempt. The end of an attempt stays here until a leader has answered it, also over a
- * failover. PERF: a few map operations per task.
+ * The reports that the cluster still needs: the latest item of each attempt. The end of an attempt
+ * stays here until a leader has answered it, also over a failover. PERF: a few map operations per
+ * task.
  */
 export class Outbox {
   /** Called for each new item. One that is not urgent can wait for the next report. */
@@ -43,11 +44,17 @@ export class Outbox {
 
   running(taskId: string, epoch: number, progress: Progress | null): void {
     if (this.ends.has(epoch)) return;
-    this.pending.set(epoch, { item: { taskId, epoch, state: 'running', progress }, bytes: RUNNING_BYTES + (progress?.message?.length ?? 0) });
+    this.pending.set(epoch, {
+      item: { taskId, epoch, state: 'running', progress },
+      bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
+    });
     this.onItem(progress === null);
   }
 
-  /** Replaces an earlier item of this attempt. `bytes` is the approximate length of the item as JSON. */
+  /**
+   * Replaces an earlier item of this attempt. `bytes` is the approximate length of the item as
+   * JSON.
+   */
   end(item: EndItem, bytes: number): void {
     const entry = { item, bytes };
     this.pending.set(item.epoch, entry);
@@ -62,7 +69,10 @@ export class Outbox {
     this.wakeIfDrained();
   }
 
-  /** Returns the next items to send, oldest first. They are in flight until `answered` or `putBack` is called. */
+  /**
+   * Returns the next items to send, oldest first. They are in flight until `answered` or `putBack`
+   * is called.
+   */
   take(itemsMax: number, bytesMax: number): ReportItem[] {
     const items: ReportItem[] = [];
     let bytes = 0;
@@ -83,13 +93,21 @@ export class Outbox {
     this.wakeIfDrained();
   }
 
-  /** The items in flight were not answered: they are sent again before the others, unless the attempt has a newer item. */
+  /**
+   * The items in flight were not answered: they are sent again before the others, unless the
+   * attempt has a newer item.
+   */
   putBack(): void {
     if (this.inFlight.length === 0) return;
     const again = new TransientMap<number, Entry>();
     for (const entry of this.inFlight) {
       const { item } = entry;
-      if (isEnd(item) ? this.ends.get(item.epoch) === entry : !this.pending.has(item.epoch) && !this.ends.has(item.epoch)) again.set(item.epoch, entry);
+      if (
+        isEnd(item)
+          ? this.ends.get(item.epoch) === entry
+          : !this.pending.has(item.epoch) && !this.ends.has(item.epoch)
+      )
+        again.set(item.epoch, entry);
     }
     for (const [epoch, entry] of this.pending) again.set(epoch, entry);
     this.pending = again;
@@ -106,6 +124,7 @@ export class Outbox {
   }
 
   private wakeIfDrained(): void {
-    if (this.ends.size === 0 && this.drainWaiters.length > 0) for (const resolve of this.drainWaiters.splice(0)) resolve();
+    if (this.ends.size === 0 && this.drainWaiters.length > 0)
+      for (const resolve of this.drainWaiters.splice(0)) resolve();
   }
 }

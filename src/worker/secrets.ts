@@ -18,8 +18,10 @@ const OTHERS_READ = 0o004;
 const NAME = new RegExp(SECRET_NAME_PATTERN);
 
 /**
- * The secrets of this worker. Each is a file in one directory, and the file name is the name of the secret. Names that begin with a dot are ignored, so a secret
- * volume of Kubernetes works, with its links into `..data`. A file is read for each attempt that needs it, so a new value counts from the next attempt on.
+ * The secrets of this worker. Each is a file in one directory, and the file name is the name of the
+ * secret. Names that begin with a dot are ignored, so a secret volume of Kubernetes works, with its
+ * links into `..data`. A file is read for each attempt that needs it, so a new value counts from
+ * the next attempt on.
  */
 export class Secrets {
   /** Sorted. */
@@ -37,14 +39,20 @@ export class Secrets {
   }
 
   /** Calls `onChange` when the names change. Rejects if the directory cannot be read. */
-  static async open(directory: string, options: { readonly clock: Clock; readonly logger: Logger; readonly onChange: () => void }): Promise<Secrets> {
+  static async open(
+    directory: string,
+    options: { readonly clock: Clock; readonly logger: Logger; readonly onChange: () => void },
+  ): Promise<Secrets> {
     const secrets = new Secrets(directory, options.clock, options.logger);
     await secrets.#scan();
     secrets.#watch(options.onChange);
     return secrets;
   }
 
-  /** Throws an Error that names the secret that cannot be read, and the reason. The error never has a value. */
+  /**
+   * Throws an Error that names the secret that cannot be read, and the reason. The error never has
+   * a value.
+   */
   read(names: readonly string[]): Given['secrets'] {
     return Object.fromEntries(names.map((name) => [name, this.#value(name)]));
   }
@@ -65,10 +73,13 @@ export class Secrets {
       bytes = readFileSync(join(this.#directory, name));
     } catch (error) {
       return refuse(
-        (error as NodeJS.ErrnoException).code === 'ENOENT' ? 'its file is gone' : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
+        (error as NodeJS.ErrnoException).code === 'ENOENT'
+          ? 'its file is gone'
+          : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
       );
     }
-    if (bytes.length > BYTES_MAX) refuse(`it has ${bytes.length} bytes, and at most ${BYTES_MAX} are allowed`);
+    if (bytes.length > BYTES_MAX)
+      refuse(`it has ${bytes.length} bytes, and at most ${BYTES_MAX} are allowed`);
     if (!isUtf8(bytes) || bytes.includes(0)) refuse('it is not text: store it as base64');
     // Editors and `echo` end the last line.
     return bytes.toString().replace(/\r?\n$/, '');
@@ -79,7 +90,9 @@ export class Secrets {
     let open = false;
     for (const name of await readdir(this.#directory)) {
       // stat fails for a file that is gone, and for a broken link.
-      const file = NAME.test(name) ? await stat(join(this.#directory, name)).catch(() => null) : null;
+      const file = NAME.test(name)
+        ? await stat(join(this.#directory, name)).catch(() => null)
+        : null;
       if (file?.isFile() !== true) continue;
       found.push(name);
       if ((file.mode & OTHERS_READ) !== 0) open = true;
@@ -88,7 +101,10 @@ export class Secrets {
     if (names.join() === this.names.join()) return;
     this.names = names;
     if (open && ((await stat(this.#directory)).mode & OTHERS_ENTER) !== 0)
-      this.#logger.log('warn', `every user of this machine can read secrets in ${this.#directory}: chmod -R o= ${this.#directory}`);
+      this.#logger.log(
+        'warn',
+        `every user of this machine can read secrets in ${this.#directory}: chmod -R o= ${this.#directory}`,
+      );
   }
 
   #watch(onChange: () => void): void {
@@ -98,11 +114,16 @@ export class Secrets {
       void this.#scan()
         .catch((error: Error) => {
           if (this.names.length > 0)
-            this.#logger.log('error', 'the directory of secrets cannot be read any more: this worker offers no secrets until it can', { error: error.message });
+            this.#logger.log(
+              'error',
+              'the directory of secrets cannot be read any more: this worker offers no secrets until it can',
+              { error: error.message },
+            );
           this.names = [];
         })
         .then(() => {
-          if (!this.#closed && this.names !== before && this.names.join() !== before.join()) onChange();
+          if (!this.#closed && this.names !== before && this.names.join() !== before.join())
+            onChange();
           this.#watch(onChange);
         });
     });

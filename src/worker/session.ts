@@ -46,22 +46,29 @@ export interface SessionStats extends ReportStats {
   lines: number;
 }
 
-/** Why the worker has to register again. removed: an operator removed the node. changed: the worker offers something else than it registered. */
+/**
+ * Why the worker has to register again. removed: an operator removed the node. changed: the worker
+ * offers something else than it registered.
+ */
 type SessionEnd = ReportsEnd | 'removed' | 'changed';
 
 const REGISTER_MS = 5000;
 const GET_NODE_MS = 3000;
 const RETRY_MS = 100;
 const REMOVED_PAUSE_MS = 1000;
-/** The first warning that no leader is found comes after this long, and the next ones at the longer interval. */
+/**
+ * The first warning that no leader is found comes after this long, and the next ones at the longer
+ * interval.
+ */
 const NO_LEADER_MS = 5000;
 const NO_LEADER_AGAIN_MS = 30_000;
 const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
 const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
 
 /**
- * Registers one worker with the leader, reads its assignments and sends its reports. After a failover it does the same with the next leader. Tasks keep running
- * while no manager can be reached.
+ * Registers one worker with the leader, reads its assignments and sends its reports. After a
+ * failover it does the same with the next leader. Tasks keep running while no manager can be
+ * reached.
  */
 export class Session {
   readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, lines: 0 };
@@ -80,7 +87,10 @@ export class Session {
   private registeredAt: string | null = null;
   /** The number of the last registration, or null before the first. */
   private session: number | null = null;
-  /** The cluster that the worker has registered with, in its newest era. It never registers with another. */
+  /**
+   * The cluster that the worker has registered with, in its newest era. It never registers with
+   * another.
+   */
   private cluster: ClusterMark | null = null;
   /** The worker wants no more assignments. */
   private leaving = false;
@@ -88,7 +98,10 @@ export class Session {
   private offerChanged = false;
   /** The current registration has no capacity. */
   private withoutCapacity = false;
-  /** Called when the cluster has taken a registration without capacity, and every earlier assignment is known here. */
+  /**
+   * Called when the cluster has taken a registration without capacity, and every earlier assignment
+   * is known here.
+   */
   private onLastAssignments: (() => void) | null = null;
 
   constructor(options: SessionOptions) {
@@ -125,7 +138,10 @@ export class Session {
         const why = await this.serve(leader, registered);
         if (why === 'superseded') await this.checkTakeover();
         else if (why === 'removed') {
-          this.logger.log('warn', 'the node was removed from the registry while its worker runs: registering again');
+          this.logger.log(
+            'warn',
+            'the node was removed from the registry while its worker runs: registering again',
+          );
           await this.pause(REMOVED_PAUSE_MS);
         }
       }
@@ -135,8 +151,8 @@ export class Session {
   }
 
   /**
-   * Registers again without capacity, so that nothing more is assigned here. Reports continue. Resolves when every earlier assignment is known here, or after
-   * `timeoutMs`.
+   * Registers again without capacity, so that nothing more is assigned here. Reports continue.
+   * Resolves when every earlier assignment is known here, or after `timeoutMs`.
    */
   async stopAssignments(timeoutMs: number): Promise<void> {
     this.leaving = true;
@@ -168,13 +184,25 @@ export class Session {
     this.endServing?.('lost');
   }
 
-  /** Removes the node from the registry. Call it when everything is reported. Gives up after `timeoutMs`. */
+  /**
+   * Removes the node from the registry. Call it when everything is reported. Gives up after
+   * `timeoutMs`.
+   */
   async removeNode(timeoutMs: number): Promise<void> {
     const { registeredAt, session } = this;
     if (registeredAt === null || session === null) return;
     const { nodeId } = this.options;
-    const result = await this.line.call(registeredAt, 'leaveNode', { params: { id: nodeId }, query: {}, body: { session } }, { timeoutMs });
-    if (result.kind !== 'ok') this.logger.log('info', 'the node could not be removed from the registry: it is listed as lost until the cluster forgets it');
+    const result = await this.line.call(
+      registeredAt,
+      'leaveNode',
+      { params: { id: nodeId }, query: {}, body: { session } },
+      { timeoutMs },
+    );
+    if (result.kind !== 'ok')
+      this.logger.log(
+        'info',
+        'the node could not be removed from the registry: it is listed as lost until the cluster forgets it',
+      );
   }
 
   private fatal(error: Error): void {
@@ -182,7 +210,10 @@ export class Session {
     this.options.onFatal(error);
   }
 
-  /** Waits for a leader as long as it takes, and logs warnings meanwhile, because the addresses may be wrong. Returns null when the session is closed. */
+  /**
+   * Waits for a leader as long as it takes, and logs warnings meanwhile, because the addresses may
+   * be wrong. Returns null when the session is closed.
+   */
   private async findLeader(): Promise<string | null> {
     for (let waitMs = NO_LEADER_MS; !this.closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
       const leader = await this.line.find(waitMs);
@@ -192,8 +223,13 @@ export class Session {
         this.#rename(refusal.detail);
         continue;
       }
-      if (refusal !== null) throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
-      this.logger.log('warn', 'no leader is found: running tasks continue, and no new ones arrive', { managers: this.line.summary() });
+      if (refusal !== null)
+        throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
+      this.logger.log(
+        'warn',
+        'no leader is found: running tasks continue, and no new ones arrive',
+        { managers: this.line.summary() },
+      );
     }
     return null;
   }
@@ -210,9 +246,13 @@ export class Session {
   }
 
   private registration(): BodyOf<'registerNode'> {
-    const { nodeId, labels, capacity, devices, secrets, limits, runs, incarnation, metrics } = this.options;
-    // The epoch of an ended attempt must stay valid until its report is answered, so it is held like one that runs.
-    const held = new Map([...this.attempts.held(), ...this.outbox.unanswered()].map((each) => [each.epoch, each]));
+    const { nodeId, labels, capacity, devices, secrets, limits, runs, incarnation, metrics } =
+      this.options;
+    // The epoch of an ended attempt must stay valid until its report is answered, so it is held
+    // like one that runs.
+    const held = new Map(
+      [...this.attempts.held(), ...this.outbox.unanswered()].map((each) => [each.epoch, each]),
+    );
     return {
       ...(this.cluster === null ? {} : { cluster: this.cluster }),
       id: nodeId,
@@ -234,7 +274,12 @@ export class Session {
     this.withoutCapacity = this.leaving;
     this.offerChanged = false;
     const body = this.registration();
-    const result = await this.line.call(leader, 'registerNode', { params: {}, query: {}, body }, { timeoutMs: REGISTER_MS, signal: this.closing.signal });
+    const result = await this.line.call(
+      leader,
+      'registerNode',
+      { params: {}, query: {}, body },
+      { timeoutMs: REGISTER_MS, signal: this.closing.signal },
+    );
     if (this.closing.signal.aborted) return null;
     if (result.kind === 'ok') {
       this.onRegistered(leader, result.answer, body.held);
@@ -243,11 +288,17 @@ export class Session {
     if (result.kind === 'unreachable') this.line.failed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
-      this.logger.log(code === 'stateFull' ? 'warn' : 'info', 'a manager refused the registration', { leader, code, detail });
-      if (code === 'invalidRequest' || code === 'bodyTooLarge') this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
+      this.logger.log(
+        code === 'stateFull' ? 'warn' : 'info',
+        'a manager refused the registration',
+        { leader, code, detail },
+      );
+      if (code === 'invalidRequest' || code === 'bodyTooLarge')
+        this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
       else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
       else if (code === 'sessionSuperseded') await this.checkTakeover();
-      else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull') await this.pause(2 * (retryAfterMs ?? RETRY_MS));
+      else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull')
+        await this.pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
         this.line.failed(leader, `${code} (${detail})`);
         if (code === 'internal') await this.pause(5 * RETRY_MS);
@@ -256,7 +307,11 @@ export class Session {
     return null;
   }
 
-  private onRegistered(leader: string, answer: RegisterAnswer, held: readonly { readonly taskId: string; readonly epoch: number }[]): void {
+  private onRegistered(
+    leader: string,
+    answer: RegisterAnswer,
+    held: readonly { readonly taskId: string; readonly epoch: number }[],
+  ): void {
     this.stats.registrations++;
     this.session = answer.session;
     this.cluster = answer.cluster;
@@ -269,10 +324,19 @@ export class Session {
       this.attempts.stop(epoch, 'superseded');
       this.outbox.drop(epoch);
     }
-    // Only a leader with a quorum can register a node, and lines of earlier sessions are not read any more. So any version may follow.
+    // Only a leader with a quorum can register a node, and lines of earlier sessions are not read
+    // any more. So any version may follow.
     this.seen = { term: 0, revision: 0 };
-    const what = this.withoutCapacity ? 'registered without capacity, to stop: no more tasks arrive' : 'registered';
-    this.logger.log('info', what, { leader, session: answer.session, held: held.length, kept: kept.size, stopped });
+    const what = this.withoutCapacity
+      ? 'registered without capacity, to stop: no more tasks arrive'
+      : 'registered';
+    this.logger.log('info', what, {
+      leader,
+      session: answer.session,
+      held: held.length,
+      kept: kept.size,
+      stopped,
+    });
     this.options.onRegistered();
   }
 
@@ -297,7 +361,13 @@ export class Session {
     else if (this.offerChanged || (this.leaving && !this.withoutCapacity)) end('changed');
     const { session, heartbeatMs, leaseMs } = registered;
     this.registeredAt = leader;
-    this.line.beat({ address: leader, nodeId: this.options.nodeId, session, everyMs: heartbeatMs, silenceMs: leaseMs });
+    this.line.beat({
+      address: leader,
+      nodeId: this.options.nodeId,
+      session,
+      everyMs: heartbeatMs,
+      silenceMs: leaseMs,
+    });
     await Promise.all([
       this.readAssignments(leader, registered, over.signal).then(end, crashed),
       this.sender.run(leader, registered, over.signal).then(end, crashed),
@@ -310,10 +380,18 @@ export class Session {
     return why ?? 'lost';
   }
 
-  private async readAssignments(leader: string, { session, leaseMs }: RegisterAnswer, over: AbortSignal): Promise<SessionEnd> {
+  private async readAssignments(
+    leader: string,
+    { session, leaseMs }: RegisterAnswer,
+    over: AbortSignal,
+  ): Promise<SessionEnd> {
     const { nodeId } = this.options;
     for (;;) {
-      const opened = await this.line.watch(leader, { params: { id: nodeId }, query: { session }, body: null }, { silenceMs: leaseMs, signal: over });
+      const opened = await this.line.watch(
+        leader,
+        { params: { id: nodeId }, query: { session }, body: null },
+        { silenceMs: leaseMs, signal: over },
+      );
       if (over.aborted) return 'lost';
       if (opened.kind === 'ok') {
         for await (const line of opened.lines) {
@@ -361,7 +439,10 @@ export class Session {
     }
   }
 
-  /** A leader whose term is older than the newest one seen was deposed, even if it does not know that yet. */
+  /**
+   * A leader whose term is older than the newest one seen was deposed, even if it does not know
+   * that yet.
+   */
   private leaveDeposed(leader: string): SessionEnd {
     this.line.failed(leader, 'its term is older than one already seen');
     return 'lost';
@@ -370,7 +451,10 @@ export class Session {
   private apply(line: ViewLine): void {
     const { attempts, outbox, endedEpochs } = this;
     this.seen = { term: line.term, revision: line.revision };
-    const orders = reconcile(line, { running: attempts.epochs(), isKnown: (epoch) => attempts.has(epoch) || outbox.hasEnd(epoch) || endedEpochs.has(epoch) });
+    const orders = reconcile(line, {
+      running: attempts.epochs(),
+      isKnown: (epoch) => attempts.has(epoch) || outbox.hasEnd(epoch) || endedEpochs.has(epoch),
+    });
     for (const { epoch, reason } of orders.stop) attempts.stop(epoch, reason);
     for (const { taskId, epoch } of orders.neverStarted) attempts.neverStarted(taskId, epoch);
     for (const assignment of orders.start) attempts.start(assignment);
@@ -379,8 +463,10 @@ export class Session {
   }
 
   /**
-   * The node has a newer session. If an earlier try of this worker made it, the worker registers again. If another worker made it, the node belongs to that one,
-   * and this worker must stop. It has to know before it registers: each registration takes the attempts from the other worker, and costs their tasks a try.
+   * The node has a newer session. If an earlier try of this worker made it, the worker registers
+   * again. If another worker made it, the node belongs to that one, and this worker must stop. It
+   * has to know before it registers: each registration takes the attempts from the other worker,
+   * and costs their tasks a try.
    */
   private async checkTakeover(): Promise<void> {
     const { nodeId, incarnation } = this.options;
@@ -388,14 +474,25 @@ export class Session {
     while (!signal.aborted) {
       const leader = await this.findLeader();
       if (leader === null) return;
-      const result = await this.line.call(leader, 'getNode', { params: { id: nodeId }, query: {}, body: null }, { timeoutMs: GET_NODE_MS, signal });
+      const result = await this.line.call(
+        leader,
+        'getNode',
+        { params: { id: nodeId }, query: {}, body: null },
+        { timeoutMs: GET_NODE_MS, signal },
+      );
       if (signal.aborted) return;
       if (result.kind === 'ok') {
-        if (result.answer.incarnation !== incarnation) this.stopTakenOver(result.answer.incarnation);
+        if (result.answer.incarnation !== incarnation)
+          this.stopTakenOver(result.answer.incarnation);
         return;
       }
       if (result.kind === 'refused' && result.problem.code === 'nodeNotFound') return;
-      this.line.failed(leader, result.kind === 'unreachable' ? `not reached (${result.reason})` : `${result.problem.code} (${result.problem.detail})`);
+      this.line.failed(
+        leader,
+        result.kind === 'unreachable'
+          ? `not reached (${result.reason})`
+          : `${result.problem.code} (${result.problem.detail})`,
+      );
       await this.pause(RETRY_MS);
     }
   }

@@ -1,4 +1,7 @@
-/** Stops the workers of a process on SIGTERM and SIGINT, if the program does not handle these signals itself. Their tasks get time to end. */
+/**
+ * Stops the workers of a process on SIGTERM and SIGINT, if the program does not handle these
+ * signals itself. Their tasks get time to end.
+ */
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const;
 
 interface Stoppable {
@@ -7,9 +10,14 @@ interface Stoppable {
 const DRAIN_MS = 10_000;
 const workers = new Set<Stoppable>();
 
-/** Returns a function that undoes it. Does nothing if the program has a listener for the signal: such a program must call stop(). */
+/**
+ * Returns a function that undoes it. Does nothing if the program has a listener for the signal:
+ * such a program must call stop().
+ */
 export function stopWithProcess(worker: Stoppable): () => void {
-  if (workers.size === 0) for (const signal of SIGNALS) if (process.listenerCount(signal) === 0) process.on(signal, onSignal);
+  if (workers.size === 0)
+    for (const signal of SIGNALS)
+      if (process.listenerCount(signal) === 0) process.on(signal, onSignal);
   workers.add(worker);
   return () => {
     workers.delete(worker);
@@ -17,10 +25,15 @@ export function stopWithProcess(worker: Stoppable): () => void {
   };
 }
 
-/** Ends the process by the same signal after the workers have stopped. A second signal ends it at once. */
+/**
+ * Ends the process by the same signal after the workers have stopped. A second signal ends it at
+ * once.
+ */
 function onSignal(signal: NodeJS.Signals): void {
   for (const each of SIGNALS) process.off(each, onSignal);
-  void Promise.allSettled([...workers].map((worker) => worker.stop({ drainMs: DRAIN_MS }))).then(() => {
-    process.kill(process.pid, signal);
-  });
+  void Promise.allSettled([...workers].map((worker) => worker.stop({ drainMs: DRAIN_MS }))).then(
+    () => {
+      process.kill(process.pid, signal);
+    },
+  );
 }

@@ -46,9 +46,14 @@ const SLOTS = 10;
 export class Worker {
   /** Resolves with the reason when the worker has stopped by itself. Stays pending after stop(). */
   readonly failed: Promise<Error>;
-  /** How the worker finds all processes of a program, or null if it runs no programs. Rejects if the requested way does not work here. */
+  /**
+   * How the worker finds all processes of a program, or null if it runs no programs. Rejects if the
+   * requested way does not work here.
+   */
   readonly containment: Promise<Containment | null>;
-  /** The user that programs run as, or null if that is the worker's own user or it runs no programs. */
+  /**
+   * The user that programs run as, or null if that is the worker's own user or it runs no programs.
+   */
   readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
@@ -70,7 +75,10 @@ export class Worker {
   /** null if tasks may not run containers here. */
   private readonly containers: ContainerExecutor | null;
   private readonly registered: Promise<void>;
-  private settleRegistered!: { readonly resolve: () => void; readonly reject: (error: Error) => void };
+  private settleRegistered!: {
+    readonly resolve: () => void;
+    readonly reject: (error: Error) => void;
+  };
   private fail!: (error: Error) => void;
   private running: Promise<void> | null = null;
   private readonly options: WorkerOptions;
@@ -91,7 +99,12 @@ export class Worker {
     const start = (this.random.uint32() + 0x1_0000_0000).toString(16).slice(1);
     const worker = this;
     this.devices = new Devices(options.devices);
-    this.claims = new Claims({ devices: this.devices, clock: this.clock, logger: this.logger, onOffer: () => this.session.registerAgain() });
+    this.claims = new Claims({
+      devices: this.devices,
+      clock: this.clock,
+      logger: this.logger,
+      onOffer: () => this.session.registerAgain(),
+    });
     const {
       executors: others,
       containment,
@@ -120,7 +133,8 @@ export class Worker {
       clock: this.clock,
       logger: this.logger,
     });
-    const executors: Executors = this.containers === null ? others : { ...others, container: this.containers };
+    const executors: Executors =
+      this.containers === null ? others : { ...others, container: this.containers };
     this.containment = containment;
     this.execUser = execUser;
     this.handlers = handlers;
@@ -164,9 +178,14 @@ export class Worker {
       },
       limits,
       get runs() {
-        return { programs: executors.exec !== undefined, containers: worker.runsContainers, handlers: [...worker.handlerNames] };
+        return {
+          programs: executors.exec !== undefined,
+          containers: worker.runsContainers,
+          handlers: [...worker.handlerNames],
+        };
       },
-      // Each start is a new incarnation, so the cluster knows that the attempts of the previous one are gone.
+      // Each start is a new incarnation, so the cluster knows that the attempts of the previous one
+      // are gone.
       get incarnation() {
         return `${worker.identity.key}.${start}`;
       },
@@ -198,7 +217,10 @@ export class Worker {
     return this;
   }
 
-  /** Resolves when the node is registered for the first time. Keeps trying until then, or until stop(). */
+  /**
+   * Resolves when the node is registered for the first time. Keeps trying until then, or until
+   * stop().
+   */
   start(): Promise<void> {
     this.running ??= this.run().catch((error: Error) => this.fatal(error));
     return this.registered;
@@ -212,7 +234,10 @@ export class Worker {
   private async run(): Promise<void> {
     const { line, managers } = this.options;
     if (line === undefined) {
-      const undo = [stopWithProcess(this), guardProcess({ processEnds: (by, state, how) => this.processEnds(by, state, how) })];
+      const undo = [
+        stopWithProcess(this),
+        guardProcess({ processEnds: (by, state, how) => this.processEnds(by, state, how) }),
+      ];
       this.unhook = () => {
         for (const each of undo) each();
       };
@@ -221,15 +246,22 @@ export class Worker {
       this.line = this.openLines(managers);
     }
     this.keepLogs();
-    if (this.options.listenMetrics !== undefined && !(await this.listen(this.options.listenMetrics))) return;
+    if (
+      this.options.listenMetrics !== undefined &&
+      !(await this.listen(this.options.listenMetrics))
+    )
+      return;
     if (!(await this.findDevicesAndSecrets())) return;
     try {
       this.handlerNames = await this.handlers;
     } catch (error) {
-      this.fatal(new Error(`the module of the handlers ${(error as Error).message}`, { cause: error }));
+      this.fatal(
+        new Error(`the module of the handlers ${(error as Error).message}`, { cause: error }),
+      );
       return;
     }
-    for (const { assignment, ranMs } of (await this.containers?.open()) ?? []) this.attempts.start(assignment, ranMs);
+    for (const { assignment, ranMs } of (await this.containers?.open()) ?? [])
+      this.attempts.start(assignment, ranMs);
     await this.session.run();
   }
 
@@ -246,7 +278,11 @@ export class Worker {
 
   private openLines(managers: readonly string[]): LinePort {
     const { nodeId, keysFile } = this.identity;
-    const line = openLines(managers, { token: this.options.token ?? null, nodeId, file: keysFile }, (error) => this.fatal(error));
+    const line = openLines(
+      managers,
+      { token: this.options.token ?? null, nodeId, file: keysFile },
+      (error) => this.fatal(error),
+    );
     line.onLog?.((question) => this.logs.read(question));
     return line;
   }
@@ -264,7 +300,10 @@ export class Worker {
     }
   }
 
-  /** Finds the devices and secrets of this worker. Returns false if the secrets cannot be read, and the worker has to end. */
+  /**
+   * Finds the devices and secrets of this worker. Returns false if the secrets cannot be read, and
+   * the worker has to end.
+   */
   private async findDevicesAndSecrets(): Promise<boolean> {
     const { devices, secrets, line } = this.options;
     if (devices?.['gpu'] === undefined && line === undefined) {
@@ -277,10 +316,19 @@ export class Worker {
     if (line === undefined) await this.claims.begin();
     if (secrets === undefined) return true;
     try {
-      this.secrets = await Secrets.open(secrets, { clock: this.clock, logger: this.logger, onChange: () => this.session.registerAgain() });
+      this.secrets = await Secrets.open(secrets, {
+        clock: this.clock,
+        logger: this.logger,
+        onChange: () => this.session.registerAgain(),
+      });
       return true;
     } catch (error) {
-      this.fatal(new Error(`the directory of secrets ${secrets} cannot be read: ${(error as Error).message}`, { cause: error }));
+      this.fatal(
+        new Error(
+          `the directory of secrets ${secrets} cannot be read: ${(error as Error).message}`,
+          { cause: error },
+        ),
+      );
       return false;
     }
   }
@@ -289,12 +337,25 @@ export class Worker {
     const { identity, state, nodeId, managers } = this.options;
     if (identity !== undefined || state === null) return;
     try {
-      this.identity = await openIdentity(state ?? defaultStateFolder(), nodeId, managers, this.random, this.logger);
+      this.identity = await openIdentity(
+        state ?? defaultStateFolder(),
+        nodeId,
+        managers,
+        this.random,
+        this.logger,
+      );
     } catch (error) {
       const { message } = error as Error;
       if (state !== undefined)
-        throw Object.assign(new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }), { code: 'invalidConfig' });
-      this.logger.log('info', 'the state folder cannot be used: after a restart this is a new worker', { reason: message });
+        throw Object.assign(
+          new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }),
+          { code: 'invalidConfig' },
+        );
+      this.logger.log(
+        'info',
+        'the state folder cannot be used: after a restart this is a new worker',
+        { reason: message },
+      );
     }
   }
 
@@ -305,19 +366,28 @@ export class Worker {
     if (nodeId === own) return;
     this.identity.rename(own);
     // The certificate of this worker names the first node.
-    if (this.options.line === undefined && this.options.managers.some((address) => address.startsWith('https:'))) {
+    if (
+      this.options.line === undefined &&
+      this.options.managers.some((address) => address.startsWith('https:'))
+    ) {
       void this.line?.close();
       this.line = this.openLines(this.options.managers);
     }
-    this.logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, { reason });
+    this.logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, {
+      reason,
+    });
   }
 
   /**
-   * Stops the worker. It accepts no more tasks, and those that run have `drainMs` to finish (default 0). Then each is stopped within its own grace, or within
-   * `graceMs` if that is less. Such an attempt is reported as `returned`: its task runs elsewhere, at no cost of a try.
+   * Stops the worker. It accepts no more tasks, and those that run have `drainMs` to finish
+   * (default 0). Then each is stopped within its own grace, or within `graceMs` if that is less.
+   * Such an attempt is reported as `returned`: its task runs elsewhere, at no cost of a try.
    */
   stop(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
-    this.stopping ??= this.shutDown(options.drainMs ?? 0, options.graceMs ?? Number.POSITIVE_INFINITY);
+    this.stopping ??= this.shutDown(
+      options.drainMs ?? 0,
+      options.graceMs ?? Number.POSITIVE_INFINITY,
+    );
     return this.stopping;
   }
 
@@ -330,29 +400,44 @@ export class Worker {
     return this.metrics?.port ?? null;
   }
 
-  /** The longest grace of the tasks that run here. stop() can take this long after its `drainMs`. */
+  /**
+   * The longest grace of the tasks that run here. stop() can take this long after its `drainMs`.
+   */
   get graceMs(): number {
     return this.attempts.graceMs;
   }
 
   private async shutDown(drainMs: number, graceMs: number): Promise<void> {
-    await Promise.all([this.session.stopAssignments(LAST_ASSIGNMENTS_MS), this.attempts.close('shutdown', graceMs, drainMs)]);
+    await Promise.all([
+      this.session.stopAssignments(LAST_ASSIGNMENTS_MS),
+      this.attempts.close('shutdown', graceMs, drainMs),
+    ]);
     const timeout = new AbortController();
     await Promise.race([this.outbox.drained(), pause(this.clock, LAST_ANSWERS_MS, timeout.signal)]);
     timeout.abort();
     const unreported = this.outbox.unanswered().length;
     if (unreported > 0)
-      this.logger.log('warn', 'some attempts could not be reported before the worker stopped: the cluster will count them as lost', { unreported });
+      this.logger.log(
+        'warn',
+        'some attempts could not be reported before the worker stopped: the cluster will count them as lost',
+        { unreported },
+      );
     await this.session.removeNode(REMOVE_NODE_MS);
     await this.end();
-    this.settleRegistered.reject(new QuorateError('shuttingDown', 'the worker was stopped before it was registered'));
+    this.settleRegistered.reject(
+      new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
+    );
   }
 
   /** Must be synchronous: the process ends when it returns. */
   private processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void {
     if (by !== null) {
       const { taskId, epoch } = by;
-      this.logger.log('error', `task ${taskId} ends this worker's process: its other tasks return to the cluster`, { taskId, epoch, error: how.message });
+      this.logger.log(
+        'error',
+        `task ${taskId} ends this worker's process: its other tasks return to the cluster`,
+        { taskId, epoch, error: how.message },
+      );
       this.attempts.processEnds(by, state, describeThrown(how));
     }
     this.session.reportNow(LAST_REPORT_MS);

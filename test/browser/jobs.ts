@@ -8,7 +8,10 @@ interface Input {
 }
 const PARTS = 10;
 
-async function work({ ms = 50, fail }: Input, { signal, progress, log }: HandlerContext): Promise<{ readonly parts: number }> {
+async function work(
+  { ms = 50, fail }: Input,
+  { signal, progress, log }: HandlerContext,
+): Promise<{ readonly parts: number }> {
   for (let part = 1; part <= PARTS; part++) {
     await sleep(ms / PARTS, undefined, { signal });
     log(`part ${part} of ${PARTS} is done`);

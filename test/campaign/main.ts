@@ -5,7 +5,9 @@ import { runCampaign } from './run.js';
 const wanted = process.argv.slice(2);
 const unknown = wanted.filter((name) => !PARTS.some((part) => part.name === name));
 if (unknown.length > 0) {
-  process.stderr.write(`error: no part is called ${unknown.join(', ')}; there are ${PARTS.map(({ name }) => name).join(', ')}\n`);
+  process.stderr.write(
+    `error: no part is called ${unknown.join(', ')}; there are ${PARTS.map(({ name }) => name).join(', ')}\n`,
+  );
   process.exitCode = 2;
 } else {
   const parts = wanted.length === 0 ? PARTS : PARTS.filter(({ name }) => wanted.includes(name));

@@ -38,8 +38,10 @@ const CONTAINERS: readonly Part[] = [
 ];
 
 /**
- * The parts of `make campaign`, in order. To add one, list a program or a test with larger parameters. Node runs it from the package folder. It must print its
- * seeds and exit with 0 on success. If this machine cannot run it, it must exit with CANNOT_RUN (run.ts) and give the reason as its last line on stderr.
+ * The parts of `make campaign`, in order. To add one, list a program or a test with larger
+ * parameters. Node runs it from the package folder. It must print its seeds and exit with 0 on
+ * success. If this machine cannot run it, it must exit with CANNOT_RUN (run.ts) and give the reason
+ * as its last line on stderr.
  */
 export const PARTS: readonly Part[] = [
   ...(LONG ? [TIMED, MUTANTS] : []),
@@ -56,12 +58,28 @@ export const PARTS: readonly Part[] = [
   {
     name: 'sim-disks',
     what: `${size(50, 500)} short seeds in which clusters are founded, disks are lost, copied and put back, and managers come and go`,
-    args: ['dist/test/sim/main.js', '--seeds', `1..${size(50, 500)}`, '--profile', 'disks', '--faults-ms', '500'],
+    args: [
+      'dist/test/sim/main.js',
+      '--seeds',
+      `1..${size(50, 500)}`,
+      '--profile',
+      'disks',
+      '--faults-ms',
+      '500',
+    ],
   },
   {
     name: 'sim-upgrades',
     what: `${size(50, 500)} short seeds in which managers switch back and forth between two builds`,
-    args: ['dist/test/sim/main.js', '--seeds', `1..${size(50, 500)}`, '--profile', 'upgrades', '--faults-ms', '1500'],
+    args: [
+      'dist/test/sim/main.js',
+      '--seeds',
+      `1..${size(50, 500)}`,
+      '--profile',
+      'upgrades',
+      '--faults-ms',
+      '1500',
+    ],
   },
   {
     name: 'storage-kill',
@@ -109,7 +127,17 @@ export const PARTS: readonly Part[] = [
   {
     name: 'footprint',
     what: `${size(100_000, 10_000_000)} tasks pass through a cluster that keeps a few: its directories stay within three times what they hold`,
-    args: ['dist/bench/footprint.js', '--tasks', size(100_000, 10_000_000), '--kept', size(10_000, 100_000), '--stops', size(2, 5), '--changes-kept', '16MiB'],
+    args: [
+      'dist/bench/footprint.js',
+      '--tasks',
+      size(100_000, 10_000_000),
+      '--kept',
+      size(10_000, 100_000),
+      '--stops',
+      size(2, 5),
+      '--changes-kept',
+      '16MiB',
+    ],
   },
   {
     name: 'old-disks',

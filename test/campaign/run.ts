@@ -13,13 +13,24 @@ export interface Part {
   readonly env?: Readonly<Record<string, string>>;
 }
 
-/** The exit code of a part that this machine cannot run: no Docker, not root, no network. The last line it writes to stderr is the reason. */
+/**
+ * The exit code of a part that this machine cannot run: no Docker, not root, no network. The last
+ * line it writes to stderr is the reason.
+ */
 export const CANNOT_RUN = 77;
 
-type Outcome = { readonly kind: 'passed' } | { readonly kind: 'skipped' | 'failed'; readonly why: string };
+type Outcome =
+  | { readonly kind: 'passed' }
+  | { readonly kind: 'skipped' | 'failed'; readonly why: string };
 
-/** Runs the parts one after the other and stops at the first that fails. Returns true if none failed. */
-export async function runCampaign(parts: readonly Part[], write: (text: string) => void): Promise<boolean> {
+/**
+ * Runs the parts one after the other and stops at the first that fails. Returns true if none
+ * failed.
+ */
+export async function runCampaign(
+  parts: readonly Part[],
+  write: (text: string) => void,
+): Promise<boolean> {
   const lines: string[] = [];
   const counts = { passed: 0, skipped: 0, failed: 0 };
   for (const [at, part] of parts.entries()) {
@@ -32,10 +43,14 @@ export async function runCampaign(parts: readonly Part[], write: (text: string) 
     const outcome = await runPart(part, write);
     const seconds = `${((performance.now() - startedMs) / 1000).toFixed(0)} s`;
     counts[outcome.kind] += 1;
-    lines.push(`${outcome.kind.padEnd(7)}  ${part.name}, ${seconds}${outcome.kind === 'passed' ? '' : `: ${outcome.why}`}`);
+    lines.push(
+      `${outcome.kind.padEnd(7)}  ${part.name}, ${seconds}${outcome.kind === 'passed' ? '' : `: ${outcome.why}`}`,
+    );
     if (outcome.kind === 'skipped') write(`=== SKIPPED ${part.name}: ${outcome.why}\n`);
     if (outcome.kind === 'failed')
-      write(`=== FAILED ${part.name}: ${outcome.why}. Its seeds are above; to run this part again: make campaign ONLY=${part.name}\n`);
+      write(
+        `=== FAILED ${part.name}: ${outcome.why}. Its seeds are above; to run this part again: make campaign ONLY=${part.name}\n`,
+      );
   }
   write(`\n${lines.join('\n')}\n`);
   // CI parses this line, so it must contain nothing else.
@@ -45,7 +60,11 @@ export async function runCampaign(parts: readonly Part[], write: (text: string) 
 
 function runPart(part: Part, write: (text: string) => void): Promise<Outcome> {
   return new Promise((resolve) => {
-    const child = spawn(process.execPath, part.args, { cwd: packageRoot(), env: { ...process.env, ...part.env }, stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn(process.execPath, part.args, {
+      cwd: packageRoot(),
+      env: { ...process.env, ...part.env },
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     child.stdout.setEncoding('utf8').on('data', write);
     let tail = '';
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
@@ -58,7 +77,11 @@ function runPart(part: Part, write: (text: string) => void): Promise<Outcome> {
       else if (code === CANNOT_RUN) {
         const why = tail.trimEnd().split('\n').at(-1) ?? '';
         resolve({ kind: lacksRequiredTool(why) ? 'failed' : 'skipped', why });
-      } else resolve({ kind: 'failed', why: signal === null ? `exit code ${code}` : `ended by ${signal}` });
+      } else
+        resolve({
+          kind: 'failed',
+          why: signal === null ? `exit code ${code}` : `ended by ${signal}`,
+        });
     });
   });
 }

@@ -16,8 +16,8 @@ import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../seeded-random.js';
 
 /**
- * Takes backups from random managers of a busy cluster while leaders are killed. Restores each backup and checks that it contains everything acknowledged
- * before it began.
+ * Takes backups from random managers of a busy cluster while leaders are killed. Restores each
+ * backup and checks that it contains everything acknowledged before it began.
  * Usage: node dist/test/chaos/backups.js BACKUPS [SEED]
  */
 export interface BackupRun {
@@ -38,12 +38,25 @@ const HANDLERS = join(import.meta.dirname, '../e2e/handlers.js');
 /** The parts of a finished task that must never change. */
 const outcomeOf = ({ state, result }: TaskView): string => JSON.stringify({ state, result });
 
-export async function backUp(backups: number, seed: number, tell: (line: string) => void): Promise<BackupRun> {
+export async function backUp(
+  backups: number,
+  seed: number,
+  tell: (line: string) => void,
+): Promise<BackupRun> {
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-backups-'));
-  const cluster = await LocalCluster.start({ managers: 3, workers: ['w1'], directory, workerArgs: ['--handlers', HANDLERS] });
+  const cluster = await LocalCluster.start({
+    managers: 3,
+    workers: ['w1'],
+    directory,
+    workerArgs: ['--handlers', HANDLERS],
+  });
   cluster.restartOnExit = true;
-  const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
+  const client = new QuorateClient({
+    managers: cluster.addresses,
+    ...cluster.credentials,
+    timeoutMs: WAIT_MS,
+  });
   const acknowledged = new Set<string>();
   const finished = new Map<string, string>();
   const faults: string[] = [];
@@ -54,15 +67,21 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
   const write = async (writer: number): Promise<void> => {
     for (let next = 0; !over; next += 1) {
       const id = `w${writer}-${next}`;
-      await client.submit({ id, run: { type: 'handler', name: next % 2 === 0 ? 'digest' : 'nobody', input: { text: id } }, attemptsMax: 100 });
+      await client.submit({
+        id,
+        run: { type: 'handler', name: next % 2 === 0 ? 'digest' : 'nobody', input: { text: id } },
+        attemptsMax: 100,
+      });
       acknowledged.add(id);
       if (next % 10 === 0) finished.set(id, outcomeOf(await client.waitFor(id)));
       await sleep(systemClock, PAUSE_MS);
     }
   };
-  const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch((error: Error) => {
-    fault = error;
-  });
+  const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch(
+    (error: Error) => {
+      fault = error;
+    },
+  );
 
   try {
     for (let round = 1; round <= backups; round += 1) {
@@ -73,7 +92,9 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
       });
       const before = [...acknowledged];
       const ended = new Map(finished);
-      const address = cluster.addresses[Math.floor(fraction(random) * cluster.addresses.length)] as string;
+      const address = cluster.addresses[
+        Math.floor(fraction(random) * cluster.addresses.length)
+      ] as string;
       const file = join(directory, 'backup');
       let said = '';
       await waitFor(
@@ -87,8 +108,14 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
         },
         () => said,
       );
-      faults.push(...(await compare(file, join(directory, 'restored'), before, ended)).map((text) => `backup ${round}: ${text}`));
-      tell(`backup ${round} of ${backups}: ${before.length} tasks acknowledged before it, ${ended.size} seen to end; ${faults.length} faults so far`);
+      faults.push(
+        ...(await compare(file, join(directory, 'restored'), before, ended)).map(
+          (text) => `backup ${round}: ${text}`,
+        ),
+      );
+      tell(
+        `backup ${round} of ${backups}: ${before.length} tasks acknowledged before it, ${ended.size} seen to end; ${faults.length} faults so far`,
+      );
       if (round % KILL_EVERY === 0) {
         const leader = await cluster.leader();
         const child = cluster.managers.get(leader);
@@ -112,24 +139,47 @@ export async function backUp(backups: number, seed: number, tell: (line: string)
 }
 
 /** Restores the file, starts its manager in this process, and checks all tasks. */
-async function compare(file: string, data: string, acknowledged: readonly string[], finished: ReadonlyMap<string, string>): Promise<string[]> {
+async function compare(
+  file: string,
+  data: string,
+  acknowledged: readonly string[],
+  finished: ReadonlyMap<string, string>,
+): Promise<string[]> {
   const taken = new Set<number>();
   const [api, peer] = [await freePort(taken, null), await freePort(taken, null)];
-  await restore(await openBackup(file), { directory: data, name: 'restored', random: systemRandom, wallMs: systemClock.wallMs() });
-  const flags = { data, name: 'restored', insecure: true, listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
-  const manager = await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) });
+  await restore(await openBackup(file), {
+    directory: data,
+    name: 'restored',
+    random: systemRandom,
+    wallMs: systemClock.wallMs(),
+  });
+  const flags = {
+    data,
+    name: 'restored',
+    insecure: true,
+    listen: `127.0.0.1:${api}`,
+    listenPeer: `127.0.0.1:${peer}`,
+  };
+  const manager = await openManager(flags, {
+    logger: () => silentLogger,
+    stop: new Promise(() => {}),
+  });
   if (manager === null) throw new Error('nobody stopped it');
   const client = new QuorateClient({ managers: [manager.apiAddress], timeoutMs: WAIT_MS });
   try {
     const faults: string[] = [];
     const held = new Map<string, TaskView>();
     for await (const task of client.tasks({ limit: 1000 })) held.set(task.id, task);
-    for (const id of acknowledged) if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
+    for (const id of acknowledged)
+      if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
     for (const [id, outcome] of finished) {
       const task = held.get(id);
-      if (task !== undefined && outcomeOf(task) !== outcome) faults.push(`${id} finished with ${outcome}, but was restored as ${outcomeOf(task)}`);
+      if (task !== undefined && outcomeOf(task) !== outcome)
+        faults.push(`${id} finished with ${outcome}, but was restored as ${outcomeOf(task)}`);
     }
-    for (const { id, state } of held.values()) if (state === 'assigned' || state === 'running') faults.push(`${id} is ${state} in a cluster that is paused`);
+    for (const { id, state } of held.values())
+      if (state === 'assigned' || state === 'running')
+        faults.push(`${id} is ${state} in a cluster that is paused`);
     if (manager.replica.state.paused.size === 0) faults.push('the cluster is not paused');
     return faults;
   } finally {
@@ -143,8 +193,12 @@ if (process.argv[1] === import.meta.filename) {
   const backups = Number(process.argv[2] ?? '50');
   const seed = Number(process.argv[3] ?? Math.floor(systemClock.wallMs() % 1_000_000));
   console.log(`${backups} backups under load, seed ${seed}`);
-  const { acknowledged, finished, leaderKills, faults } = await backUp(backups, seed, (line) => console.log(line));
-  console.log(`${acknowledged} submits were acknowledged, ${finished} tasks seen to end, ${leaderKills} leaders killed`);
+  const { acknowledged, finished, leaderKills, faults } = await backUp(backups, seed, (line) =>
+    console.log(line),
+  );
+  console.log(
+    `${acknowledged} submits were acknowledged, ${finished} tasks seen to end, ${leaderKills} leaders killed`,
+  );
   for (const fault of faults.slice(0, 20)) console.log(fault);
   console.log(`${backups} backups restored, ${faults.length} faults`);
   process.exitCode = faults.length === 0 && acknowledged > 0 && finished > 0 ? 0 : 1;

@@ -9,13 +9,20 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { SimRandom } from '../sim/random.js';
 
 /**
- * Containers are started, cancelled and killed while their worker and their engine are killed and started again. Each task ends as it should, no epoch has run twice, and
- * no container is left. `node dist/test/chaos/containers.js [containers] [seed]`
+ * Containers are started, cancelled and killed while their worker and their engine are killed and
+ * started again. Each task ends as it should, no epoch has run twice, and no container is left.
+ * `node dist/test/chaos/containers.js [containers] [seed]`
  */
 
 const WAIT_MS = 600_000;
 const NODE = 'containers';
-const FAULTS = ['workerIsKilled', 'workerStops', 'engineIsKilled', 'engineStops', 'containersAreKilled'] as const;
+const FAULTS = [
+  'workerIsKilled',
+  'workerStops',
+  'engineIsKilled',
+  'engineStops',
+  'containersAreKilled',
+] as const;
 
 interface Plan {
   readonly request: TaskRequest & { readonly id: string };
@@ -39,18 +46,23 @@ async function main(containers: number, seed: number): Promise<void> {
     const { client } = cluster;
     let worker = cluster.startWorker(NODE);
     await worker.ready;
-    const plans = Array.from({ length: containers }, (_, at) => draw(random, `c${seed}-${at}`, starts));
+    const plans = Array.from({ length: containers }, (_, at) =>
+      draw(random, `c${seed}-${at}`, starts),
+    );
     await client.submitMany(plans.map(({ request }) => request));
     let over = false;
     const cancelled = Promise.all(
       plans
         .filter(({ end }) => end === 'cancelled')
         .map(async ({ request }) => {
-          while ((await client.getTask(request.id)).state !== 'running') await sleep(systemClock, 200);
+          while ((await client.getTask(request.id)).state !== 'running')
+            await sleep(systemClock, 200);
           await client.cancel(request.id);
         }),
     );
-    const ends = Promise.all(plans.map(({ request }) => client.waitFor(request.id, { timeoutMs: WAIT_MS }))).finally(() => {
+    const ends = Promise.all(
+      plans.map(({ request }) => client.waitFor(request.id, { timeoutMs: WAIT_MS })),
+    ).finally(() => {
       over = true;
     });
     // Avoid unhandled rejections, so that the error that ends the run is reported first.
@@ -59,11 +71,14 @@ async function main(containers: number, seed: number): Promise<void> {
     while (!over) {
       await Promise.race([ends, sleep(systemClock, 1000 + random.fraction() * 5000)]);
       if (over) break;
-      const fault = FAULTS[Math.floor(random.fraction() * FAULTS.length)] as (typeof FAULTS)[number];
+      const fault = FAULTS[
+        Math.floor(random.fraction() * FAULTS.length)
+      ] as (typeof FAULTS)[number];
       met.set(fault, (met.get(fault) ?? 0) + 1);
       if (fault === 'containersAreKilled') {
         // Kill containers from outside. Their tasks are retried.
-        for (const id of engine.docker('ps', '-q').split('\n').slice(0, 3)) if (id !== '') engine.try('kill', id);
+        for (const id of engine.docker('ps', '-q').split('\n').slice(0, 3))
+          if (id !== '') engine.try('kill', id);
       } else if (fault === 'engineIsKilled' || fault === 'engineStops') {
         await engine.end(fault === 'engineStops' ? 'SIGTERM' : 'SIGKILL');
         await engine.begin();
@@ -81,19 +96,27 @@ async function main(containers: number, seed: number): Promise<void> {
       const { end, request } = plans[at] as Plan;
       const told = `${request.id} is reported as ${view.state} (${view.result?.error}), expected ${end}`;
       // A task may finish before its cancellation arrives.
-      if (view.state !== end && !(end === 'cancelled' && view.state === 'succeeded')) throw new Error(told);
+      if (view.state !== end && !(end === 'cancelled' && view.state === 'succeeded'))
+        throw new Error(told);
       if (view.state === 'succeeded' && !view.result?.output.endsWith(`last ${request.id}\n`))
         throw new Error(`${request.id} lost its last line: ${view.result?.output}`);
     }
     const epochs = readFileSync(starts, 'utf8').trim().split('\n');
     const twice = epochs.find((epoch, at) => epochs.indexOf(epoch) !== at);
     if (twice !== undefined) throw new Error(`epoch ${twice} ran twice`);
-    for (let left = engine.docker('ps', '-aq'), tries = 0; left !== ''; left = engine.docker('ps', '-aq'), tries += 1) {
-      if (tries > 100) throw new Error(`containers are left:\n${engine.docker('ps', '-a', '--no-trunc')}`);
+    for (
+      let left = engine.docker('ps', '-aq'), tries = 0;
+      left !== '';
+      left = engine.docker('ps', '-aq'), tries += 1
+    ) {
+      if (tries > 100)
+        throw new Error(`containers are left:\n${engine.docker('ps', '-a', '--no-trunc')}`);
       await sleep(systemClock, 300);
     }
     cluster.assertNobodyDied();
-    process.stdout.write(`${containers} tasks in ${epochs.length} containers; none is left, and none ran twice\n`);
+    process.stdout.write(
+      `${containers} tasks in ${epochs.length} containers; none is left, and none ran twice\n`,
+    );
   } finally {
     await cluster.close();
     engine.close();
@@ -110,7 +133,13 @@ function draw(random: SimRandom, id: string, starts: string): Plan {
     end,
     request: {
       id,
-      run: { type: 'container', image: IMAGE, network: 'none', command: ['sh', '-c', script], mounts: [{ source: starts, target: '/starts' }] },
+      run: {
+        type: 'container',
+        image: IMAGE,
+        network: 'none',
+        command: ['sh', '-c', script],
+        mounts: [{ source: starts, target: '/starts' }],
+      },
       attemptsMax: 100,
       finalExitCodes: [9],
       backoffMs: 100,

@@ -6,10 +6,21 @@ const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const LIMIT_MS = 200_000;
 t.setTimeout(LIMIT_MS + 100_000);
 
-t.test('a frozen leader that wakes up partitioned serves no stale reads', { timeout: LIMIT_MS }, async (t) => {
-  t.comment(`SEED=${seed}`);
-  const run = await runHistory({ plan: { faults: ['killLeader', 'strandedLeader'] }, seed, tell: (line) => t.comment(line) });
-  t.same(run.faults, [], 'linearizable');
-  t.same(run.unclean, [], 'every process ended cleanly');
-  t.ok(run.known > 50 && run.readsOfSleepers > 0, `${run.known} operations with a known outcome, ${run.readsOfSleepers} reads at frozen managers`);
-});
+t.test(
+  'a frozen leader that wakes up partitioned serves no stale reads',
+  { timeout: LIMIT_MS },
+  async (t) => {
+    t.comment(`SEED=${seed}`);
+    const run = await runHistory({
+      plan: { faults: ['killLeader', 'strandedLeader'] },
+      seed,
+      tell: (line) => t.comment(line),
+    });
+    t.same(run.faults, [], 'linearizable');
+    t.same(run.unclean, [], 'every process ended cleanly');
+    t.ok(
+      run.known > 50 && run.readsOfSleepers > 0,
+      `${run.known} operations with a known outcome, ${run.readsOfSleepers} reads at frozen managers`,
+    );
+  },
+);

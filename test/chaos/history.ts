@@ -19,12 +19,16 @@ import type { Pipeline } from './pipeline.js';
 export type Step = (stage: Stage) => Promise<void>;
 
 /**
- * Kills, partitions and freezes real managers while clients submit, read and cancel the same few tasks at every manager. The responses form a history, which is
- * then checked for linearizability. README.md describes the format.
+ * Kills, partitions and freezes real managers while clients submit, read and cancel the same few
+ * tasks at every manager. The responses form a history, which is then checked for linearizability.
+ * README.md describes the format.
  */
 export interface HistoryRunOptions extends Pick<LocalClusterOptions, 'mainOf'> {
   /** A sequence of faults or steps, or random faults for a number of seconds. */
-  readonly plan: { readonly faults: readonly Fault[] } | { readonly steps: readonly Step[] } | { readonly seconds: number };
+  readonly plan:
+    | { readonly faults: readonly Fault[] }
+    | { readonly steps: readonly Step[] }
+    | { readonly seconds: number };
   readonly seed: number;
   readonly managers?: number;
   readonly clients?: number;
@@ -59,7 +63,10 @@ const POLL_MS = 10;
 const OPERATIONS_PER_ID = 60;
 const IDS_AT_ONCE = 3;
 const PAYLOADS = 3;
-/** The minimum number of operations acknowledged between two faults, and the maximum random addition. */
+/**
+ * The minimum number of operations acknowledged between two faults, and the maximum random
+ * addition.
+ */
 const BETWEEN = 20;
 const BETWEEN_MORE = 80;
 
@@ -92,7 +99,10 @@ class Run implements Stage {
   readonly cluster: LocalCluster;
   readonly links: Links;
   readonly history: Operation[] = [];
-  readonly faultsDone = Object.fromEntries(FAULTS.map((fault) => [fault, 0])) as Record<Fault, number>;
+  readonly faultsDone = Object.fromEntries(FAULTS.map((fault) => [fault, 0])) as Record<
+    Fault,
+    number
+  >;
   readsOfSleepers = 0;
   readonly #options: HistoryRunOptions;
   readonly #random: Random;
@@ -138,7 +148,10 @@ class Run implements Stage {
 
   // --- clients ---
 
-  /** Each client mostly uses its own manager, so that some wait at a frozen one while others continue. */
+  /**
+   * Each client mostly uses its own manager, so that some wait at a frozen one while others
+   * continue.
+   */
   async #client(at: number): Promise<void> {
     const own = this.#serverIds[at % this.#serverIds.length] as number;
     let process = this.#nextProcess();
@@ -146,11 +159,24 @@ class Run implements Stage {
       const other = this.#fraction() < 0.2 ? this.#pick(this.#serverIds) : own;
       // Keep the clients from all waiting at the unavailable manager.
       const serverId = (this.#waiting.get(other) ?? 0) < WAITING_MAX ? other : own;
-      const name = this.#pick<Name>(['submit', 'submit', 'submit', 'get', 'get', 'get', 'get', 'cancel', 'revision']);
+      const name = this.#pick<Name>([
+        'submit',
+        'submit',
+        'submit',
+        'get',
+        'get',
+        'get',
+        'get',
+        'cancel',
+        'revision',
+      ]);
       const { ok } = await this.#operate(process, name, serverId);
       // An operation with an unknown outcome may still take effect, so its process id is retired.
       if (ok === null) process = this.#nextProcess();
-      await sleep(systemClock, ok === true ? 2 + 10 * this.#fraction() : 25 + 50 * this.#fraction());
+      await sleep(
+        systemClock,
+        ok === true ? 2 + 10 * this.#fraction() : 25 + 50 * this.#fraction(),
+      );
     }
   }
 
@@ -159,15 +185,31 @@ class Run implements Stage {
     return this.#processes;
   }
 
-  async #operate(process: number, name: Name, serverId: number, id = this.#nextId(), pipeline: Pipeline | null = null): Promise<Observed> {
+  async #operate(
+    process: number,
+    name: Name,
+    serverId: number,
+    id = this.#nextId(),
+    pipeline: Pipeline | null = null,
+  ): Promise<Observed> {
     const payload = `p${this.random(PAYLOADS)}`;
     const input = name === 'revision' ? null : name === 'submit' ? { id, payload } : { id };
     const address = this.cluster.addressOf(serverId);
     this.#count(this.#waiting, serverId, 1);
     const start = nowUs() - this.#startedUs;
-    const told = await (pipeline === null ? ask(this.#call, address, name, id, payload, ATTEMPT_MS) : read(pipeline, id, WAIT_MS));
+    const told = await (pipeline === null
+      ? ask(this.#call, address, name, id, payload, ATTEMPT_MS)
+      : read(pipeline, id, WAIT_MS));
     const end = nowUs() - this.#startedUs;
-    this.history.push({ process, op: name, input, output: told.ok === true ? told.output : null, start, end, ok: told.ok });
+    this.history.push({
+      process,
+      op: name,
+      input,
+      output: told.ok === true ? told.output : null,
+      start,
+      end,
+      ok: told.ok,
+    });
     this.#count(this.#waiting, serverId, -1);
     if (told.ok === true) this.#count(this.#answered, serverId, 1);
     return told;
@@ -197,14 +239,21 @@ class Run implements Stage {
     }
     const untilMs = 'seconds' in plan ? systemClock.nowMs() + plan.seconds * 1000 : null;
     for (let count = 0; ; count += 1) {
-      const planned = 'faults' in plan ? plan.faults[count] : systemClock.nowMs() < (untilMs as number) ? this.#weighted(count) : undefined;
+      const planned =
+        'faults' in plan
+          ? plan.faults[count]
+          : systemClock.nowMs() < (untilMs as number)
+            ? this.#weighted(count)
+            : undefined;
       // Also wait after the last fault, so that the final operations run on a healthy cluster.
       await this.acknowledged(BETWEEN + this.random(BETWEEN_MORE), this.#serverIds);
       if (planned === undefined) return;
       const startedMs = systemClock.nowMs();
       this.readsOfSleepers += await strike(this, planned);
       this.faultsDone[planned] += 1;
-      tell(`${planned}: ${((systemClock.nowMs() - startedMs) / 1000).toFixed(1)} s; ${this.history.length} operations, ${JSON.stringify(this.faultsDone)}`);
+      tell(
+        `${planned}: ${((systemClock.nowMs() - startedMs) / 1000).toFixed(1)} s; ${this.history.length} operations, ${JSON.stringify(this.faultsDone)}`,
+      );
     }
   }
 
@@ -213,9 +262,18 @@ class Run implements Stage {
     return this.#until(
       `one of the managers ${serverIds.join(', ')} to lead`,
       async () => {
-        const views = await Promise.all(serverIds.map((id) => viewOf(this.#call, this.cluster.addressOf(id), 1000)));
-        seen = views.map((view, at) => `${serverIds[at]}: ${view === null ? 'silent' : `${view.role} in term ${view.term}`}`).join(', ');
-        const leaders = views.filter((view) => view?.role === 'leader').sort((a, b) => (b?.term ?? 0) - (a?.term ?? 0));
+        const views = await Promise.all(
+          serverIds.map((id) => viewOf(this.#call, this.cluster.addressOf(id), 1000)),
+        );
+        seen = views
+          .map(
+            (view, at) =>
+              `${serverIds[at]}: ${view === null ? 'silent' : `${view.role} in term ${view.term}`}`,
+          )
+          .join(', ');
+        const leaders = views
+          .filter((view) => view?.role === 'leader')
+          .sort((a, b) => (b?.term ?? 0) - (a?.term ?? 0));
         return leaders[0]?.serverId ?? null;
       },
       () => seen,
@@ -223,7 +281,8 @@ class Run implements Stage {
   }
 
   async acknowledged(count: number, serverIds: readonly number[]): Promise<void> {
-    const total = (): number => serverIds.reduce((sum, id) => sum + (this.#answered.get(id) ?? 0), 0);
+    const total = (): number =>
+      serverIds.reduce((sum, id) => sum + (this.#answered.get(id) ?? 0), 0);
     const before = total();
     await this.#until(
       `${count} more operations to be acknowledged by the managers ${serverIds.join(', ')}`,
@@ -237,7 +296,8 @@ class Run implements Stage {
     const id = `surely-${this.#submits}`;
     await this.#until(
       `a submit of ${id} to be acknowledged`,
-      async () => (await this.#operate(this.#nextProcess(), 'submit', this.#pick(serverIds), id)).ok === true,
+      async () =>
+        (await this.#operate(this.#nextProcess(), 'submit', this.#pick(serverIds), id)).ok === true,
     );
     return id;
   }
@@ -246,12 +306,19 @@ class Run implements Stage {
     return this.#operate(this.#nextProcess(), 'get', serverId, id ?? undefined, pipeline);
   }
 
-  async #until<T>(what: string, look: () => Promise<T | null | false> | T | null | false, seen: () => string = () => ''): Promise<T> {
+  async #until<T>(
+    what: string,
+    look: () => Promise<T | null | false> | T | null | false,
+    seen: () => string = () => '',
+  ): Promise<T> {
     const untilMs = systemClock.nowMs() + WAIT_MS;
     for (;;) {
       const found = await look();
       if (found !== null && found !== false) return found;
-      if (systemClock.nowMs() > untilMs) throw new Error(`waited ${WAIT_MS / 1000} s for ${what}; ${seen() || 'timed out'}${this.cluster.lastLines()}`);
+      if (systemClock.nowMs() > untilMs)
+        throw new Error(
+          `waited ${WAIT_MS / 1000} s for ${what}; ${seen() || 'timed out'}${this.cluster.lastLines()}`,
+        );
       await sleep(systemClock, POLL_MS);
     }
   }
@@ -294,8 +361,11 @@ async function main(): Promise<number> {
   if (!(seconds > 0)) throw new Error(`--seconds ${values.seconds} is not a number of seconds`);
   const faults = values.faults?.split(',') as Fault[] | undefined;
   const unknown = faults?.find((fault) => !FAULTS.includes(fault));
-  if (unknown !== undefined) throw new Error(`--faults ${unknown} is not one of ${FAULTS.join(', ')}`);
-  process.stdout.write(`chaos: ${faults === undefined ? `${seconds} s` : faults.join(', ')}, --seed ${values.seed}\n`);
+  if (unknown !== undefined)
+    throw new Error(`--faults ${unknown} is not one of ${FAULTS.join(', ')}`);
+  process.stdout.write(
+    `chaos: ${faults === undefined ? `${seconds} s` : faults.join(', ')}, --seed ${values.seed}\n`,
+  );
   const run = await runHistory({
     plan: faults === undefined ? { seconds } : { faults },
     seed: Number(values.seed),
@@ -313,7 +383,8 @@ async function main(): Promise<number> {
     `${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks (${run.known} known, ${run.unknown} unknown, ${run.failed} did not happen), ` +
       `${run.readsOfSleepers} reads at frozen managers, ${JSON.stringify(run.faultsDone)}; ${run.looked} search steps\n`,
   );
-  if (run.unclean.length > 0) process.stdout.write(`did not end cleanly: ${run.unclean.join(', ')}\n`);
+  if (run.unclean.length > 0)
+    process.stdout.write(`did not end cleanly: ${run.unclean.join(', ')}\n`);
   return run.faults.length === 0 && run.unclean.length === 0 ? 0 : 1;
 }
 

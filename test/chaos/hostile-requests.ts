@@ -3,7 +3,10 @@ import { type Contract, contracts } from '../../src/protocol/http.js';
 import { type Route, routes } from '../../src/protocol/routes.js';
 import type { Random } from '../../src/random.js';
 
-/** Requests that a buggy or malicious client might send. Each is partly valid, so that its invalid part is reached. */
+/**
+ * Requests that a buggy or malicious client might send. Each is partly valid, so that its invalid
+ * part is reached.
+ */
 
 export interface Dice {
   /** 0 <= value < bound */
@@ -14,7 +17,11 @@ export interface Dice {
 
 export const diceOf = (random: Random): Dice => {
   const below = (bound: number): number => Math.floor((random.uint32() / 2 ** 32) * bound);
-  return { below, chance: (share) => random.uint32() / 2 ** 32 < share, one: (of) => of[below(of.length)] as (typeof of)[number] };
+  return {
+    below,
+    chance: (share) => random.uint32() / 2 ** 32 < share,
+    one: (of) => of[below(of.length)] as (typeof of)[number],
+  };
 };
 
 const IDS = ['a', 'b', 't-1', 'n1', 'n2', 'm1', 'job:7', '0'];
@@ -61,24 +68,47 @@ function deep(levels: number): unknown {
 
 /** A value that matches the schema, on a best-effort basis. */
 export function fitting(dice: Dice, schema: TSchema): unknown {
-  const { const: only, enum: names, anyOf, type, properties = {}, required = [], items, minItems = 0, patternProperties } = schema as unknown as Rules;
+  const {
+    const: only,
+    enum: names,
+    anyOf,
+    type,
+    properties = {},
+    required = [],
+    items,
+    minItems = 0,
+    patternProperties,
+  } = schema as unknown as Rules;
   if (only !== undefined) return only;
   if (names !== undefined) return dice.one(names);
   if (anyOf !== undefined) return fitting(dice, dice.one(anyOf));
   switch (type) {
     case 'object': {
-      const fields = Object.entries(properties).filter(([name]) => required.includes(name) || dice.chance(0.4));
-      const more = Object.values(patternProperties ?? {}).flatMap((inner) => (dice.chance(0.5) ? [['zone', inner] as const] : []));
-      return Object.fromEntries([...fields, ...more].map(([name, inner]) => [name, fitting(dice, inner)]));
+      const fields = Object.entries(properties).filter(
+        ([name]) => required.includes(name) || dice.chance(0.4),
+      );
+      const more = Object.values(patternProperties ?? {}).flatMap((inner) =>
+        dice.chance(0.5) ? [['zone', inner] as const] : [],
+      );
+      return Object.fromEntries(
+        [...fields, ...more].map(([name, inner]) => [name, fitting(dice, inner)]),
+      );
     }
     case 'array':
-      return Array.from({ length: minItems + dice.below(3) }, () => fitting(dice, items as TSchema));
+      return Array.from({ length: minItems + dice.below(3) }, () =>
+        fitting(dice, items as TSchema),
+      );
     case 'string':
       return dice.one(IDS);
     case 'integer':
     case 'number': {
-      const { minimum = 0, maximum = 100 } = schema as unknown as { minimum?: number; maximum?: number };
-      return dice.chance(0.2) ? dice.one([minimum, maximum]) : minimum + dice.below(Math.min(100, maximum - minimum + 1));
+      const { minimum = 0, maximum = 100 } = schema as unknown as {
+        minimum?: number;
+        maximum?: number;
+      };
+      return dice.chance(0.2)
+        ? dice.one([minimum, maximum])
+        : minimum + dice.below(Math.min(100, maximum - minimum + 1));
     }
     case 'boolean':
       return dice.chance(0.5);
@@ -102,7 +132,13 @@ interface Rules {
 
 /** Returns `value` with one part replaced. */
 export function corrupted(dice: Dice, value: unknown): unknown {
-  if (typeof value !== 'object' || value === null || Object.keys(value).length === 0 || dice.chance(0.2)) return dice.one(JUNK);
+  if (
+    typeof value !== 'object' ||
+    value === null ||
+    Object.keys(value).length === 0 ||
+    dice.chance(0.2)
+  )
+    return dice.one(JUNK);
   const copy = (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
   const key = dice.one(Object.keys(copy));
   if (dice.chance(0.15)) copy[dice.one(JUNK_TEXT)] = copy[key];
@@ -110,7 +146,19 @@ export function corrupted(dice: Dice, value: unknown): unknown {
   return copy;
 }
 
-const METHODS = ['GET', 'POST', 'DELETE', 'PUT', 'PATCH', 'HEAD', 'OPTIONS', 'TRACE', 'PROPFIND', 'get', 'BREW'];
+const METHODS = [
+  'GET',
+  'POST',
+  'DELETE',
+  'PUT',
+  'PATCH',
+  'HEAD',
+  'OPTIONS',
+  'TRACE',
+  'PROPFIND',
+  'get',
+  'BREW',
+];
 const OTHER_PATHS = [
   '/',
   '/healthz',
@@ -159,7 +207,9 @@ function pathOf(dice: Dice, { path }: Route, contract: Contract): string {
   const query = fitting(dice, contract.query) as Record<string, unknown>;
   // waitMs would only slow the run down.
   delete query['waitMs'];
-  if (dice.chance(0.2)) query[dice.one(['limit', 'cursor', 'consistency', 'session', 'state', 'x'])] = dice.one(JUNK_TEXT);
+  if (dice.chance(0.2))
+    query[dice.one(['limit', 'cursor', 'consistency', 'session', 'state', 'x'])] =
+      dice.one(JUNK_TEXT);
   const pairs = Object.entries(query).map(([name, value]) => `${name}=${encoded(String(value))}`);
   return pairs.length === 0 ? filled : `${filled}?${pairs.join('&')}`;
 }
@@ -181,19 +231,33 @@ export function hostileRequest(dice: Dice, host: string): Buffer {
   const contract: Contract = contracts[name];
   const method = dice.chance(0.85) ? route.method : dice.one(METHODS);
   const path = dice.chance(0.95) ? pathOf(dice, route, contract) : dice.one(OTHER_PATHS);
-  let body = contract.body === null && dice.chance(0.9) ? '' : (JSON.stringify(bodyOf(dice, contract.body)) ?? '');
+  let body =
+    contract.body === null && dice.chance(0.9)
+      ? ''
+      : (JSON.stringify(bodyOf(dice, contract.body)) ?? '');
   if (body !== '' && dice.chance(0.1)) body = body.slice(0, dice.below(body.length));
   if (body !== '' && dice.chance(0.05)) body += dice.one(['}', '\n{}', '\u0000', ' '.repeat(5000)]);
   const bytes = Buffer.from(body);
   if (bytes.length > 0 && dice.chance(0.05)) bytes[dice.below(bytes.length)] = dice.below(256);
-  const strange = Array.from({ length: dice.chance(0.3) ? 1 + dice.below(2) : 0 }, () => dice.one(HEADERS));
+  const strange = Array.from({ length: dice.chance(0.3) ? 1 + dice.below(2) : 0 }, () =>
+    dice.one(HEADERS),
+  );
   const length = dice.chance(0.97) ? bytes.length : dice.below(200);
   const chunked = dice.chance(0.1);
   const framing = chunked ? 'transfer-encoding: chunked' : `content-length: ${length}`;
-  const head = [`${method} ${path} HTTP/1.1`, `host: ${host}`, ...(bytes.length > 0 ? ['content-type: application/json', framing] : []), ...strange];
+  const head = [
+    `${method} ${path} HTTP/1.1`,
+    `host: ${host}`,
+    ...(bytes.length > 0 ? ['content-type: application/json', framing] : []),
+    ...strange,
+  ];
   const sent =
     chunked && bytes.length > 0
-      ? Buffer.concat([Buffer.from(`${bytes.length.toString(16)}\r\n`), bytes, Buffer.from(dice.one(['\r\n0\r\n\r\n', '\r\n0\r\n\r\n', 'zz']))])
+      ? Buffer.concat([
+          Buffer.from(`${bytes.length.toString(16)}\r\n`),
+          bytes,
+          Buffer.from(dice.one(['\r\n0\r\n\r\n', '\r\n0\r\n\r\n', 'zz'])),
+        ])
       : bytes;
   return Buffer.concat([Buffer.from(`${head.join('\r\n')}\r\n\r\n`, 'latin1'), sent]);
 }

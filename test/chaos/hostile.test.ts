@@ -10,5 +10,6 @@ t.test('random requests and peer frames: no crash, no 500, no growth', async (t)
   const { answers, faults, grownMiB } = await runHostile(count, seed, (line) => t.comment(line));
   t.same(faults, []);
   t.ok(grownMiB < GROWTH_MIB_MAX, `the heap grew by ${grownMiB} MiB`);
-  for (const status of ['200', '400', '404', '405', '409']) t.ok((answers[status] ?? 0) > 0, `${answers[status]} answers with ${status}`);
+  for (const status of ['200', '400', '404', '405', '409'])
+    t.ok((answers[status] ?? 0) > 0, `${answers[status]} answers with ${status}`);
 });

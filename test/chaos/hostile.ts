@@ -1,5 +1,6 @@
 /**
- * Sends random requests and peer frames to a real manager, which must not crash, respond with 500 or leak memory. The seed determines the bytes.
+ * Sends random requests and peer frames to a real manager, which must not crash, respond with 500
+ * or leak memory. The seed determines the bytes.
  * Usage: node dist/test/chaos/hostile.js REQUESTS_AND_FRAMES [SEED]
  */
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -34,7 +35,11 @@ export const GROWTH_MIB_MAX = 32;
 /** Collects garbage on SIGUSR2, so that uncollected garbage does not count as growth. */
 const COLLECTS = `import v8 from 'node:v8'; import vm from 'node:vm'; v8.setFlagsFromString('--expose-gc'); const gc = vm.runInNewContext('gc'); process.on('SIGUSR2', () => gc());`;
 
-export async function runHostile(count: number, seed: number, log: (line: string) => void): Promise<HostileReport> {
+export async function runHostile(
+  count: number,
+  seed: number,
+  log: (line: string) => void,
+): Promise<HostileReport> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-hostile-'));
   const faults: string[] = [];
   const onLog = (_name: string, line: string): void => {
@@ -52,16 +57,27 @@ export async function runHostile(count: number, seed: number, log: (line: string
   cluster.restartOnExit = true;
   try {
     const [{ apiPort, peerPort, address }] = cluster.places as [(typeof cluster.places)[0]];
-    const { clusterId, serverId, name } = (await (await fetch(`${address}/v1/manager`)).json()) as Card;
+    const { clusterId, serverId, name } = (await (
+      await fetch(`${address}/v1/manager`)
+    ).json()) as Card;
     const answers: Record<string, number> = {};
     const request = async (dice: Dice): Promise<void> => {
-      const sent = Array.from({ length: 1 + dice.below(3) }, () => hostileRequest(dice, `127.0.0.1:${apiPort}`));
+      const sent = Array.from({ length: 1 + dice.below(3) }, () =>
+        hostileRequest(dice, `127.0.0.1:${apiPort}`),
+      );
       const text = (await visit(dice, apiPort, Buffer.concat(sent))).toString('latin1');
-      for (const [, status = ''] of text.matchAll(/HTTP\/1\.1 (\d{3}) /g)) answers[status] = (answers[status] ?? 0) + 1;
-      if (/HTTP\/1\.1 50[^3] /.test(text)) faults.push(`${sent.join('\n---\n').slice(0, 2000)}\n=> ${text.slice(0, 2000)}`);
+      for (const [, status = ''] of text.matchAll(/HTTP\/1\.1 (\d{3}) /g))
+        answers[status] = (answers[status] ?? 0) + 1;
+      if (/HTTP\/1\.1 50[^3] /.test(text))
+        faults.push(`${sent.join('\n---\n').slice(0, 2000)}\n=> ${text.slice(0, 2000)}`);
     };
-    const knock = async (dice: Dice): Promise<void> => void (await visit(dice, peerPort, hostileFrames(dice, { clusterId, serverId, name })));
-    const round = async (what: string, share: number, act: (dice: Dice) => Promise<void>): Promise<void> => {
+    const knock = async (dice: Dice): Promise<void> =>
+      void (await visit(dice, peerPort, hostileFrames(dice, { clusterId, serverId, name })));
+    const round = async (
+      what: string,
+      share: number,
+      act: (dice: Dice) => Promise<void>,
+    ): Promise<void> => {
       const each = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
@@ -87,11 +103,13 @@ export async function runHostile(count: number, seed: number, log: (line: string
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
       left = await gauge(address, 'quorate_http_connections');
     }
-    if (left > CONNECTIONS_LEFT_MAX) faults.push(`${left} connections are still open after all clients have left`);
+    if (left > CONNECTIONS_LEFT_MAX)
+      faults.push(`${left} connections are still open after all clients have left`);
     await cluster.client.submit({ id: 'still-there', run: { type: 'handler', name: 'noop' } });
     return { answers, faults, grownMiB };
   } finally {
-    for (const { name, exit } of await cluster.close()) faults.push(`${name} did not exit cleanly: ${JSON.stringify(exit)}`);
+    for (const { name, exit } of await cluster.close())
+      faults.push(`${name} did not exit cleanly: ${JSON.stringify(exit)}`);
     rmSync(directory, { recursive: true, force: true, maxRetries: 3 });
   }
 }
@@ -107,7 +125,10 @@ async function gauge(address: string, name: string): Promise<number> {
   return Number(new RegExp(`^${name} (\\S+)$`, 'm').exec(text)?.[1]);
 }
 
-/** The heap size after garbage collection. Takes the minimum of several samples, because sampling creates garbage. */
+/**
+ * The heap size after garbage collection. Takes the minimum of several samples, because sampling
+ * creates garbage.
+ */
 async function heapMiB(address: string, pid: number): Promise<number> {
   let least = Number.POSITIVE_INFINITY;
   for (let look = 0; look < LOOKS; look += 1) {
@@ -118,7 +139,10 @@ async function heapMiB(address: string, pid: number): Promise<number> {
   return least;
 }
 
-/** Sends the bytes in one or two pieces. Disconnects after the response, during it, or after a half-close. */
+/**
+ * Sends the bytes in one or two pieces. Disconnects after the response, during it, or after a
+ * half-close.
+ */
 function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
   const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
@@ -143,7 +167,8 @@ function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
 }
 
 function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer {
-  const noise = (): Buffer => Buffer.from(Array.from({ length: dice.below(200) }, () => dice.below(256)));
+  const noise = (): Buffer =>
+    Buffer.from(Array.from({ length: dice.below(200) }, () => dice.below(256)));
   const hello = {
     clusterId,
     serverId: serverId + dice.below(3),
@@ -154,19 +179,33 @@ function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer 
     purpose: dice.one(['messages', 'snapshot']),
     to: serverId,
   };
-  const greeting = Buffer.from(JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '');
+  const greeting = Buffer.from(
+    JSON.stringify(dice.chance(0.5) ? hello : corrupted(dice, hello)) ?? '',
+  );
   const frames = Array.from({ length: dice.below(4) }, () => frame(dice.one(FRAME_TYPES), noise()));
-  const all = Buffer.concat([...(dice.chance(0.9) ? [PREAMBLE] : [noise()]), ...(dice.chance(0.7) ? [frame('hello', greeting)] : []), ...frames, noise()]);
+  const all = Buffer.concat([
+    ...(dice.chance(0.9) ? [PREAMBLE] : [noise()]),
+    ...(dice.chance(0.7) ? [frame('hello', greeting)] : []),
+    ...frames,
+    noise(),
+  ]);
   if (all.length > 0 && dice.chance(0.2)) all[dice.below(all.length)] = dice.below(256);
   return all;
 }
 
-const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer => Buffer.concat([frameHeader(type, [payload]), payload]);
+const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer =>
+  Buffer.concat([frameHeader(type, [payload]), payload]);
 
 if (process.argv[1] === import.meta.filename) {
   const seed = Number(process.argv[3] ?? Date.now() % 1_000_000);
   process.stdout.write(`seed ${seed}\n`);
-  const { answers, faults, grownMiB } = await runHostile(Number(process.argv[2] ?? 10_000), seed, (line) => process.stdout.write(`${line}\n`));
-  process.stdout.write(`answers ${JSON.stringify(answers)}; the heap grew by ${grownMiB.toFixed(1)} MiB\n${faults.slice(0, 20).join('\n')}\n`);
+  const { answers, faults, grownMiB } = await runHostile(
+    Number(process.argv[2] ?? 10_000),
+    seed,
+    (line) => process.stdout.write(`${line}\n`),
+  );
+  process.stdout.write(
+    `answers ${JSON.stringify(answers)}; the heap grew by ${grownMiB.toFixed(1)} MiB\n${faults.slice(0, 20).join('\n')}\n`,
+  );
   process.exitCode = faults.length > 0 || grownMiB > GROWTH_MIB_MAX ? 1 : 0;
 }

@@ -13,8 +13,9 @@ interface Proxied {
 }
 
 /**
- * Proxies the connections between managers, with one port per direction. A cut acts like a pulled cable: bytes are held in both directions and new connections
- * get no response. Everything is delivered after the heal.
+ * Proxies the connections between managers, with one port per direction. A cut acts like a pulled
+ * cable: bytes are held in both directions and new connections get no response. Everything is
+ * delivered after the heal.
  */
 export class Links {
   readonly #servers: Server[] = [];
@@ -23,11 +24,15 @@ export class Links {
   readonly #targets = new Map<number, number>();
   readonly #cut = new Set<number>();
 
-  /** Opens one listener per ordered pair. Returns a lookup for the port at which `from` reaches `to`. */
+  /**
+   * Opens one listener per ordered pair. Returns a lookup for the port at which `from` reaches
+   * `to`.
+   */
   async lay(places: readonly ManagerPlace[]): Promise<(from: number, to: number) => number> {
     for (const { serverId, peerPort } of places) this.#targets.set(serverId, peerPort);
     for (const { serverId: from } of places) {
-      for (const { serverId: to } of places) if (from !== to) this.#ports.set(`${from}>${to}`, await this.#listen(from, to));
+      for (const { serverId: to } of places)
+        if (from !== to) this.#ports.set(`${from}>${to}`, await this.#listen(from, to));
     }
     return (from, to) => this.#ports.get(`${from}>${to}`) as number;
   }
@@ -54,7 +59,9 @@ export class Links {
 
   async close(): Promise<void> {
     for (const one of [...this.#all]) this.#end(one);
-    await Promise.all(this.#servers.map((server) => new Promise((resolve) => server.close(resolve))));
+    await Promise.all(
+      this.#servers.map((server) => new Promise((resolve) => server.close(resolve))),
+    );
   }
 
   #isCut({ from, to }: { readonly from: number; readonly to: number }): boolean {
@@ -71,12 +78,18 @@ export class Links {
     this.#servers.push(server);
     return new Promise((resolve, reject) => {
       server.once('error', reject);
-      server.listen(0, '127.0.0.1', () => resolve((server.address() as { readonly port: number }).port));
+      server.listen(0, '127.0.0.1', () =>
+        resolve((server.address() as { readonly port: number }).port),
+      );
     });
   }
 
   #join(one: Proxied): void {
-    one.far = connect({ host: '127.0.0.1', port: this.#targets.get(one.to) as number, noDelay: true });
+    one.far = connect({
+      host: '127.0.0.1',
+      port: this.#targets.get(one.to) as number,
+      noDelay: true,
+    });
     this.#watch(one, one.far);
     flow(one.near, one.far);
   }

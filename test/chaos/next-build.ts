@@ -3,11 +3,21 @@ import { cpSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } f
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
-/** Text replacements in the compiled files that add a task field, `trial`, as a later release might. */
+/**
+ * Text replacements in the compiled files that add a task field, `trial`, as a later release might.
+ */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
-  ['dist/src/cluster/words/versions.js', "releases: ['0.1.0'], options: {}", "releases: ['0.1.0', '0.2.0'], options: { trial: 2 }"],
+  [
+    'dist/src/cluster/words/versions.js',
+    "releases: ['0.1.0'], options: {}",
+    "releases: ['0.1.0', '0.2.0'], options: { trial: 2 }",
+  ],
   ['dist/src/cluster/words/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
-  ['dist/src/protocol/schemas.js', '    priority: Type.Integer({ minimum', '    trial: Type.String(),\n    priority: Type.Integer({ minimum'],
+  [
+    'dist/src/protocol/schemas.js',
+    '    priority: Type.Integer({ minimum',
+    '    trial: Type.String(),\n    priority: Type.Integer({ minimum',
+  ],
   ['package.json', '"version": "0.1.0"', '"version": "0.2.0"'],
 ];
 
@@ -17,14 +27,21 @@ export function makeNextBuild(): string {
   const folder = join(root, '.out/next-build');
   rmSync(folder, { recursive: true, force: true });
   mkdirSync(folder, { recursive: true });
-  for (const part of ['package.json', 'dist/src', 'dist/raft', 'dist/storage']) cpSync(join(root, part), join(folder, part), { recursive: true });
+  for (const part of ['package.json', 'dist/src', 'dist/raft', 'dist/storage'])
+    cpSync(join(root, part), join(folder, part), { recursive: true });
   symlinkSync(join(root, 'node_modules'), join(folder, 'node_modules'));
   for (const [file, text, changed] of CHANGES) {
     const path = join(folder, file);
     const before = readFileSync(path, 'utf8');
-    if (!before.includes(text)) throw new Error(`${file} no longer contains ${JSON.stringify(text)}: update the replacements in ${import.meta.filename}`);
+    if (!before.includes(text))
+      throw new Error(
+        `${file} no longer contains ${JSON.stringify(text)}: update the replacements in ${import.meta.filename}`,
+      );
     writeFileSync(path, before.replace(text, changed));
   }
-  execFileSync('npm', ['run', '--silent', 'bundle'], { cwd: folder, stdio: ['ignore', 'ignore', 'inherit'] });
+  execFileSync('npm', ['run', '--silent', 'bundle'], {
+    cwd: folder,
+    stdio: ['ignore', 'ignore', 'inherit'],
+  });
   return folder;
 }

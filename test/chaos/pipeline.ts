@@ -4,8 +4,10 @@ import { trustOf } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 
 /**
- * GET requests over one connection with HTTP/1.1 pipelining. A frozen process reads a socket's whole backlog at once when it wakes. If the first request is
- * sent right after the freeze, all requests are read before later data on other sockets. Clients that send one request per connection never hit this window.
+ * GET requests over one connection with HTTP/1.1 pipelining. A frozen process reads a socket's
+ * whole backlog at once when it wakes. If the first request is sent right after the freeze, all
+ * requests are read before later data on other sockets. Clients that send one request per
+ * connection never hit this window.
  */
 export class Pipeline {
   readonly #socket: Socket;
@@ -17,7 +19,10 @@ export class Pipeline {
   static async open(address: string, token: string): Promise<Pipeline> {
     const { hostname, port, host } = new URL(address);
     const tls = (await trustOf(token)(address)) as ConnectionOptions;
-    return new Pipeline(connect({ ...tls, host: hostname, port: Number(port) }).setNoDelay(), `host: ${host}\r\nauthorization: ${bearer(token)}`);
+    return new Pipeline(
+      connect({ ...tls, host: hostname, port: Number(port) }).setNoDelay(),
+      `host: ${host}\r\nauthorization: ${bearer(token)}`,
+    );
   }
 
   private constructor(socket: Socket, headers: string) {
@@ -34,7 +39,10 @@ export class Pipeline {
   }
 
   /** Resolves with null if there is no response. */
-  get(path: string, timeoutMs: number): Promise<{ readonly status: number; readonly body: unknown } | null> {
+  get(
+    path: string,
+    timeoutMs: number,
+  ): Promise<{ readonly status: number; readonly body: unknown } | null> {
     return new Promise((resolve) => {
       if (this.#socket.destroyed) {
         resolve(null);
@@ -68,7 +76,8 @@ export class Pipeline {
       const head = this.#bytes.toString('latin1', 0, end);
       const length = Number(/^content-length: (\d+)$/im.exec(head)?.[1]);
       const status = Number(/^HTTP\/1\.1 (\d{3})/.exec(head)?.[1]);
-      if (!Number.isInteger(length) || !Number.isInteger(status)) throw new Error(`not an answer to a GET: ${head}`);
+      if (!Number.isInteger(length) || !Number.isInteger(status))
+        throw new Error(`not an answer to a GET: ${head}`);
       if (this.#bytes.length < end + 4 + length) return;
       const body: unknown = JSON.parse(this.#bytes.toString('utf8', end + 4, end + 4 + length));
       this.#bytes = this.#bytes.subarray(end + 4 + length);

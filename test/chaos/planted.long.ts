@@ -9,10 +9,17 @@ import { Slot } from '../mutants/slot.js';
 
 t.setTimeout(360_000);
 
-t.test('the history check on real processes detects a planted stale read every time', { timeout: 300_000 }, async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'quorate-planted-'));
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const slot = new Slot(directory);
-  await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
-  t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), { kind: 'seen', text: 'linearizable' });
-});
+t.test(
+  'the history check on real processes detects a planted stale read every time',
+  { timeout: 300_000 },
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'quorate-planted-'));
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+    const slot = new Slot(directory);
+    await slot.break(MUTANTS.find(({ id }) => id === 'leader-reads-alone') as Mutant);
+    t.match(await ask(slot, unit('a frozen leader that wakes up partitioned')), {
+      kind: 'seen',
+      text: 'linearizable',
+    });
+  },
+);

@@ -5,11 +5,14 @@ const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const programs = Number(process.env['PROGRAMS'] ?? 25);
 t.setTimeout(300_000 + programs * 2000);
 
-t.test('random programs leave no processes behind, and their results are reported correctly', async (t) => {
-  t.comment(`SEED=${seed} PROGRAMS=${programs}`);
-  const { ends } = await runPrograms(programs, seed, (line) => t.comment(line));
-  t.equal(
-    Object.values(ends).reduce((sum, count) => sum + count, 0),
-    programs,
-  );
-});
+t.test(
+  'random programs leave no processes behind, and their results are reported correctly',
+  async (t) => {
+    t.comment(`SEED=${seed} PROGRAMS=${programs}`);
+    const { ends } = await runPrograms(programs, seed, (line) => t.comment(line));
+    t.equal(
+      Object.values(ends).reduce((sum, count) => sum + count, 0),
+      programs,
+    );
+  },
+);

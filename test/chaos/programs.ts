@@ -7,8 +7,8 @@ import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { SimRandom } from '../sim/random.js';
 
 /**
- * Runs random process trees on a real worker and ends them in random ways. Checks that no process or zombie is left, that no final output line is lost, and
- * that the reported outcome is correct.
+ * Runs random process trees on a real worker and ends them in random ways. Checks that no process
+ * or zombie is left, that no final output line is lost, and that the reported outcome is correct.
  * Usage: node dist/test/chaos/programs.js [programs] [seed]
  */
 
@@ -18,7 +18,10 @@ const GRACE_MS = 10_000;
 const AT_ONCE = 25;
 const NODE = 'programs';
 
-/** Background processes that a program leaves running. `SLEEP` stands for a sleep that is identified by its duration. */
+/**
+ * Background processes that a program leaves running. `SLEEP` stands for a sleep that is identified
+ * by its duration.
+ */
 const LEFTOVERS = [
   '(SLEEP &)',
   '(setsid SLEEP < /dev/null > /dev/null 2>&1 &)',
@@ -64,12 +67,27 @@ export interface Campaign {
 }
 
 /** Throws at the first violation. The error includes the program's script. */
-export async function runPrograms(programs: number, seed: number, note: (line: string) => void): Promise<Campaign> {
+export async function runPrograms(
+  programs: number,
+  seed: number,
+  note: (line: string) => void,
+): Promise<Campaign> {
   const random = new SimRandom(seed, 'programs');
   const directory = mkdtempSync(join(tmpdir(), 'quorate-programs-'));
-  const cluster = await LocalCluster.start({ managers: 1, workers: [], directory, workerArgs: ['--slots', String(AT_ONCE), '--grace', '0s'] });
+  const cluster = await LocalCluster.start({
+    managers: 1,
+    workers: [],
+    directory,
+    workerArgs: ['--slots', String(AT_ONCE), '--grace', '0s'],
+  });
   cluster.restartOnExit = true;
-  const ends: Record<End, number> = { itself: 0, timeout: 0, cancel: 0, workerStops: 0, workerIsKilled: 0 };
+  const ends: Record<End, number> = {
+    itself: 0,
+    timeout: 0,
+    cancel: 0,
+    workerStops: 0,
+    workerIsKilled: 0,
+  };
   try {
     for (let first = 0; first < programs; first += AT_ONCE) {
       const workerEnd: End = random.fraction() < 0.5 ? 'workerStops' : 'workerIsKilled';
@@ -78,7 +96,9 @@ export async function runPrograms(programs: number, seed: number, note: (line: s
       );
       for (const { end } of plans) ends[end] += 1;
       await round(cluster, plans, workerEnd, directory);
-      note(`${first + plans.length} of ${programs} programs; the worker ${workerEnd === 'workerStops' ? 'was stopped' : 'was killed'}`);
+      note(
+        `${first + plans.length} of ${programs} programs; the worker ${workerEnd === 'workerStops' ? 'was stopped' : 'was killed'}`,
+      );
     }
     cluster.assertNobodyDied();
     return { programs, ends };
@@ -98,10 +118,13 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   const end = pick(random, ['itself', 'itself', 'itself', 'timeout', 'cancel', workerEnd] as const);
   const ignoresSigterm = end !== 'itself' && random.fraction() < 0.25;
   const code = random.fraction() < 0.5 ? 0 : 1 + Math.floor(random.fraction() * 255);
-  const signal = end === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
+  const signal =
+    end === 'itself' && random.fraction() < 0.3 ? pick(random, [1, 6, 9, 11, 15, 34, 50, 64]) : 0;
   const lines = random.fraction() < 0.3 ? Math.floor(random.fraction() * 50_000) : 0;
   const mark = `9${process.pid}.${String(at + 1).padStart(6, '0')}`;
-  const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () => pick(random, LEFTOVERS));
+  const leftovers = Array.from({ length: Math.floor(random.fraction() * 3) }, () =>
+    pick(random, LEFTOVERS),
+  );
   const file = join(directory, id);
   const last = `seq ${lines}; echo "last ${id}"`;
   const work = ignoresSigterm
@@ -111,7 +134,9 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
     end === 'itself'
       ? `${last}${random.fraction() < 0.5 ? ' >&2' : ''}; ${signal === 0 ? `exit ${code}` : `kill -${signal} $$; sleep ${mark}`}`
       : pick(random, PLACES);
-  const script = [`: ${mark}`, ...leftovers, body].map((part) => part.replaceAll('SLEEP', `sleep ${mark}`)).join('\n');
+  const script = [`: ${mark}`, ...leftovers, body]
+    .map((part) => part.replaceAll('SLEEP', `sleep ${mark}`))
+    .join('\n');
   return {
     id,
     end,
@@ -132,7 +157,12 @@ function draw(random: SimRandom, id: string, at: number, workerEnd: End, directo
   };
 }
 
-async function round(cluster: LocalCluster, plans: readonly Plan[], workerEnd: End, directory: string): Promise<void> {
+async function round(
+  cluster: LocalCluster,
+  plans: readonly Plan[],
+  workerEnd: End,
+  directory: string,
+): Promise<void> {
   const { client } = cluster;
   const worker = cluster.startWorker(NODE);
   await worker.ready;
@@ -150,16 +180,20 @@ async function round(cluster: LocalCluster, plans: readonly Plan[], workerEnd: E
       // A timeout may come before the program was ready for it.
       judge(plan, task, plan.end !== 'timeout' || up(plan));
       const left = processes(plan.mark);
-      if (left.length > 0) throw broken(plan, `has ended, but left the processes ${left.join(', ')} running`);
+      if (left.length > 0)
+        throw broken(plan, `has ended, but left the processes ${left.join(', ')} running`);
     }),
   );
   const zombies = zombiesBelow(worker.pid);
   if (zombies.length > 0) throw new Error(`the worker has zombies: ${zombies.join(', ')}`);
   if (workerEnd === 'workerStops') await cluster.stopOne(worker, WAIT_MS);
   else await cluster.kill(worker);
-  await until(`the programs of a worker that ${workerEnd}`, () => staying.every(({ mark }) => processes(mark).length === 0));
+  await until(`the programs of a worker that ${workerEnd}`, () =>
+    staying.every(({ mark }) => processes(mark).length === 0),
+  );
   for (const plan of staying) {
-    if (!plan.ignoresSigterm && !existsSync(join(directory, `${plan.id}.saved`))) throw broken(plan, 'was not given time to save its work');
+    if (!plan.ignoresSigterm && !existsSync(join(directory, `${plan.id}.saved`)))
+      throw broken(plan, 'was not given time to save its work');
     // It would run again on the next worker.
     if (workerEnd === 'workerStops')
       await client.cancel(plan.id).catch(async () => {
@@ -171,7 +205,12 @@ async function round(cluster: LocalCluster, plans: readonly Plan[], workerEnd: E
 /** Checks that the cluster reports the actual outcome. */
 function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
   const { end, ignoresSigterm, code, signal, lines, id } = plan;
-  const told = { state: task.state, end: task.attempts.at(-1)?.end, exitCode: task.result?.exitCode, signal: task.result?.signal };
+  const told = {
+    state: task.state,
+    end: task.attempts.at(-1)?.end,
+    exitCode: task.result?.exitCode,
+    signal: task.result?.signal,
+  };
   const wanted =
     end === 'timeout'
       ? { state: 'failed', end: 'timedOut' }
@@ -180,20 +219,37 @@ function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
         : signal > 0 || code > 0
           ? { state: 'failed', end: 'failed' }
           : { state: 'succeeded', end: 'succeeded' };
-  if (told.state !== wanted.state || told.end !== wanted.end) throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
+  if (told.state !== wanted.state || told.end !== wanted.end)
+    throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
   if (end === 'itself') {
     const number = told.signal == null ? 0 : NUMBERS[told.signal];
-    const fits = signal === 0 ? told.exitCode === code && told.signal === null : signal >= 34 ? told.exitCode === 128 + signal : number === signal;
+    const fits =
+      signal === 0
+        ? told.exitCode === code && told.signal === null
+        : signal >= 34
+          ? told.exitCode === 128 + signal
+          : number === signal;
     if (!fits) throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
   }
   const output = task.result?.output ?? '';
-  if (!ignoresSigterm && lastLine && !output.includes(`${lines > 0 ? `${lines}\n` : ''}last ${id}\n`))
+  if (
+    !ignoresSigterm &&
+    lastLine &&
+    !output.includes(`${lines > 0 ? `${lines}\n` : ''}last ${id}\n`)
+  )
     throw broken(plan, `lost its last line: ${JSON.stringify(output.slice(-200))}`);
 }
 
-const NUMBERS: Record<string, number> = { SIGHUP: 1, SIGABRT: 6, SIGKILL: 9, SIGSEGV: 11, SIGTERM: 15 };
+const NUMBERS: Record<string, number> = {
+  SIGHUP: 1,
+  SIGABRT: 6,
+  SIGKILL: 9,
+  SIGSEGV: 11,
+  SIGTERM: 15,
+};
 
-const broken = (plan: Plan, how: string): Error => new Error(`a program ${how}\n${plan.description}`);
+const broken = (plan: Plan, how: string): Error =>
+  new Error(`a program ${how}\n${plan.description}`);
 
 async function until(what: string, holds: () => boolean): Promise<void> {
   const untilMs = systemClock.nowMs() + WAIT_MS;
@@ -227,7 +283,9 @@ function readText(path: string): string {
 }
 
 const processes = (mark: string): number[] =>
-  all().flatMap(({ pid, state }) => (state !== 'Z' && readText(`/proc/${pid}/cmdline`).includes(mark) ? [pid] : []));
+  all().flatMap(({ pid, state }) =>
+    state !== 'Z' && readText(`/proc/${pid}/cmdline`).includes(mark) ? [pid] : [],
+  );
 
 function kill(pid: number): void {
   try {

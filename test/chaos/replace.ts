@@ -10,8 +10,8 @@ import { waitFor } from '../e2e/cluster.js';
 import { seededRandom } from '../seeded-random.js';
 
 /**
- * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is killed at random moments. In the end every manager must have
- * every acknowledged task.
+ * Replaces each manager's disk in turn with an empty one, while clients submit and the leader is
+ * killed at random moments. In the end every manager must have every acknowledged task.
  * Usage: node dist/test/chaos/replace.js ROUNDS [SEED]
  */
 export interface ReplaceRun {
@@ -30,41 +30,65 @@ const MOMENTS = ['starts', 'is admitted', 'votes'] as const;
 /** The maximum number of further submits before the kill. */
 const MORE_SUBMITS = 100;
 
-export async function replaceDisks(rounds: number, seed: number, tell: (line: string) => void): Promise<ReplaceRun> {
+export async function replaceDisks(
+  rounds: number,
+  seed: number,
+  tell: (line: string) => void,
+): Promise<ReplaceRun> {
   const random = seededRandom(seed);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-replace-'));
-  const cluster = await LocalCluster.start({ managers: 3, workers: [], directory, managerArgs: ['--replace-after-ms', '500'] });
+  const cluster = await LocalCluster.start({
+    managers: 3,
+    workers: [],
+    directory,
+    managerArgs: ['--replace-after-ms', '500'],
+  });
   cluster.restartOnExit = true;
-  const client = new QuorateClient({ managers: cluster.addresses, ...cluster.credentials, timeoutMs: WAIT_MS });
+  const client = new QuorateClient({
+    managers: cluster.addresses,
+    ...cluster.credentials,
+    timeoutMs: WAIT_MS,
+  });
   const acknowledged = new Set<string>();
   let over = false;
   let leaderKills = 0;
 
   const write = async (writer: number): Promise<void> => {
     for (let next = 0; !over; next += 1) {
-      const { id } = await client.submit({ id: `w${writer}-${next}`, run: { type: 'handler', name: 'nobody' } });
+      const { id } = await client.submit({
+        id: `w${writer}-${next}`,
+        run: { type: 'handler', name: 'nobody' },
+      });
       acknowledged.add(id);
       await sleep(systemClock, PAUSE_MS);
     }
   };
   let fault: Error | null = null;
-  const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch((error: Error) => {
-    fault = error;
-  });
+  const writing = Promise.all(Array.from({ length: WRITERS }, (_, writer) => write(writer))).catch(
+    (error: Error) => {
+      fault = error;
+    },
+  );
 
   let seen = '';
-  const managers = async (holds: (managers: readonly ManagerView[]) => boolean): Promise<boolean> => {
+  const managers = async (
+    holds: (managers: readonly ManagerView[]) => boolean,
+  ): Promise<boolean> => {
     const answer = await client.listManagers().catch((error: Error) => error);
     seen =
       answer instanceof Error
         ? answer.message
-        : answer.managers.map(({ name, role, serverId, silentMs }) => `${name}/${serverId} ${role} ${silentMs}`).join(', ');
+        : answer.managers
+            .map(({ name, role, serverId, silentMs }) => `${name}/${serverId} ${role} ${silentMs}`)
+            .join(', ');
     return !(answer instanceof Error) && holds(answer.managers);
   };
   const until = (what: string, holds: () => Promise<boolean> | boolean): Promise<unknown> =>
     waitFor(what, holds, () => `${seen}${cluster.lastLines()}`, WAIT_MS);
-  const votes = ({ role, silentMs }: ManagerView): boolean => (role === 'voter' || role === 'leader') && silentMs === 0;
-  const whole = (what: string): Promise<unknown> => until(`three voters ${what}`, () => managers((all) => all.length === 3 && all.every(votes)));
+  const votes = ({ role, silentMs }: ManagerView): boolean =>
+    (role === 'voter' || role === 'leader') && silentMs === 0;
+  const whole = (what: string): Promise<unknown> =>
+    until(`three voters ${what}`, () => managers((all) => all.length === 3 && all.every(votes)));
   const moreAcknowledged = (what: string, count: number): Promise<unknown> => {
     const enough = acknowledged.size + count;
     return until(`${count} more submits ${what}`, () => {
@@ -78,7 +102,9 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
     for (let round = 0; round < rounds; round += 1) {
       const place = (round % 3) + 1;
       const name = `m${place}`;
-      const moment = MOMENTS[Math.floor(fraction(random) * MOMENTS.length)] as (typeof MOMENTS)[number];
+      const moment = MOMENTS[
+        Math.floor(fraction(random) * MOMENTS.length)
+      ] as (typeof MOMENTS)[number];
       const what = `in round ${round + 1}, when the new disk of ${name} ${moment}`;
       let lost = 0;
       await until('the server that is lost', () =>
@@ -91,9 +117,14 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
       if (child !== undefined) await cluster.kill(child);
       rmSync(join(directory, `manager-${place}`), { recursive: true, force: true });
       cluster.startManager(place);
-      const isNew = (manager: ManagerView): boolean => manager.name === name && manager.serverId !== lost;
-      if (moment === 'is admitted') await until(`${name} to be admitted`, () => managers((all) => all.some(isNew)));
-      if (moment === 'votes') await until(`${name} to vote`, () => managers((all) => all.some((manager) => isNew(manager) && votes(manager))));
+      const isNew = (manager: ManagerView): boolean =>
+        manager.name === name && manager.serverId !== lost;
+      if (moment === 'is admitted')
+        await until(`${name} to be admitted`, () => managers((all) => all.some(isNew)));
+      if (moment === 'votes')
+        await until(`${name} to vote`, () =>
+          managers((all) => all.some((manager) => isNew(manager) && votes(manager))),
+        );
       await moreAcknowledged(what, Math.floor(fraction(random) * MORE_SUBMITS));
 
       const leader = await cluster.leader();
@@ -102,7 +133,8 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
         await cluster.kill(leading);
         leaderKills += 1;
         // Two voters are up, and one of them is the new disk.
-        if (moment === 'votes') await moreAcknowledged(`${what} and the leader is dead`, WRITERS + 1);
+        if (moment === 'votes')
+          await moreAcknowledged(`${what} and the leader is dead`, WRITERS + 1);
         cluster.startManager(leader);
       }
       await whole(what);
@@ -116,11 +148,18 @@ export async function replaceDisks(rounds: number, seed: number, tell: (line: st
     if (fault !== null) throw fault;
     const missing: string[] = [];
     for (const address of cluster.addresses) {
-      const one = new QuorateClient({ managers: [address], ...cluster.credentials, timeoutMs: WAIT_MS });
+      const one = new QuorateClient({
+        managers: [address],
+        ...cluster.credentials,
+        timeoutMs: WAIT_MS,
+      });
       const held = new Set<string>();
       let cursor: string | null = null;
       do {
-        const page: Awaited<ReturnType<QuorateClient['listTasks']>> = await one.listTasks({ limit: 1000, ...(cursor === null ? {} : { cursor }) });
+        const page: Awaited<ReturnType<QuorateClient['listTasks']>> = await one.listTasks({
+          limit: 1000,
+          ...(cursor === null ? {} : { cursor }),
+        });
         for (const { id } of page.tasks) held.add(id);
         cursor = page.cursor;
       } while (cursor !== null);
@@ -142,7 +181,9 @@ if (process.argv[1] === import.meta.filename) {
   const rounds = Number(process.argv[2] ?? '20');
   const seed = Number(process.argv[3] ?? Math.floor(systemClock.wallMs() % 1_000_000));
   console.log(`${rounds} disks are replaced, seed ${seed}`);
-  const { acknowledged, leaderKills, missing } = await replaceDisks(rounds, seed, (line) => console.log(line));
+  const { acknowledged, leaderKills, missing } = await replaceDisks(rounds, seed, (line) =>
+    console.log(line),
+  );
   console.log(
     `${acknowledged} submits were acknowledged, ${leaderKills} leaders killed, ${missing.length} acknowledged tasks are missing${missing.length === 0 ? '' : `: ${missing.slice(0, 5).join(', ')}`}`,
   );

@@ -3,7 +3,10 @@ import { openLevelStorage } from '../../storage/level-storage.js';
 import { OPTIONS, seeded } from '../unit/storage/kit.js';
 import { draw, modelOf } from '../unit/storage/model.js';
 
-/** Writes batches until it is killed, and prints the number of each acknowledged one. With `-` as the directory it opens nothing. */
+/**
+ * Writes batches until it is killed, and prints the number of each acknowledged one. With `-` as
+ * the directory it opens nothing.
+ */
 const [directory, seed] = process.argv.slice(2) as [string, string];
 if (directory === '-') {
   // Its parent kills it.

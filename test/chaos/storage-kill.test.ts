@@ -13,9 +13,12 @@ t.test('kill -9 at any moment loses no acknowledged batch', async (t) => {
   t.ok(campaign.writes > cycles, `${campaign.writes} batches`);
 });
 
-t.test('a process that is killed before it has made its directory has written nothing', async (t) => {
-  // This seed first kills the process while it opens, then reads a copy.
-  const campaign = await runStorageKill(1, 586961, (line) => t.comment(line), true);
-  t.equal(campaign.writes, 0);
-  t.equal(campaign.killedWhileOpening, 1);
-});
+t.test(
+  'a process that is killed before it has made its directory has written nothing',
+  async (t) => {
+    // This seed first kills the process while it opens, then reads a copy.
+    const campaign = await runStorageKill(1, 586961, (line) => t.comment(line), true);
+    t.equal(campaign.writes, 0);
+    t.equal(campaign.killedWhileOpening, 1);
+  },
+);

@@ -10,8 +10,9 @@ import { OPTIONS, seeded } from '../unit/storage/kit.js';
 import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
 
 /**
- * A child process writes batches and reports the acknowledged ones. It gets SIGKILL at a random moment, sometimes while opening. The disk must then hold
- * exactly the acknowledged batches, plus at most the one in flight. All cycles use the same directory.
+ * A child process writes batches and reports the acknowledged ones. It gets SIGKILL at a random
+ * moment, sometimes while opening. The disk must then hold exactly the acknowledged batches, plus
+ * at most the one in flight. All cycles use the same directory.
  *
  *   node storage-kill.js [cycles] [seed]      (or CYCLES, SEED)
  */
@@ -28,12 +29,20 @@ const CHILD = join(import.meta.dirname, 'storage-kill-child.js');
 /** Passed instead of a directory, so that the child opens nothing. */
 const NOWHERE = '-';
 const OPENING_MS = 90;
-/** The maximum number of batches to wait for before the kill. Counting batches rather than time lets a slow disk write some too. */
+/**
+ * The maximum number of batches to wait for before the kill. Counting batches rather than time lets
+ * a slow disk write some too.
+ */
 const WRITES_MAX = 8;
 const WRITING_MS = 20;
 
 /** `neverOpens`: the process is killed before it has touched the directory, however fast it is. */
-export async function runStorageKill(cycles: number, seed: number, progress: (line: string) => void, neverOpens = false): Promise<Campaign> {
+export async function runStorageKill(
+  cycles: number,
+  seed: number,
+  progress: (line: string) => void,
+  neverOpens = false,
+): Promise<Campaign> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-kill-'));
   const random = seeded(seed);
   const from = performance.now();
@@ -43,9 +52,15 @@ export async function runStorageKill(cycles: number, seed: number, progress: (li
   try {
     const directory = join(folder, 'data');
     for (let cycle = 1; cycle <= cycles; cycle += 1) {
-      const { acknowledged, opened } = await writeUntilKilled(neverOpens ? NOWHERE : directory, seed, model.writes, random);
+      const { acknowledged, opened } = await writeUntilKilled(
+        neverOpens ? NOWHERE : directory,
+        seed,
+        model.writes,
+        random,
+      );
       if (!opened) killedWhileOpening += 1;
-      // Sometimes a copy is read, so that the next process finds the directory as the killed one left it.
+      // Sometimes a copy is read, so that the next process finds the directory as the killed one
+      // left it.
       const wantsCopy = random.uint32() % 2 === 0;
       // The first process may be killed before it has made the directory.
       const copy = wantsCopy && existsSync(directory) ? join(folder, 'copy') : null;
@@ -54,10 +69,13 @@ export async function runStorageKill(cycles: number, seed: number, progress: (li
       if (copy !== null) rmSync(copy, { recursive: true });
       const where = `SEED=${seed}, cycle ${cycle}: acknowledged ${acknowledged}, found ${found.writes}`;
       if (found.writes < acknowledged) throw new Error(`${where}: acknowledged batches are lost`);
-      if (found.writes > acknowledged + 1) throw new Error(`${where}: more than one unacknowledged batch is on disk`);
+      if (found.writes > acknowledged + 1)
+        throw new Error(`${where}: more than one unacknowledged batch is on disk`);
       while (model.writes < found.writes) model = draw(model, seeded(seed + model.writes)).after;
       if (!isDeepStrictEqual(found.picture, model.picture()))
-        throw new Error(`${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`);
+        throw new Error(
+          `${where}: the content differs: found ${JSON.stringify(found.picture)}, expected ${JSON.stringify(model.picture())}`,
+        );
       unacknowledged += found.writes - acknowledged;
       if (cycle % 25 === 0 || cycle === cycles) {
         progress(
@@ -65,7 +83,13 @@ export async function runStorageKill(cycles: number, seed: number, progress: (li
         );
       }
     }
-    return { cycles, writes: model.writes, unacknowledged, killedWhileOpening, ms: performance.now() - from };
+    return {
+      cycles,
+      writes: model.writes,
+      unacknowledged,
+      killedWhileOpening,
+      ms: performance.now() - from,
+    };
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
@@ -78,22 +102,35 @@ async function writeUntilKilled(
   before: number,
   random: Random,
 ): Promise<{ readonly acknowledged: number; readonly opened: boolean }> {
-  const child = spawn(process.execPath, [CHILD, directory, String(seed)], { stdio: ['ignore', 'pipe', 'pipe'] });
+  const child = spawn(process.execPath, [CHILD, directory, String(seed)], {
+    stdio: ['ignore', 'pipe', 'pipe'],
+  });
   const gone = once(child, 'close') as Promise<[number | null, NodeJS.Signals | null]>;
   const out = collect(child);
   const whileOpening = random.uint32() % 4 === 0;
-  if (!whileOpening) await Promise.race([out.lines(1 + (random.uint32() % (WRITES_MAX + 1))), gone]);
+  if (!whileOpening)
+    await Promise.race([out.lines(1 + (random.uint32() % (WRITES_MAX + 1))), gone]);
   await new Promise((done) => {
     setTimeout(done, fraction(random) * (whileOpening ? OPENING_MS : WRITING_MS));
   });
   child.kill('SIGKILL');
   const [code, signal] = await gone;
-  if (signal !== 'SIGKILL') throw new Error(`SEED=${seed}: the writing process ended by itself (${code ?? signal}) after ${before} batches: ${out.errors()}`);
+  if (signal !== 'SIGKILL')
+    throw new Error(
+      `SEED=${seed}: the writing process ended by itself (${code ?? signal}) after ${before} batches: ${out.errors()}`,
+    );
   const lines = out.text().split('\n').slice(0, -1);
-  return { acknowledged: lines.length > 1 ? Number(lines.at(-1)) : before, opened: lines.length > 0 };
+  return {
+    acknowledged: lines.length > 1 ? Number(lines.at(-1)) : before,
+    opened: lines.length > 0,
+  };
 }
 
-function collect(child: ChildProcess): { lines(count: number): Promise<void>; text(): string; errors(): string } {
+function collect(child: ChildProcess): {
+  lines(count: number): Promise<void>;
+  text(): string;
+  errors(): string;
+} {
   let text = '';
   let errors = '';
   let heard: () => void = () => {};
@@ -128,5 +165,7 @@ if (process.argv[1] === import.meta.filename) {
   const seed = Number(process.argv[3] ?? process.env['SEED'] ?? Date.now() % 1_000_000);
   console.log(`storage-kill: SEED=${seed}, ${cycles} cycles`);
   const { ms, ...figures } = await runStorageKill(cycles, seed, (line) => console.log(line));
-  console.log(`storage-kill: ok, ${JSON.stringify({ ...figures, msPerCycle: Math.round(ms / cycles) })}`);
+  console.log(
+    `storage-kill: ok, ${JSON.stringify({ ...figures, msPerCycle: Math.round(ms / cycles) })}`,
+  );
 }

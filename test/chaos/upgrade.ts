@@ -12,8 +12,9 @@ import { type HistoryRun, runHistory, type Step } from './history.js';
 import { makeNextBuild } from './next-build.js';
 
 /**
- * Runs real managers, workers and CLIs of two builds in one cluster, while clients submit, read and cancel the same few tasks at every manager. Managers switch
- * builds back and forth, one by one. The client history is then checked as in history.ts.
+ * Runs real managers, workers and CLIs of two builds in one cluster, while clients submit, read and
+ * cancel the same few tasks at every manager. Managers switch builds back and forth, one by one.
+ * The client history is then checked as in history.ts.
  */
 
 interface Build {
@@ -27,9 +28,12 @@ const EXIT_OUT = 78;
 const MANAGERS = [1, 2, 3];
 
 export const buildIn = (name: string, folder: string): Build => {
-  const { bin } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as { readonly bin: { readonly quorate: string } };
+  const { bin } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8')) as {
+    readonly bin: { readonly quorate: string };
+  };
   const main = join(folder, bin.quorate);
-  if (!existsSync(main)) throw new Error(`${folder} holds no build (${bin.quorate}): run npm run build there`);
+  if (!existsSync(main))
+    throw new Error(`${folder} holds no build (${bin.quorate}): run npm run build there`);
   return { name, main };
 };
 
@@ -50,7 +54,13 @@ class Fleet {
   /** The entry point used to start the named process. */
   readonly mainOf = (name: string): string => {
     const server = /^manager (\d)$/.exec(name)?.[1];
-    return (server === undefined ? (name.endsWith('after') ? this.after : this.before) : this.of(Number(server))).main;
+    return (
+      server === undefined
+        ? name.endsWith('after')
+          ? this.after
+          : this.before
+        : this.of(Number(server))
+    ).main;
   };
 
   of(serverId: number): Build {
@@ -63,15 +73,25 @@ class Fleet {
     const child = cluster.managers.get(serverId);
     if (child === undefined) throw new Error(`manager ${serverId} is not running`);
     if (kill) await cluster.kill(child);
-    else if (!(await cluster.stopOne(child)).clean) throw new Error(`${child.name} (${this.of(serverId).name}) did not stop cleanly${child.lastLines()}`);
+    else if (!(await cluster.stopOne(child)).clean)
+      throw new Error(
+        `${child.name} (${this.of(serverId).name}) did not stop cleanly${child.lastLines()}`,
+      );
     this.#managers.set(serverId, build);
     await cluster.startManager(serverId).ready;
     await stage.acknowledged(1, [serverId]);
   }
 
-  /** Lets a manager of each build lead in turn, and checks that clients of both builds can run tasks on workers of both. */
+  /**
+   * Lets a manager of each build lead in turn, and checks that clients of both builds can run tasks
+   * on workers of both.
+   */
   async everybodyWorks(stage: Stage): Promise<void> {
-    const client = new QuorateClient({ managers: stage.cluster.addresses, ...stage.cluster.credentials, timeoutMs: 90_000 });
+    const client = new QuorateClient({
+      managers: stage.cluster.addresses,
+      ...stage.cluster.credentials,
+      timeoutMs: 90_000,
+    });
     try {
       for (const build of new Set(MANAGERS.map((id) => this.of(id)))) {
         const serverId = MANAGERS.find((id) => this.of(id) === build) as number;
@@ -81,18 +101,31 @@ class Fleet {
           return false;
         });
         await stage.acknowledged(OPERATIONS, MANAGERS);
-        await Promise.all([this.#run(stage, this.before, 'after'), this.#run(stage, this.after, 'before')]);
+        await Promise.all([
+          this.#run(stage, this.before, 'after'),
+          this.#run(stage, this.after, 'before'),
+        ]);
       }
     } finally {
       await client.close();
     }
-    this.#log(`managers: ${MANAGERS.map((id) => this.of(id).name).join(', ')}: each build has led, and all are served`);
+    this.#log(
+      `managers: ${MANAGERS.map((id) => this.of(id).name).join(', ')}: each build has led, and all are served`,
+    );
   }
 
   async #run({ cluster }: Stage, caller: Build, worker: string): Promise<void> {
     const word = `task-${++this.#tasks}`;
-    const said = await quorate(caller, cluster, ['run', '--constraint', `build=${worker}`, '--', 'echo', word]);
-    if (said.code !== 0 || said.stdout.trim() !== word) throw new Error(`run by ${caller.name}, on the worker ${worker}: ${JSON.stringify(said)}`);
+    const said = await quorate(caller, cluster, [
+      'run',
+      '--constraint',
+      `build=${worker}`,
+      '--',
+      'echo',
+      word,
+    ]);
+    if (said.code !== 0 || said.stdout.trim() !== word)
+      throw new Error(`run by ${caller.name}, on the worker ${worker}: ${JSON.stringify(said)}`);
   }
 }
 
@@ -102,7 +135,11 @@ interface CliResult {
   readonly stderr: string;
 }
 
-async function quorate({ main }: Build, cluster: Stage['cluster'], args: readonly string[]): Promise<CliResult> {
+async function quorate(
+  { main }: Build,
+  cluster: Stage['cluster'],
+  args: readonly string[],
+): Promise<CliResult> {
   const env = {
     ...process.env,
     NO_COLOR: '1',
@@ -120,7 +157,8 @@ async function quorate({ main }: Build, cluster: Stage['cluster'], args: readonl
 
 /** One of each build. */
 const startWorkers: Step = async ({ cluster }) => {
-  for (const build of ['before', 'after']) await cluster.startWorker(build, ['--label', `build=${build}`]).ready;
+  for (const build of ['before', 'after'])
+    await cluster.startWorker(build, ['--label', `build=${build}`]).ready;
 };
 
 /** Upgrade, roll back, and upgrade again. The last round kills the managers. */
@@ -139,20 +177,36 @@ const rolling = (fleet: Fleet): Step[] => [
   },
 ];
 
-/** The newer build has an extra field. Once the upgrade is finished, the field is accepted and the older build is refused. */
+/**
+ * The newer build has an extra field. Once the upgrade is finished, the field is accepted and the
+ * older build is refused.
+ */
 const finishing = (fleet: Fleet): Step => {
   return async (stage) => {
     const { cluster } = stage;
-    const body = JSON.stringify({ id: 'trial', trial: 'new', run: { type: 'exec', argv: ['true'] } });
+    const body = JSON.stringify({
+      id: 'trial',
+      trial: 'new',
+      run: { type: 'exec', argv: ['true'] },
+    });
     const submit = async (): Promise<string> => {
       const address = cluster.addressOf(await stage.leaderAmong(MANAGERS));
-      const answer = await fetchWith(cluster.credentials, `${address}/v1/tasks`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+      const answer = await fetchWith(cluster.credentials, `${address}/v1/tasks`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json' },
+        body,
+      });
       const said = (await answer.json()) as { readonly code?: string };
       return said.code ?? 'taken';
     };
     expect('the new field before the upgrade is finished', await submit(), 'upgradeUnfinished');
     const status = await quorate(fleet.after, cluster, ['status']);
-    expect('the output of status', /^upgrade .* can come back until /m.test(status.stdout), true, status.stdout);
+    expect(
+      'the output of status',
+      /^upgrade .* can come back until /m.test(status.stdout),
+      true,
+      status.stdout,
+    );
     const finished = await quorate(fleet.after, cluster, ['upgrade', 'finish']);
     expect('quorate upgrade finish', finished.code, 0, finished.stderr);
     await waitFor('the new field to be accepted', async () => (await submit()) === 'taken');
@@ -164,24 +218,38 @@ const finishing = (fleet: Fleet): Step => {
     const refused = cluster.startManager(3, fleet.before.main);
     const exit = await cluster.stopsItself(refused);
     expect('the older build', exit.code, EXIT_OUT, refused.lastLines());
-    expect('its final error message', refused.lastLines().includes('Start Quorate 0.2.0 or a newer release'), true, refused.lastLines());
+    expect(
+      'its final error message',
+      refused.lastLines().includes('Start Quorate 0.2.0 or a newer release'),
+      true,
+      refused.lastLines(),
+    );
     await cluster.startManager(3).ready;
     await stage.acknowledged(1, [3]);
   };
 };
 
 function expect(what: string, found: unknown, wanted: unknown, more = ''): void {
-  if (found !== wanted) throw new Error(`${what}: ${JSON.stringify(found)} instead of ${JSON.stringify(wanted)} ${more}`);
+  if (found !== wanted)
+    throw new Error(
+      `${what}: ${JSON.stringify(found)} instead of ${JSON.stringify(wanted)} ${more}`,
+    );
 }
 
 export function runUpgrade(
   before: Build,
   after: Build,
-  options: { readonly finish: boolean; readonly seed: number; readonly tell: (line: string) => void },
+  options: {
+    readonly finish: boolean;
+    readonly seed: number;
+    readonly tell: (line: string) => void;
+  },
 ): Promise<HistoryRun> {
   const fleet = new Fleet(before, after, options.tell);
   return runHistory({
-    plan: { steps: [startWorkers, ...rolling(fleet), ...(options.finish ? [finishing(fleet)] : [])] },
+    plan: {
+      steps: [startWorkers, ...rolling(fleet), ...(options.finish ? [finishing(fleet)] : [])],
+    },
     seed: options.seed,
     tell: options.tell,
     mainOf: fleet.mainOf,
@@ -189,24 +257,36 @@ export function runUpgrade(
 }
 
 async function main(): Promise<number> {
-  const { values } = parseArgs({ options: { base: { type: 'string' }, seed: { type: 'string', default: String(Date.now() % 1_000_000) } } });
+  const { values } = parseArgs({
+    options: {
+      base: { type: 'string' },
+      seed: { type: 'string', default: String(Date.now() % 1_000_000) },
+    },
+  });
   const tell = (line: string): void => void process.stderr.write(`${line}\n`);
   const own = buildIn('this build', packageRoot());
   const seed = Number(values.seed);
   const next = makeNextBuild();
   const pairs: readonly (readonly [Build, Build, boolean])[] = [
-    ...(values.base === undefined ? [] : [[buildIn('base', resolve(values.base)), own, false] as const]),
+    ...(values.base === undefined
+      ? []
+      : [[buildIn('base', resolve(values.base)), own, false] as const]),
     [own, buildIn('the next build', next), true],
   ];
   let wrong = 0;
   for (const [before, after, finish] of pairs) {
     process.stdout.write(`upgrade: ${before.name} to ${after.name} and back, --seed ${seed}\n`);
     const run = await runUpgrade(before, after, { finish, seed, tell });
-    for (const fault of [...run.faults, ...run.unclean.map((name) => `${name} did not end cleanly`)]) {
+    for (const fault of [
+      ...run.faults,
+      ...run.unclean.map((name) => `${name} did not end cleanly`),
+    ]) {
       process.stdout.write(`${fault}\n`);
       wrong += 1;
     }
-    process.stdout.write(`${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks\n`);
+    process.stdout.write(
+      `${run.faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${run.operations} operations of ${run.tasks} tasks\n`,
+    );
   }
   rmSync(next, { recursive: true, force: true });
   return wrong === 0 ? 0 : 1;

@@ -10,9 +10,10 @@ import { allocate, forkUntilRejected } from './workloads.js';
 import { type EnvVar, resolveEnv } from './pod-env.js';
 
 /**
- * Campaign parts that run the commands of docs/deploy.md for containers, or for Kubernetes (`containers.js kubernetes`), and then restart all managers.
- * No real Kubernetes is used. The manifest's pods run as containers with the same image, commands, variables, names and volumes, and a script imitates
- * `kubectl`.
+ * Campaign parts that run the commands of docs/deploy.md for containers, or for Kubernetes
+ * (`containers.js kubernetes`), and then restart all managers. No real Kubernetes is used. The
+ * manifest's pods run as containers with the same image, commands, variables, names and volumes,
+ * and a script imitates `kubectl`.
  */
 
 const deploy = join(packageRoot(), 'deploy');
@@ -29,7 +30,12 @@ interface StatefulSet {
   readonly spec: {
     readonly serviceName: string;
     readonly replicas: number;
-    readonly template: { readonly spec: { readonly initContainers?: readonly Container[]; readonly containers: readonly Container[] } };
+    readonly template: {
+      readonly spec: {
+        readonly initContainers?: readonly Container[];
+        readonly containers: readonly Container[];
+      };
+    };
   };
 }
 
@@ -48,9 +54,16 @@ class Terminal {
       chmodSync(join(bin, name), 0o755);
     };
     const real = (name: string): string => must('sh', ['-c', `command -v ${name}`]).trim();
-    // The package comes from here, not from the registry, and Debian's compose is a program of its own.
-    program('npm', `exec sh '${packageRoot()}/test/deploy/pack-offline.sh' ${real('npm')} '${packageRoot()}'`);
-    program('docker', `[ "$1" = compose ] || exec ${real('docker')} "$@"\nshift; [ "$1" = exec ] && { shift; set -- exec -T "$@"; }\nexec docker-compose "$@"`);
+    // The package comes from here, not from the registry, and Debian's compose is a program of its
+    // own.
+    program(
+      'npm',
+      `exec sh '${packageRoot()}/test/deploy/pack-offline.sh' ${real('npm')} '${packageRoot()}'`,
+    );
+    program(
+      'docker',
+      `[ "$1" = compose ] || exec ${real('docker')} "$@"\nshift; [ "$1" = exec ] && { shift; set -- exec -T "$@"; }\nexec docker-compose "$@"`,
+    );
     program(
       'kubectl',
       `case "$1 $2" in
@@ -62,7 +75,8 @@ class Terminal {
 esac`,
     );
     // Imitates the pod's readiness probe, once its second container runs.
-    const ask = "fetch('https://127.0.0.1:7101/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))";
+    const ask =
+      "fetch('https://127.0.0.1:7101/readyz').then(({ ok }) => process.exit(ok ? 0 : 1), () => process.exit(1))";
     const ready = `[ "$(cat /proc/1/comm)" = tini ] && NODE_TLS_REJECT_UNAUTHORIZED=0 node --no-warnings -e "${ask}"`;
     this.#env = { ...engine.env, PATH: `${bin}:${process.env['PATH']}`, READY: ready };
   }
@@ -76,12 +90,19 @@ esac`,
   async until(what: string, line: string, wanted: (said: string) => boolean): Promise<void> {
     const startedMs = performance.now();
     for (;;) {
-      const { stdout, stderr } = spawnSync('bash', ['-c', line], { env: this.#env, cwd: this.folder, encoding: 'utf8' });
+      const { stdout, stderr } = spawnSync('bash', ['-c', line], {
+        env: this.#env,
+        cwd: this.folder,
+        encoding: 'utf8',
+      });
       if (wanted(stdout)) break;
-      if (performance.now() - startedMs > WAIT_MS) throw new Error(`no ${what} within ${WAIT_MS / 1000} s: ${line} said\n${stdout}${stderr}`);
+      if (performance.now() - startedMs > WAIT_MS)
+        throw new Error(`no ${what} within ${WAIT_MS / 1000} s: ${line} said\n${stdout}${stderr}`);
       await new Promise((resolve) => setTimeout(resolve, 500));
     }
-    process.stdout.write(`${what}: after ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`);
+    process.stdout.write(
+      `${what}: after ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`,
+    );
   }
 }
 
@@ -99,39 +120,60 @@ function checkIsolation(terminal: Terminal): void {
     ['', 'echo others: $(ls -d /tmp/quorate-* | grep -vc $PWD)', /others: 0/],
   ];
   for (const [flags, script, expected] of cases) {
-    const output = terminal.type(`docker compose exec m1 quorate run --attempts 1 ${flags} -- sh -c '${script.replaceAll("'", "'\\''")}' 2>&1 || true`);
+    const output = terminal.type(
+      `docker compose exec m1 quorate run --attempts 1 ${flags} -- sh -c '${script.replaceAll("'", "'\\''")}' 2>&1 || true`,
+    );
     if (!expected.test(output)) throw new Error(`expected ${expected}, got: ${output}`);
   }
-  const restarts = terminal.type("docker inspect --format '{{.RestartCount}}' $(docker compose ps --quiet worker)");
+  const restarts = terminal.type(
+    "docker inspect --format '{{.RestartCount}}' $(docker compose ps --quiet worker)",
+  );
   if (restarts !== '0\n0\n') throw new Error(`workers were restarted: ${restarts}`);
 }
 
 async function compose(terminal: Terminal): Promise<void> {
   const said = commandsUnder('Containers').map((line) => terminal.type(line));
-  if (!said.at(-1)?.endsWith('hello\n')) throw new Error(`the last command of the page said ${said.at(-1)}`);
-  await terminal.until('two workers', 'docker compose exec m2 quorate nodes --json', (said) => ready(said) === 2);
+  if (!said.at(-1)?.endsWith('hello\n'))
+    throw new Error(`the last command of the page said ${said.at(-1)}`);
+  await terminal.until(
+    'two workers',
+    'docker compose exec m2 quorate nodes --json',
+    (said) => ready(said) === 2,
+  );
   checkIsolation(terminal);
   for (const off of ['stop', 'kill']) {
     const before = terminal.type('docker compose exec m2 quorate tasks --json').trim();
     terminal.type(`docker compose ${off} m1 m2 m3`);
     terminal.type('docker compose start m1 m2 m3');
-    await terminal.until('three managers', 'docker compose exec m3 quorate managers --json', (said) => voters(said) === 3);
+    await terminal.until(
+      'three managers',
+      'docker compose exec m3 quorate managers --json',
+      (said) => voters(said) === 3,
+    );
     const after = terminal.type('docker compose exec m3 quorate tasks --json').trim();
-    if (after !== before) throw new Error(`before the managers were off: ${before}\nafter: ${after}`);
+    if (after !== before)
+      throw new Error(`before the managers were off: ${before}\nafter: ${after}`);
     terminal.type('docker compose exec m1 quorate run -- true');
   }
   terminal.type('docker compose down --volumes');
 }
 
-/** Starts the manifest's pods as containers. A pod's first container starts before its second, as in Kubernetes. */
+/**
+ * Starts the manifest's pods as containers. A pod's first container starts before its second, as in
+ * Kubernetes.
+ */
 function startPods(terminal: Terminal): void {
   terminal.type('docker network create --subnet 10.99.0.0/24 pods');
-  const manifests = parseAllDocuments(readFileSync(join(terminal.folder, 'quorate.yaml'), 'utf8')).map((document) => document.toJS() as StatefulSet);
+  const manifests = parseAllDocuments(
+    readFileSync(join(terminal.folder, 'quorate.yaml'), 'utf8'),
+  ).map((document) => document.toJS() as StatefulSet);
   let address = 10;
   for (const { metadata, spec } of manifests.filter(({ kind }) => kind === 'StatefulSet')) {
     const { initContainers = [], containers } = spec.template.spec;
     const [{ args = [], env = [] }] = containers as [Container];
-    const place = initContainers[0]?.command?.at(-1) ?? 'until [ -s /etc/quorate/token/worker ]; do sleep 1; done';
+    const place =
+      initContainers[0]?.command?.at(-1) ??
+      'until [ -s /etc/quorate/token/worker ]; do sleep 1; done';
     for (let at = 0; at < spec.replicas; at += 1) {
       address += 1;
       const name = `${metadata.name}-${at}`;
@@ -149,11 +191,30 @@ function startPods(terminal: Terminal): void {
         '--memory',
         '1g',
       ];
-      const fields = { 'metadata.name': name, 'metadata.namespace': 'default', 'status.podIP': `10.99.0.${address}` };
-      for (const variable of Object.entries(resolveEnv(env, fields))) flags.push('--env', variable.join('='));
+      const fields = {
+        'metadata.name': name,
+        'metadata.namespace': 'default',
+        'status.podIP': `10.99.0.${address}`,
+      };
+      for (const variable of Object.entries(resolveEnv(env, fields)))
+        flags.push('--env', variable.join('='));
       flags.push('--cap-drop', 'ALL', '--security-opt', 'no-new-privileges');
-      flags.push('--volume', `${name}:/data`, '--volume', 'tokens:/etc/quorate/token', '--entrypoint', 'sh');
-      const quoted = [...flags, 'quorate', '-c', `${place}; exec tini -- quorate "$@"`, 'sh', ...args].map((word) => `'${word}'`);
+      flags.push(
+        '--volume',
+        `${name}:/data`,
+        '--volume',
+        'tokens:/etc/quorate/token',
+        '--entrypoint',
+        'sh',
+      );
+      const quoted = [
+        ...flags,
+        'quorate',
+        '-c',
+        `${place}; exec tini -- quorate "$@"`,
+        'sh',
+        ...args,
+      ].map((word) => `'${word}'`);
       terminal.type(`docker run --detach ${quoted.join(' ')}`);
     }
   }
@@ -164,7 +225,11 @@ async function kubernetes(terminal: Terminal): Promise<void> {
   startPods(terminal);
   for (const line of commandsUnder('Kubernetes')) terminal.type(line);
   const check = async (): Promise<void> => {
-    await terminal.until('three managers', 'kubectl exec quorate-0 -- quorate managers --json', (said) => voters(said) === 3);
+    await terminal.until(
+      'three managers',
+      'kubectl exec quorate-0 -- quorate managers --json',
+      (said) => voters(said) === 3,
+    );
     const offered = /"capacity":\{"cpuMillis":\d+,"memoryMiB":1024,/g;
     await terminal.until(
       'two workers that offer what their containers may use',

@@ -5,8 +5,9 @@ import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 
 /**
- * Test machines built from kernel namespaces, each with its own address, home, /var/lib and processes. Needs root. Commands run in a shell on the machine, so
- * `&` leaves a process running there. `quorate` is this build. `scp` copies between the homes, because no machine runs sshd.
+ * Test machines built from kernel namespaces, each with its own address, home, /var/lib and
+ * processes. Needs root. Commands run in a shell on the machine, so `&` leaves a process running
+ * there. `quorate` is this build. `scp` copies between the homes, because no machine runs sshd.
  */
 export class Machines {
   readonly #folder = mkdtempSync(join(tmpdir(), 'quorate-machines-'));
@@ -17,10 +18,28 @@ export class Machines {
   /** Why this machine cannot have them, or null. */
   static missing(): string | null {
     if (process.getuid?.() !== 0) return 'network namespaces need root';
-    const { status, stderr } = spawnSync('unshare', ['--net', '--mount', '--pid', '--fork', 'ip', 'link', 'add', 'name', 'bridge0', 'type', 'bridge'], {
-      encoding: 'utf8',
-    });
-    return status === 0 ? null : `no network namespaces here: ${stderr?.trim() || 'unshare or ip is missing'}`;
+    const { status, stderr } = spawnSync(
+      'unshare',
+      [
+        '--net',
+        '--mount',
+        '--pid',
+        '--fork',
+        'ip',
+        'link',
+        'add',
+        'name',
+        'bridge0',
+        'type',
+        'bridge',
+      ],
+      {
+        encoding: 'utf8',
+      },
+    );
+    return status === 0
+      ? null
+      : `no network namespaces here: ${stderr?.trim() || 'unshare or ip is missing'}`;
   }
 
   constructor(addresses: readonly string[]) {
@@ -35,11 +54,21 @@ export class Machines {
       writeFileSync(join(bin, name), `#!/bin/sh\n${script}\n`);
       chmodSync(join(bin, name), 0o755);
     };
-    program('quorate', `exec '${process.execPath}' '${join(packageRoot(), 'dist/bin/quorate.js')}' "$@"`);
-    program('scp', `for to; do :; done\nwhile [ $# -gt 1 ]; do cp "$1" '${this.#folder}'/"\${to%:}"/home/ || exit 1; shift; done`);
+    program(
+      'quorate',
+      `exec '${process.execPath}' '${join(packageRoot(), 'dist/bin/quorate.js')}' "$@"`,
+    );
+    program(
+      'scp',
+      `for to; do :; done\nwhile [ $# -gt 1 ]; do cp "$1" '${this.#folder}'/"\${to%:}"/home/ || exit 1; shift; done`,
+    );
     const hub = `${this.#prefix}-hub`;
     // The switch has its own namespace too, so the host sees none of this.
-    const lay = [`ip netns add ${hub}`, `ip -n ${hub} link add switch type bridge`, `ip -n ${hub} link set switch up`];
+    const lay = [
+      `ip netns add ${hub}`,
+      `ip -n ${hub} link add switch type bridge`,
+      `ip -n ${hub} link set switch up`,
+    ];
     for (const [at, address] of addresses.entries()) {
       const name = `${this.#prefix}-${at}`;
       lay.push(
@@ -64,7 +93,10 @@ export class Machines {
     }
   }
 
-  /** Types a line, waits for the prompt, and returns the exit code and what all programs of the machine have written meanwhile. */
+  /**
+   * Types a line, waits for the prompt, and returns the exit code and what all programs of the
+   * machine have written meanwhile.
+   */
   type(on: string, command: string): Promise<{ readonly code: number; readonly said: string }> {
     return (this.#shells.get(on) as Shell).type(command);
   }
@@ -73,7 +105,8 @@ export class Machines {
   close(): void {
     for (const shell of this.#shells.values()) shell.end();
     const { stdout } = spawnSync('ip', ['netns', 'list'], { encoding: 'utf8' });
-    for (const [name] of stdout.matchAll(/^\S+/gm)) if (name.startsWith(`${this.#prefix}-`)) spawnSync('ip', ['netns', 'delete', name]);
+    for (const [name] of stdout.matchAll(/^\S+/gm))
+      if (name.startsWith(`${this.#prefix}-`)) spawnSync('ip', ['netns', 'delete', name]);
     rmSync(this.#folder, { recursive: true, force: true, maxRetries: 3, retryDelay: 200 });
   }
 }
@@ -88,7 +121,10 @@ class Shell {
     const env = { PATH: `${bin}:${process.env['PATH']}`, HOME: join(own, 'home'), NO_COLOR: '1' };
     // When the first process of a pid namespace exits, all others are killed.
     const apart = ['--mount', '--pid', '--fork', '--kill-child', '--mount-proc', 'sh', '-c', enter];
-    this.#process = spawn('ip', ['netns', 'exec', namespace, 'unshare', ...apart], { env, stdio: ['pipe', 'pipe', 'pipe'] });
+    this.#process = spawn('ip', ['netns', 'exec', namespace, 'unshare', ...apart], {
+      env,
+      stdio: ['pipe', 'pipe', 'pipe'],
+    });
     for (const stream of [this.#process.stdout, this.#process.stderr])
       stream?.setEncoding('utf8').on('data', (text: string) => {
         this.#said += text;

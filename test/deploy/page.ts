@@ -18,13 +18,15 @@ function section(heading: string): string {
 }
 
 /** Lines of the first block of commands under a heading. */
-export const commandsUnder = (heading: string): string[] => /\n```sh\n([\s\S]*?)\n```/.exec(section(heading))?.[1]?.split('\n') ?? [];
+export const commandsUnder = (heading: string): string[] =>
+  /\n```sh\n([\s\S]*?)\n```/.exec(section(heading))?.[1]?.split('\n') ?? [];
 
 /** All blocks of commands under a heading, including its subsections. */
-export const scriptsUnder = (heading: string): string[] => [...section(heading).matchAll(/\n```sh\n([\s\S]*?)\n```/g)].map(([, script = '']) => script);
+export const scriptsUnder = (heading: string): string[] =>
+  [...section(heading).matchAll(/\n```sh\n([\s\S]*?)\n```/g)].map(([, script = '']) => script);
 
 /** The commands for three machines, in their order. */
 export const commandsOfMachines = (): Typed[] =>
-  [...section('Three machines').matchAll(/\nOn ([\d.]+)(?: again)?:\n\n```sh\n([\s\S]*?)\n```/g)].flatMap(([, on = '', block = '']) =>
-    block.split('\n').map((command) => ({ on, command })),
-  );
+  [
+    ...section('Three machines').matchAll(/\nOn ([\d.]+)(?: again)?:\n\n```sh\n([\s\S]*?)\n```/g),
+  ].flatMap(([, on = '', block = '']) => block.split('\n').map((command) => ({ on, command })));

@@ -1,4 +1,7 @@
-/** Follows the systemd section of docs/deploy.md in the guest, with a worker beside a manager. systemd-guest.ts starts this file. */
+/**
+ * Follows the systemd section of docs/deploy.md in the guest, with a worker beside a manager.
+ * systemd-guest.ts starts this file.
+ */
 import t, { type Test } from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
@@ -10,43 +13,81 @@ const [, , directory] = process.argv;
 if (directory === undefined) throw new Error('run this with make test-systemd');
 const CGROUP = '/sys/fs/cgroup/system.slice/quorate-worker.service';
 const WARNING = /they can read its key/;
-const [install, startManager, startWorker, dropRoot] = scriptsUnder('systemd') as [string, string, string, string];
+const [install, startManager, startWorker, dropRoot] = scriptsUnder('systemd') as [
+  string,
+  string,
+  string,
+  string,
+];
 const guest = new Guest(directory);
 let client: QuorateClient;
 let tasks = 0;
 
 async function submit(script: string, options: Partial<TaskRequest> = {}): Promise<string> {
   const id = `task-${++tasks}`;
-  await client.submit({ id, run: { type: 'exec', argv: ['sh', '-c', script] }, attemptsMax: 1, ...options });
+  await client.submit({
+    id,
+    run: { type: 'exec', argv: ['sh', '-c', script] },
+    attemptsMax: 1,
+    ...options,
+  });
   return id;
 }
-const finished = (id: string) => client.waitFor(id, { signal: AbortSignal.timeout(STEP_TIMEOUT_MS) });
+const finished = (id: string) =>
+  client.waitFor(id, { signal: AbortSignal.timeout(STEP_TIMEOUT_MS) });
 const run = async (...args: Parameters<typeof submit>) => finished(await submit(...args));
-const output = async (...args: Parameters<typeof submit>) => (await run(...args)).result?.output.trim() ?? '';
-const running = (id: string) => eventually(`${id} runs`, async () => (await client.getTask(id)).state === 'running');
+const output = async (...args: Parameters<typeof submit>) =>
+  (await run(...args)).result?.output.trim() ?? '';
+const running = (id: string) =>
+  eventually(`${id} runs`, async () => (await client.getTask(id)).state === 'running');
 const workerLog = () => guest.sh('journalctl --boot --identifier quorate-worker');
 const mainPids = () => guest.sh('systemctl show --property MainPID quorate-manager quorate-worker');
-const outOfMemory = (error: RegExp) => ({ state: 'failed', result: { error, thrown: [{ code: 'outOfMemory' }] } });
+const outOfMemory = (error: RegExp) => ({
+  state: 'failed',
+  result: { error, thrown: [{ code: 'outOfMemory' }] },
+});
 const cleanedUp = () =>
   eventually(
     'scratch directories and control groups are removed',
-    async () => (await guest.sh(`find /tmp -name 'quorate-*'; find ${CGROUP} -name 'attempt-*'`)) === '',
+    async () =>
+      (await guest.sh(`find /tmp -name 'quorate-*'; find ${CGROUP} -name 'attempt-*'`)) === '',
   );
 
-/** Checks that a program can read none of the files under `paths`, which must include one that matches each of `expected`. */
+/**
+ * Checks that a program can read none of the files under `paths`, which must include one that
+ * matches each of `expected`.
+ */
 async function checkUnreadable(t: Test, paths: string, expected: readonly RegExp[]): Promise<void> {
   const files = (await guest.sh(`find ${paths}`)).replaceAll('\n', ' ');
   for (const pattern of expected) t.match(files, pattern, `${pattern} exists`);
-  t.equal(await output(`for file in ${files} /etc/passwd; do [ -r $file ] && echo $file; done`), '/etc/passwd', 'a program can read none of them');
+  t.equal(
+    await output(`for file in ${files} /etc/passwd; do [ -r $file ] && echo $file; done`),
+    '/etc/passwd',
+    'a program can read none of them',
+  );
 }
 
 async function checkLimits(t: Test): Promise<void> {
   const pids = await mainPids();
-  const bystander = await submit('until rm /var/tmp/gate/open 2>/dev/null; do sleep 2; done', { resources: { memoryMiB: 32 } });
+  const bystander = await submit('until rm /var/tmp/gate/open 2>/dev/null; do sleep 2; done', {
+    resources: { memoryMiB: 32 },
+  });
   await running(bystander);
-  t.match(await run(`${allocate(100)} | cat`, { resources: { memoryMiB: 32 } }), outOfMemory(/more than the 32 MiB/), 'a pipeline above its limit');
-  t.match(await run(allocate(2000)), outOfMemory(/the node ran out/), 'one large process without a limit');
-  t.match(await run(`for i in $(seq 110); do ${allocate(16, 500)} & done; wait`), outOfMemory(/the node ran out/), 'many small processes without a limit');
+  t.match(
+    await run(`${allocate(100)} | cat`, { resources: { memoryMiB: 32 } }),
+    outOfMemory(/more than the 32 MiB/),
+    'a pipeline above its limit',
+  );
+  t.match(
+    await run(allocate(2000)),
+    outOfMemory(/the node ran out/),
+    'one large process without a limit',
+  );
+  t.match(
+    await run(`for i in $(seq 110); do ${allocate(16, 500)} & done; wait`),
+    outOfMemory(/the node ran out/),
+    'many small processes without a limit',
+  );
   await guest.sh('install -d -m 777 /var/tmp/gate; touch /var/tmp/gate/open');
   t.match(await finished(bystander), { state: 'succeeded' }, 'another task continues');
   t.equal(await mainPids(), pids, 'so do the manager and the worker');
@@ -54,7 +95,8 @@ async function checkLimits(t: Test): Promise<void> {
 }
 
 t.teardown(async () => {
-  if (!t.passing()) console.error(await guest.sh("journalctl --lines 100 --unit 'quorate-*'").catch(String));
+  if (!t.passing())
+    console.error(await guest.sh("journalctl --lines 100 --unit 'quorate-*'").catch(String));
   await client?.close();
   await guest.close();
 });
@@ -63,45 +105,93 @@ await t.test('the commands of docs/deploy.md start a manager and a worker', asyn
   await guest.waitForBoot();
   for (const script of [install, startManager, startWorker]) await guest.sh(script);
   const token = await guest.sh('cat admin-token');
-  client = new QuorateClient({ managers: [`https://${GUEST_ADDRESS}:7101`], token, timeoutMs: STEP_TIMEOUT_MS, attemptMs: 60_000 });
+  client = new QuorateClient({
+    managers: [`https://${GUEST_ADDRESS}:7101`],
+    token,
+    timeoutMs: STEP_TIMEOUT_MS,
+    attemptMs: 60_000,
+  });
   t.equal(await guest.sh('quorate run -- echo hello'), 'hello');
   t.match(await client.listNodes(), [{ id: 'guest', limits: true }]);
   const log = await workerLog();
-  t.match(log, /its own process namespace/, 'the log is tagged, and the packed supervisor is found');
+  t.match(
+    log,
+    /its own process namespace/,
+    'the log is tagged, and the packed supervisor is found',
+  );
   t.notMatch(log, /can read/);
-  t.notMatch(await guest.sh('systemctl status --full --lines 0 quorate-worker'), /.{300}/, 'the status has no long line');
+  t.notMatch(
+    await guest.sh('systemctl status --full --lines 0 quorate-worker'),
+    /.{300}/,
+    'the status has no long line',
+  );
 });
 const skip = t.passing() ? false : 'the deployment failed';
 
 t.test('programs are unprivileged', { skip }, async (t) => {
   await guest.sh('echo swordfish > /etc/quorate/secrets/PASSWORD');
-  await checkUnreadable(t, '/var/lib/quorate/* /etc/quorate /root', [/keys\/ring/, /keys\.json/, /admin-token/, /quorate\/worker-token/, /PASSWORD/]);
-  t.equal(await output('printenv PASSWORD | wc -c', { secrets: ['PASSWORD'] }), '10', 'a requested secret arrives');
-  t.equal(await output('echo $(id -un) $(id -Gn) $USER $LOGNAME $SHELL'), `${'quorate-task '.repeat(4)}/bin/sh`);
+  await checkUnreadable(t, '/var/lib/quorate/* /etc/quorate /root', [
+    /keys\/ring/,
+    /keys\.json/,
+    /admin-token/,
+    /quorate\/worker-token/,
+    /PASSWORD/,
+  ]);
+  t.equal(
+    await output('printenv PASSWORD | wc -c', { secrets: ['PASSWORD'] }),
+    '10',
+    'a requested secret arrives',
+  );
+  t.equal(
+    await output('echo $(id -un) $(id -Gn) $USER $LOGNAME $SHELL'),
+    `${'quorate-task '.repeat(4)}/bin/sh`,
+  );
   t.match(await output('touch file && echo $PWD $HOME $TMPDIR'), /^(\/tmp\/quorate-\S+) \1 \1$/);
   t.equal(await output('systemctl is-active quorate-worker'), 'active', 'systemctl works');
-  t.match(await output(`echo 0 > ${CGROUP}/quorate-worker/cgroup.procs`), /Permission denied/, 'a program cannot leave its control group');
-  t.equal(await output('{ echo 0 > /proc/self/oom_score_adj; } 2>/dev/null; cat /proc/self/oom_score_adj'), '1000', 'nor lower its score');
+  t.match(
+    await output(`echo 0 > ${CGROUP}/quorate-worker/cgroup.procs`),
+    /Permission denied/,
+    'a program cannot leave its control group',
+  );
+  t.equal(
+    await output(
+      '{ echo 0 > /proc/self/oom_score_adj; } 2>/dev/null; cat /proc/self/oom_score_adj',
+    ),
+    '1000',
+    'nor lower its score',
+  );
   await cleanedUp();
 });
 
 t.test('tasks that exhaust the memory fail alone', { skip }, checkLimits);
 
-t.test('after a reboot, an interrupted task runs again and new settings apply', { skip }, async (t) => {
-  t.match(await output('cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/pids.max'), /^\d{4}$/, 'processes are limited by default');
-  await guest.sh('touch /run/first-boot');
-  const id = await submit('touch file; [ -e /run/first-boot ] && sleep 3000; id -un');
-  await running(id);
-  await guest.sh('echo "maxProcesses: 150" >> /etc/quorate/worker.yaml');
-  await guest.reboot();
-  t.match(await finished(id), { state: 'succeeded', result: { output: 'quorate-task' } }, 'it has not lost its only attempt');
-  t.match(await client.getTask('task-1'), { state: 'succeeded' });
-  t.strictSame(
-    (await client.listNodes()).map((node) => node.id),
-    ['guest'],
-  );
-  t.equal(await output(`exec ${forkUntilRejected(200)}`), '149');
-});
+t.test(
+  'after a reboot, an interrupted task runs again and new settings apply',
+  { skip },
+  async (t) => {
+    t.match(
+      await output('cat /sys/fs/cgroup$(cut -d: -f3 /proc/self/cgroup)/pids.max'),
+      /^\d{4}$/,
+      'processes are limited by default',
+    );
+    await guest.sh('touch /run/first-boot');
+    const id = await submit('touch file; [ -e /run/first-boot ] && sleep 3000; id -un');
+    await running(id);
+    await guest.sh('echo "maxProcesses: 150" >> /etc/quorate/worker.yaml');
+    await guest.reboot();
+    t.match(
+      await finished(id),
+      { state: 'succeeded', result: { output: 'quorate-task' } },
+      'it has not lost its only attempt',
+    );
+    t.match(await client.getTask('task-1'), { state: 'succeeded' });
+    t.strictSame(
+      (await client.listNodes()).map((node) => node.id),
+      ['guest'],
+    );
+    t.equal(await output(`exec ${forkUntilRejected(200)}`), '149');
+  },
+);
 
 t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
   const id = await submit('touch file; [ $QUORATE_ATTEMPT = 2 ] || sleep 3000', { attemptsMax: 2 });
@@ -113,7 +203,10 @@ t.test('a killed worker is restarted, and cleans up', { skip }, async (t) => {
 
 t.test('a worker without root warns, and still enforces limits', { skip }, async (t) => {
   await guest.sh(dropRoot);
-  t.match(await output('touch $TMPDIR/file && echo $USER $HOME $TMPDIR'), /^quorate-worker \/home\/quorate-worker \/tmp\/quorate-/);
+  t.match(
+    await output('touch $TMPDIR/file && echo $USER $HOME $TMPDIR'),
+    /^quorate-worker \/home\/quorate-worker \/tmp\/quorate-/,
+  );
   t.match(await workerLog(), WARNING);
   await checkUnreadable(t, '/var/lib/quorate/manager /root', [/keys\/ring/, /admin-token/]);
   t.equal(await output(`exec ${forkUntilRejected(200)}`), '149');

@@ -1,4 +1,7 @@
-/** `make test-systemd`: builds the guest's disk, and runs systemd-cases.ts in network and PID namespaces, so that QEMU cannot outlive it. */
+/**
+ * `make test-systemd`: builds the guest's disk, and runs systemd-cases.ts in network and PID
+ * namespaces, so that QEMU cannot outlive it.
+ */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -21,10 +24,14 @@ const baseTree = resolve(process.env['GUEST_TREE'] || join(packageRoot(), '.out/
 console.log(`# building the guest from ${baseTree}`);
 buildGuest(baseTree, directory);
 const cases = fileURLToPath(new URL('./systemd-cases.js', import.meta.url));
-const child = spawn('unshare', ['--net', '--pid', '--fork', '--kill-child', '--mount-proc', process.execPath, cases, directory], {
-  stdio: 'inherit',
-  env: { ...process.env, TAP_TIMEOUT: '3600' },
-});
+const child = spawn(
+  'unshare',
+  ['--net', '--pid', '--fork', '--kill-child', '--mount-proc', process.execPath, cases, directory],
+  {
+    stdio: 'inherit',
+    env: { ...process.env, TAP_TIMEOUT: '3600' },
+  },
+);
 process.on('exit', () => child.kill('SIGKILL'));
 const [code] = await once(child, 'exit');
 process.exitCode = code ?? 1;

@@ -1,4 +1,7 @@
-/** Verifies the units in deploy/systemd with systemd itself, and the notifications that managers and workers send to it. */
+/**
+ * Verifies the units in deploy/systemd with systemd itself, and the notifications that managers and
+ * workers send to it.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -10,50 +13,82 @@ import { freePort, until } from '../unit/manager/shell-kit.js';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');
 const missing = (program: string): string | null =>
-  spawnSync(program, ['--version']).status === 0 ? null : `NOT CHECKED: ${program} is not installed (Debian's package systemd has it)`;
+  spawnSync(program, ['--version']).status === 0
+    ? null
+    : `NOT CHECKED: ${program} is not installed (Debian's package systemd has it)`;
 
 t.test('the units and the user are what systemd expects', async (t) => {
   const why = missing('systemd-analyze');
   if (why !== null) return void t.pass('systemd-analyze verify', { skip: why });
   const units = ['manager', 'worker'].map((name) => join(UNITS, `quorate-${name}.service`));
-  const { status, stderr } = spawnSync('systemd-analyze', ['verify', '--man=no', ...units], { encoding: 'utf8' });
+  const { status, stderr } = spawnSync('systemd-analyze', ['verify', '--man=no', ...units], {
+    encoding: 'utf8',
+  });
   // The command checks all units on the machine, so filter for ours.
   t.strictSame([status, stderr.split('\n').filter((line) => line.includes('quorate'))], [0, []]);
   const root = mkdtempSync(join(tmpdir(), 'quorate-systemd-'));
   t.teardown(() => rmSync(root, { recursive: true, force: true }));
   mkdirSync(join(root, 'etc'));
-  const users = spawnSync('systemd-sysusers', [`--root=${root}`, join(UNITS, 'quorate.conf')], { encoding: 'utf8' });
+  const users = spawnSync('systemd-sysusers', [`--root=${root}`, join(UNITS, 'quorate.conf')], {
+    encoding: 'utf8',
+  });
   t.match(users, { status: 0, stderr: /Creating user 'quorate'/ });
 });
 
-/** Listens as systemd does: Node has no datagram sockets of this kind, and Perl is on every Debian. */
+/**
+ * Listens as systemd does: Node has no datagram sockets of this kind, and Perl is on every Debian.
+ */
 async function listen(t: Test): Promise<{ readonly socket: string; readonly messages: string[] }> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-notify-'));
   const socket = join(folder, 'socket');
   const script =
     'socket(S, AF_UNIX, SOCK_DGRAM, 0) && bind(S, sockaddr_un($ARGV[0])) or die; $| = 1; print "listens\\n"; while (defined recv(S, $m, 4096, 0)) { print "$m\\n" }';
-  const perl = spawn('perl', ['-MSocket', '-e', script, socket], { stdio: ['ignore', 'pipe', 'inherit'] });
+  const perl = spawn('perl', ['-MSocket', '-e', script, socket], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  });
   t.teardown(() => {
     perl.kill('SIGKILL');
     rmSync(folder, { recursive: true, force: true });
   });
   const messages: string[] = [];
-  perl.stdout.setEncoding('utf8').on('data', (text: string) => messages.push(...text.split('\n').filter((line) => line !== '' && line !== 'BARRIER=1')));
+  perl.stdout
+    .setEncoding('utf8')
+    .on('data', (text: string) =>
+      messages.push(...text.split('\n').filter((line) => line !== '' && line !== 'BARRIER=1')),
+    );
   await until(() => messages.shift() === 'listens', 'a socket');
   return { socket, messages };
 }
 
 for (const verb of ['manager', 'worker'])
   t.test(`a ${verb} notifies systemd that it has started, is alive, and is stopping`, async (t) => {
-    const why = missing('systemd-notify') ?? (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0 ? null : 'NOT CHECKED: perl is not installed');
+    const why =
+      missing('systemd-notify') ??
+      (spawnSync('perl', ['-MSocket', '-e', '1']).status === 0
+        ? null
+        : 'NOT CHECKED: perl is not installed');
     if (why !== null) return void t.pass(verb, { skip: why });
     const { socket, messages } = await listen(t);
     const port = await freePort();
     const data = mkdtempSync(join(tmpdir(), 'quorate-notify-data-'));
     t.teardown(() => rmSync(data, { recursive: true, force: true }));
     const flags =
-      verb === 'manager' ? ['--name', 'm1', '--data', data, '--expect', `m1=127.0.0.1:${port}`, '--listen-peer', `127.0.0.1:${await freePort()}`] : [];
-    const cli = startCli(t, [verb, ...flags], { managers: [`http://127.0.0.1:${port}`], env: { NOTIFY_SOCKET: socket, WATCHDOG_USEC: '600000' } });
+      verb === 'manager'
+        ? [
+            '--name',
+            'm1',
+            '--data',
+            data,
+            '--expect',
+            `m1=127.0.0.1:${port}`,
+            '--listen-peer',
+            `127.0.0.1:${await freePort()}`,
+          ]
+        : [];
+    const cli = startCli(t, [verb, ...flags], {
+      managers: [`http://127.0.0.1:${port}`],
+      env: { NOTIFY_SOCKET: socket, WATCHDOG_USEC: '600000' },
+    });
     const said = (wanted: RegExp) =>
       until(
         () => messages.some((each) => wanted.test(each)),

@@ -1,4 +1,7 @@
-/** Shell commands that run into the limits of a task. Both are bounded, in case a limit does not work. */
+/**
+ * Shell commands that run into the limits of a task. Both are bounded, in case a limit does not
+ * work.
+ */
 
 /** Allocates memory, and holds it for `seconds`. */
 export const allocate = (mebibytes: number, seconds = 0): string =>

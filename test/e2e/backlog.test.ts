@@ -1,4 +1,7 @@
-/** Real managers with a heap of 256 MiB are filled with each kind of task until they reject submits. KIND=NAME runs one kind. */
+/**
+ * Real managers with a heap of 256 MiB are filled with each kind of task until they reject submits.
+ * KIND=NAME runs one kind.
+ */
 import t from 'tap';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 import { submitUntil } from './fill.js';
@@ -6,8 +9,10 @@ import { TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(900_000);
 
-const handler = (input: unknown, name = 'nobody') => ({ type: 'handler', name, input }) as TaskRequest['run'];
-const pairs = (count: number, n: number) => Object.fromEntries(Array.from({ length: count }, (_, at) => [`K${n}_${at}`, `${n}.${at}`]));
+const handler = (input: unknown, name = 'nobody') =>
+  ({ type: 'handler', name, input }) as TaskRequest['run'];
+const pairs = (count: number, n: number) =>
+  Object.fromEntries(Array.from({ length: count }, (_, at) => [`K${n}_${at}`, `${n}.${at}`]));
 const OBJECTS = Array.from({ length: 33_000 }, () => ({}));
 
 /** For each kind: how many submits are in flight, and task number n. */
@@ -17,40 +22,60 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   objects: [64, () => ({ run: handler(OBJECTS) })],
   // Delayed tasks stay objects.
   tiny: [4000, (n) => ({ run: handler(n), delay: '1h' })],
-  distinct: [2000, (n) => ({ run: handler(n, `h${n}`), priority: 1, unique: { key: `k${n}` }, labels: pairs(64, n) })],
+  distinct: [
+    2000,
+    (n) => ({
+      run: handler(n, `h${n}`),
+      priority: 1,
+      unique: { key: `k${n}` },
+      labels: pairs(64, n),
+    }),
+  ],
   programs: [100, (n) => ({ run: { type: 'exec', argv: ['true'], env: pairs(1024, n) } })],
 };
 
 for (const [kind, [atOnce, taskOf]] of Object.entries(KINDS)) {
   if ((process.env.KIND ?? kind) !== kind) continue;
-  t.test(`a backlog of ${kind} tasks is rejected before a small heap runs out, also after a restart`, async (t) => {
-    const warned = new Set<string>();
-    const cluster = await TestCluster.start(t, {
-      workers: [],
-      env: { NODE_OPTIONS: '--max-old-space-size=256' },
-      onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
-    });
-    const { local, client } = cluster;
-    const ids = await submitUntil('stateFull', cluster, atOnce, taskOf);
-    const before = await client.getSettings();
-    t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
-    t.equal(warned.size, 3, 'each manager warns at startup');
-    t.match((await cluster.cli('status')).stdout, /The state takes .*heap of manager m1 is too small/s);
+  t.test(
+    `a backlog of ${kind} tasks is rejected before a small heap runs out, also after a restart`,
+    async (t) => {
+      const warned = new Set<string>();
+      const cluster = await TestCluster.start(t, {
+        workers: [],
+        env: { NODE_OPTIONS: '--max-old-space-size=256' },
+        onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
+      });
+      const { local, client } = cluster;
+      const ids = await submitUntil('stateFull', cluster, atOnce, taskOf);
+      const before = await client.getSettings();
+      t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
+      t.equal(warned.size, 3, 'each manager warns at startup');
+      t.match(
+        (await cluster.cli('status')).stdout,
+        /The state takes .*heap of manager m1 is too small/s,
+      );
 
-    local.assertNobodyDied();
-    await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
-    await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
-    t.same(await client.getSettings(), before);
-    await t.rejects(client.submit(taskOf(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
-    t.equal((await local.view())?.tasks.pending, ids.length);
-    t.equal((await cluster.cli('tasks')).code, 0);
+      local.assertNobodyDied();
+      await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
+      await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
+      t.same(await client.getSettings(), before);
+      await t.rejects(client.submit(taskOf(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
+      t.equal((await local.view())?.tasks.pending, ids.length);
+      t.equal((await cluster.cli('tasks')).code, 0);
 
-    await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
-    await client.submit(taskOf(1e9));
-    t.match((await cluster.cli('settings', '--max-state-size', '8MiB')).stdout, /max-state-size +8 MiB/);
-    await t.rejects(client.retry(ids[0] as string), { code: 'stateFull' });
-    local.startWorker('w1');
-    await waitFor('a worker to join the full cluster', async () => (await local.view())?.nodes.ready === 1);
-    local.assertNobodyDied();
-  });
+      await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
+      await client.submit(taskOf(1e9));
+      t.match(
+        (await cluster.cli('settings', '--max-state-size', '8MiB')).stdout,
+        /max-state-size +8 MiB/,
+      );
+      await t.rejects(client.retry(ids[0] as string), { code: 'stateFull' });
+      local.startWorker('w1');
+      await waitFor(
+        'a worker to join the full cluster',
+        async () => (await local.view())?.nodes.ready === 1,
+      );
+      local.assertNobodyDied();
+    },
+  );
 }

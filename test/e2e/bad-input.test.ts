@@ -1,4 +1,7 @@
-/** Any bad input gets a clear error with a stable code. The manager keeps serving, and no acknowledged data is lost. */
+/**
+ * Any bad input gets a clear error with a stable code. The manager keeps serving, and no
+ * acknowledged data is lost.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { request as httpRequest } from 'node:http';
 import { connect, createServer } from 'node:net';
@@ -11,7 +14,11 @@ import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
 import type { ManagerOptions } from '../../src/manager/options.js';
 import type { ClusterView, NodeView, SubmitResult, TaskView } from '../../src/protocol/schemas.js';
-import type { AssignmentLine, RegisterAnswer, ReportsAnswer } from '../../src/protocol/worker-schemas.js';
+import type {
+  AssignmentLine,
+  RegisterAnswer,
+  ReportsAnswer,
+} from '../../src/protocol/worker-schemas.js';
 import { freePort, until } from '../unit/manager/shell-kit.js';
 
 t.setTimeout(300_000);
@@ -21,18 +28,37 @@ interface Answer {
   readonly body: unknown;
 }
 
-function ask(base: string, method: string, path: string, body?: string | Buffer | object, headers: Record<string, string> = {}): Promise<Answer> {
+function ask(
+  base: string,
+  method: string,
+  path: string,
+  body?: string | Buffer | object,
+  headers: Record<string, string> = {},
+): Promise<Answer> {
   return new Promise((resolve, reject) => {
-    const bytes = body === undefined || typeof body === 'string' || Buffer.isBuffer(body) ? body : JSON.stringify(body);
+    const bytes =
+      body === undefined || typeof body === 'string' || Buffer.isBuffer(body)
+        ? body
+        : JSON.stringify(body);
     const request = httpRequest(
       base,
-      { method, path, agent: false, headers: { ...(bytes === undefined ? {} : { 'content-type': 'application/json' }), ...headers } },
+      {
+        method,
+        path,
+        agent: false,
+        headers: {
+          ...(bytes === undefined ? {} : { 'content-type': 'application/json' }),
+          ...headers,
+        },
+      },
       (response) => {
         const chunks: Buffer[] = [];
         response.on('data', (chunk: Buffer) => chunks.push(chunk)).on('error', reject);
         response.on('end', () => {
           const text = Buffer.concat(chunks).toString();
-          const json = /json/.test(response.headers['content-type'] ?? '') && !/ndjson/.test(response.headers['content-type'] ?? '');
+          const json =
+            /json/.test(response.headers['content-type'] ?? '') &&
+            !/ndjson/.test(response.headers['content-type'] ?? '');
           resolve({ status: response.statusCode ?? 0, body: json ? JSON.parse(text) : text });
         });
       },
@@ -53,11 +79,28 @@ async function world(t: { teardown(undo: () => Promise<void>): void }): Promise<
   const directory = await mkdtemp(join(tmpdir(), 'quorate-bad-input-'));
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const [api, peer] = [await freePort(), await freePort()];
-  return { api, peer, directory, options: { name: 'one', data: join(directory, 'one'), expect: [`one=127.0.0.1:${api}`], listenPeer: `127.0.0.1:${peer}` } };
+  return {
+    api,
+    peer,
+    directory,
+    options: {
+      name: 'one',
+      data: join(directory, 'one'),
+      expect: [`one=127.0.0.1:${api}`],
+      listenPeer: `127.0.0.1:${peer}`,
+    },
+  };
 }
 
-const start = async (options: ManagerOptions, clock: Clock = systemClock): Promise<RunningManager> =>
-  (await openManager(options, { logger: () => silentLogger, clock, stop: new Promise(() => {}) })) as RunningManager;
+const start = async (
+  options: ManagerOptions,
+  clock: Clock = systemClock,
+): Promise<RunningManager> =>
+  (await openManager(options, {
+    logger: () => silentLogger,
+    clock,
+    stop: new Promise(() => {}),
+  })) as RunningManager;
 const TASK = { run: { type: 'handler', name: 'noop' } };
 const CAPACITY = { cpuMillis: 4000, memoryMiB: 1024, slots: 10 };
 const RESULT = {
@@ -80,7 +123,10 @@ async function submitted(base: string, id: string): Promise<void> {
 }
 
 async function leads(manager: RunningManager): Promise<void> {
-  await until(async () => (await ask(manager.apiAddress, 'GET', '/readyz')).status === 200, 'it leads');
+  await until(
+    async () => (await ask(manager.apiAddress, 'GET', '/readyz')).status === 200,
+    'it leads',
+  );
 }
 
 t.test('invalid requests', async (t) => {
@@ -94,21 +140,125 @@ t.test('invalid requests', async (t) => {
   const deep = `${'{"a":'.repeat(5000)}1${'}'.repeat(5000)}`;
   const node = { id: 'n', capacity: CAPACITY, incarnation: 'i', held: [] };
   const cases: [string, string, string, string | Buffer | object, number, string, RegExp][] = [
-    ['malformed JSON', 'POST', '/v1/tasks', '{"run":{"type":"handler","name":"x"}', 400, 'invalidRequest', /not JSON/],
-    ['no JSON at all', 'POST', '/v1/tasks', Buffer.from([0, 255, 254, 1]), 400, 'invalidRequest', /not JSON/],
-    ['an unknown field', 'POST', '/v1/tasks', { ...TASK, retries: 3 }, 400, 'invalidRequest', /body\.retries: unknown field/],
-    ['an unknown nested field', 'POST', '/v1/tasks', [{ ...TASK, resources: { gpu: 1 } }], 400, 'invalidRequest', /body\[0\]\.resources\.gpu: unknown field/],
+    [
+      'malformed JSON',
+      'POST',
+      '/v1/tasks',
+      '{"run":{"type":"handler","name":"x"}',
+      400,
+      'invalidRequest',
+      /not JSON/,
+    ],
+    [
+      'no JSON at all',
+      'POST',
+      '/v1/tasks',
+      Buffer.from([0, 255, 254, 1]),
+      400,
+      'invalidRequest',
+      /not JSON/,
+    ],
+    [
+      'an unknown field',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, retries: 3 },
+      400,
+      'invalidRequest',
+      /body\.retries: unknown field/,
+    ],
+    [
+      'an unknown nested field',
+      'POST',
+      '/v1/tasks',
+      [{ ...TASK, resources: { gpu: 1 } }],
+      400,
+      'invalidRequest',
+      /body\[0\]\.resources\.gpu: unknown field/,
+    ],
     ['an unknown query', 'GET', '/v1/tasks?all=1', '', 400, 'invalidRequest', /query\.all/],
-    ['a wrong type', 'POST', '/v1/tasks', { ...TASK, priority: 'high' }, 400, 'invalidRequest', /body\.priority: expected an integer, got "high"/],
-    ['a body of the wrong type', 'POST', '/v1/tasks', '"x"', 400, 'invalidRequest', /expected an object or an array/],
-    ['an id with strange characters', 'POST', '/v1/tasks', { ...TASK, id: 'a/../b' }, 400, 'invalidRequest', /body\.id: .* does not match/],
-    ['an id with a line break', 'POST', '/v1/tasks', { ...TASK, id: 'a\nb' }, 400, 'invalidRequest', /body\.id/],
-    ['an id with a trailing line break', 'POST', '/v1/tasks', { ...TASK, id: 'a\n' }, 400, 'invalidRequest', /body\.id/],
-    ['an id beyond ASCII', 'POST', '/v1/tasks', { ...TASK, id: 'tâche' }, 400, 'invalidRequest', /body\.id/],
+    [
+      'a wrong type',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, priority: 'high' },
+      400,
+      'invalidRequest',
+      /body\.priority: expected an integer, got "high"/,
+    ],
+    [
+      'a body of the wrong type',
+      'POST',
+      '/v1/tasks',
+      '"x"',
+      400,
+      'invalidRequest',
+      /expected an object or an array/,
+    ],
+    [
+      'an id with strange characters',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, id: 'a/../b' },
+      400,
+      'invalidRequest',
+      /body\.id: .* does not match/,
+    ],
+    [
+      'an id with a line break',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, id: 'a\nb' },
+      400,
+      'invalidRequest',
+      /body\.id/,
+    ],
+    [
+      'an id with a trailing line break',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, id: 'a\n' },
+      400,
+      'invalidRequest',
+      /body\.id/,
+    ],
+    [
+      'an id beyond ASCII',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, id: 'tâche' },
+      400,
+      'invalidRequest',
+      /body\.id/,
+    ],
     ['a strange id in the path', 'GET', '/v1/tasks/%00', '', 400, 'invalidRequest', /path\.id/],
-    ['a negative number', 'POST', '/v1/tasks', { ...TASK, resources: { cpuMillis: -1 } }, 400, 'invalidRequest', /cpuMillis: expected an integer from 0/],
-    ['an absurd number', 'POST', '/v1/tasks', { ...TASK, attemptsMax: 1e15 }, 400, 'invalidRequest', /attemptsMax: expected an integer from 1 to 1000/],
-    ['a number that overflows', 'POST', '/v1/tasks', '{"run":{"type":"handler","name":"x"},"priority":1e999}', 400, 'invalidRequest', /body\.priority/],
+    [
+      'a negative number',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, resources: { cpuMillis: -1 } },
+      400,
+      'invalidRequest',
+      /cpuMillis: expected an integer from 0/,
+    ],
+    [
+      'an absurd number',
+      'POST',
+      '/v1/tasks',
+      { ...TASK, attemptsMax: 1e15 },
+      400,
+      'invalidRequest',
+      /attemptsMax: expected an integer from 1 to 1000/,
+    ],
+    [
+      'a number that overflows',
+      'POST',
+      '/v1/tasks',
+      '{"run":{"type":"handler","name":"x"},"priority":1e999}',
+      400,
+      'invalidRequest',
+      /body\.priority/,
+    ],
     [
       'a number that overflows in the input',
       'POST',
@@ -118,10 +268,34 @@ t.test('invalid requests', async (t) => {
       'invalidRequest',
       /too large for JSON/,
     ],
-    ['an absurd capacity', 'POST', '/v1/nodes', { ...node, capacity: { ...CAPACITY, slots: -3 } }, 400, 'invalidRequest', /body\.capacity\.slots/],
-    ['an absurd wait', 'GET', '/v1/tasks/before?waitMs=99999999', '', 400, 'invalidRequest', /query\.waitMs/],
+    [
+      'an absurd capacity',
+      'POST',
+      '/v1/nodes',
+      { ...node, capacity: { ...CAPACITY, slots: -3 } },
+      400,
+      'invalidRequest',
+      /body\.capacity\.slots/,
+    ],
+    [
+      'an absurd wait',
+      'GET',
+      '/v1/tasks/before?waitMs=99999999',
+      '',
+      400,
+      'invalidRequest',
+      /query\.waitMs/,
+    ],
     ['an absurd limit', 'GET', '/v1/tasks?limit=-1', '', 400, 'invalidRequest', /query\.limit/],
-    ['a made-up cursor', 'GET', '/v1/tasks?cursor=%F0%9F%92%A9', '', 400, 'invalidRequest', /cursor/],
+    [
+      'a made-up cursor',
+      'GET',
+      '/v1/tasks?cursor=%F0%9F%92%A9',
+      '',
+      400,
+      'invalidRequest',
+      /cursor/,
+    ],
     [
       'a task that is too large',
       'POST',
@@ -131,39 +305,96 @@ t.test('invalid requests', async (t) => {
       'bodyTooLarge',
       /larger than 1048576 bytes/,
     ],
-    ['a body that is too large', 'POST', '/v1/tasks', Buffer.alloc(5 << 20, 0x20), 413, 'bodyTooLarge', /larger than 4194304 bytes/],
-    ['input that nests too deep', 'POST', '/v1/tasks', `{"run":{"type":"handler","name":"x","input":${deep}}}`, 400, 'invalidRequest', /nests deeper/],
-    ['another content type', 'POST', '/v1/tasks', 'run=x', 415, 'unsupportedMediaType', /application\/json/],
+    [
+      'a body that is too large',
+      'POST',
+      '/v1/tasks',
+      Buffer.alloc(5 << 20, 0x20),
+      413,
+      'bodyTooLarge',
+      /larger than 4194304 bytes/,
+    ],
+    [
+      'input that nests too deep',
+      'POST',
+      '/v1/tasks',
+      `{"run":{"type":"handler","name":"x","input":${deep}}}`,
+      400,
+      'invalidRequest',
+      /nests deeper/,
+    ],
+    [
+      'another content type',
+      'POST',
+      '/v1/tasks',
+      'run=x',
+      415,
+      'unsupportedMediaType',
+      /application\/json/,
+    ],
     ['an unknown route', 'POST', '/v1/jobs', TASK, 404, 'routeNotFound', /POST \/v1\/jobs/],
     ['an unknown task', 'POST', '/v1/tasks/never/cancel', {}, 404, 'taskNotFound', /never/],
     ['an unknown node', 'POST', '/v1/nodes/never/drain', '', 404, 'nodeNotFound', /never/],
-    ['a taken id', 'POST', '/v1/tasks', { id: 'before', run: { type: 'handler', name: 'other' } }, 409, 'taskConflict', /before/],
+    [
+      'a taken id',
+      'POST',
+      '/v1/tasks',
+      { id: 'before', run: { type: 'handler', name: 'other' } },
+      409,
+      'taskConflict',
+      /before/,
+    ],
   ];
   for (const [name, method, path, body, status, code, detail] of cases) {
-    const headers: Record<string, string> = code === 'unsupportedMediaType' ? { 'content-type': 'text/plain' } : {};
-    const answer = await ask(base, method, path, body === '' ? undefined : body, headers).catch((error: NodeJS.ErrnoException) => error);
-    // Refusing an unread body may reset the connection while the client is still writing. That counts as a refusal.
-    if (answer instanceof Error) t.ok(name === 'a body that is too large' && /EPIPE|ECONNRESET/.test(String(answer)), `${name}: ${answer.message}`);
+    const headers: Record<string, string> =
+      code === 'unsupportedMediaType' ? { 'content-type': 'text/plain' } : {};
+    const answer = await ask(base, method, path, body === '' ? undefined : body, headers).catch(
+      (error: NodeJS.ErrnoException) => error,
+    );
+    // Refusing an unread body may reset the connection while the client is still writing. That
+    // counts as a refusal.
+    if (answer instanceof Error)
+      t.ok(
+        name === 'a body that is too large' && /EPIPE|ECONNRESET/.test(String(answer)),
+        `${name}: ${answer.message}`,
+      );
     else {
       t.equal(answer.status, status, `${name}: status`);
       t.match(answer.body, { code, status, detail, type: `urn:quorate:error:${code}` }, name);
     }
   }
-  t.match((await ask(base, 'GET', '/v1/tasks/before')).body, { id: 'before', state: 'pending' }, 'existing data is intact');
+  t.match(
+    (await ask(base, 'GET', '/v1/tasks/before')).body,
+    { id: 'before', state: 'pending' },
+    'existing data is intact',
+  );
   await submitted(base, 'after');
-  t.equal(((await ask(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length, 2, 'no invalid task was accepted');
+  t.equal(
+    ((await ask(base, 'GET', '/v1/tasks')).body as { tasks: TaskView[] }).tasks.length,
+    2,
+    'no invalid task was accepted',
+  );
 
   await manager.stop();
   const again = await start(options);
   t.teardown(() => again.stop());
   await leads(again);
   for (const id of ['before', 'after'])
-    t.match((await ask(again.apiAddress, 'GET', `/v1/tasks/${id}`)).body, { id, state: 'pending' }, `${id} is there after a restart`);
+    t.match(
+      (await ask(again.apiAddress, 'GET', `/v1/tasks/${id}`)).body,
+      { id, state: 'pending' },
+      `${id} is there after a restart`,
+    );
   t.ok(directory);
 });
 
 /** Opens the assignment stream. A node without one is assigned nothing. */
-function listen(t: { teardown(undo: () => void): void }, base: string, node: string, session: number): void {
+function listen(
+  t: { teardown(undo: () => void): void },
+  base: string,
+  node: string,
+  session: number,
+): void {
   const over = new AbortController();
   t.teardown(() => over.abort());
   fetch(`${base}/v1/nodes/${node}/assignments?session=${session}`, { signal: over.signal })
@@ -187,13 +418,17 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
         held: [{ taskId: 'invented', epoch: 7 }],
       })
     ).body as RegisterAnswer;
-  const report = async (node: string, session: number, items: object[]): Promise<Answer> => ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
+  const report = async (node: string, session: number, items: object[]): Promise<Answer> =>
+    ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
 
   const { session, keep } = await register('n1');
   t.same(keep, [], 'the attempts it claims to hold are not kept');
   listen(t, base, 'n1', session);
   await submitted(base, 'real');
-  await until(async () => ((await ask(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned', 'the task is assigned');
+  await until(
+    async () => ((await ask(base, 'GET', '/v1/tasks/real')).body as TaskView).state === 'assigned',
+    'the task is assigned',
+  );
   const { epoch } = (await ask(base, 'GET', '/v1/tasks/real')).body as TaskView;
 
   const wrong = await report('n1', session, [
@@ -203,19 +438,35 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
   ]);
   t.equal(wrong.status, 200);
   t.notOk((wrong.body as ReportsAnswer).verdicts.includes('accepted'), JSON.stringify(wrong.body));
-  t.match((await ask(base, 'GET', '/v1/tasks/real')).body, { state: 'assigned', epoch, result: null }, 'the task is untouched');
+  t.match(
+    (await ask(base, 'GET', '/v1/tasks/real')).body,
+    { state: 'assigned', epoch, result: null },
+    'the task is untouched',
+  );
 
   t.match((await report('n2', 1, [])).body, { code: 'nodeNotFound' });
   t.match((await report('n1', session + 5, [])).body, { code: 'sessionSuperseded' });
   const other = await register('n3');
-  const stolen = await report('n3', other.session, [{ taskId: 'real', epoch, state: 'succeeded', result: RESULT }]);
-  t.notOk((stolen.body as ReportsAnswer).verdicts.includes('accepted'), 'nor may another node report it');
+  const stolen = await report('n3', other.session, [
+    { taskId: 'real', epoch, state: 'succeeded', result: RESULT },
+  ]);
+  t.notOk(
+    (stolen.body as ReportsAnswer).verdicts.includes('accepted'),
+    'nor may another node report it',
+  );
 
-  const right = await report('n1', session, [{ taskId: 'real', epoch, state: 'succeeded', result: RESULT }]);
+  const right = await report('n1', session, [
+    { taskId: 'real', epoch, state: 'succeeded', result: RESULT },
+  ]);
   t.same((right.body as ReportsAnswer).verdicts, ['accepted'], 'the real report counts');
-  const twice = await report('n1', session, [{ taskId: 'real', epoch, state: 'failed', result: RESULT }]);
+  const twice = await report('n1', session, [
+    { taskId: 'real', epoch, state: 'failed', result: RESULT },
+  ]);
   t.notSame((twice.body as ReportsAnswer).verdicts, ['accepted'], 'and only once');
-  t.match((await ask(base, 'GET', '/v1/tasks/real')).body, { state: 'succeeded', result: { value: 1 } });
+  t.match((await ask(base, 'GET', '/v1/tasks/real')).body, {
+    state: 'succeeded',
+    result: { value: 1 },
+  });
 });
 
 t.test('unknown callers on the peer port', async (t) => {
@@ -253,19 +504,37 @@ t.test('unknown callers on the peer port', async (t) => {
     );
     return Buffer.concat([PREAMBLE, frameHeader('hello', [payload]), payload]);
   };
-  t.match(await knock(hello({})), /"code":"unknownPeer","text":"manager two is not in the address book/, 'an unknown peer');
-  t.match(await knock(hello({ clusterId: 'prod' })), /"code":"wrongCluster","text":"this is manager \S+ of cluster [a-z0-9]+, not of prod/, 'another cluster');
-  t.match(await knock(Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n')), /"code":"badMagic"/, 'HTTP');
+  t.match(
+    await knock(hello({})),
+    /"code":"unknownPeer","text":"manager two is not in the address book/,
+    'an unknown peer',
+  );
+  t.match(
+    await knock(hello({ clusterId: 'prod' })),
+    /"code":"wrongCluster","text":"this is manager \S+ of cluster [a-z0-9]+, not of prod/,
+    'another cluster',
+  );
+  t.match(
+    await knock(Buffer.from('GET / HTTP/1.1\r\nhost: x\r\n\r\n')),
+    /"code":"badMagic"/,
+    'HTTP',
+  );
   t.match(await knock(Buffer.alloc(100_000, 0xff)), /"code":"badMagic"|^$/, 'garbage');
   t.equal(
-    await knock(Buffer.concat([PREAMBLE, Buffer.from([0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0, 1])])).then((text) => text.includes('refusal')),
+    await knock(
+      Buffer.concat([PREAMBLE, Buffer.from([0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0, 1])]),
+    ).then((text) => text.includes('refusal')),
     false,
     'a frame of 2 GiB is not waited for',
   );
 
   const metrics = (await ask(manager.apiAddress, 'GET', '/metrics')).body as string;
   for (const reason of ['unknownPeer', 'wrongCluster', 'badMagic', 'frameTooLarge'])
-    t.match(metrics, new RegExp(`quorate_peer_rejected_total\\{reason="${reason}"\\} [1-9]`), reason);
+    t.match(
+      metrics,
+      new RegExp(`quorate_peer_rejected_total\\{reason="${reason}"\\} [1-9]`),
+      reason,
+    );
   t.match((await ask(manager.apiAddress, 'GET', '/v1/tasks/before')).body, { id: 'before' });
   await submitted(manager.apiAddress, 'after');
 });
@@ -278,15 +547,29 @@ t.test('a failed start explains why, and does not disturb a running manager', as
   await submitted(manager.apiAddress, 'before');
 
   const two = await world(t);
-  await t.rejects(start(one.options), { code: 'storageLocked', message: new RegExp(join(one.directory, 'one')) }, 'a directory in use');
+  await t.rejects(
+    start(one.options),
+    { code: 'storageLocked', message: new RegExp(join(one.directory, 'one')) },
+    'a directory in use',
+  );
   await t.rejects(
     start({ ...two.options, listenPeer: `127.0.0.1:${one.peer}` }),
-    { code: 'addressInUse', message: new RegExp(`the peer port cannot listen on 127\\.0\\.0\\.1:${one.peer}: the port is in use.*--listen-peer`) },
+    {
+      code: 'addressInUse',
+      message: new RegExp(
+        `the peer port cannot listen on 127\\.0\\.0\\.1:${one.peer}: the port is in use.*--listen-peer`,
+      ),
+    },
     'the peer port',
   );
   await t.rejects(
     start({ ...two.options, expect: [`one=127.0.0.1:${one.api}`] }),
-    { code: 'addressInUse', message: new RegExp(`the API cannot listen on 127\\.0\\.0\\.1:${one.api}: the port is in use.*--listen`) },
+    {
+      code: 'addressInUse',
+      message: new RegExp(
+        `the API cannot listen on 127\\.0\\.0\\.1:${one.api}: the port is in use.*--listen`,
+      ),
+    },
     'the API port',
   );
   const free = await start(two.options);
@@ -341,9 +624,17 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   for (const jump of [HOUR, -HOUR, -24 * HOUR, 365 * 24 * HOUR, -10 * HOUR]) {
     offsetMs += jump;
     at += 1;
-    t.equal((await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status, 200, `the session outlives a jump of ${jump / HOUR} h`);
+    t.equal(
+      (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status,
+      200,
+      `the session outlives a jump of ${jump / HOUR} h`,
+    );
     await submit(`t${at}`);
-    await until(async () => (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200, 'heartbeats continue');
+    await until(
+      async () =>
+        (await ask(base, 'POST', '/v1/nodes/n1/reports', { session, items: [] })).status === 200,
+      'heartbeats continue',
+    );
     t.match((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView, { state: 'ready', session });
   }
   t.ok(
@@ -353,12 +644,16 @@ t.test('a clock that jumps: nothing is lost, no lease ends, no time runs backwar
   const { body } = await ask(base, 'GET', '/v1/cluster');
   t.match((body as ClusterView).tasks, { pending: 5, assigned: 1 });
 
-  // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall clock.
+  // Silence is measured by the monotonic clock, so a silent node is lost regardless of the wall
+  // clock.
   await manager.stop();
   const again = await start({ ...options, leaseMs: '1500', workerHeartbeatMs: '300' }, clock);
   t.teardown(() => again.stop());
   await leads(again);
-  await until(async () => ((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost', 'a silent node is lost');
+  await until(
+    async () => ((await ask(base, 'GET', '/v1/nodes/n1')).body as NodeView).state === 'lost',
+    'a silent node is lost',
+  );
 });
 
 t.test('a stop ends streams with their last line, and the port is free again', async (t) => {
@@ -375,7 +670,11 @@ t.test('a stop ends streams with their last line, and the port is free again', a
     })
   ).body as RegisterAnswer;
   const watching = ask(manager.apiAddress, 'GET', `/v1/nodes/n1/assignments?session=${session}`);
-  const results = await Promise.all(Array.from({ length: 50 }, (_, at) => ask(manager.apiAddress, 'POST', '/v1/tasks', { ...TASK, id: `t${at}` })));
+  const results = await Promise.all(
+    Array.from({ length: 50 }, (_, at) =>
+      ask(manager.apiAddress, 'POST', '/v1/tasks', { ...TASK, id: `t${at}` }),
+    ),
+  );
   t.ok(results.every(({ body }) => (body as SubmitResult).error === null));
   const polling = ask(manager.apiAddress, 'GET', '/v1/tasks/t1?waitMs=60000');
   await until(() => manager.replica.stats.waiters === 1, 'somebody waits');
@@ -389,7 +688,9 @@ t.test('a stop ends streams with their last line, and the port is free again', a
   t.match(lines.at(-1), { type: 'end', reason: 'shuttingDown' });
   const squatter = createServer();
   await new Promise<void>((resolve, reject) => {
-    squatter.on('error', reject).listen(Number(new URL(manager.apiAddress).port), '127.0.0.1', resolve);
+    squatter
+      .on('error', reject)
+      .listen(Number(new URL(manager.apiAddress).port), '127.0.0.1', resolve);
   });
   await new Promise<void>((resolve) => {
     squatter.close(() => resolve());

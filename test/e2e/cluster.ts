@@ -12,7 +12,10 @@ import { sleep, systemClock } from '../../src/clock.js';
 import { packageRoot } from '../package-root.js';
 import { type FetchOptions, fetchWith } from './http.js';
 
-/** Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are all real. */
+/**
+ * Helpers for end-to-end tests: start, kill, restart, wait, check. Processes, disks and sockets are
+ * all real.
+ */
 
 export const CLI = join(packageRoot(), 'dist/bin/quorate.js');
 const HANDLERS = join(import.meta.dirname, 'handlers.js');
@@ -24,7 +27,14 @@ const POLL_MS = 25;
 export function faults(verdict: Verdict): Record<string, readonly string[]> {
   const { lost, completedTwice, wrongDigests, brokenEpochs, disagreements, unaccounted } = verdict;
   return Object.fromEntries(
-    Object.entries({ lost, completedTwice, wrongDigests, brokenEpochs, disagreements, unaccounted }).filter(([, names]) => names.length > 0),
+    Object.entries({
+      lost,
+      completedTwice,
+      wrongDigests,
+      brokenEpochs,
+      disagreements,
+      unaccounted,
+    }).filter(([, names]) => names.length > 0),
   );
 }
 
@@ -46,7 +56,8 @@ export async function waitFor<T>(
   for (;;) {
     const found = await look();
     if (found !== null && found !== false && found !== undefined) return found;
-    if (systemClock.nowMs() > untilMs) throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'timed out'}`);
+    if (systemClock.nowMs() > untilMs)
+      throw new Error(`waited ${withinMs / 1000} s for ${what}; ${seen() || 'timed out'}`);
     await sleep(systemClock, POLL_MS);
   }
 }
@@ -77,15 +88,23 @@ export interface CliOptions {
 /** The running test clusters, by the addresses of their managers. */
 const clusters = new Map<string, LocalCluster>();
 
-/** The environment of a process that calls these managers. If they belong to a TestCluster, it includes the admin token. */
+/**
+ * The environment of a process that calls these managers. If they belong to a TestCluster, it
+ * includes the admin token.
+ */
 export function environmentFor(managers: readonly string[]): Record<string, string> {
   const token = clusters.get(managers[0] ?? '')?.credentials.token;
-  return { QUORATE_MANAGERS: managers.join(','), ...(token === undefined ? {} : { QUORATE_TOKEN: token }) };
+  return {
+    QUORATE_MANAGERS: managers.join(','),
+    ...(token === undefined ? {} : { QUORATE_TOKEN: token }),
+  };
 }
 
 /** Starts `quorate ...`. It is killed with the test. */
 export function startCli(t: Test, args: readonly string[], options: CliOptions = {}): CliCall {
-  const files = [options.stdout, options.stderr].map((path) => (path === undefined ? null : openSync(path, 'w')));
+  const files = [options.stdout, options.stderr].map((path) =>
+    path === undefined ? null : openSync(path, 'w'),
+  );
   const child = spawn(process.execPath, [CLI, ...args], {
     stdio: ['pipe', files[0] ?? 'pipe', files[1] ?? 'pipe'],
     env: {
@@ -121,7 +140,11 @@ export function startCli(t: Test, args: readonly string[], options: CliOptions =
   return { process: child, done, stdout: () => stdout, stderr: () => stderr };
 }
 
-export const cli = (t: Test, args: readonly string[], options: CliOptions = {}): Promise<CliResult> => startCli(t, args, options).done;
+export const cli = (
+  t: Test,
+  args: readonly string[],
+  options: CliOptions = {},
+): Promise<CliResult> => startCli(t, args, options).done;
 
 export function isAlive(pid: number): boolean {
   try {
@@ -132,7 +155,10 @@ export function isAlive(pid: number): boolean {
   }
 }
 
-/** A cluster that always shuts down with its test. It has TLS and tokens, unless `plainText` says why not. Tracks the tasks acknowledged to its clients. */
+/**
+ * A cluster that always shuts down with its test. It has TLS and tokens, unless `plainText` says
+ * why not. Tracks the tasks acknowledged to its clients.
+ */
 export class TestCluster {
   readonly local: LocalCluster;
   readonly client: QuorateClient;
@@ -145,13 +171,29 @@ export class TestCluster {
     this.#t = t;
     this.local = local;
     this.#journal = journal;
-    this.client = new QuorateClient({ managers: local.addresses, ...local.credentials, timeoutMs: WAIT_MS });
+    this.client = new QuorateClient({
+      managers: local.addresses,
+      ...local.credentials,
+      timeoutMs: WAIT_MS,
+    });
   }
 
   static async start(
     t: Test,
     options: Partial<
-      Pick<LocalClusterOptions, 'managers' | 'witnesses' | 'managerArgs' | 'workers' | 'workerArgs' | 'onLog' | 'wire' | 'plainText' | 'env' | 'directory'>
+      Pick<
+        LocalClusterOptions,
+        | 'managers'
+        | 'witnesses'
+        | 'managerArgs'
+        | 'workers'
+        | 'workerArgs'
+        | 'onLog'
+        | 'wire'
+        | 'plainText'
+        | 'env'
+        | 'directory'
+      >
     > = {},
   ): Promise<TestCluster> {
     const directory = options.directory ?? temporary(t);
@@ -202,7 +244,10 @@ export class TestCluster {
     return { serverId, killedMs };
   }
 
-  /** Starts a killed manager again on its own data and waits until it has applied what was committed by then. */
+  /**
+   * Starts a killed manager again on its own data and waits until it has applied what was committed
+   * by then.
+   */
   async restart(serverId: number): Promise<void> {
     await this.local.startManager(serverId).ready;
     const { revision } = await waitFor('a leader', () => this.local.view());
@@ -210,7 +255,9 @@ export class TestCluster {
     await waitFor(
       `manager ${serverId} to catch up with revision ${revision}`,
       async () => {
-        const view = await this.local.client.clusterOf(this.local.addressOf(serverId)).catch(() => null);
+        const view = await this.local.client
+          .clusterOf(this.local.addressOf(serverId))
+          .catch(() => null);
         if (view !== null) last = `it is at revision ${view.revision} as ${view.role}`;
         return view !== null && view.revision >= revision;
       },
@@ -273,6 +320,8 @@ export class TestCluster {
   }
 
   hasData(serverId: number): boolean {
-    return existsSync(this.local.places.find((place) => place.serverId === serverId)?.directory ?? '');
+    return existsSync(
+      this.local.places.find((place) => place.serverId === serverId)?.directory ?? '',
+    );
   }
 }

@@ -10,7 +10,8 @@ import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 
 t.setTimeout(600_000);
 const missing = PrivateEngine.missing();
-if (missing !== null) process.stderr.write(`\nSKIPPED: no task was run in a container, because ${missing}\n\n`);
+if (missing !== null)
+  process.stderr.write(`\nSKIPPED: no task was run in a container, because ${missing}\n\n`);
 
 type Container = Extract<TaskRequest['run'], { type: 'container' }>;
 const WAIT = { timeoutMs: 120_000 };
@@ -26,7 +27,16 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     managers: 1,
     workers: ['n1'],
     directory: folder,
-    workerArgs: ['--engine', engine.socket, '--grace', '0s', '--device', 'fpga=a', '--secrets', join(folder, 'secrets')],
+    workerArgs: [
+      '--engine',
+      engine.socket,
+      '--grace',
+      '0s',
+      '--device',
+      'fpga=a',
+      '--secrets',
+      join(folder, 'secrets'),
+    ],
   });
   t.teardown(async () => {
     await cluster.close();
@@ -34,14 +44,22 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     rmSync(folder, { recursive: true, force: true });
   });
   const { client } = cluster;
-  const task = (id: string, run: Partial<Container>, more: Partial<TaskRequest> = {}): TaskRequest & { id: string } => ({
+  const task = (
+    id: string,
+    run: Partial<Container>,
+    more: Partial<TaskRequest> = {},
+  ): TaskRequest & { id: string } => ({
     id,
     run: { type: 'container', image: IMAGE, network: 'none', ...run },
     attemptsMax: 1,
     ...more,
   });
-  const sh = (id: string, script: string, more: Partial<TaskRequest> = {}, run: Partial<Container> = {}) =>
-    task(id, { command: ['sh', '-c', script], ...run }, more);
+  const sh = (
+    id: string,
+    script: string,
+    more: Partial<TaskRequest> = {},
+    run: Partial<Container> = {},
+  ) => task(id, { command: ['sh', '-c', script], ...run }, more);
   const until = async (what: string, holds: () => Promise<boolean> | boolean): Promise<void> => {
     const untilMs = performance.now() + WAIT.timeoutMs;
     while (!(await holds())) {
@@ -50,7 +68,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     }
   };
   const runs = async (id: string): Promise<boolean> =>
-    (await client.getTask(id)).state === 'running' && engine.docker('ps', '-q', '-f', `label=quorate.task=${id}`) !== '';
+    (await client.getTask(id)).state === 'running' &&
+    engine.docker('ps', '-q', '-f', `label=quorate.task=${id}`) !== '';
   const noneLeft = () => until('no container is left', () => engine.docker('ps', '-aq') === '');
 
   await t.test('the environment, output and exit status of a container', async (t) => {
@@ -59,30 +78,64 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     const mounts = [{ source: join(folder, 'data'), target: '/in', readOnly: true }];
     const started = performance.now();
     const asked: [TaskRequest & { id: string }, (view: TaskView) => unknown, unknown][] = [
-      [task('own', {}), ({ state, result }) => [state, result?.exitCode, result?.output], ['succeeded', 0, 'the own command\n']],
       [
-        sh('ends', 'echo out $QUORATE_TASK_ID $A; sleep 0.2; echo err >&2; exit 3', {}, { env: { A: 'b c', QUORATE_TASK_ID: 'forged' } }),
-        ({ state, result }) => [state, result?.exitCode, result?.output, result?.outputTurns, result?.error],
+        task('own', {}),
+        ({ state, result }) => [state, result?.exitCode, result?.output],
+        ['succeeded', 0, 'the own command\n'],
+      ],
+      [
+        sh(
+          'ends',
+          'echo out $QUORATE_TASK_ID $A; sleep 0.2; echo err >&2; exit 3',
+          {},
+          { env: { A: 'b c', QUORATE_TASK_ID: 'forged' } },
+        ),
+        ({ state, result }) => [
+          state,
+          result?.exitCode,
+          result?.output,
+          result?.outputTurns,
+          result?.error,
+        ],
         ['failed', 3, 'out ends b c\nerr\n', [13, 4], 'exited with code 3'],
       ],
       [
-        sh('reads', 'id -u; pwd; cat /in/file; touch /in/new 2>/dev/null || echo read only', {}, { mounts, user: '1000:1000', cwd: '/tmp' }),
+        sh(
+          'reads',
+          'id -u; pwd; cat /in/file; touch /in/new 2>/dev/null || echo read only',
+          {},
+          { mounts, user: '1000:1000', cwd: '/tmp' },
+        ),
         ({ result }) => result?.output,
         '1000\n/tmp\nfrom the node\nread only\n',
       ],
       [
         sh('eats', 'tail /dev/zero', { resources: { memoryMiB: 64 } }),
-        ({ state, result }) => [state, result?.thrown[0]?.code, /^outOfMemory: it took more than the 64 MiB/.test(result?.error ?? '')],
+        ({ state, result }) => [
+          state,
+          result?.thrown[0]?.code,
+          /^outOfMemory: it took more than the 64 MiB/.test(result?.error ?? ''),
+        ],
         ['failed', 'outOfMemory', true],
       ],
-      [sh('pipeline', 'tail /dev/zero | cat', { resources: { memoryMiB: 64 } }), ({ result }) => result?.thrown[0]?.code, 'outOfMemory'],
       [
-        sh('unlimited', 'cd /sys/fs/cgroup; cat /proc/self/oom_score_adj pids.max pids/pids.max memory.max memory/memory.limit_in_bytes 2>/dev/null'),
+        sh('pipeline', 'tail /dev/zero | cat', { resources: { memoryMiB: 64 } }),
+        ({ result }) => result?.thrown[0]?.code,
+        'outOfMemory',
+      ],
+      [
+        sh(
+          'unlimited',
+          'cd /sys/fs/cgroup; cat /proc/self/oom_score_adj pids.max pids/pids.max memory.max memory/memory.limit_in_bytes 2>/dev/null',
+        ),
         ({ result }) => /^1000\n4096\n\d{9,14}\n$/.test(result?.output ?? ''),
         true,
       ],
       [
-        sh('given', 'echo $QUORATE_DEVICE_FPGA; [ "$TOKEN" = a-value ] && echo knows it', { devices: { fpga: 1 }, secrets: ['TOKEN'] }),
+        sh('given', 'echo $QUORATE_DEVICE_FPGA; [ "$TOKEN" = a-value ] && echo knows it', {
+          devices: { fpga: 1 },
+          secrets: ['TOKEN'],
+        }),
         ({ result }) => result?.output,
         'a\nknows it\n',
       ],
@@ -93,21 +146,40 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       ],
       [
         task('unreachable', { image: 'registry.invalid/a/b:1' }),
-        ({ result }) => [result?.thrown[0]?.code, /^imageNotFetched: image registry.invalid\/a\/b:1 could not be pulled: /.test(result?.error ?? '')],
+        ({ result }) => [
+          result?.thrown[0]?.code,
+          /^imageNotFetched: image registry.invalid\/a\/b:1 could not be pulled: /.test(
+            result?.error ?? '',
+          ),
+        ],
         ['imageNotFetched', true],
       ],
       [
         task('nothing', { command: ['no-such-program'] }),
-        ({ result }) => [result?.exitCode, /exec no-such-program failed/.test(result?.output ?? '')],
+        ({ result }) => [
+          result?.exitCode,
+          /exec no-such-program failed/.test(result?.output ?? ''),
+        ],
         [127, true],
       ],
-      [task('nowhere', { mounts: [{ source: join(folder, 'absent'), target: '/x' }] }), ({ result }) => result?.thrown[0]?.code, 'mountMissing'],
       [
-        sh('late', 'trap "echo saved; exit 0" TERM; sleep 100 & wait', { timeoutMs: 3000, graceMs: 60_000 }),
+        task('nowhere', { mounts: [{ source: join(folder, 'absent'), target: '/x' }] }),
+        ({ result }) => result?.thrown[0]?.code,
+        'mountMissing',
+      ],
+      [
+        sh('late', 'trap "echo saved; exit 0" TERM; sleep 100 & wait', {
+          timeoutMs: 3000,
+          graceMs: 60_000,
+        }),
         ({ state, attempts, result }) => [state, attempts.at(-1)?.end, result?.output],
         ['failed', 'timedOut', 'saved\n'],
       ],
-      [sh('deaf', 'trap "" TERM; while :; do sleep 1; done', { timeoutMs: 2000, graceMs: 500 }), ({ attempts }) => attempts.at(-1)?.end, 'timedOut'],
+      [
+        sh('deaf', 'trap "" TERM; while :; do sleep 1; done', { timeoutMs: 2000, graceMs: 500 }),
+        ({ attempts }) => attempts.at(-1)?.end,
+        'timedOut',
+      ],
       [
         sh('long', 'head -c 40000 /dev/zero | cat; echo; echo end'),
         ({ result }) => [result?.output.length, result?.output.endsWith('\0\nend\n')],
@@ -115,7 +187,8 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       ],
     ];
     await client.submitMany(asked.map(([request]) => request));
-    for (const [{ id }, look, expected] of asked) t.strictSame(look(await client.waitFor(id, WAIT)), expected, id);
+    for (const [{ id }, look, expected] of asked)
+      t.strictSame(look(await client.waitFor(id, WAIT)), expected, id);
     t.comment(`${asked.length} tasks in ${Math.round(performance.now() - started)} ms`);
     await t.rejects(client.submit(task('x', { image: 'Alpine' })), {
       code: 'invalidRequest',
@@ -124,74 +197,123 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await noneLeft();
   });
 
-  const noRegistry = spawnSync('docker-registry', ['--version']).error !== undefined && 'docker-registry is not installed';
-  await t.test('images are pulled with the credentials of `docker login`', { skip: noRegistry }, async (t) => {
-    // Each length of base64 padding, and the characters in which its two alphabets differ.
-    const passwords = { a: 'secret', b: 'secret1', c: 'secret12', d: 'ü:???>>>~~~"' };
-    const registry = await engine.startRegistry(passwords);
-    const image = `${registry}/team/app`;
-    const pull = async (id: string, name = image): Promise<TaskView> => {
-      await client.submit(task(id, { image: name, pull: 'always' }));
-      return client.waitFor(id, WAIT);
-    };
-    engine.docker('login', '-u', 'a', '-p', passwords.a, registry);
-    engine.docker('tag', IMAGE, image);
-    const digest = /sha256:\w{64}/.exec(engine.docker('push', image));
-    engine.docker('rmi', image);
-    for (const [user, password] of Object.entries(passwords)) {
-      engine.docker('login', '-u', user, '-p', password, registry);
-      t.match(await pull(`login-${user}`), { state: 'succeeded', result: { error: null } }, password);
-    }
-    t.match(await pull('digest', `${image}:latest@${digest}`), { state: 'succeeded' });
-    t.match(await pull('unknown-tag', `${image}:none`), { state: 'failed', result: { error: /^imageNotFound/ } });
-    engine.docker('logout', registry);
-    t.match(await pull('logged-out'), { state: 'failed', result: { error: /no basic auth credentials/ } });
-    await noneLeft();
-  });
+  const noRegistry =
+    spawnSync('docker-registry', ['--version']).error !== undefined &&
+    'docker-registry is not installed';
+  await t.test(
+    'images are pulled with the credentials of `docker login`',
+    { skip: noRegistry },
+    async (t) => {
+      // Each length of base64 padding, and the characters in which its two alphabets differ.
+      const passwords = { a: 'secret', b: 'secret1', c: 'secret12', d: 'ü:???>>>~~~"' };
+      const registry = await engine.startRegistry(passwords);
+      const image = `${registry}/team/app`;
+      const pull = async (id: string, name = image): Promise<TaskView> => {
+        await client.submit(task(id, { image: name, pull: 'always' }));
+        return client.waitFor(id, WAIT);
+      };
+      engine.docker('login', '-u', 'a', '-p', passwords.a, registry);
+      engine.docker('tag', IMAGE, image);
+      const digest = /sha256:\w{64}/.exec(engine.docker('push', image));
+      engine.docker('rmi', image);
+      for (const [user, password] of Object.entries(passwords)) {
+        engine.docker('login', '-u', user, '-p', password, registry);
+        t.match(
+          await pull(`login-${user}`),
+          { state: 'succeeded', result: { error: null } },
+          password,
+        );
+      }
+      t.match(await pull('digest', `${image}:latest@${digest}`), { state: 'succeeded' });
+      t.match(await pull('unknown-tag', `${image}:none`), {
+        state: 'failed',
+        result: { error: /^imageNotFound/ },
+      });
+      engine.docker('logout', registry);
+      t.match(await pull('logged-out'), {
+        state: 'failed',
+        result: { error: /no basic auth credentials/ },
+      });
+      await noneLeft();
+    },
+  );
 
   await t.test('a worker that is killed and restarted adopts its containers', async (t) => {
     await client.submitMany([
-      sh('goes-on', 'echo first; while [ ! -e /in/go ]; do sleep 0.1; done; echo last', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }),
+      sh(
+        'goes-on',
+        'echo first; while [ ! -e /in/go ]; do sleep 0.1; done; echo last',
+        {},
+        { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
+      ),
       sh('ends-alone', 'echo alone; sleep 1; exit 7'),
     ]);
     await until('both run', async () => (await runs('goes-on')) && (await runs('ends-alone')));
-    const nameOf = (id: string): string => engine.docker('ps', '-f', `label=quorate.task=${id}`, '--format', '{{.Names}}');
+    const nameOf = (id: string): string =>
+      engine.docker('ps', '-f', `label=quorate.task=${id}`, '--format', '{{.Names}}');
     const name = nameOf('goes-on');
     await cluster.kill(cluster.workers.get('n1') as never);
-    await until('one ends without its worker', () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '');
+    await until(
+      'one ends without its worker',
+      () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '',
+    );
     await cluster.startWorker('n1').ready;
     t.not(nameOf('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
     const view = await client.waitFor('goes-on', WAIT);
     t.match(view, { state: 'succeeded', attempt: 1, result: { output: 'first\nlast\n' } });
     t.equal(view.attempts.length, 1, 'under the same epoch');
-    t.match(await client.waitFor('ends-alone', WAIT), { state: 'failed', attempt: 1, result: { output: 'alone\n', exitCode: 7 } });
+    t.match(await client.waitFor('ends-alone', WAIT), {
+      state: 'failed',
+      attempt: 1,
+      result: { output: 'alone\n', exitCode: 7 },
+    });
     await noneLeft();
   });
 
-  await t.test('an engine restart ends its containers; their tasks run again without using up an attempt', async (t) => {
-    // This program exits cleanly on SIGTERM without having done its work.
-    await client.submit(
-      sh('again', 'trap "exit 0" TERM; [ -e /in/second ] && exit 0; sleep 100 & wait', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }),
-    );
-    await until('it runs', () => runs('again'));
-    await engine.end('SIGTERM');
-    await until('no containers are offered', async () => (await client.getNode('n1')).runs?.containers === false);
-    await client.submit(task('waits', {}));
-    t.match(await client.explain('waits'), { nodes: [{ nodeId: 'n1', reasons: [{ code: 'noContainers' }] }] });
-    writeFileSync(join(folder, 'data', 'second'), '');
-    await engine.begin();
-    const view = await client.waitFor('again', WAIT);
-    t.match(view, { state: 'succeeded', attempt: 1 });
-    t.strictSame(
-      view.attempts.map(({ end }) => end),
-      ['returned', 'succeeded'],
-    );
-    t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
-  });
+  await t.test(
+    'an engine restart ends its containers; their tasks run again without using up an attempt',
+    async (t) => {
+      // This program exits cleanly on SIGTERM without having done its work.
+      await client.submit(
+        sh(
+          'again',
+          'trap "exit 0" TERM; [ -e /in/second ] && exit 0; sleep 100 & wait',
+          {},
+          { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
+        ),
+      );
+      await until('it runs', () => runs('again'));
+      await engine.end('SIGTERM');
+      await until(
+        'no containers are offered',
+        async () => (await client.getNode('n1')).runs?.containers === false,
+      );
+      await client.submit(task('waits', {}));
+      t.match(await client.explain('waits'), {
+        nodes: [{ nodeId: 'n1', reasons: [{ code: 'noContainers' }] }],
+      });
+      writeFileSync(join(folder, 'data', 'second'), '');
+      await engine.begin();
+      const view = await client.waitFor('again', WAIT);
+      t.match(view, { state: 'succeeded', attempt: 1 });
+      t.strictSame(
+        view.attempts.map(({ end }) => end),
+        ['returned', 'succeeded'],
+      );
+      t.match(await client.waitFor('waits', WAIT), { state: 'succeeded' });
+    },
+  );
 
   await t.test('a task survives a crash of the engine', async (t) => {
-    await client.submit(sh('crash', '[ -e /in/third ] || sleep 1000', {}, { mounts: [{ source: join(folder, 'data'), target: '/in' }] }));
+    await client.submit(
+      sh(
+        'crash',
+        '[ -e /in/third ] || sleep 1000',
+        {},
+        { mounts: [{ source: join(folder, 'data'), target: '/in' }] },
+      ),
+    );
     await until('it runs', () => runs('crash'));
     await engine.end('SIGKILL');
     writeFileSync(join(folder, 'data', 'third'), '');
@@ -204,16 +326,22 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
     await until('it runs', () => runs('given-back'));
     const { clean } = await cluster.stopOne(cluster.workers.get('n1') as never);
     t.ok(clean);
-    t.match(await client.getTask('given-back'), { state: 'pending', attempts: [{ end: 'returned' }] });
+    t.match(await client.getTask('given-back'), {
+      state: 'pending',
+      attempts: [{ end: 'returned' }],
+    });
     t.equal(engine.docker('ps', '-aq'), '');
   });
 
-  await t.test('the containers of a killed worker that does not return are stopped and removed', async (t) => {
-    const worker = cluster.startWorker('n1');
-    await worker.ready;
-    await until('it runs again', () => runs('given-back'));
-    await cluster.kill(worker);
-    t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
-    await noneLeft();
-  });
+  await t.test(
+    'the containers of a killed worker that does not return are stopped and removed',
+    async (t) => {
+      const worker = cluster.startWorker('n1');
+      await worker.ready;
+      await until('it runs again', () => runs('given-back'));
+      await cluster.kill(worker);
+      t.not(engine.docker('ps', '-q'), '', 'it keeps running at first');
+      await noneLeft();
+    },
+  );
 });

@@ -1,4 +1,7 @@
-/** Every kind of credential, in every state, by every path, at a leader, a follower and a witness with TLS. The tests share the cluster. */
+/**
+ * Every kind of credential, in every state, by every path, at a leader, a follower and a witness
+ * with TLS. The tests share the cluster.
+ */
 import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import type { ClientRequest, IncomingMessage } from 'node:http';
@@ -33,7 +36,11 @@ const TASK = { run: { type: 'handler', name: 'nobody' } } as const;
 let aheadMs = 0;
 const clock = { ...systemClock, wallMs: () => Date.now() + aheadMs };
 // The long timeouts keep silent nodes registered, and the leader in place on a slow machine.
-const { admin, clusterId, closing, joinManager, m1, managers } = await startTlsCluster(t, { leaseMs: '600000', electionTicks: '100' }, clock);
+const { admin, clusterId, closing, joinManager, m1, managers } = await startTlsCluster(
+  t,
+  { leaseMs: '600000', electionTicks: '100' },
+  clock,
+);
 const pair = generateKeyPairSync('ec', {
   namedCurve: 'P-256',
   publicKeyEncoding: { type: 'spki', format: 'pem' },
@@ -51,29 +58,55 @@ interface Credential {
   readonly holder: string;
 }
 
-function credential(kind: Kind, role: Role, headers: Credential['headers'], holder = '', tls = {}): Credential {
+function credential(
+  kind: Kind,
+  role: Role,
+  headers: Credential['headers'],
+  holder = '',
+  tls = {},
+): Credential {
   const agent = new Agent({ ...tls, keepAlive: true, rejectUnauthorized: false });
   closing({ close: () => agent.destroy() });
   return { kind, role, headers, agent, holder };
 }
-const withToken = (role: Role, token: string): Credential => credential('token', role, { authorization: `Bearer ${token}` });
+const withToken = (role: Role, token: string): Credential =>
+  credential('token', role, { authorization: `Bearer ${token}` });
 
-const begin = ({ agent, headers }: Credential, { apiAddress }: RunningManager, method: string, path: string, more = {}): ClientRequest =>
-  request(apiAddress + path, { method, agent, headers: { origin: apiAddress, 'content-type': 'application/json', ...headers, ...more } }).on('error', () => {});
+const begin = (
+  { agent, headers }: Credential,
+  { apiAddress }: RunningManager,
+  method: string,
+  path: string,
+  more = {},
+): ClientRequest =>
+  request(apiAddress + path, {
+    method,
+    agent,
+    headers: { origin: apiAddress, 'content-type': 'application/json', ...headers, ...more },
+  }).on('error', () => {});
 
 async function responseTo(sent: ClientRequest) {
   const [response] = (await once(sent, 'response')) as [IncomingMessage];
   return { status: response.statusCode, headers: response.headers, body: await text(response) };
 }
 type Response = Awaited<ReturnType<typeof responseTo>>;
-const codeOf = ({ status, body }: Response): string => (status === 200 ? 'ok' : JSON.parse(body).code);
+const codeOf = ({ status, body }: Response): string =>
+  status === 200 ? 'ok' : JSON.parse(body).code;
 
 /** Retries during an election, and if the manager has just closed an idle connection. */
-async function send(caller: Credential, manager: RunningManager, method: string, path: string, body?: object): Promise<Response> {
+async function send(
+  caller: Credential,
+  manager: RunningManager,
+  method: string,
+  path: string,
+  body?: object,
+): Promise<Response> {
   let response: Response | undefined;
   await until(
     async () => {
-      response = await responseTo(begin(caller, manager, method, path).end(body && JSON.stringify(body))).catch(() => undefined);
+      response = await responseTo(
+        begin(caller, manager, method, path).end(body && JSON.stringify(body)),
+      ).catch(() => undefined);
       return Number(response?.status) < 500;
     },
     () => `${method} ${path}: ${response?.body}`,
@@ -84,53 +117,114 @@ async function send(caller: Credential, manager: RunningManager, method: string,
 /** Creates one credential of every kind and role. Tokens and certificates expire after `ttlMs`. */
 async function issue(node: string, server: string, ttlMs: number) {
   const endsAtMs = clock.wallMs() + ttlMs;
-  const tokens = await Promise.all(ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, endsAtMs })));
+  const tokens = await Promise.all(
+    ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, endsAtMs })),
+  );
   const tokenOf = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
   const joiner = withToken('worker', tokenOf('worker').token);
-  await send(joiner, m1, 'POST', routes.certify.path, { kind: 'worker', name: node, publicKey: pair.publicKey });
+  await send(joiner, m1, 'POST', routes.certify.path, {
+    kind: 'worker',
+    name: node,
+    publicKey: pair.publicKey,
+  });
   const tls = (kind: 'worker' | 'manager', name: string, token = '') => {
-    const subject = { holder: { clusterId, kind, name, token }, publicKey: pair.publicKey, hosts: [], nowMs: endsAtMs - CERTIFICATE_TTL_MS };
-    return { key: pair.privateKey, cert: certify(systemRandom, m1.replica.state.access.authorities.at(-1) as Authority, subject) };
+    const subject = {
+      holder: { clusterId, kind, name, token },
+      publicKey: pair.publicKey,
+      hosts: [],
+      nowMs: endsAtMs - CERTIFICATE_TTL_MS,
+    };
+    return {
+      key: pair.privateKey,
+      cert: certify(systemRandom, m1.replica.state.access.authorities.at(-1) as Authority, subject),
+    };
   };
-  const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', { token: tokenOf('execute').token });
-  const login = credential('login', 'execute', { cookie: String(headers['set-cookie']).split(';')[0] as string });
+  const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
+    token: tokenOf('execute').token,
+  });
+  const login = credential('login', 'execute', {
+    cookie: String(headers['set-cookie']).split(';')[0] as string,
+  });
   const all = [
     ...tokens.map(({ role, token }) => withToken(role, token)),
     login,
     credential('workerCertificate', 'worker', {}, node, tls('worker', node, tokenOf('worker').id)),
     credential('managerCertificate', 'manager', {}, server, tls('manager', server)),
-    credential('forwardedCaller', 'admin', { authorization: passedOn({ ...ANYBODY, role: 'admin' }) }, '', tls('manager', server)),
+    credential(
+      'forwardedCaller',
+      'admin',
+      { authorization: passedOn({ ...ANYBODY, role: 'admin' }) },
+      '',
+      tls('manager', server),
+    ),
   ];
   return { all, tokens, login, node };
 }
 
 /** `rejection` is the error for a credential that is no longer valid. */
-function expected({ kind, role, holder }: Credential, route: RouteName, rejection?: ErrorCode): string {
+function expected(
+  { kind, role, holder }: Credential,
+  route: RouteName,
+  rejection?: ErrorCode,
+): string {
   const roles = MAY[route];
-  if (roles === 'anybody' || (route === 'certify' && rejection === 'certificateTime' && holder !== '')) return 'ok';
+  if (
+    roles === 'anybody' ||
+    (route === 'certify' && rejection === 'certificateTime' && holder !== '')
+  )
+    return 'ok';
   const needsCertificate = roles === WORK && kind === 'token' && role !== 'admin';
   return rejection ?? (roles.includes(role) && !needsCertificate ? 'ok' : 'roleMissing');
 }
 
 /** Returns the responses that differ from the expected ones. */
-async function walk(caller: Credential, manager: RunningManager, rejection?: ErrorCode): Promise<string[]> {
+async function walk(
+  caller: Credential,
+  manager: RunningManager,
+  rejection?: ErrorCode,
+): Promise<string[]> {
   const wrong: string[] = [];
   const compare = (path: string, route: RouteName, code: string): void => {
-    if (code !== expected(caller, route, rejection)) wrong.push(`${route} (${path}) at ${manager.config.name}: ${code}`);
+    if (code !== expected(caller, route, rejection))
+      wrong.push(`${route} (${path}) at ${manager.config.name}: ${code}`);
   };
   // An authorized request fails validation, and so changes nothing.
   const knock = async (route: RouteName, who = caller): Promise<string> => {
     const { method, path } = routes[route];
-    return codeOf(await send(who, manager, method, `${path.replace(':id', 'nobody')}?nonsense=1`)).replace('invalidRequest', 'ok');
+    return codeOf(
+      await send(who, manager, method, `${path.replace(':id', 'nobody')}?nonsense=1`),
+    ).replace('invalidRequest', 'ok');
   };
   // Followers forward this call, so the leader's decision applies at once.
-  compare('forwarded', 'getCaller', codeOf(await send(caller, manager, 'GET', routes.getCaller.path)));
-  if (rejection !== undefined) await until(async () => (await knock('getCaller')) !== 'ok', `${manager.config.name} to reject the ${caller.kind}`, MAX_WAIT_MS);
-  for (const route of Object.keys(routes) as RouteName[]) compare('direct', route, await knock(route));
+  compare(
+    'forwarded',
+    'getCaller',
+    codeOf(await send(caller, manager, 'GET', routes.getCaller.path)),
+  );
+  if (rejection !== undefined)
+    await until(
+      async () => (await knock('getCaller')) !== 'ok',
+      `${manager.config.name} to reject the ${caller.kind}`,
+      MAX_WAIT_MS,
+    );
+  for (const route of Object.keys(routes) as RouteName[])
+    compare('direct', route, await knock(route));
   compare('/metrics', 'listTargets', codeOf(await send(caller, manager, 'GET', '/metrics')));
-  compare('new connection', 'getCaller', await knock('getCaller', { ...caller, agent: new Agent({ ...caller.agent.options, keepAlive: false }) }));
+  compare(
+    'new connection',
+    'getCaller',
+    await knock('getCaller', {
+      ...caller,
+      agent: new Agent({ ...caller.agent.options, keepAlive: false }),
+    }),
+  );
   const renewal = { kind: caller.role, name: caller.holder, publicKey: pair.publicKey };
-  if (caller.holder !== '') compare('renewal', 'certify', codeOf(await send(caller, manager, 'POST', routes.certify.path, renewal)));
+  if (caller.holder !== '')
+    compare(
+      'renewal',
+      'certify',
+      codeOf(await send(caller, manager, 'POST', routes.certify.path, renewal)),
+    );
   return wrong;
 }
 
@@ -143,12 +237,25 @@ interface Stream {
   close(): void;
 }
 
-/** Opens every long-lived request that the credential may make at this manager. They all stay silent. */
+/**
+ * Opens every long-lived request that the credential may make at this manager. They all stay
+ * silent.
+ */
 async function openStreams(caller: Credential, manager: RunningManager): Promise<Stream[]> {
   const streams: Stream[] = [];
   const may = (route: RouteName): boolean => expected(caller, route) === 'ok';
-  const add = (name: string, needsLeader: boolean, connection: ClientRequest | Socket, end: Promise<boolean>): void => {
-    const stream = { name: `${name} at ${manager.config.name}`, needsLeader, ended: false, close: () => connection.destroy() };
+  const add = (
+    name: string,
+    needsLeader: boolean,
+    connection: ClientRequest | Socket,
+    end: Promise<boolean>,
+  ): void => {
+    const stream = {
+      name: `${name} at ${manager.config.name}`,
+      needsLeader,
+      ended: false,
+      close: () => connection.destroy(),
+    };
     streams.push(stream);
     void end.catch(() => false).then((ended) => Object.assign(stream, { ended }));
   };
@@ -173,38 +280,79 @@ async function openStreams(caller: Credential, manager: RunningManager): Promise
       responseTo(sent).then(({ status }) => status === 401 || status === 503),
     );
   }
-  if (may('watchEvents') && !manager.replica.isWitness) await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
+  if (may('watchEvents') && !manager.replica.isWitness)
+    await follow('events', false, begin(caller, manager, 'GET', routes.watchEvents.path).end());
   if (may('submitTasks')) {
-    const sent = begin(caller, manager, 'POST', routes.submitTasks.path, { 'content-type': 'application/x-ndjson' });
+    const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
+      'content-type': 'application/x-ndjson',
+    });
     sent.write(`${JSON.stringify(TASK)}\n`);
     await follow('NDJSON submit', manager.replica.isWitness, sent);
   }
   if (may('registerNode')) {
-    const upgrade = { connection: 'upgrade', upgrade: 'websocket', 'sec-websocket-version': '13', 'sec-websocket-key': Buffer.alloc(16).toString('base64') };
+    const upgrade = {
+      connection: 'upgrade',
+      upgrade: 'websocket',
+      'sec-websocket-version': '13',
+      'sec-websocket-key': Buffer.alloc(16).toString('base64'),
+    };
     const sent = begin(caller, manager, 'GET', LINE_PATH, upgrade).end();
-    sent.on('response', ({ statusCode }) => sent.emit('error', new Error(`WebSocket: ${statusCode}`)));
+    sent.on('response', ({ statusCode }) =>
+      sent.emit('error', new Error(`WebSocket: ${statusCode}`)),
+    );
     const [, socket] = (await once(sent, 'upgrade')) as [unknown, Socket];
     add('WebSocket', false, socket, closed(socket));
   }
   if (caller.kind === 'workerCertificate' && manager.replica.isLeader) {
-    const node = { id: caller.holder, capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [], runs: { programs: true, handlers: [] } };
-    const { session } = JSON.parse((await send(caller, manager, 'POST', routes.registerNode.path, node)).body);
-    await follow('assignments', true, begin(caller, manager, 'GET', `/v1/nodes/${caller.holder}/assignments?session=${session}`).end());
+    const node = {
+      id: caller.holder,
+      capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+      incarnation: 'i',
+      held: [],
+      runs: { programs: true, handlers: [] },
+    };
+    const { session } = JSON.parse(
+      (await send(caller, manager, 'POST', routes.registerNode.path, node)).body,
+    );
+    await follow(
+      'assignments',
+      true,
+      begin(
+        caller,
+        manager,
+        'GET',
+        `/v1/nodes/${caller.holder}/assignments?session=${session}`,
+      ).end(),
+    );
   }
   return streams;
 }
 
 async function skipHours(hours: number): Promise<void> {
   aheadMs += hours * HOUR_MS;
-  await until(() => managers.every(({ replica }) => clock.wallMs() - replica.dateMs() < HOUR_MS), 'the new date');
+  await until(
+    () => managers.every(({ replica }) => clock.wallMs() - replica.dateMs() < HOUR_MS),
+    'the new date',
+  );
 }
 
 async function rotateCa(): Promise<void> {
   const keyrings = () => managers.map(({ config }) => readKeyring(config.directory));
-  const { publicKey } = new X509Certificate((await admin.changeAuthority()).certificates.at(-1) as string);
-  await until(() => keyrings().every((ring) => new X509Certificate(ring?.own?.certificate ?? '').verify(publicKey)), 'new certificates');
+  const { publicKey } = new X509Certificate(
+    (await admin.changeAuthority()).certificates.at(-1) as string,
+  );
+  await until(
+    () =>
+      keyrings().every((ring) =>
+        new X509Certificate(ring?.own?.certificate ?? '').verify(publicKey),
+      ),
+    'new certificates',
+  );
   await admin.dropAuthorities();
-  await until(() => keyrings().every((ring) => ring?.authorities.length === 1), 'the old CA to be dropped');
+  await until(
+    () => keyrings().every((ring) => ring?.authorities.length === 1),
+    'the old CA to be dropped',
+  );
 }
 
 interface State {
@@ -217,11 +365,18 @@ interface State {
 }
 
 const m4 = await joinManager('m4');
-await until(() => managers.every(({ replica }) => replica.members.managers.length === 4), 'all managers to know m4');
+await until(
+  () => managers.every(({ replica }) => replica.members.managers.length === 4),
+  'all managers to know m4',
+);
 await admin.submit({ id: 'pending', ...TASK });
 
 const ofTokens = { token: 'tokenUnknown', login: 'tokenUnknown' } as const;
-const ofCertificates = (code: ErrorCode) => ({ workerCertificate: code, managerCertificate: code, forwardedCaller: code });
+const ofCertificates = (code: ErrorCode) => ({
+  workerCertificate: code,
+  managerCertificate: code,
+  forwardedCaller: code,
+});
 const STATES: readonly State[] = [
   {
     name: 'member removed',
@@ -238,43 +393,68 @@ const STATES: readonly State[] = [
     enter: ({ tokens }) => Promise.all(tokens.map(({ id }) => admin.revokeToken(id))),
     rejected: { ...ofTokens, workerCertificate: 'certificateRevoked' },
   },
-  { name: 'logged out', enter: ({ login }) => send(login, managers[1] as RunningManager, 'DELETE', '/session'), rejected: { login: 'tokenUnknown' } },
+  {
+    name: 'logged out',
+    enter: ({ login }) => send(login, managers[1] as RunningManager, 'DELETE', '/session'),
+    rejected: { login: 'tokenUnknown' },
+  },
   { name: 'CA rotated', enter: rotateCa, rejected: ofCertificates('certificateForeign') },
-  { name: 'expired', ttlHours: 1, enter: () => skipHours(2), rejected: { ...ofTokens, ...ofCertificates('certificateTime') } },
+  {
+    name: 'expired',
+    ttlHours: 1,
+    enter: () => skipHours(2),
+    rejected: { ...ofTokens, ...ofCertificates('certificateTime') },
+  },
   { name: 'a day later', enter: () => skipHours(25), rejected: { login: 'tokenUnknown' } },
 ];
 
-t.test('an open request writes nothing after its token is revoked, and an SDK reader learns why its events end', async (t) => {
-  const { id, token } = await admin.makeToken({ name: 'slow', role: 'submit' });
-  const caller = withToken('submit', token);
-  const events = closing(new QuorateClient({ managers: [m1.apiAddress], token })).events({ sinceMs: 1, task: 'pending' });
-  await events.next();
-  const requests: ClientRequest[] = [];
-  for (const manager of managers)
-    for (const type of ['application/json', 'application/x-ndjson']) {
-      const sent = begin(caller, manager, 'POST', routes.submitTasks.path, { 'content-type': type, expect: '100-continue' });
-      await once(sent, 'continue');
-      requests.push(sent);
-    }
-  const responses = Promise.all(requests.map(responseTo));
-  await admin.revokeToken(id);
-  for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
-  for (const response of await responses) t.equal(codeOf(response), 'tokenUnknown');
-  await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });
-  await t.rejects(events.next(), { code: 'tokenUnknown' });
-});
+t.test(
+  'an open request writes nothing after its token is revoked, and an SDK reader learns why its events end',
+  async (t) => {
+    const { id, token } = await admin.makeToken({ name: 'slow', role: 'submit' });
+    const caller = withToken('submit', token);
+    const events = closing(new QuorateClient({ managers: [m1.apiAddress], token })).events({
+      sinceMs: 1,
+      task: 'pending',
+    });
+    await events.next();
+    const requests: ClientRequest[] = [];
+    for (const manager of managers)
+      for (const type of ['application/json', 'application/x-ndjson']) {
+        const sent = begin(caller, manager, 'POST', routes.submitTasks.path, {
+          'content-type': type,
+          expect: '100-continue',
+        });
+        await once(sent, 'continue');
+        requests.push(sent);
+      }
+    const responses = Promise.all(requests.map(responseTo));
+    await admin.revokeToken(id);
+    for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
+    for (const response of await responses) t.equal(codeOf(response), 'tokenUnknown');
+    await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });
+    await t.rejects(events.next(), { code: 'tokenUnknown' });
+  },
+);
 
 for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of STATES.entries())
   t.test(`credentials by every path: ${name}`, async (t) => {
     const issued = await issue(`n${index}`, String(server.config.serverId), ttlHours * HOUR_MS);
-    const atAll = async <Item>(work: (manager: RunningManager) => Promise<Item[]>): Promise<Item[]> => (await Promise.all(managers.map(work))).flat();
+    const atAll = async <Item>(
+      work: (manager: RunningManager) => Promise<Item[]>,
+    ): Promise<Item[]> => (await Promise.all(managers.map(work))).flat();
     const streams = new Map<Credential, Stream[]>();
     t.teardown(() => {
       for (const stream of [...streams.values()].flat()) stream.close();
     });
-    for (const caller of issued.all) streams.set(caller, await atAll((manager) => openStreams(caller, manager)));
+    for (const caller of issued.all)
+      streams.set(caller, await atAll((manager) => openStreams(caller, manager)));
     const namesOf = (valid: boolean, select: (stream: Stream) => boolean): string[] =>
-      [...streams].flatMap(([{ kind, role }, list]) => (kind in rejected === valid ? [] : list.filter(select).map(({ name }) => `${kind} (${role}): ${name}`)));
+      [...streams].flatMap(([{ kind, role }, list]) =>
+        kind in rejected === valid
+          ? []
+          : list.filter(select).map(({ name }) => `${kind} (${role}): ${name}`),
+      );
     const endedEarly = ({ ended, needsLeader }: Stream): boolean => ended && !needsLeader;
     t.strictSame(namesOf(false, endedEarly), [], 'streams are open at first');
 
@@ -288,6 +468,10 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
     t.strictSame(namesOf(true, endedEarly), [], 'streams of valid credentials stay open');
     for (const caller of issued.all) {
       const rejection = rejected[caller.kind];
-      t.strictSame(await atAll((manager) => walk(caller, manager, rejection)), [], `${caller.kind} (${caller.role}): ${rejection ?? 'valid'}`);
+      t.strictSame(
+        await atAll((manager) => walk(caller, manager, rejection)),
+        [],
+        `${caller.kind} (${caller.role}): ${rejection ?? 'valid'}`,
+      );
     }
   });

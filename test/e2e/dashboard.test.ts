@@ -1,4 +1,7 @@
-/** The dashboard in a real browser: a failed task is seen, and tried again. All views: test/browser/views.long.ts. */
+/**
+ * The dashboard in a real browser: a failed task is seen, and tried again. All views:
+ * test/browser/views.long.ts.
+ */
 import t from 'tap';
 import { openBrowser, openPage } from '../browser/browser.js';
 import { TestCluster } from './cluster.js';
@@ -8,8 +11,17 @@ t.setTimeout(300_000);
 t.test('a user finds a failed task and retries it', async (t) => {
   const browser = await openBrowser(t);
   if (browser === null) return;
-  const cluster = await TestCluster.start(t, { plainText: 'the browser does not trust the CA', managers: 1, workers: ['w1'], workerArgs: ['--allow', 'exec'] });
-  await cluster.client.submit({ id: 'broken', attemptsMax: 1, run: { type: 'exec', argv: ['sh', '-c', 'echo no disk 7; exit 3'] } });
+  const cluster = await TestCluster.start(t, {
+    plainText: 'the browser does not trust the CA',
+    managers: 1,
+    workers: ['w1'],
+    workerArgs: ['--allow', 'exec'],
+  });
+  await cluster.client.submit({
+    id: 'broken',
+    attemptsMax: 1,
+    run: { type: 'exec', argv: ['sh', '-c', 'echo no disk 7; exit 3'] },
+  });
   await cluster.client.waitFor('broken');
   const { page, wrong } = await openPage(browser, cluster.local.addresses[0] as string);
   await page.getByRole('link', { name: 'See why' }).click();

@@ -1,4 +1,7 @@
-/** The runbook's steps for a full disk, with each manager on an ext4 file system of its own. DISK_MIB (default 400) and MANAGERS (default 3) set the scale. */
+/**
+ * The runbook's steps for a full disk, with each manager on an ext4 file system of its own.
+ * DISK_MIB (default 400) and MANAGERS (default 3) set the scale.
+ */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
@@ -13,10 +16,14 @@ const DISK_MIB = Number(process.env.DISK_MIB ?? 400);
 const MANAGERS = Number(process.env.MANAGERS ?? 3);
 /** How much of each disk other files take from the start, which shortens a run on a large one. */
 const OTHER_MIB = Number(process.env.OTHER_MIB ?? 0);
-const mayMount = spawnSync('unshare', ['--mount', 'sh', '-c', 'losetup --find && mkfs.ext4 -V']).status === 0;
+const mayMount =
+  spawnSync('unshare', ['--mount', 'sh', '-c', 'losetup --find && mkfs.ext4 -V']).status === 0;
 
 /** 100 kB that do not compress. */
-const task = () => ({ run: { type: 'handler', name: 'nobody', input: randomBytes(75_000).toString('base64') } }) as const;
+const task = () =>
+  ({
+    run: { type: 'handler', name: 'nobody', input: randomBytes(75_000).toString('base64') },
+  }) as const;
 
 function spaceOf(disk: string) {
   const { bavail, blocks, bsize } = statfsSync(disk);
@@ -39,21 +46,31 @@ async function cure(t: Test): Promise<void> {
   for (const disk of disks) mountDisk(t, disk);
   const cluster = await TestCluster.start(t, { managers: MANAGERS, workers: [], directory });
   const { client, local } = cluster;
-  if (OTHER_MIB > 0) for (const disk of disks) execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
+  if (OTHER_MIB > 0)
+    for (const disk of disks)
+      execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
   const freeAtStart = spaceOf(disks[0] as string).freeBytes;
-  const free = (): string => `free MiB: ${disks.map((disk) => Math.round(spaceOf(disk).freeBytes / 2 ** 20))}`;
+  const free = (): string =>
+    `free MiB: ${disks.map((disk) => Math.round(spaceOf(disk).freeBytes / 2 ** 20))}`;
   const step = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await cluster.cli(...args);
     local.assertNobodyDied();
     t.equal(code, 0, `${args.join(' ')}; ${free()}`, { stderr });
   };
-  const submit = () => waitFor('a submit to be accepted', () => client.submit(task()).catch(() => void local.assertNobodyDied()), free);
+  const submit = () =>
+    waitFor(
+      'a submit to be accepted',
+      () => client.submit(task()).catch(() => void local.assertNobodyDied()),
+      free,
+    );
   const cancel = () => step('cancel', '--state', 'pending');
   const fill = async (): Promise<void> => {
     // On a large disk the state is full first. Finished tasks then take the rest.
     for (;;) {
       try {
-        return t.comment(`${(await submitUntil('storageNearlyFull', cluster, 64, task)).length} tasks; ${free()}`);
+        return t.comment(
+          `${(await submitUntil('storageNearlyFull', cluster, 64, task)).length} tasks; ${free()}`,
+        );
       } catch (error) {
         if ((error as { code?: string }).code !== 'stateFull') throw error;
         await cancel();
@@ -63,7 +80,8 @@ async function cure(t: Test): Promise<void> {
   const recover = async (): Promise<void> => {
     await cancel();
     await step('forget', '--older', '0');
-    const isFree = (disk: string): boolean => spaceOf(disk).freeBytes > thresholdsOf(spaceOf(disk).sizeBytes).short;
+    const isFree = (disk: string): boolean =>
+      spaceOf(disk).freeBytes > thresholdsOf(spaceOf(disk).sizeBytes).short;
     await waitFor('free space', () => disks.every(isFree), free);
     const { id } = await submit();
     t.match(await client.getTask(id), { state: 'pending' }, free());
@@ -72,16 +90,25 @@ async function cure(t: Test): Promise<void> {
 
   await fill();
   await recover();
-  await waitFor('the space to be reclaimed', () => disks.every((disk) => spaceOf(disk).freeBytes > 0.7 * freeAtStart), free);
+  await waitFor(
+    'the space to be reclaimed',
+    () => disks.every((disk) => spaceOf(disk).freeBytes > 0.7 * freeAtStart),
+    free,
+  );
   t.comment(free());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.
   const count = (1.5 * thresholdsOf(spaceOf(disks[0] as string).sizeBytes).short) / 100_000;
-  for (let done = 0; done < count; done += 16) await Promise.all(Array.from({ length: 16 }, submit));
+  for (let done = 0; done < count; done += 16)
+    await Promise.all(Array.from({ length: 16 }, submit));
   await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
   for (const disk of disks) {
     const { freeBytes, sizeBytes } = spaceOf(disk);
-    execFileSync('fallocate', ['--length', String(Math.max(1, Math.floor(freeBytes - 0.9 * thresholdsOf(sizeBytes).short))), join(disk, 'other')]);
+    execFileSync('fallocate', [
+      '--length',
+      String(Math.max(1, Math.floor(freeBytes - 0.9 * thresholdsOf(sizeBytes).short))),
+      join(disk, 'other'),
+    ]);
   }
   await Promise.all(local.places.map(({ serverId }) => cluster.restart(serverId)));
   await recover();
@@ -100,6 +127,9 @@ if (mayMount && process.env.DISKS_IN === undefined) {
 t.setTimeout(3_600_000);
 t.test(
   'cancel and forget bring a cluster with full disks back, with no outside space',
-  { timeout: 3_600_000, skip: mayMount ? false : 'needs mkfs.ext4 and the right to mount a loop device (root on Linux)' },
+  {
+    timeout: 3_600_000,
+    skip: mayMount ? false : 'needs mkfs.ext4 and the right to mount a loop device (root on Linux)',
+  },
   cure,
 );

@@ -3,7 +3,10 @@ import type { AddressInfo } from 'node:net';
 import type { Test } from 'tap';
 import { type Credentials, fetchWith } from './http.js';
 
-/** A proxy to one manager that can hold back requests or responses. Its clients learn no other address, and need no token or TLS: the proxy adds both. */
+/**
+ * A proxy to one manager that can hold back requests or responses. Its clients learn no other
+ * address, and need no token or TLS: the proxy adds both.
+ */
 export interface Door {
   readonly address: string;
   /** The requests received so far, such as `POST /v1/tasks`. */
@@ -12,14 +15,24 @@ export interface Door {
   hold(call: RegExp): void;
   /** Forwards matching requests, but holds back their responses. */
   holdAnswers(call: RegExp): void;
-  /** Forwards the next matching request. When `meanwhile` has resolved, closes the connection without a response. */
+  /**
+   * Forwards the next matching request. When `meanwhile` has resolved, closes the connection
+   * without a response.
+   */
   dropResponse(call: RegExp, meanwhile?: () => Promise<unknown>): void;
   release(): void;
 }
 
-export async function openDoor(t: Test, manager: string, credentials: Credentials = {}): Promise<Door> {
+export async function openDoor(
+  t: Test,
+  manager: string,
+  credentials: Credentials = {},
+): Promise<Door> {
   const came: string[] = [];
-  let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = { call: null, answer: null };
+  let held: { readonly call: RegExp | null; readonly answer: RegExp | null } = {
+    call: null,
+    answer: null,
+  };
   let drop: { readonly call: RegExp; readonly meanwhile: () => Promise<unknown> } | null = null;
   let open: () => void = () => {};
   let opened = Promise.resolve();
@@ -37,7 +50,11 @@ export async function openDoor(t: Test, manager: string, credentials: Credential
     if (now.call?.test(call) === true) await until;
     const { host: _, 'content-length': __, ...headers } = incoming.headers;
     try {
-      const response = await fetchWith(credentials, manager + incoming.url, { method: incoming.method, headers, body });
+      const response = await fetchWith(credentials, manager + incoming.url, {
+        method: incoming.method,
+        headers,
+        body,
+      });
       const text = (await response.text()).replaceAll(manager, door.address);
       if (drop?.call.test(call) === true) {
         const { meanwhile } = drop;
@@ -47,7 +64,11 @@ export async function openDoor(t: Test, manager: string, credentials: Credential
         return;
       }
       if (now.answer?.test(call) === true) await until;
-      outgoing.writeHead(response.status, { 'content-type': response.headers.get('content-type') ?? 'application/json' }).end(text);
+      outgoing
+        .writeHead(response.status, {
+          'content-type': response.headers.get('content-type') ?? 'application/json',
+        })
+        .end(text);
     } catch {
       outgoing.destroy();
     }

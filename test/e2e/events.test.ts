@@ -1,13 +1,21 @@
 /** Reads events while real leaders are killed, and compares them with the record of changes. */
 import t from 'tap';
-import { type ChangeView, type EventView, QuorateClient, type QuorateClientOptions } from '../../src/client/index.js';
+import {
+  type ChangeView,
+  type EventView,
+  QuorateClient,
+  type QuorateClientOptions,
+} from '../../src/client/index.js';
 import { TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);
 
 const TASKS = 150;
 
-/** Reads from the start of the record. Occasionally disconnects, like a restarted program, and resumes after its last event. */
+/**
+ * Reads from the start of the record. Occasionally disconnects, like a restarted program, and
+ * resumes after its last event.
+ */
 class Reader {
   readonly events: EventView[] = [];
   succeeded = 0;
@@ -27,7 +35,10 @@ class Reader {
       const last = this.events.at(-1);
       try {
         let left = everyEvents;
-        for await (const event of client.events({ signal: this.#stop.signal, ...(last === undefined ? { sinceMs: 0 } : { after: last.cursor }) })) {
+        for await (const event of client.events({
+          signal: this.#stop.signal,
+          ...(last === undefined ? { sinceMs: 0 } : { after: last.cursor }),
+        })) {
           this.events.push(event);
           if (event.type === 'task.succeeded') this.succeeded += 1;
           if (--left === 0) break;
@@ -48,62 +59,77 @@ class Reader {
 
 const placeOf = ({ revision, place }: ChangeView): string => `${revision}.${place}`;
 
-t.test('readers on every manager miss no event and get none twice while leaders are killed', async (t) => {
-  const cluster = await TestCluster.start(t);
-  const readers = cluster.local.addresses.map((address, at, all) =>
-    at === 0
-      ? new Reader({ managers: all, ...cluster.local.credentials }, 97)
-      : new Reader({ managers: [address], ...cluster.local.credentials }, Number.POSITIVE_INFINITY),
-  );
-  const submit = async (tag: string): Promise<void> => {
-    const tasks = Array.from({ length: TASKS }, (_, at) => ({
-      id: `${tag}-${at}`,
-      run: { type: 'handler' as const, name: 'digest', input: { text: tag } },
-      attemptsMax: 1000,
-    }));
-    for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
-  };
-  for (const round of [1, 2]) {
-    const enough = (round - 1) * TASKS + TASKS / 3;
-    await submit(`round-${round}`);
-    await waitFor('every reader to be in the middle of it', () => readers.every(({ succeeded }) => succeeded >= enough));
-    const { serverId } = await cluster.killLeader();
-    await waitFor(
-      'every reader to resume after the kill',
-      () => readers.every(({ succeeded }) => succeeded >= round * TASKS),
-      () => readers.map(({ succeeded }) => succeeded).join(),
+t.test(
+  'readers on every manager miss no event and get none twice while leaders are killed',
+  async (t) => {
+    const cluster = await TestCluster.start(t);
+    const readers = cluster.local.addresses.map((address, at, all) =>
+      at === 0
+        ? new Reader({ managers: all, ...cluster.local.credentials }, 97)
+        : new Reader(
+            { managers: [address], ...cluster.local.credentials },
+            Number.POSITIVE_INFINITY,
+          ),
     );
-    await cluster.restart(serverId);
-  }
-  await cluster.settle();
-  const record: ChangeView[] = [];
-  for await (const change of cluster.client.changes({ limit: 1000 })) record.push(change);
-  record.reverse();
-  t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
-  for (const [at, reader] of readers.entries()) {
-    await waitFor(
-      `reader ${at} to come to the end`,
-      () => reader.events.length >= record.length,
-      () => `${reader.events.length} of ${record.length}`,
-    );
-    await reader.stop();
-    t.strictSame(reader.events.slice(0, record.length).map(placeOf), record.map(placeOf), `reader ${at}: none is missing, and none came twice`);
+    const submit = async (tag: string): Promise<void> => {
+      const tasks = Array.from({ length: TASKS }, (_, at) => ({
+        id: `${tag}-${at}`,
+        run: { type: 'handler' as const, name: 'digest', input: { text: tag } },
+        attemptsMax: 1000,
+      }));
+      for (const { id, error } of await cluster.client.submitMany(tasks)) t.equal(error, null, id);
+    };
+    for (const round of [1, 2]) {
+      const enough = (round - 1) * TASKS + TASKS / 3;
+      await submit(`round-${round}`);
+      await waitFor('every reader to be in the middle of it', () =>
+        readers.every(({ succeeded }) => succeeded >= enough),
+      );
+      const { serverId } = await cluster.killLeader();
+      await waitFor(
+        'every reader to resume after the kill',
+        () => readers.every(({ succeeded }) => succeeded >= round * TASKS),
+        () => readers.map(({ succeeded }) => succeeded).join(),
+      );
+      await cluster.restart(serverId);
+    }
+    await cluster.settle();
+    const record: ChangeView[] = [];
+    for await (const change of cluster.client.changes({ limit: 1000 })) record.push(change);
+    record.reverse();
+    t.equal(record.filter(({ type }) => type === 'task.succeeded').length, 2 * TASKS);
+    for (const [at, reader] of readers.entries()) {
+      await waitFor(
+        `reader ${at} to come to the end`,
+        () => reader.events.length >= record.length,
+        () => `${reader.events.length} of ${record.length}`,
+      );
+      await reader.stop();
+      t.strictSame(
+        reader.events.slice(0, record.length).map(placeOf),
+        record.map(placeOf),
+        `reader ${at}: none is missing, and none came twice`,
+      );
+      t.strictSame(
+        reader.events.slice(0, record.length).map(({ cursor: _, ...change }) => change),
+        record,
+        `reader ${at}: the events are identical`,
+      );
+    }
+    const one = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
     t.strictSame(
-      reader.events.slice(0, record.length).map(({ cursor: _, ...change }) => change),
-      record,
-      `reader ${at}: the events are identical`,
+      one.stdout
+        .trim()
+        .split('\n')
+        .map((line) => placeOf(JSON.parse(line) as ChangeView)),
+      record.filter(({ id }) => id === 'round-1-7').map(placeOf),
     );
-  }
-  const one = await cluster.cli('events', '--since', '1h', '--task', 'round-1-7', '--json');
-  t.strictSame(
-    one.stdout
-      .trim()
-      .split('\n')
-      .map((line) => placeOf(JSON.parse(line) as ChangeView)),
-    record.filter(({ id }) => id === 'round-1-7').map(placeOf),
-  );
-  t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
-  t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
-  t.match(await cluster.cli('audit'), { code: 0, stdout: /first +setDraining +node w1 +- +ready +draining/ });
-  t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
-});
+    t.notMatch((await cluster.cli('audit')).stdout, /round-/, 'submits are not listed');
+    t.match(await cluster.cli('nodes', 'drain', 'w1'), { code: 0 });
+    t.match(await cluster.cli('audit'), {
+      code: 0,
+      stdout: /first +setDraining +node w1 +- +ready +draining/,
+    });
+    t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
+  },
+);

@@ -2,8 +2,16 @@ import type { QuorateError } from '../../src/protocol/errors.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
 import type { TestCluster } from './cluster.js';
 
-/** Submits tasks, `atOnce` at a time, until they are rejected with `code`. Returns the ids of the accepted ones. Throws if a manager dies. */
-export async function submitUntil(code: string, { client, local }: TestCluster, atOnce: number, taskOf: (n: number) => TaskRequest): Promise<string[]> {
+/**
+ * Submits tasks, `atOnce` at a time, until they are rejected with `code`. Returns the ids of the
+ * accepted ones. Throws if a manager dies.
+ */
+export async function submitUntil(
+  code: string,
+  { client, local }: TestCluster,
+  atOnce: number,
+  taskOf: (n: number) => TaskRequest,
+): Promise<string[]> {
   const ids: string[] = [];
   let count = 0;
   const submitAll = async (): Promise<void> => {

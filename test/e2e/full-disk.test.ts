@@ -8,8 +8,12 @@ import { CLI, temporary, waitFor } from './cluster.js';
 t.setTimeout(300_000);
 
 /** The test needs a private mount namespace, which disappears with its processes. */
-const mayMount = process.platform === 'linux' && spawnSync('unshare', ['--mount', 'true']).status === 0;
-/** Runs the command on a nearly full disk. Each line on stdin resizes the disk, or restarts the command after it has exited. */
+const mayMount =
+  process.platform === 'linux' && spawnSync('unshare', ['--mount', 'true']).status === 0;
+/**
+ * Runs the command on a nearly full disk. Each line on stdin resizes the disk, or restarts the
+ * command after it has exited.
+ */
 const SCRIPT = `mount -t tmpfs -o size=400m quorate "$DISK" && head -c 150000000 /dev/zero > "$DISK/others"
 "$@" < /dev/null & run=$!
 while read -r word; do
@@ -121,8 +125,12 @@ t.test(
     t.match(said, /^ended with [1-9]/m);
     for (const id of acknowledged) {
       const answer = await fetch(`${address}/v1/tasks/${id}`);
-      const task = (await answer.json()) as { readonly state: string; readonly run: { readonly input: string } };
-      if (answer.status !== 200 || task.state !== 'pending' || task.run.input !== INPUT) t.fail(`${id} is lost`, { status: answer.status });
+      const task = (await answer.json()) as {
+        readonly state: string;
+        readonly run: { readonly input: string };
+      };
+      if (answer.status !== 200 || task.state !== 'pending' || task.run.input !== INPUT)
+        t.fail(`${id} is lost`, { status: answer.status });
     }
     await taken();
     process.kill(-(child.pid as number), 'SIGTERM');

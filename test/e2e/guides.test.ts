@@ -1,4 +1,7 @@
-/** Each `ts` block of README.md and docs/ compiles. Those of docs/from-bullmq.md and README.md that name their files are programs, which run. */
+/**
+ * Each `ts` block of README.md and docs/ compiles. Those of docs/from-bullmq.md and README.md that
+ * name their files are programs, which run.
+ */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -14,10 +17,11 @@ t.setTimeout(300_000);
 
 /** File name to text. */
 const examplesOf = (document: string): [string, string][] =>
-  [...readFileSync(join(packageRoot(), document), 'utf8').matchAll(/```ts\n\/\/ (\w+\.ts)\n([\s\S]*?)```/g)].map(([, name, text]) => [
-    name as string,
-    text as string,
-  ]);
+  [
+    ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
+      /```ts\n\/\/ (\w+\.ts)\n([\s\S]*?)```/g,
+    ),
+  ].map(([, name, text]) => [name as string, text as string]);
 
 /** Declarations that the other blocks assume from the surrounding text. */
 const AROUND = `
@@ -45,8 +49,13 @@ declare global {
 
 /** Blocks that name no file, each as a module of its own. Node.js has another global Worker. */
 const fragmentsOf = (document: string): string[] =>
-  [...readFileSync(join(packageRoot(), document), 'utf8').matchAll(/```ts\n(?!\/\/ \w+\.ts\n)([\s\S]*?)```/g)].map(
-    ([, text = '']) => `${text.includes('import ') ? '' : "import { Worker } from 'quorate';\n"}${text}export {};\n`,
+  [
+    ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
+      /```ts\n(?!\/\/ \w+\.ts\n)([\s\S]*?)```/g,
+    ),
+  ].map(
+    ([, text = '']) =>
+      `${text.includes('import ') ? '' : "import { Worker } from 'quorate';\n"}${text}export {};\n`,
   );
 
 interface Ended {
@@ -54,7 +63,10 @@ interface Ended {
   readonly said: string;
 }
 
-function run(args: readonly string[]): { readonly child: ChildProcess; readonly ended: Promise<Ended> } {
+function run(args: readonly string[]): {
+  readonly child: ChildProcess;
+  readonly ended: Promise<Ended>;
+} {
   const child = spawn(process.execPath, args, {
     cwd: packageRoot(),
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -65,56 +77,89 @@ function run(args: readonly string[]): { readonly child: ChildProcess; readonly 
     stream.on('data', (text) => {
       said += text;
     });
-  return { child, ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said }))) };
+  return {
+    child,
+    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said }))),
+  };
 }
 
-t.test('the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md and README.md run', async (t) => {
-  const [api, peer] = [await freePort(), await freePort()];
-  const data = mkdtempSync(join(tmpdir(), 'quorate-guides-'));
-  // Inside the package, so that `quorate` is this one.
-  const folder = join(packageRoot(), '.out', `guides-${process.pid}`);
-  t.teardown(() => {
-    for (const each of [data, folder, join(tmpdir(), `quorate-guides-${process.pid}`)]) rmSync(each, { recursive: true, force: true });
-  });
-  const sources: string[] = [];
-  for (const [guide, document] of Object.entries({ bullmq: 'docs/from-bullmq.md', readme: 'README.md' })) {
-    const examples = examplesOf(document);
-    t.same(examples.map(([name]) => name).sort(), guide === 'bullmq' ? ['app.ts', 'jobs.ts', 'worker.ts'] : ['api.ts', 'jobs.ts', 'worker.ts'], document);
-    mkdirSync(join(folder, guide), { recursive: true });
-    for (const [name, text] of examples) {
-      const source = join(folder, guide, name);
-      writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
-      sources.push(source);
+t.test(
+  'the TypeScript in the documentation compiles; the programs of docs/from-bullmq.md and README.md run',
+  async (t) => {
+    const [api, peer] = [await freePort(), await freePort()];
+    const data = mkdtempSync(join(tmpdir(), 'quorate-guides-'));
+    // Inside the package, so that `quorate` is this one.
+    const folder = join(packageRoot(), '.out', `guides-${process.pid}`);
+    t.teardown(() => {
+      for (const each of [data, folder, join(tmpdir(), `quorate-guides-${process.pid}`)])
+        rmSync(each, { recursive: true, force: true });
+    });
+    const sources: string[] = [];
+    for (const [guide, document] of Object.entries({
+      bullmq: 'docs/from-bullmq.md',
+      readme: 'README.md',
+    })) {
+      const examples = examplesOf(document);
+      t.same(
+        examples.map(([name]) => name).sort(),
+        guide === 'bullmq'
+          ? ['app.ts', 'jobs.ts', 'worker.ts']
+          : ['api.ts', 'jobs.ts', 'worker.ts'],
+        document,
+      );
+      mkdirSync(join(folder, guide), { recursive: true });
+      for (const [name, text] of examples) {
+        const source = join(folder, guide, name);
+        writeFileSync(source, text.replaceAll('127.0.0.1:7101', `127.0.0.1:${api}`));
+        sources.push(source);
+      }
     }
-  }
-  writeFileSync(join(folder, 'around.d.ts'), AROUND);
-  sources.push(join(folder, 'around.d.ts'));
-  let fragments = 0;
-  for (const name of readdirSync(join(packageRoot(), 'docs')).filter((each) => each.endsWith('.md')))
-    for (const [at, text] of fragmentsOf(`docs/${name}`).entries()) {
-      const source = join(folder, `${name.replace('.md', '')}-${at + 1}.ts`);
-      writeFileSync(source, text);
-      sources.push(source);
-      fragments++;
-    }
-  t.ok(fragments > 8, `${fragments} fragments`);
-  const options = '--ignoreConfig --pretty false --strict --skipLibCheck --target es2023 --module nodenext --types node'.split(' ');
-  const compiled = await run([join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, ...sources]).ended;
-  t.equal(compiled.said, '');
+    writeFileSync(join(folder, 'around.d.ts'), AROUND);
+    sources.push(join(folder, 'around.d.ts'));
+    let fragments = 0;
+    for (const name of readdirSync(join(packageRoot(), 'docs')).filter((each) =>
+      each.endsWith('.md'),
+    ))
+      for (const [at, text] of fragmentsOf(`docs/${name}`).entries()) {
+        const source = join(folder, `${name.replace('.md', '')}-${at + 1}.ts`);
+        writeFileSync(source, text);
+        sources.push(source);
+        fragments++;
+      }
+    t.ok(fragments > 8, `${fragments} fragments`);
+    const options =
+      '--ignoreConfig --pretty false --strict --skipLibCheck --target es2023 --module nodenext --types node'.split(
+        ' ',
+      );
+    const compiled = await run([
+      join(packageRoot(), 'node_modules/typescript/bin/tsc'),
+      ...options,
+      ...sources,
+    ]).ended;
+    t.equal(compiled.said, '');
 
-  const manager = (await openManager(
-    { name: 'one', data: join(data, 'one'), expect: [`one=127.0.0.1:${api}`], listenPeer: `127.0.0.1:${peer}` },
-    { logger: () => silentLogger, stop: new Promise(() => {}) },
-  )) as RunningManager;
-  const worker = run([join(folder, 'bullmq', 'worker.js')]);
-  t.teardown(async () => {
-    worker.child.kill('SIGTERM');
-    await worker.ended;
-    await manager.stop();
-  });
-  const app = await run([join(folder, 'bullmq', 'app.js')]).ended;
-  t.equal(app.said, 'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n');
-  t.equal(app.code, 0);
-  const readme = await run([join(folder, 'readme', 'api.js')]).ended;
-  t.same(readme, { code: 0, said: '' });
-});
+    const manager = (await openManager(
+      {
+        name: 'one',
+        data: join(data, 'one'),
+        expect: [`one=127.0.0.1:${api}`],
+        listenPeer: `127.0.0.1:${peer}`,
+      },
+      { logger: () => silentLogger, stop: new Promise(() => {}) },
+    )) as RunningManager;
+    const worker = run([join(folder, 'bullmq', 'worker.js')]);
+    t.teardown(async () => {
+      worker.child.kill('SIGTERM');
+      await worker.ended;
+      await manager.stop();
+    });
+    const app = await run([join(folder, 'bullmq', 'app.js')]).ended;
+    t.equal(
+      app.said,
+      'a.jpg is 640 wide\nsucceeded\n2 more\nthere is no file without a name, after 1 attempt\n',
+    );
+    t.equal(app.code, 0);
+    const readme = await run([join(folder, 'readme', 'api.js')]).ended;
+    t.same(readme, { code: 0, said: '' });
+  },
+);

@@ -12,7 +12,8 @@ const directory = process.env['QUORATE_TEST_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
 
 function note(what: 'begin' | 'end', taskId: string, epoch: number): void {
-  if (journal !== null) appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
+  if (journal !== null)
+    appendFileSync(journal, `${JSON.stringify({ taskId, epoch, what, pid: process.pid })}\n`);
 }
 
 /** Ways in which a handler can fail outside its own promise. */
@@ -26,7 +27,8 @@ export const FAULTS = {
     void setTimeout(() => {
       throw new Error('out of place');
     }, 5),
-  'an error event of an emitter': () => void setImmediate(() => new EventEmitter().emit('error', new Error('out of place'))),
+  'an error event of an emitter': () =>
+    void setImmediate(() => new EventEmitter().emit('error', new Error('out of place'))),
   'an error event of a socket': () => void connect({ host: '127.0.0.1', port: 1 }),
   'process.exit': () => {
     process.on('exit', () => {

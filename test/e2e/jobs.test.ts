@@ -1,9 +1,20 @@
-/** Typed handlers as an application uses them: the `quorate` import, a real manager and common schema libraries. */
+/**
+ * Typed handlers as an application uses them: the `quorate` import, a real manager and common
+ * schema libraries.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type } from 'arktype';
-import { defineHandlers, FinalError, InvalidInputError, QuorateClient, type StandardSchema, TaskFailedError, Worker } from 'quorate';
+import {
+  defineHandlers,
+  FinalError,
+  InvalidInputError,
+  QuorateClient,
+  type StandardSchema,
+  TaskFailedError,
+  Worker,
+} from 'quorate';
 import t from 'tap';
 import { type Static, type TSchema, Type } from 'typebox';
 import { Value } from 'typebox/value';
@@ -24,18 +35,35 @@ const checked = <Schema extends TSchema>(schema: Schema): StandardSchema<Static<
     validate: (value) =>
       Value.Check(schema, value)
         ? { value: value as Static<Schema> }
-        : { issues: Value.Errors(schema, value).map(({ instancePath, message }) => ({ message, path: instancePath.split('/').slice(1) })) },
+        : {
+            issues: Value.Errors(schema, value).map(({ instancePath, message }) => ({
+              message,
+              path: instancePath.split('/').slice(1),
+            })),
+          },
   },
 });
 
 let refusedCalls = 0;
 const jobs = defineHandlers({
-  zod: { input: z.object({ path: z.string(), width: z.number().default(640) }), run: ({ path, width }) => `${path} at ${width}` },
-  valibot: { input: v.object({ at: v.pipe(v.string(), v.isoTimestamp()) }), run: async ({ at }) => ({ year: new Date(at).getUTCFullYear() }) },
+  zod: {
+    input: z.object({ path: z.string(), width: z.number().default(640) }),
+    run: ({ path, width }) => `${path} at ${width}`,
+  },
+  valibot: {
+    input: v.object({ at: v.pipe(v.string(), v.isoTimestamp()) }),
+    run: async ({ at }) => ({ year: new Date(at).getUTCFullYear() }),
+  },
   arktype: { input: type({ size: 'number > 0' }), run: ({ size }) => size * 2 },
   typebox: { input: checked(Type.Object({ size: Type.Number() })), run: ({ size }) => size + 1 },
-  late: { input: z.string().refine(async (text) => text !== 'no', 'said no'), run: (text) => text.length },
-  plain: (input: readonly number[], { attempt }) => ({ sum: input.reduce((sum, each) => sum + each, 0), attempt }),
+  late: {
+    input: z.string().refine(async (text) => text !== 'no', 'said no'),
+    run: (text) => text.length,
+  },
+  plain: (input: readonly number[], { attempt }) => ({
+    sum: input.reduce((sum, each) => sum + each, 0),
+    attempt,
+  }),
   nothing: () => {},
   never: {
     input: z.never(),
@@ -53,8 +81,16 @@ const jobs = defineHandlers({
 t.test('typed handlers, over a real manager', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-jobs-'));
   const [api, peer] = [await freePort(), await freePort()];
-  const options = { name: 'one', data: join(directory, 'one'), expect: [`one=127.0.0.1:${api}`], listenPeer: `127.0.0.1:${peer}` };
-  const manager = (await openManager(options, { logger: () => silentLogger, stop: new Promise(() => {}) })) as RunningManager;
+  const options = {
+    name: 'one',
+    data: join(directory, 'one'),
+    expect: [`one=127.0.0.1:${api}`],
+    listenPeer: `127.0.0.1:${peer}`,
+  };
+  const manager = (await openManager(options, {
+    logger: () => silentLogger,
+    stop: new Promise(() => {}),
+  })) as RunningManager;
   const managers = [`http://127.0.0.1:${api}`];
   const worker = new Worker({ nodeId: 'w', managers, handlers: jobs, logger: silentLogger });
   await worker.start();
@@ -68,7 +104,11 @@ t.test('typed handlers, over a real manager', async (t) => {
   });
 
   await t.test('results come back as values, from every library', async (t) => {
-    t.equal(await client.run('zod', { path: 'a.jpg' }), 'a.jpg at 640', 'the worker applies the defaults of the schema');
+    t.equal(
+      await client.run('zod', { path: 'a.jpg' }),
+      'a.jpg at 640',
+      'the worker applies the defaults of the schema',
+    );
     t.same(await client.run('valibot', { at: '2027-03-28T01:00:00Z' }), { year: 2027 });
     t.equal(await client.run('arktype', { size: 21 }), 42);
     t.equal(await client.run('typebox', { size: 1 }), 2);
@@ -77,24 +117,27 @@ t.test('typed handlers, over a real manager', async (t) => {
     t.equal(await client.run('nothing'), null);
   });
 
-  await t.test('input that a schema rejects fails as invalidInput, without a retry or a call of the handler', async (t) => {
-    const ended: [unknown, unknown, number][] = [];
-    for (const run of [
-      () => client.run('zod', { path: 7 } as never),
-      () => client.run('valibot', { at: 'yesterday' }),
-      () => client.run('arktype', { size: -1 }),
-      () => client.run('typebox', { size: '1' } as never),
-      () => client.run('late', 'no'),
-      () => client.run('never', undefined as never, { attemptsMax: 5 }),
-    ]) {
-      const error = (await run().catch((thrown: unknown) => thrown)) as TaskFailedError;
-      t.type(error, TaskFailedError);
-      ended.push([error.code, error.task.state, error.task.attempt]);
-      t.match(error.message, /^the input of '\w+' is not valid: ./);
-    }
-    t.same(ended, new Array(6).fill(['invalidInput', 'failed', 1]));
-    t.equal(refusedCalls, 0);
-  });
+  await t.test(
+    'input that a schema rejects fails as invalidInput, without a retry or a call of the handler',
+    async (t) => {
+      const ended: [unknown, unknown, number][] = [];
+      for (const run of [
+        () => client.run('zod', { path: 7 } as never),
+        () => client.run('valibot', { at: 'yesterday' }),
+        () => client.run('arktype', { size: -1 }),
+        () => client.run('typebox', { size: '1' } as never),
+        () => client.run('late', 'no'),
+        () => client.run('never', undefined as never, { attemptsMax: 5 }),
+      ]) {
+        const error = (await run().catch((thrown: unknown) => thrown)) as TaskFailedError;
+        t.type(error, TaskFailedError);
+        ended.push([error.code, error.task.state, error.task.attempt]);
+        t.match(error.message, /^the input of '\w+' is not valid: ./);
+      }
+      t.same(ended, new Array(6).fill(['invalidInput', 'failed', 1]));
+      t.equal(refusedCalls, 0);
+    },
+  );
 
   await t.test('a client that has the job definitions validates before it sends', async (t) => {
     await t.rejects(careful.run('zod', { path: 7 } as never, { id: 'unsent' }), {
@@ -107,20 +150,36 @@ t.test('typed handlers, over a real manager', async (t) => {
     t.equal(await careful.run('arktype', { size: 2 }), 4);
   });
 
-  await t.test("run rethrows the handler's error with its message, code, cause and stack", async (t) => {
-    const error = (await client.run('breaks', { final: false }, { attemptsMax: 2, backoffMs: 0 }).catch((thrown: unknown) => thrown)) as TaskFailedError;
-    t.match(error, { message: 'the file did not open', code: 'E_FILE', cause: { message: 'no such disk', code: 'ENOENT' }, task: { attempt: 2 } });
-    const lines = (error.stack ?? '').split('\n');
-    t.equal(lines[0], 'Error: the file did not open');
-    t.match(lines[1], /openTheFile .*jobs\.test/);
-    t.ok(
-      lines.findIndex((line) => line.includes('on node w')) > lines.findIndex((line) => line.includes('openTheFile')),
-      `the caller's stack follows: ${error.stack}`,
-    );
-    t.match(await client.run('breaks', { final: true }, { attemptsMax: 5, backoffMs: 0 }).catch((thrown: unknown) => thrown), {
-      message: 'this file will never open',
-      code: 'failed',
-      task: { attempt: 1 },
-    });
-  });
+  await t.test(
+    "run rethrows the handler's error with its message, code, cause and stack",
+    async (t) => {
+      const error = (await client
+        .run('breaks', { final: false }, { attemptsMax: 2, backoffMs: 0 })
+        .catch((thrown: unknown) => thrown)) as TaskFailedError;
+      t.match(error, {
+        message: 'the file did not open',
+        code: 'E_FILE',
+        cause: { message: 'no such disk', code: 'ENOENT' },
+        task: { attempt: 2 },
+      });
+      const lines = (error.stack ?? '').split('\n');
+      t.equal(lines[0], 'Error: the file did not open');
+      t.match(lines[1], /openTheFile .*jobs\.test/);
+      t.ok(
+        lines.findIndex((line) => line.includes('on node w')) >
+          lines.findIndex((line) => line.includes('openTheFile')),
+        `the caller's stack follows: ${error.stack}`,
+      );
+      t.match(
+        await client
+          .run('breaks', { final: true }, { attemptsMax: 5, backoffMs: 0 })
+          .catch((thrown: unknown) => thrown),
+        {
+          message: 'this file will never open',
+          code: 'failed',
+          task: { attempt: 1 },
+        },
+      );
+    },
+  );
 });

@@ -8,16 +8,24 @@ import { faults, TestCluster, waitFor } from './cluster.js';
 
 t.setTimeout(0);
 
-/** The leader is killed again and again while clients submit and workers work. `make campaign` kills 20. */
+/**
+ * The leader is killed again and again while clients submit and workers work. `make campaign` kills
+ * 20.
+ */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;
 const OPEN_MAX = 300;
-/** New completions that must be seen between a restart and the next kill: every kill hits a cluster at work. */
+/**
+ * New completions that must be seen between a restart and the next kill: every kill hits a cluster
+ * at work.
+ */
 const WORK_BETWEEN = 100;
 
 const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex');
 
-/** Submits continuously, in batches and singly. The cluster must complete every acknowledged task. */
+/**
+ * Submits continuously, in batches and singly. The cluster must complete every acknowledged task.
+ */
 class Load {
   readonly probes: Acknowledgement[] = [];
   readonly #cluster: TestCluster;
@@ -29,8 +37,16 @@ class Load {
 
   constructor(cluster: TestCluster) {
     this.#cluster = cluster;
-    this.#client = new QuorateClient({ managers: cluster.local.addresses, ...cluster.local.credentials, timeoutMs: 90_000 });
-    this.#probe = new QuorateClient({ managers: cluster.local.addresses, ...cluster.local.credentials, timeoutMs: 90_000 });
+    this.#client = new QuorateClient({
+      managers: cluster.local.addresses,
+      ...cluster.local.credentials,
+      timeoutMs: 90_000,
+    });
+    this.#probe = new QuorateClient({
+      managers: cluster.local.addresses,
+      ...cluster.local.credentials,
+      timeoutMs: 90_000,
+    });
   }
 
   start(): Promise<never> {
@@ -49,7 +65,12 @@ class Load {
 
   #task(id: string) {
     this.#cluster.expected.set(id, digestOf(id));
-    return { id, run: { type: 'handler' as const, name: 'digest', input: { text: id } }, attemptsMax: 1000, backoffMs: 10 };
+    return {
+      id,
+      run: { type: 'handler' as const, name: 'digest', input: { text: id } },
+      attemptsMax: 1000,
+      backoffMs: 10,
+    };
   }
 
   async #batches(): Promise<void> {
@@ -60,7 +81,10 @@ class Load {
       }
       const portion = Array.from({ length: BATCH }, () => this.#task(`task-${next++}`));
       for (const result of await this.#client.submitMany(portion)) {
-        if (result.error !== null) throw new Error(`${result.id} was refused: [${result.error.code}] ${result.error.detail}`);
+        if (result.error !== null)
+          throw new Error(
+            `${result.id} was refused: [${result.error.code}] ${result.error.detail}`,
+          );
         this.#cluster.acknowledged.add(result.id);
       }
       await sleep(systemClock, 20);
@@ -86,7 +110,11 @@ class Load {
   }
 }
 
-async function campaign(t: Test, cluster: TestCluster, load: Load): Promise<{ pauses: number[]; before: TaskRecord[] }> {
+async function campaign(
+  t: Test,
+  cluster: TestCluster,
+  load: Load,
+): Promise<{ pauses: number[]; before: TaskRecord[] }> {
   const pauses: number[] = [];
   const seen = new Map<string, TaskRecord>();
   const terms: number[] = [];
@@ -98,9 +126,13 @@ async function campaign(t: Test, cluster: TestCluster, load: Load): Promise<{ pa
       () => `${load.completed} of ${enough}`,
     );
     // Tasks reported as finished before this kill must be unchanged at the end.
-    for (const task of (await cluster.client.listTasks({ state: 'succeeded', limit: 200 })).tasks) if (!seen.has(task.id)) seen.set(task.id, recordOf(task));
+    for (const task of (await cluster.client.listTasks({ state: 'succeeded', limit: 200 })).tasks)
+      if (!seen.has(task.id)) seen.set(task.id, recordOf(task));
     const { serverId, killedMs } = await cluster.killLeader();
-    await waitFor('an acknowledged submit after the kill', () => (load.probes.at(-1)?.sentMs ?? 0) > killedMs);
+    await waitFor(
+      'an acknowledged submit after the kill',
+      () => (load.probes.at(-1)?.sentMs ?? 0) > killedMs,
+    );
     pauses.push(longestGap(load.probes, killedMs, 10_000) ?? Number.POSITIVE_INFINITY);
     const view = await waitFor('a leader', () => cluster.local.view());
     t.ok(
@@ -113,25 +145,32 @@ async function campaign(t: Test, cluster: TestCluster, load: Load): Promise<{ pa
   return { pauses, before: [...seen.values()] };
 }
 
-t.test(`${KILLS} leaders are killed under load: every acknowledged task completes once, and epochs only grow (P1)`, { timeout: 0 }, async (t) => {
-  const cluster = await TestCluster.start(t);
-  const load = new Load(cluster);
-  const broken = load.start();
-  broken.catch(() => {});
-  const { pauses, before } = await Promise.race([campaign(t, cluster, load), broken]);
-  await load.stop();
-  await cluster.settle();
-  const verdict = await cluster.verdict(before);
-  t.strictSame(faults(verdict), {});
-  t.equal(verdict.completedOnce, verdict.acknowledged);
-  t.ok(verdict.acknowledged > KILLS * WORK_BETWEEN, `${verdict.acknowledged} tasks were acknowledged`);
-  const sorted = [...pauses].sort((a, b) => a - b);
-  t.comment(
-    `${verdict.acknowledged} acknowledged, all completed once; ${verdict.attemptedAgain} needed more than one attempt, ${verdict.endedAgain} ran to their end more than once; ` +
-      `failover as a client saw it over ${KILLS} kills: median ${Math.round(sorted[sorted.length >> 1] as number)} ms, worst ${Math.round(sorted.at(-1) as number)} ms`,
-  );
-  // Only a hung cluster exceeds this bound, so a slow machine cannot fail the test.
-  t.ok((sorted.at(-1) as number) < 30_000, 'every failover ended');
-  t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
-  t.strictSame(cluster.leftBehind(), [], 'no process is left');
-});
+t.test(
+  `${KILLS} leaders are killed under load: every acknowledged task completes once, and epochs only grow (P1)`,
+  { timeout: 0 },
+  async (t) => {
+    const cluster = await TestCluster.start(t);
+    const load = new Load(cluster);
+    const broken = load.start();
+    broken.catch(() => {});
+    const { pauses, before } = await Promise.race([campaign(t, cluster, load), broken]);
+    await load.stop();
+    await cluster.settle();
+    const verdict = await cluster.verdict(before);
+    t.strictSame(faults(verdict), {});
+    t.equal(verdict.completedOnce, verdict.acknowledged);
+    t.ok(
+      verdict.acknowledged > KILLS * WORK_BETWEEN,
+      `${verdict.acknowledged} tasks were acknowledged`,
+    );
+    const sorted = [...pauses].sort((a, b) => a - b);
+    t.comment(
+      `${verdict.acknowledged} acknowledged, all completed once; ${verdict.attemptedAgain} needed more than one attempt, ${verdict.endedAgain} ran to their end more than once; ` +
+        `failover as a client saw it over ${KILLS} kills: median ${Math.round(sorted[sorted.length >> 1] as number)} ms, worst ${Math.round(sorted.at(-1) as number)} ms`,
+    );
+    // Only a hung cluster exceeds this bound, so a slow machine cannot fail the test.
+    t.ok((sorted.at(-1) as number) < 30_000, 'every failover ended');
+    t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
+    t.strictSame(cluster.leftBehind(), [], 'no process is left');
+  },
+);

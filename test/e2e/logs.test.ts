@@ -8,7 +8,11 @@ import { TestCluster, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);
 
-const sh = (script: string, env: Record<string, string> = {}) => ({ type: 'exec' as const, argv: ['/bin/sh', '-c', script], env });
+const sh = (script: string, env: Record<string, string> = {}) => ({
+  type: 'exec' as const,
+  argv: ['/bin/sh', '-c', script],
+  env,
+});
 /** A shell function that waits until the test creates a file. */
 const UNTIL = 'until_there() { until [ -e "$DIR/$1" ]; do sleep 0.05; done; }; ';
 
@@ -18,20 +22,33 @@ async function all(pieces: AsyncIterable<LogPiece>): Promise<LogPiece[]> {
   return found;
 }
 /** The peak memory of a process so far, in MiB. */
-const peakMiB = (pid: number): number => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024;
+const peakMiB = (pid: number): number =>
+  Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]) / 1024;
 
 function signs(t: Test) {
   const directory = temporary(t);
-  return { env: { DIR: directory }, give: (name: string) => writeFileSync(join(directory, name), '') };
+  return {
+    env: { DIR: directory },
+    give: (name: string) => writeFileSync(join(directory, name), ''),
+  };
 }
 
 t.test('logs of tasks', async (t) => {
-  const cluster = await TestCluster.start(t, { workers: ['w1'], workerArgs: ['--log-space', '8MiB'] });
+  const cluster = await TestCluster.start(t, {
+    workers: ['w1'],
+    workerArgs: ['--log-space', '8MiB'],
+  });
   const { client, local } = cluster;
 
   await t.test('can be followed live across leader changes', async (t) => {
     const { env, give } = signs(t);
-    await client.submit({ id: 'live', run: sh(`${UNTIL}echo one; until_there two; echo two; until_there three; echo three >&2`, env) });
+    await client.submit({
+      id: 'live',
+      run: sh(
+        `${UNTIL}echo one; until_there two; echo two; until_there three; echo three >&2`,
+        env,
+      ),
+    });
     const following = cluster.startCli('logs', '-f', 'live');
     await waitFor(
       'the first line',
@@ -51,16 +68,31 @@ t.test('logs of tasks', async (t) => {
     await waitFor('another reader', () => leaving.stdout() === 'one\ntwo\n', leaving.stderr);
     leaving.process.kill('SIGINT');
     t.match(await leaving.done, { signal: 'SIGINT', stderr: '' });
-    t.match(await client.getTask('live'), { state: 'running' }, 'a reader that disconnects does not affect the task');
+    t.match(
+      await client.getTask('live'),
+      { state: 'running' },
+      'a reader that disconnects does not affect the task',
+    );
     give('three');
     t.match(await following.done, { code: 0, stdout: 'one\ntwo\n', stderr: 'three\n' });
-    t.match(await tail.done, { code: 0, stdout: 'two\n', stderr: 'three\n' }, 'from the last line on');
+    t.match(
+      await tail.done,
+      { code: 0, stdout: 'two\n', stderr: 'three\n' },
+      'from the last line on',
+    );
     await cluster.restart(serverId);
 
     // The same from every manager, now that it is over.
     for (const address of local.addresses) {
       const page = (await (await cluster.fetch(`${address}/v1/tasks/live/log`)).json()) as object;
-      t.match(page, { state: 'succeeded', attempt: 1, nodeId: 'w1', output: 'one\ntwo\nthree\n', outputTurns: [8, 6], next: null });
+      t.match(page, {
+        state: 'succeeded',
+        attempt: 1,
+        nodeId: 'w1',
+        output: 'one\ntwo\nthree\n',
+        outputTurns: [8, 6],
+        next: null,
+      });
     }
   });
 
@@ -69,7 +101,8 @@ t.test('logs of tasks', async (t) => {
     const script = 'i=0; until [ -e "$DIR/end" ]; do echo $i; i=$((i+1)); sleep 0.01; done';
     await client.submit({ id: 'counts', run: sh(script, env) });
     const reading = all(client.logs('counts', { follow: true }));
-    for (let round = 0; round < 2; round++) await cluster.restart((await cluster.killLeader()).serverId);
+    for (let round = 0; round < 2; round++)
+      await cluster.restart((await cluster.killLeader()).serverId);
     give('end');
     const lines = Buffer.concat((await reading).map(({ bytes }) => bytes))
       .toString()
@@ -93,13 +126,21 @@ t.test('logs of tasks', async (t) => {
       () => following.stderr(),
     );
     give('read');
-    t.match(await following.done, { code: 0, stdout: 'first\nno more\nsecond\n', stderr: /^retried: attempt 2, on w1\n$/ });
+    t.match(await following.done, {
+      code: 0,
+      stdout: 'first\nno more\nsecond\n',
+      stderr: /^retried: attempt 2, on w1\n$/,
+    });
     t.equal((await cluster.cli('logs', 'retried')).stdout, 'second\n', 'the latest attempt');
     t.equal((await cluster.cli('logs', '--all', 'retried')).stdout, 'first\nno more\nsecond\n');
 
     await client.submit({ id: 'silent', run: sh('exit 1'), attemptsMax: 2, backoffMs: 0 });
     await client.waitFor('silent');
-    t.match(await cluster.cli('logs', '--all', 'silent'), { code: 0, stdout: '', stderr: 'silent has written nothing (failed)\n' });
+    t.match(await cluster.cli('logs', '--all', 'silent'), {
+      code: 0,
+      stdout: '',
+      stderr: 'silent has written nothing (failed)\n',
+    });
   });
 
   await t.test('run prints output as it arrives', async (t) => {
@@ -124,45 +165,86 @@ t.test('logs of tasks', async (t) => {
 
   await t.test('handlers log, too', async (t) => {
     const { env, give } = signs(t);
-    const running = cluster.startCli('run', '--quiet', '--handler', 'logs', '--input', JSON.stringify({ file: join(env.DIR, 'end') }));
+    const running = cluster.startCli(
+      'run',
+      '--quiet',
+      '--handler',
+      'logs',
+      '--input',
+      JSON.stringify({ file: join(env.DIR, 'end') }),
+    );
     await waitFor('its first line', () => running.stderr() === 'waits\n', running.stderr);
     give('end');
     t.match(await running.done, { code: 0, stdout: '7\n', stderr: 'waits\ngoes on\n' });
   });
 
-  await t.test('a slow reader blocks nothing, uses bounded memory, and learns how much it missed', async (t) => {
-    const pids = [...local.managers.values(), ...local.workers.values()].filter(({ alive }) => alive).map(({ pid }) => pid);
-    const before = pids.map(peakMiB);
-    const size = 300_000_000;
-    await client.submit({ id: 'huge', run: sh(`head -c ${size} /dev/zero | tr '\\0' x`) });
-    const reading = client.logs('huge', { follow: true });
-    const first = (await reading.next()).value as LogPiece;
-    t.match(await client.waitFor('huge'), { state: 'succeeded', result: { outputFrom: size - 65_536, outputTruncated: true } });
-    const rest = await all(reading);
-    const pieces = [first, ...rest];
-    const [read, skipped] = [pieces.reduce((sum, { bytes }) => sum + bytes.length, 0), pieces.reduce((sum, piece) => sum + piece.skipped, 0)];
-    t.equal(read + skipped, size, 'each byte was read, or is known to be missing');
-    t.ok(read > 65_536 && read <= (4 << 20) + 65_536, `the beginning and the end were there: ${read} bytes`);
-    const grown = pids.map((pid, at) => peakMiB(pid) - (before[at] as number));
-    t.ok(
-      grown.every((more) => more < 120),
-      `memory grew by ${grown.map(Math.round).join(', ')} MiB`,
-    );
-  });
+  await t.test(
+    'a slow reader blocks nothing, uses bounded memory, and learns how much it missed',
+    async (t) => {
+      const pids = [...local.managers.values(), ...local.workers.values()]
+        .filter(({ alive }) => alive)
+        .map(({ pid }) => pid);
+      const before = pids.map(peakMiB);
+      const size = 300_000_000;
+      await client.submit({ id: 'huge', run: sh(`head -c ${size} /dev/zero | tr '\\0' x`) });
+      const reading = client.logs('huge', { follow: true });
+      const first = (await reading.next()).value as LogPiece;
+      t.match(await client.waitFor('huge'), {
+        state: 'succeeded',
+        result: { outputFrom: size - 65_536, outputTruncated: true },
+      });
+      const rest = await all(reading);
+      const pieces = [first, ...rest];
+      const [read, skipped] = [
+        pieces.reduce((sum, { bytes }) => sum + bytes.length, 0),
+        pieces.reduce((sum, piece) => sum + piece.skipped, 0),
+      ];
+      t.equal(read + skipped, size, 'each byte was read, or is known to be missing');
+      t.ok(
+        read > 65_536 && read <= (4 << 20) + 65_536,
+        `the beginning and the end were there: ${read} bytes`,
+      );
+      const grown = pids.map((pid, at) => peakMiB(pid) - (before[at] as number));
+      t.ok(
+        grown.every((more) => more < 120),
+        `memory grew by ${grown.map(Math.round).join(', ')} MiB`,
+      );
+    },
+  );
 
   await t.test('are kept whole on their node, for as long as the task asked', async (t) => {
     const lines = Array.from({ length: 30_000 }, (_, at) => `line ${at}\n`).join('');
     const script = 'i=0; while [ $i -lt 30000 ]; do echo "line $i"; i=$((i+1)); done';
-    const run = await cluster.cli('run', '--id', 'kept', '--keep-log', '1h', '--', '/bin/sh', '-c', script);
+    const run = await cluster.cli(
+      'run',
+      '--id',
+      'kept',
+      '--keep-log',
+      '1h',
+      '--',
+      '/bin/sh',
+      '-c',
+      script,
+    );
     t.equal(run.stdout, lines);
     t.equal((await cluster.cli('logs', '--tail', '2', 'kept')).stdout, 'line 29998\nline 29999\n');
-    t.match(await client.getTask('kept'), { keepLog: 3_600_000, result: { outputTruncated: true } });
+    t.match(await client.getTask('kept'), {
+      keepLog: 3_600_000,
+      result: { outputTruncated: true },
+    });
     await cluster.killWorker('w1');
     const gone = await cluster.cli('logs', 'kept');
-    t.ok(lines.endsWith(gone.stdout) && gone.stdout.length > 60_000, 'the tail is available without the node');
+    t.ok(
+      lines.endsWith(gone.stdout) && gone.stdout.length > 60_000,
+      'the tail is available without the node',
+    );
     t.match(gone.stderr, /kept: \d{3},\d{3} bytes before this are missing/);
     await local.startWorker('w1').ready;
-    t.equal((await cluster.cli('logs', 'kept')).stdout, lines, 'and all of it when the node is back');
+    t.equal(
+      (await cluster.cli('logs', 'kept')).stdout,
+      lines,
+      'and all of it when the node is back',
+    );
   });
 
   await t.test('of a node that is gone', async (t) => {
@@ -179,5 +261,9 @@ t.test('logs of tasks', async (t) => {
     t.match(stderr, /cut: node w1 does not answer: the output of attempt 1 is not available now/);
   });
 
-  t.match(await cluster.cli('logs', 'nobody'), { code: EXIT.notFound, stdout: '', stderr: /error \[taskNotFound\]/ });
+  t.match(await cluster.cli('logs', 'nobody'), {
+    code: EXIT.notFound,
+    stdout: '',
+    stderr: /error \[taskNotFound\]/,
+  });
 });

@@ -12,14 +12,19 @@ t.setTimeout(0);
 const { client, local } = await TestCluster.start(t, { managers: 1, workers: ['w1'] });
 const door = await openDoor(t, local.addressOf(1), local.credentials);
 const options = { managers: [door.address], env: { XDG_CONFIG_HOME: temporary(t) } };
-const isValid = async (text: string): Promise<boolean> => (await fetchWith({ token: text.trim() }, `${local.addressOf(1)}/v1/tasks`)).ok;
+const isValid = async (text: string): Promise<boolean> =>
+  (await fetchWith({ token: text.trim() }, `${local.addressOf(1)}/v1/tasks`)).ok;
 
 await t.test('a token is created once, and revoked without an error', async (t) => {
   door.dropResponse(/^POST \/v1\/tokens$/);
   const created = await cli(t, ['tokens', 'make', 'a', '--role', 'read'], options);
   t.equal(created.code, 0, created.stderr);
   t.ok(await isValid(created.stdout));
-  await t.rejects(client.makeToken({ name: 'a', role: 'read' }), { code: 'nameTaken' }, 'another caller does not get it');
+  await t.rejects(
+    client.makeToken({ name: 'a', role: 'read' }),
+    { code: 'nameTaken' },
+    'another caller does not get it',
+  );
   door.dropResponse(/^DELETE/);
   t.match(await cli(t, ['tokens', 'revoke', 'a'], options), { code: 0, stdout: /a is revoked/ });
   t.notOk(await isValid(created.stdout));
@@ -29,30 +34,43 @@ await t.test('a command that was killed gets its token when it is repeated', asy
   const args = ['tokens', 'make', 'b', '--role', 'read', '--ends-in', '1h'];
   door.holdAnswers(/^POST/);
   const first = startCli(t, args, options);
-  await waitFor('the token', async () => (await client.listTokens()).tokens.some(({ name }) => name === 'b'));
+  await waitFor('the token', async () =>
+    (await client.listTokens()).tokens.some(({ name }) => name === 'b'),
+  );
   first.process.kill('SIGKILL');
   await first.done;
   door.release();
   const second = await cli(t, args, options);
   t.equal(second.code, 0, second.stderr);
   t.ok(await isValid(second.stdout));
-  t.same(readdirSync(join(options.env.XDG_CONFIG_HOME, 'quorate')), [], 'no secret is left on disk');
+  t.same(
+    readdirSync(join(options.env.XDG_CONFIG_HOME, 'quorate')),
+    [],
+    'no secret is left on disk',
+  );
 });
 
-await t.test('the SDK gets its token, and a retried task that has succeeded meanwhile', async (t) => {
-  const unlucky = new QuorateClient({ managers: [door.address] });
-  t.teardown(() => unlucky.close());
-  door.dropResponse(/^POST/);
-  t.ok(await isValid((await unlucky.makeToken({ name: 'c', role: 'read' })).token));
-  await client.pause();
-  const { id } = await client.submit('digest', { text: 'a' });
-  await client.cancel(id);
-  await client.resume();
-  door.dropResponse(/retry$/, () => client.waitFor(id));
-  t.match(await unlucky.retry(id), { state: 'succeeded' });
-});
+await t.test(
+  'the SDK gets its token, and a retried task that has succeeded meanwhile',
+  async (t) => {
+    const unlucky = new QuorateClient({ managers: [door.address] });
+    t.teardown(() => unlucky.close());
+    door.dropResponse(/^POST/);
+    t.ok(await isValid((await unlucky.makeToken({ name: 'c', role: 'read' })).token));
+    await client.pause();
+    const { id } = await client.submit('digest', { text: 'a' });
+    await client.cancel(id);
+    await client.resume();
+    door.dropResponse(/retry$/, () => client.waitFor(id));
+    t.match(await unlucky.retry(id), { state: 'succeeded' });
+  },
+);
 
 await t.test('a recovery key that may be in use is shown', async (t) => {
   door.holdAnswers(/^POST/);
-  t.match(await cli(t, ['backup', 'key', '--within', '5s', '--json'], options), { code: 3, stdout: /"recoveryKey":"\w+/, stderr: /outcomeUnknown/ });
+  t.match(await cli(t, ['backup', 'key', '--within', '5s', '--json'], options), {
+    code: 3,
+    stdout: /"recoveryKey":"\w+/,
+    stderr: /outcomeUnknown/,
+  });
 });

@@ -1,4 +1,7 @@
-/** Manager membership as an operator sees it: found, join, check before a stop, transfer leadership, remove, rejoin. */
+/**
+ * Manager membership as an operator sees it: found, join, check before a stop, transfer leadership,
+ * remove, rejoin.
+ */
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -32,7 +35,11 @@ class Operator {
   }
 
   get client(): QuorateClient {
-    this.#client ??= new QuorateClient({ managers: this.addresses, token: readFileSync(this.tokenFile, 'utf8').trim(), timeoutMs: 60_000 });
+    this.#client ??= new QuorateClient({
+      managers: this.addresses,
+      token: readFileSync(this.tokenFile, 'utf8').trim(),
+      timeoutMs: 60_000,
+    });
     return this.#client;
   }
 
@@ -49,7 +56,10 @@ class Operator {
     return join(this.#directory, name);
   }
   run(...args: string[]): Promise<CliResult> {
-    return cli(this.#t, args, { managers: this.addresses, env: { QUORATE_TOKEN_FILE: this.tokenFile } });
+    return cli(this.#t, args, {
+      managers: this.addresses,
+      env: { QUORATE_TOKEN_FILE: this.tokenFile },
+    });
   }
 
   /** Starts manager `name` on the data directory of manager `of`. */
@@ -78,8 +88,13 @@ class Operator {
     let seen: Record<string, string> = {};
     const are = async (): Promise<boolean> => {
       const { managers } = await this.client.listManagers();
-      seen = Object.fromEntries(managers.map(({ name, role, silentMs }) => [name, silentMs > 0 ? 'silent' : role]));
-      return JSON.stringify(Object.entries(seen).sort()) === JSON.stringify(Object.entries(wanted).sort());
+      seen = Object.fromEntries(
+        managers.map(({ name, role, silentMs }) => [name, silentMs > 0 ? 'silent' : role]),
+      );
+      return (
+        JSON.stringify(Object.entries(seen).sort()) ===
+        JSON.stringify(Object.entries(wanted).sort())
+      );
     };
     return waitFor(JSON.stringify(wanted), are, () => JSON.stringify(seen));
   }
@@ -89,8 +104,14 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const operator = await Operator.of(t, ['m1', 'm2', 'm3', 'm4']);
   const { addresses } = operator;
   const first = (addresses[0] as string).replace('https://', '');
-  t.match(await operator.run('init', '--data', operator.dataOf('m1'), '--out', operator.tokenFile), { code: 0, stdout: /founds cluster/ });
-  t.match(await operator.run('init', '--data', operator.dataOf('m1')), { code: 2, stderr: /was prepared before/ });
+  t.match(
+    await operator.run('init', '--data', operator.dataOf('m1'), '--out', operator.tokenFile),
+    { code: 0, stdout: /founds cluster/ },
+  );
+  t.match(await operator.run('init', '--data', operator.dataOf('m1')), {
+    code: 2,
+    stderr: /was prepared before/,
+  });
   operator.start('m1');
   await operator.roles({ m1: 'leader' });
 
@@ -98,7 +119,10 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 0,
     stdout: new RegExp(`^quorate join ${first} --data DIRECTORY.*\nquorate manager .*--name m2`),
   });
-  t.match(await operator.run('managers', 'add', 'm1'), { code: 5, stderr: /nameTaken.*m1 is alive/ });
+  t.match(await operator.run('managers', 'add', 'm1'), {
+    code: 5,
+    stderr: /nameTaken.*m1 is alive/,
+  });
   await operator.run('join', first, '--data', operator.dataOf('m2'));
   operator.start('m2');
   await operator.roles({ m1: 'leader', m2: 'learner' });
@@ -108,8 +132,15 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
 
   await operator.run('join', first, '--data', operator.dataOf('m4'));
   const another = operator.start('m2', 'm4');
-  await waitFor('a second m2 to be refused', () => /"code":"nameTaken"/.test(another.stderr()), another.stderr);
-  t.match(another.stderr(), /m2 is alive at https:\S+, connected for \d+ s\. Give this manager another --name/);
+  await waitFor(
+    'a second m2 to be refused',
+    () => /"code":"nameTaken"/.test(another.stderr()),
+    another.stderr,
+  );
+  t.match(
+    another.stderr(),
+    /m2 is alive at https:\S+, connected for \d+ s\. Give this manager another --name/,
+  );
   another.process.kill('SIGTERM');
   t.equal((await another.done).code, 0, 'it can be stopped while it waits');
 
@@ -125,13 +156,29 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
     code: 1,
     stderr: /quorumAtRisk.*without m1 only 1 of 3 voters can be reached and have caught up/,
   });
-  t.match(await operator.run('managers', 'remove', 'm1'), { code: 5, stderr: /quorumAtRisk.*Start or replace the others first/ });
-  t.match(await operator.run('managers', 'demote', 'm1'), { code: 5, stderr: /quorumAtRisk.*m1 cannot be demoted/ });
-  t.match(await operator.run('managers', 'transfer', 'm3'), { code: 2, stderr: /m3 is a witness.*never leads/ });
-  t.match(await operator.run('managers', 'remove', 'm9'), { code: 4, stderr: /managerNotFound.*the cluster has m1, m2, m3/ });
+  t.match(await operator.run('managers', 'remove', 'm1'), {
+    code: 5,
+    stderr: /quorumAtRisk.*Start or replace the others first/,
+  });
+  t.match(await operator.run('managers', 'demote', 'm1'), {
+    code: 5,
+    stderr: /quorumAtRisk.*m1 cannot be demoted/,
+  });
+  t.match(await operator.run('managers', 'transfer', 'm3'), {
+    code: 2,
+    stderr: /m3 is a witness.*never leads/,
+  });
+  t.match(await operator.run('managers', 'remove', 'm9'), {
+    code: 4,
+    stderr: /managerNotFound.*the cluster has m1, m2, m3/,
+  });
   const waiting = operator.run('managers', 'may-stop', 'm1', '--wait', '60s');
   operator.start('m3');
-  t.match(await waiting, { code: 0 }, 'it waits for m3, which is a witness without being told again');
+  t.match(
+    await waiting,
+    { code: 0 },
+    'it waits for m3, which is a witness without being told again',
+  );
   await operator.roles({ m1: 'voter', m2: 'leader', m3: 'witness' });
 
   t.match(await operator.run('managers', 'transfer', 'm1'), { code: 0 });
@@ -139,10 +186,19 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   const out = await new Promise((resolve) => operator.process('m1').once('exit', resolve));
   t.equal(out, OUT, 'a code that systemd does not restart');
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
-  t.match(await operator.start('m1').done, { code: OUT, stderr: /managerOut.*manager m1 has no place in the cluster any more: it was removed/ });
+  t.match(await operator.start('m1').done, {
+    code: OUT,
+    stderr: /managerOut.*manager m1 has no place in the cluster any more: it was removed/,
+  });
   const second = (addresses[1] as string).replace('https://', '');
-  t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), { code: 2, stderr: /join ADDRESS --again/ });
-  t.match(await operator.run('join', second, '--data', operator.dataOf('m1'), '--again'), { code: 0, stdout: /retired\.1\)/ });
+  t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), {
+    code: 2,
+    stderr: /join ADDRESS --again/,
+  });
+  t.match(await operator.run('join', second, '--data', operator.dataOf('m1'), '--again'), {
+    code: 0,
+    stdout: /retired\.1\)/,
+  });
   operator.start('m1');
   await operator.roles({ m1: 'voter', m2: 'leader', m3: 'witness' });
 });

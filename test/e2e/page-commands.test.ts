@@ -1,4 +1,7 @@
-/** Runs the shell blocks of README.md and docs/ against real processes, with local addresses and paths in place of those on the page. */
+/**
+ * Runs the shell blocks of README.md and docs/ against real processes, with local addresses and
+ * paths in place of those on the page.
+ */
 import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -16,19 +19,29 @@ const EXCEPTIONS: Readonly<Record<string, RegExp>> = {
   'run by test/deploy/quick-start.ts': /^docs\/deploy.md, Three machines/,
   'run by test/deploy/containers.ts': /^docs\/deploy.md, (Containers|Kubernetes):/,
   'run by test/deploy/systemd-cases.ts': /^docs\/deploy.md, A worker without root:/,
-  'run by test/e2e/runbook.long.ts': /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|DiskFull|TasksWait):/,
+  'run by test/e2e/runbook.long.ts':
+    /^docs\/runbook.md, Quorate(NoLeader|ManagerDown|DiskFull|TasksWait):/,
   'not run: they build and test this repository': /^README.md, Two commands:/,
-  'not run: a global install changes the machine (test/install/ installs into a project)': /npm install --global/,
-  'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)': /^docs\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
+  'not run: a global install changes the machine (test/install/ installs into a project)':
+    /npm install --global/,
+  'not run: they need a running systemd (test/deploy/systemd.test.ts checks the units)':
+    /^docs\/deploy.md, systemd:|: (systemctl|timedatectl)\b/,
 };
 
 const ALL = BLOCKS.filter(({ language }) => language === 'sh').flatMap(({ page, heading, text }) =>
   text
     .trim()
     .split('\n')
-    .map((line) => ({ page, heading, command: line.replace(/ {2,}#.*/, ''), label: `${page}, ${heading}: ${line}` })),
+    .map((line) => ({
+      page,
+      heading,
+      command: line.replace(/ {2,}#.*/, ''),
+      label: `${page}, ${heading}: ${line}`,
+    })),
 );
-const TO_RUN = ALL.filter(({ label }) => !Object.values(EXCEPTIONS).some((pattern) => pattern.test(label)));
+const TO_RUN = ALL.filter(
+  ({ label }) => !Object.values(EXCEPTIONS).some((pattern) => pattern.test(label)),
+);
 const uncovered = new Set(TO_RUN);
 
 type Replacements = Readonly<Record<string, string>>;
@@ -40,13 +53,26 @@ interface Selection {
 }
 
 /** Runs the selected commands of a page in order, and returns their combined stdout. */
-async function follow(terminal: Terminal, page: string, { heading, only = /^/, replace = {} }: Selection = {}): Promise<string> {
-  const selected = TO_RUN.filter((each) => each.page === page && each.heading === (heading ?? each.heading) && only.test(each.command));
-  if (selected.length === 0) throw new Error(`${page} has no command ${only} under ${heading ?? 'any heading'}`);
+async function follow(
+  terminal: Terminal,
+  page: string,
+  { heading, only = /^/, replace = {} }: Selection = {},
+): Promise<string> {
+  const selected = TO_RUN.filter(
+    (each) =>
+      each.page === page && each.heading === (heading ?? each.heading) && only.test(each.command),
+  );
+  if (selected.length === 0)
+    throw new Error(`${page} has no command ${only} under ${heading ?? 'any heading'}`);
   let output = '';
   for (const each of selected) {
     uncovered.delete(each);
-    output += await terminal.run(Object.entries(replace).reduce((command, [from, to]) => command.replaceAll(from, to), each.command));
+    output += await terminal.run(
+      Object.entries(replace).reduce(
+        (command, [from, to]) => command.replaceAll(from, to),
+        each.command,
+      ),
+    );
   }
   return output;
 }
@@ -55,160 +81,241 @@ const threePlaces = async (): Promise<[ManagerPlace, ManagerPlace, ManagerPlace]
   (await placeManagers(3, '.', null)) as [ManagerPlace, ManagerPlace, ManagerPlace];
 const apiOf = ({ apiPort }: ManagerPlace): string => `127.0.0.1:${apiPort}`;
 /** The default peer port may be in use. */
-const withPeerPort = ({ peerPort }: ManagerPlace): Replacements => ({ 'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} ` });
+const withPeerPort = ({ peerPort }: ManagerPlace): Replacements => ({
+  'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} `,
+});
 
-const missingTool = ['curl', 'jq'].find((name) => spawnSync(name, ['--version']).error !== undefined);
+const missingTool = ['curl', 'jq'].find(
+  (name) => spawnSync(name, ['--version']).error !== undefined,
+);
 const skip = missingTool === undefined ? false : `${missingTool} is not installed`;
 const noEngine = PrivateEngine.missing();
 
-t.test('the commands for tasks, workers, logs, schedules and events run on the cluster of quorate dev', { skip }, async (t) => {
-  const port = await freePort(new Set(), null);
-  const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
-  terminal.addProgram('make', 'echo made $1');
-  terminal.addProgram('python3', 'echo "GPUs $CUDA_VISIBLE_DEVICES, password $DB_PASSWORD"');
-  mkdirSync(join(terminal.home, 'secrets'));
-  writeFileSync(join(terminal.home, 'secrets/DB_PASSWORD'), 'a-password\n', { mode: 0o600 });
-  const replace = {
-    'quorate dev': `quorate dev --port ${port}`,
-    ':7101': `:${port}`,
-    ID: 'example',
-    '/tmp/old': 'old',
-    '/etc/quorate/secrets': 'secrets',
-    // The task of docs/tasks.md needs devices and secrets on the same worker.
-    'worker --device': 'worker --secrets secrets --device',
-    'handlers.js': `'${join(import.meta.dirname, '../../src/cli/local/sample-handlers.js')}'`,
-  };
-  const page = (path: string): Promise<string> => follow(terminal, path, { replace });
+t.test(
+  'the commands for tasks, workers, logs, schedules and events run on the cluster of quorate dev',
+  { skip },
+  async (t) => {
+    const port = await freePort(new Set(), null);
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}` });
+    terminal.addProgram('make', 'echo made $1');
+    terminal.addProgram('python3', 'echo "GPUs $CUDA_VISIBLE_DEVICES, password $DB_PASSWORD"');
+    mkdirSync(join(terminal.home, 'secrets'));
+    writeFileSync(join(terminal.home, 'secrets/DB_PASSWORD'), 'a-password\n', { mode: 0o600 });
+    const replace = {
+      'quorate dev': `quorate dev --port ${port}`,
+      ':7101': `:${port}`,
+      ID: 'example',
+      '/tmp/old': 'old',
+      '/etc/quorate/secrets': 'secrets',
+      // The task of docs/tasks.md needs devices and secrets on the same worker.
+      'worker --device': 'worker --secrets secrets --device',
+      'handlers.js': `'${join(import.meta.dirname, '../../src/cli/local/sample-handlers.js')}'`,
+    };
+    const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 
-  t.match(await page('README.md'), /^hello$/m);
-  await terminal.run('quorate run --id example -- echo output');
-  t.match(await page('docs/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
-  t.match(await page('docs/schedules.md'), /Europe\/Berlin/);
-  t.match(await page('docs/events.md'), /"cursor".*^id: /ms);
-  t.match(await page('docs/runbook.md'), /example/);
-  await page('docs/dashboard.md');
-  await page('docs/worker.md');
-  t.match(await page('docs/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
-});
+    t.match(await page('README.md'), /^hello$/m);
+    await terminal.run('quorate run --id example -- echo output');
+    t.match(await page('docs/logs.md'), /^made test\n(output\n){3}\{.*"output":"output\\n"/);
+    t.match(await page('docs/schedules.md'), /Europe\/Berlin/);
+    t.match(await page('docs/events.md'), /"cursor".*^id: /ms);
+    t.match(await page('docs/runbook.md'), /example/);
+    await page('docs/dashboard.md');
+    await page('docs/worker.md');
+    t.match(await page('docs/tasks.md'), /^GPUs \d,\d, password \*\*\*\n$/);
+  },
+);
 
-t.test('a cluster with TLS is set up, monitored, backed up and restored as the pages say', { skip }, async (t) => {
-  const [m1, m2, m3] = await threePlaces();
-  // On the addresses of the page, TLS is the default.
-  const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
-  const on = (place: ManagerPlace): Replacements => ({
-    ...withPeerPort(place),
-    '/var/lib/quorate/manager': place.directory,
-    '/etc/prometheus/': '',
-    '--name m2': `--name ${place.name}`,
-    '10.0.0.1:7101': apiOf(m1),
-    '10.0.0.2:7101': apiOf(place),
-  });
-  const untilManagers = (count: number, role: RegExp): Promise<unknown> =>
-    waitFor(`${count} managers`, async () => (await terminal.run('quorate managers --json')).match(role)?.length === count);
-
-  await follow(terminal, 'docs/tls.md', { only: /^quorate (init|login|tokens) |--name m1/, replace: on(m1) });
-  for (const place of [m2, m3]) await follow(terminal, 'docs/tls.md', { only: /^quorate join |--name m2/, replace: on(place) });
-  await follow(terminal, 'docs/tls.md', { only: /^quorate worker /, replace: on(m2) });
-  await untilManagers(3, /"role":"(leader|voter)"/g);
-  t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
-
-  await follow(terminal, 'docs/metrics.md', { replace: on(m1) });
-  const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
-  t.match(await terminal.run(`curl --fail --cacert quorate.pem -H 'authorization: Bearer ${token}' https://${apiOf(m1)}/metrics`), /^quorate_tasks/m);
-  await follow(terminal, 'docs/upgrade.md');
-
-  await terminal.run('quorate backup key --recovery-key-file recovery-key');
-  await follow(terminal, 'docs/backup.md', { heading: 'Backups' });
-  await follow(terminal, 'docs/backup.md', { heading: 'Drills' });
-  await terminal.stop();
-  rmSync(join(terminal.home, m1.directory), { recursive: true });
-  await follow(terminal, 'docs/backup.md', { heading: 'Restore', only: /^quorate (restore|manager) /, replace: on(m1) });
-  await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
-  await follow(terminal, 'docs/backup.md', { heading: 'Restore', only: /^quorate (status|resume)/ });
-  await follow(terminal, 'docs/backup.md', { heading: 'Restore', only: /^quorate join/, replace: on(m2) });
-  await follow(terminal, 'docs/tls.md', { only: /--name m2/, replace: on(m2) });
-  await untilManagers(2, /"role":/g);
-  t.equal(await terminal.run('quorate logs kept'), 'hello\n');
-});
-
-t.test('after docs/stolen-disk.md no old credential works, and the tasks run', { skip }, async (t) => {
-  const [m1, m2] = await threePlaces();
-  const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
-  const on = (place: ManagerPlace): Replacements => ({
-    ...withPeerPort(place),
-    '/var/lib/quorate/manager': place.directory,
-    'find /var/lib/quorate': 'find state',
-    '10.0.0.1:7101': apiOf(m1),
-    '10.0.0.2:7101': apiOf(m2),
-  });
-  const step = (heading: string, place = m1): Promise<string> => follow(terminal, 'docs/stolen-disk.md', { heading, replace: on(place) });
-  await follow(terminal, 'docs/tls.md', { only: /^quorate (init|login|tokens) |--name m1/, replace: on(m1) });
-  await follow(terminal, 'docs/tls.md', { only: /^quorate (join|worker) |--name m2/, replace: on(m2) });
-  await terminal.run('quorate pause');
-  await terminal.run('quorate submit --id kept -- echo hello');
-
-  const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
-  writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
-  const asAdmin = Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url');
-  const credentials = [
-    `--cert stolen.pem -H 'authorization: Quorate ${asAdmin}'`,
-    ...['admin', 'manager', 'worker'].map((role) => `-H "authorization: Bearer $(cat ${role}-token)"`),
-  ];
-  const statuses = (place: ManagerPlace): Promise<string[]> =>
-    Promise.all(credentials.map((flags) => terminal.run(`curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${apiOf(place)}/v1/caller`)));
-  t.same(await statuses(m1), ['200', '200', '200', '200']);
-  const oldCa = await terminal.run('quorate authority --json');
-
-  await step('1. Isolate and save');
-  await terminal.stop();
-  await step('2. Replace the CA and all tokens');
-  await step('3. Join the other managers', m2);
-  t.match(await step("4. Look for the thief's work"), /kept +pending/);
-  await step('5. Join the workers, and resume');
-  await waitFor('the task to run', async () => (await terminal.run('quorate tasks --state succeeded')).includes('kept'));
-  t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
-  t.notMatch(await terminal.run('quorate authority --json'), oldCa);
-  for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
-});
-
-t.test('the commands of docs/cli.md found a cluster with a witness, and prepare more directories', async (t) => {
-  const places = await threePlaces();
-  const [m1, , m3] = places;
-  const terminal = new Terminal(t, { QUORATE_MANAGERS: apiOf(m1) });
-  const expect = places.map((place) => `${place.name}=${apiOf(place)}`).join(',');
-  const found = (place: ManagerPlace): Promise<string> =>
-    follow(terminal, 'docs/cli.md', {
-      heading: place === m3 ? 'Witnesses' : 'manager',
-      only: /^quorate manager /,
-      replace: {
-        ...withPeerPort(place),
-        '--name m1': `--name ${place.name}`,
-        DIR: place.directory,
-        'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
-        'm1=...,m2=...,m3=...': expect,
-      },
+t.test(
+  'a cluster with TLS is set up, monitored, backed up and restored as the pages say',
+  { skip },
+  async (t) => {
+    const [m1, m2, m3] = await threePlaces();
+    // On the addresses of the page, TLS is the default.
+    const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+    const on = (place: ManagerPlace): Replacements => ({
+      ...withPeerPort(place),
+      '/var/lib/quorate/manager': place.directory,
+      '/etc/prometheus/': '',
+      '--name m2': `--name ${place.name}`,
+      '10.0.0.1:7101': apiOf(m1),
+      '10.0.0.2:7101': apiOf(place),
     });
-  await Promise.all(places.map(found));
-  await waitFor('the witness', async () => (await terminal.run('quorate managers')).includes('witness'));
-  const replace = { 'HOST:PORT': apiOf(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
-  t.match(await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }), /joins cluster/);
-});
+    const untilManagers = (count: number, role: RegExp): Promise<unknown> =>
+      waitFor(
+        `${count} managers`,
+        async () => (await terminal.run('quorate managers --json')).match(role)?.length === count,
+      );
 
-t.test('the commands of docs/containers.md run on a real engine', { skip: noEngine ?? false }, async (t) => {
-  const engine = await PrivateEngine.start();
-  t.teardown(() => engine.close());
-  for (const name of ['alpine', 'ghcr.io/team/train:4']) engine.docker('tag', IMAGE, name);
-  const port = await freePort(new Set(), null);
-  const terminal = new Terminal(t, { QUORATE_MANAGERS: `127.0.0.1:${port}`, DOCKER_HOST: `unix://${engine.socket}` });
-  const replace = { 'mount /data': `mount ${terminal.home}` };
-  await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
-  await follow(terminal, 'docs/containers.md', { heading: 'What a worker allows', replace });
-  t.match(await follow(terminal, 'docs/containers.md', { heading: 'Tasks in containers', replace }), /^hello from \S+\n/);
-});
+    await follow(terminal, 'docs/tls.md', {
+      only: /^quorate (init|login|tokens) |--name m1/,
+      replace: on(m1),
+    });
+    for (const place of [m2, m3])
+      await follow(terminal, 'docs/tls.md', {
+        only: /^quorate join |--name m2/,
+        replace: on(place),
+      });
+    await follow(terminal, 'docs/tls.md', { only: /^quorate worker /, replace: on(m2) });
+    await untilManagers(3, /"role":"(leader|voter)"/g);
+    t.equal(await terminal.run('quorate run --id kept -- echo hello'), 'hello\n');
+
+    await follow(terminal, 'docs/metrics.md', { replace: on(m1) });
+    const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
+    t.match(
+      await terminal.run(
+        `curl --fail --cacert quorate.pem -H 'authorization: Bearer ${token}' https://${apiOf(m1)}/metrics`,
+      ),
+      /^quorate_tasks/m,
+    );
+    await follow(terminal, 'docs/upgrade.md');
+
+    await terminal.run('quorate backup key --recovery-key-file recovery-key');
+    await follow(terminal, 'docs/backup.md', { heading: 'Backups' });
+    await follow(terminal, 'docs/backup.md', { heading: 'Drills' });
+    await terminal.stop();
+    rmSync(join(terminal.home, m1.directory), { recursive: true });
+    await follow(terminal, 'docs/backup.md', {
+      heading: 'Restore',
+      only: /^quorate (restore|manager) /,
+      replace: on(m1),
+    });
+    await waitFor('a leader', () => terminal.run('quorate status').catch(() => null));
+    await follow(terminal, 'docs/backup.md', {
+      heading: 'Restore',
+      only: /^quorate (status|resume)/,
+    });
+    await follow(terminal, 'docs/backup.md', {
+      heading: 'Restore',
+      only: /^quorate join/,
+      replace: on(m2),
+    });
+    await follow(terminal, 'docs/tls.md', { only: /--name m2/, replace: on(m2) });
+    await untilManagers(2, /"role":/g);
+    t.equal(await terminal.run('quorate logs kept'), 'hello\n');
+  },
+);
+
+t.test(
+  'after docs/stolen-disk.md no old credential works, and the tasks run',
+  { skip },
+  async (t) => {
+    const [m1, m2] = await threePlaces();
+    const terminal = new Terminal(t, { QUORATE_TLS: 'true' });
+    const on = (place: ManagerPlace): Replacements => ({
+      ...withPeerPort(place),
+      '/var/lib/quorate/manager': place.directory,
+      'find /var/lib/quorate': 'find state',
+      '10.0.0.1:7101': apiOf(m1),
+      '10.0.0.2:7101': apiOf(m2),
+    });
+    const step = (heading: string, place = m1): Promise<string> =>
+      follow(terminal, 'docs/stolen-disk.md', { heading, replace: on(place) });
+    await follow(terminal, 'docs/tls.md', {
+      only: /^quorate (init|login|tokens) |--name m1/,
+      replace: on(m1),
+    });
+    await follow(terminal, 'docs/tls.md', {
+      only: /^quorate (join|worker) |--name m2/,
+      replace: on(m2),
+    });
+    await terminal.run('quorate pause');
+    await terminal.run('quorate submit --id kept -- echo hello');
+
+    const stolen = readKeyring(join(terminal.home, m1.directory))?.own;
+    writeFileSync(join(terminal.home, 'stolen.pem'), `${stolen?.certificate}${stolen?.key}`);
+    const asAdmin = Buffer.from(
+      JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' }),
+    ).toString('base64url');
+    const credentials = [
+      `--cert stolen.pem -H 'authorization: Quorate ${asAdmin}'`,
+      ...['admin', 'manager', 'worker'].map(
+        (role) => `-H "authorization: Bearer $(cat ${role}-token)"`,
+      ),
+    ];
+    const statuses = (place: ManagerPlace): Promise<string[]> =>
+      Promise.all(
+        credentials.map((flags) =>
+          terminal.run(
+            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${apiOf(place)}/v1/caller`,
+          ),
+        ),
+      );
+    t.same(await statuses(m1), ['200', '200', '200', '200']);
+    const oldCa = await terminal.run('quorate authority --json');
+
+    await step('1. Isolate and save');
+    await terminal.stop();
+    await step('2. Replace the CA and all tokens');
+    await step('3. Join the other managers', m2);
+    t.match(await step("4. Look for the thief's work"), /kept +pending/);
+    await step('5. Join the workers, and resume');
+    await waitFor('the task to run', async () =>
+      (await terminal.run('quorate tasks --state succeeded')).includes('kept'),
+    );
+    t.match(await terminal.run('quorate nodes'), /^build-1 +ready .* workers/m);
+    t.notMatch(await terminal.run('quorate authority --json'), oldCa);
+    for (const place of [m1, m2]) t.same(await statuses(place), ['401', '401', '401', '401']);
+  },
+);
+
+t.test(
+  'the commands of docs/cli.md found a cluster with a witness, and prepare more directories',
+  async (t) => {
+    const places = await threePlaces();
+    const [m1, , m3] = places;
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: apiOf(m1) });
+    const expect = places.map((place) => `${place.name}=${apiOf(place)}`).join(',');
+    const found = (place: ManagerPlace): Promise<string> =>
+      follow(terminal, 'docs/cli.md', {
+        heading: place === m3 ? 'Witnesses' : 'manager',
+        only: /^quorate manager /,
+        replace: {
+          ...withPeerPort(place),
+          '--name m1': `--name ${place.name}`,
+          DIR: place.directory,
+          'm1=HOST:PORT,m2=HOST:PORT,m3=HOST:PORT': expect,
+          'm1=...,m2=...,m3=...': expect,
+        },
+      });
+    await Promise.all(places.map(found));
+    await waitFor('the witness', async () =>
+      (await terminal.run('quorate managers')).includes('witness'),
+    );
+    const replace = { 'HOST:PORT': apiOf(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
+    t.match(
+      await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }),
+      /joins cluster/,
+    );
+  },
+);
+
+t.test(
+  'the commands of docs/containers.md run on a real engine',
+  { skip: noEngine ?? false },
+  async (t) => {
+    const engine = await PrivateEngine.start();
+    t.teardown(() => engine.close());
+    for (const name of ['alpine', 'ghcr.io/team/train:4']) engine.docker('tag', IMAGE, name);
+    const port = await freePort(new Set(), null);
+    const terminal = new Terminal(t, {
+      QUORATE_MANAGERS: `127.0.0.1:${port}`,
+      DOCKER_HOST: `unix://${engine.socket}`,
+    });
+    const replace = { 'mount /data': `mount ${terminal.home}` };
+    await terminal.run(`quorate dev --managers 1 --workers 0 --port ${port}`);
+    await follow(terminal, 'docs/containers.md', { heading: 'What a worker allows', replace });
+    t.match(
+      await follow(terminal, 'docs/containers.md', { heading: 'Tasks in containers', replace }),
+      /^hello from \S+\n/,
+    );
+  },
+);
 
 t.test('every command of a shell block was run, or is a listed exception', { skip }, async (t) => {
   t.strictSame(
-    [...uncovered].filter(({ page }) => noEngine === null || page !== 'docs/containers.md').map(({ label }) => label),
+    [...uncovered]
+      .filter(({ page }) => noEngine === null || page !== 'docs/containers.md')
+      .map(({ label }) => label),
     [],
   );
   for (const [reason, pattern] of Object.entries(EXCEPTIONS))

@@ -1,4 +1,7 @@
-/** Runs the code fragments of docs/, and checks its JSON and YAML. guides.test.ts checks the types, and runs the complete programs. */
+/**
+ * Runs the code fragments of docs/, and checks its JSON and YAML. guides.test.ts checks the types,
+ * and runs the complete programs.
+ */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { transformSync } from 'esbuild';
@@ -10,7 +13,8 @@ import { BLOCKS, type Block, Terminal } from './pages.js';
 
 t.setTimeout(300_000);
 
-const blocksIn = (...languages: string[]): Block[] => BLOCKS.filter(({ language }) => languages.includes(language));
+const blocksIn = (...languages: string[]): Block[] =>
+  BLOCKS.filter(({ language }) => languages.includes(language));
 
 /** Defines the names that fragments take for granted, and runs one fragment. */
 const RUNNER = `
@@ -40,44 +44,63 @@ process.exit(0);
 
 t.test('every block is in a language that a test checks, or is plain text', async (t) => {
   t.strictSame(
-    BLOCKS.filter(({ language }) => !['sh', 'ts', 'js', 'json', 'yaml', 'text', ''].includes(language)),
+    BLOCKS.filter(
+      ({ language }) => !['sh', 'ts', 'js', 'json', 'yaml', 'text', ''].includes(language),
+    ),
     [],
   );
 });
 
-t.test('the fragments run against a cluster, and the JSON examples have the fields of real responses', async (t) => {
-  const cluster = await TestCluster.start(t, { plainText: 'the fragments are written for quorate dev', managers: 1, workers: ['w1'] });
-  const [address] = cluster.local.addresses;
-  await cluster.cli('run', '--id', 'example', '--', 'echo', 'output');
-  const terminal = new Terminal(t);
-  const write = (name: string, text: string): void => writeFileSync(join(terminal.home, name), text);
-  mkdirSync(join(terminal.home, 'node_modules'));
-  symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate'));
-  symlinkSync(join(packageRoot(), 'node_modules/typebox'), join(terminal.home, 'node_modules/typebox'));
-  write('package.json', '{"type":"module"}');
-  write('handlers.js', 'export default { resize: async () => null };');
-  write('runner.js', RUNNER);
-  // The fragment of docs/tls.md reads two tokens, but does not connect.
-  await terminal.run('quorate init --data unused --out submit-token');
-  await terminal.run('cp submit-token worker-token');
-
-  const printed: Record<string, string> = {};
-  for (const { page, heading, text } of blocksIn('ts', 'js').filter(({ text }) => !/^\/\/ \w+\.ts\n/.test(text)))
-    await t.test(`${page}, ${heading}`, async () => {
-      write('fragment.js', transformSync(text, { loader: 'ts' }).code);
-      printed[page] = (printed[page] ?? '') + (await terminal.run(`'${process.execPath}' runner.js ${address}`));
+t.test(
+  'the fragments run against a cluster, and the JSON examples have the fields of real responses',
+  async (t) => {
+    const cluster = await TestCluster.start(t, {
+      plainText: 'the fragments are written for quorate dev',
+      managers: 1,
+      workers: ['w1'],
     });
-  t.equal(printed['docs/logs.md'], 'output\noutput\n');
-  t.equal(printed['docs/events.md'], 'task.succeeded\n');
-  t.match((await cluster.cli('schedules')).stdout, /nightly/);
+    const [address] = cluster.local.addresses;
+    await cluster.cli('run', '--id', 'example', '--', 'echo', 'output');
+    const terminal = new Terminal(t);
+    const write = (name: string, text: string): void =>
+      writeFileSync(join(terminal.home, name), text);
+    mkdirSync(join(terminal.home, 'node_modules'));
+    symlinkSync(packageRoot(), join(terminal.home, 'node_modules/quorate'));
+    symlinkSync(
+      join(packageRoot(), 'node_modules/typebox'),
+      join(terminal.home, 'node_modules/typebox'),
+    );
+    write('package.json', '{"type":"module"}');
+    write('handlers.js', 'export default { resize: async () => null };');
+    write('runner.js', RUNNER);
+    // The fragment of docs/tls.md reads two tokens, but does not connect.
+    await terminal.run('quorate init --data unused --out submit-token');
+    await terminal.run('cp submit-token worker-token');
 
-  const responses: Record<string, string> = {
-    'docs/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
-    'docs/events.md': (await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json')).stdout,
-  };
-  const fieldsOf = (json: string): string[] => Object.keys(JSON.parse(json) as object).sort();
-  for (const { page, text } of blocksIn('json')) t.strictSame(fieldsOf(text), fieldsOf(responses[page] ?? '{}'), page);
-});
+    const printed: Record<string, string> = {};
+    for (const { page, heading, text } of blocksIn('ts', 'js').filter(
+      ({ text }) => !/^\/\/ \w+\.ts\n/.test(text),
+    ))
+      await t.test(`${page}, ${heading}`, async () => {
+        write('fragment.js', transformSync(text, { loader: 'ts' }).code);
+        printed[page] =
+          (printed[page] ?? '') +
+          (await terminal.run(`'${process.execPath}' runner.js ${address}`));
+      });
+    t.equal(printed['docs/logs.md'], 'output\noutput\n');
+    t.equal(printed['docs/events.md'], 'task.succeeded\n');
+    t.match((await cluster.cli('schedules')).stdout, /nightly/);
+
+    const responses: Record<string, string> = {
+      'docs/logs.md': await (await fetch(`${address}/v1/tasks/example/log`)).text(),
+      'docs/events.md': (await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json'))
+        .stdout,
+    };
+    const fieldsOf = (json: string): string[] => Object.keys(JSON.parse(json) as object).sort();
+    for (const { page, text } of blocksIn('json'))
+      t.strictSame(fieldsOf(text), fieldsOf(responses[page] ?? '{}'), page);
+  },
+);
 
 t.test('the YAML examples are valid configurations of Prometheus or Quorate', async (t) => {
   const terminal = new Terminal(t);

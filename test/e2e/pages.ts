@@ -15,11 +15,18 @@ export interface Block {
   readonly text: string;
 }
 
-const PAGES = ['README.md', ...readdirSync(join(packageRoot(), 'docs')).map((name) => `docs/${name}`)].filter((path) => path.endsWith('.md'));
+const PAGES = [
+  'README.md',
+  ...readdirSync(join(packageRoot(), 'docs')).map((name) => `docs/${name}`),
+].filter((path) => path.endsWith('.md'));
 
 export const BLOCKS: readonly Block[] = PAGES.flatMap((page) => {
   let heading = '';
-  return [...readFileSync(join(packageRoot(), page), 'utf8').matchAll(/^#+ (.+)$|^```(\w*)\n([\s\S]*?)^```$/gm)].flatMap(([, title, language = '', text]) => {
+  return [
+    ...readFileSync(join(packageRoot(), page), 'utf8').matchAll(
+      /^#+ (.+)$|^```(\w*)\n([\s\S]*?)^```$/gm,
+    ),
+  ].flatMap(([, title, language = '', text]) => {
     heading = title ?? heading;
     return text === undefined ? [] : [{ page, heading, language, text }];
   });
@@ -34,7 +41,10 @@ const SERVERS: readonly (readonly [command: RegExp, ready: RegExp])[] = [
   [/^curl -N /, /"cursor"|^id: /m],
 ];
 
-/** A shell in an empty home directory, where `quorate` is this build. Its processes end with the test. */
+/**
+ * A shell in an empty home directory, where `quorate` is this build. Its processes end with the
+ * test.
+ */
 export class Terminal {
   readonly home: string;
   readonly #env: NodeJS.ProcessEnv;
@@ -63,10 +73,17 @@ export class Terminal {
     writeFileSync(join(this.home, 'bin', name), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
   }
 
-  /** Returns stdout when the command has exited with 0 or, for a server, when it is ready. Rejects otherwise. */
+  /**
+   * Returns stdout when the command has exited with 0 or, for a server, when it is ready. Rejects
+   * otherwise.
+   */
   async run(command: string): Promise<string> {
     const ready = SERVERS.find(([pattern]) => pattern.test(command))?.[1];
-    const child = spawn('bash', ['-o', 'pipefail', '-c', `exec ${command}`], { cwd: this.home, env: this.#env, stdio: ['ignore', 'pipe', 'pipe'] });
+    const child = spawn('bash', ['-o', 'pipefail', '-c', `exec ${command}`], {
+      cwd: this.home,
+      env: this.#env,
+      stdio: ['ignore', 'pipe', 'pipe'],
+    });
     const output = { stdout: '', stderr: '' };
     for (const stream of ['stdout', 'stderr'] as const)
       child[stream].setEncoding('utf8').on('data', (text: string) => {
@@ -82,7 +99,8 @@ export class Terminal {
     });
     const seen = (): string => output.stdout + output.stderr;
     await waitFor(command, () => hasEnded || ready?.test(output.stdout), seen);
-    if (hasEnded && (ready !== undefined || child.exitCode !== 0)) throw new Error(`${command} exited with ${child.exitCode}:\n${seen()}`);
+    if (hasEnded && (ready !== undefined || child.exitCode !== 0))
+      throw new Error(`${command} exited with ${child.exitCode}:\n${seen()}`);
     return output.stdout;
   }
 

@@ -7,8 +7,12 @@ t.setTimeout(300_000);
 /** Managers restarted one after the other on purpose, on real processes, while clients submit. */
 t.test('a rolling restart: each leader hands over, and nothing is lost', async (t) => {
   const said: string[] = [];
-  // A transfer may take two election timeouts. Long timeouts keep a slow machine from missing that limit or starting an election.
-  const cluster = await TestCluster.start(t, { managerArgs: ['--election-ticks', '40'], onLog: (name, line) => said.push(`${name}: ${line}`) });
+  // A transfer may take two election timeouts. Long timeouts keep a slow machine from missing that
+  // limit or starting an election.
+  const cluster = await TestCluster.start(t, {
+    managerArgs: ['--election-ticks', '40'],
+    onLog: (name, line) => said.push(`${name}: ${line}`),
+  });
   const { local, client } = cluster;
   let over = false;
   let longestMs = 0;
@@ -16,7 +20,12 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
     for (let at = 0; !over; at += 1) {
       const id = `task-${at}`;
       const sentMs = systemClock.nowMs();
-      const result = await client.submit({ id, run: { type: 'handler', name: 'digest', input: { text: id } }, attemptsMax: 1000, backoffMs: 10 });
+      const result = await client.submit({
+        id,
+        run: { type: 'handler', name: 'digest', input: { text: id } },
+        attemptsMax: 1000,
+        backoffMs: 10,
+      });
       longestMs = Math.max(longestMs, systemClock.nowMs() - sentMs);
       cluster.acknowledged.add(result.id);
       // Keep the load light, so that it does not compete for the CPU.

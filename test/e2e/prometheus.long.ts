@@ -1,4 +1,7 @@
-/** A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and alerts when the leader is killed. */
+/**
+ * A real Prometheus with the rules in deploy/ discovers the whole cluster through one manager, and
+ * alerts when the leader is killed.
+ */
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -22,16 +25,31 @@ t.test(
     });
     const folder = temporary(t);
     // The same rules, with shorter delays.
-    writeFileSync(join(folder, 'rules.yml'), readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'));
-    const urls = cluster.local.addresses.map((address) => `      - { url: '${address}/v1/prometheus/targets', refresh_interval: 1s }\n`).join('');
+    writeFileSync(
+      join(folder, 'rules.yml'),
+      readFileSync(RULES, 'utf8').replaceAll(/for: \d+[mh]/g, 'for: 3s'),
+    );
+    const urls = cluster.local.addresses
+      .map(
+        (address) => `      - { url: '${address}/v1/prometheus/targets', refresh_interval: 1s }\n`,
+      )
+      .join('');
     writeFileSync(
       join(folder, 'prometheus.yml'),
       `global: { scrape_interval: 1s, evaluation_interval: 1s }\nrule_files: [rules.yml]\nscrape_configs:\n  - job_name: quorate\n    http_sd_configs:\n${urls}`,
     );
     const at = `127.0.0.1:${await freePort(new Set(), null)}`;
-    const prometheus = spawn('prometheus', [`--config.file=${folder}/prometheus.yml`, `--storage.tsdb.path=${folder}/data`, `--web.listen-address=${at}`], {
-      stdio: 'ignore',
-    });
+    const prometheus = spawn(
+      'prometheus',
+      [
+        `--config.file=${folder}/prometheus.yml`,
+        `--storage.tsdb.path=${folder}/data`,
+        `--web.listen-address=${at}`,
+      ],
+      {
+        stdio: 'ignore',
+      },
+    );
     const ended = once(prometheus, 'exit');
     t.teardown(async () => {
       prometheus.kill();
@@ -43,7 +61,9 @@ t.test(
     };
     let seen = '';
     const targets = async (): Promise<string> => {
-      const data = await ask<{ activeTargets: { labels: { name: string; component: string }; health: string }[] }>('targets');
+      const data = await ask<{
+        activeTargets: { labels: { name: string; component: string }; health: string }[];
+      }>('targets');
       seen = (data?.activeTargets ?? [])
         .map(({ labels, health }) => `${labels.component} ${labels.name} ${health}`)
         .sort()
@@ -51,7 +71,9 @@ t.test(
       return seen;
     };
     const firing = async (): Promise<string> => {
-      const data = await ask<{ alerts: { labels: { alertname: string; name?: string }; state: string }[] }>('alerts');
+      const data = await ask<{
+        alerts: { labels: { alertname: string; name?: string }; state: string }[];
+      }>('alerts');
       const alerts = (data?.alerts ?? []).filter(({ state }) => state === 'firing');
       seen = alerts
         .map(({ labels }) => `${labels.alertname} ${labels.name ?? ''}`)

@@ -12,19 +12,28 @@ const RUNBOOK = readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8');
 /** A wall clock that is eight days ahead, for a whole process. */
 const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now() + ${8 * 86_400_000};`;
 
-/** The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are dropped, because the token comes from the environment. */
+/**
+ * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are
+ * dropped, because the token comes from the environment.
+ */
 function commandsOf(section: string, names: Readonly<Record<string, string>>): string[][] {
   const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
-  const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) => (block as string).trim().split('\n'));
+  const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) =>
+    (block as string).trim().split('\n'),
+  );
   return lines.map((line) => {
     const words = line
       .replace(/ {2,}#.*/, '')
       .trim()
       .split(' ');
-    if (words.shift() !== 'quorate') throw new Error(`${section}: ${line} is not a quorate command`);
+    if (words.shift() !== 'quorate')
+      throw new Error(`${section}: ${line} is not a quorate command`);
     return words.flatMap((word, at) => {
-      const isLeftOut = (each: string | undefined): boolean => each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
-      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1])) ? [] : [names[word] ?? word];
+      const isLeftOut = (each: string | undefined): boolean =>
+        each !== undefined && /^[A-Z:]{2,}$/.test(each) && names[each] === undefined;
+      return isLeftOut(word) || (word.startsWith('--') && isLeftOut(words[at + 1]))
+        ? []
+        : [names[word] ?? word];
     });
   });
 }
@@ -33,11 +42,24 @@ function commandsOf(section: string, names: Readonly<Record<string, string>>): s
 const byHand = new Map<string, CliCall>();
 
 /** Runs the commands in order. A manager keeps running in the background. */
-async function type(t: Test, cluster: TestCluster, place: ManagerPlace, commands: readonly string[][], more: readonly string[] = []): Promise<CliResult[]> {
+async function type(
+  t: Test,
+  cluster: TestCluster,
+  place: ManagerPlace,
+  commands: readonly string[][],
+  more: readonly string[] = [],
+): Promise<CliResult[]> {
   const said: CliResult[] = [];
   for (const words of commands) {
     if (words[0] === 'manager') {
-      const manager = startCli(t, [...words, '--listen-peer', `127.0.0.1:${place.peerPort}`, '--reserve-bytes-max', '0', '--tls']);
+      const manager = startCli(t, [
+        ...words,
+        '--listen-peer',
+        `127.0.0.1:${place.peerPort}`,
+        '--reserve-bytes-max',
+        '0',
+        '--tls',
+      ]);
       byHand.set(place.name, manager);
       await waitFor(
         'the manager to serve',
@@ -69,12 +91,20 @@ t.test('a machine is gone; then two are gone', async (t) => {
   };
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: ManagerPlace, by: ManagerPlace): Promise<void> => {
-    const [join, manager] = commandsOf('QuorateManagerDown', namesOf(place, by)) as [string[], string[]];
-    const own = manager.map((word, at) => (manager[at - 1] === '--listen' ? place.address.replace('https://', '') : word));
+    const [join, manager] = commandsOf('QuorateManagerDown', namesOf(place, by)) as [
+      string[],
+      string[],
+    ];
+    const own = manager.map((word, at) =>
+      manager[at - 1] === '--listen' ? place.address.replace('https://', '') : word,
+    );
     const [joined] = await type(t, cluster, place, [join, own]);
     t.equal(joined?.code, 0, joined?.stderr ?? '');
   };
-  const voters = async (): Promise<number> => (await client.listManagers()).managers.filter(({ role }) => role === 'leader' || role === 'voter').length;
+  const voters = async (): Promise<number> =>
+    (await client.listManagers()).managers.filter(
+      ({ role }) => role === 'leader' || role === 'voter',
+    ).length;
 
   await client.submit({ id: 'before', run: { type: 'handler', name: 'digest' } });
   await lose(third);
@@ -85,14 +115,32 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await lose(second);
   await lose(third);
   // A leader alone notices within an election timeout.
-  await waitFor('status to say that nobody leads', async () => (await type(t, cluster, first, commandsOf('QuorateNoLeader', {}).slice(0, 1)))[0]?.code === 3);
-  await local.kill(local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>);
-  const [recovered] = await type(t, cluster, first, commandsOf('QuorateNoLeader', namesOf(first, first)).slice(1, 2), ['--yes']);
+  await waitFor(
+    'status to say that nobody leads',
+    async () =>
+      (await type(t, cluster, first, commandsOf('QuorateNoLeader', {}).slice(0, 1)))[0]?.code === 3,
+  );
+  await local.kill(
+    local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,
+  );
+  const [recovered] = await type(
+    t,
+    cluster,
+    first,
+    commandsOf('QuorateNoLeader', namesOf(first, first)).slice(1, 2),
+    ['--yes'],
+  );
   t.equal(recovered?.code, 0, recovered?.stderr ?? '');
   await type(t, cluster, first, commandsOf('QuorateNoLeader', namesOf(first, first)).slice(2));
-  await waitFor('the survivor to serve', async () => (await client.getTask('before').catch(() => null))?.state === 'pending');
+  await waitFor(
+    'the survivor to serve',
+    async () => (await client.getTask('before').catch(() => null))?.state === 'pending',
+  );
   await replace(second, first);
-  await waitFor('the second one to be there', async () => (await client.listManagers().catch(() => ({ managers: [] }))).managers.length === 2);
+  await waitFor(
+    'the second one to be there',
+    async () => (await client.listManagers().catch(() => ({ managers: [] }))).managers.length === 2,
+  );
 });
 
 t.test('a clock is wrong, a task does not run, and a disk needs room', async (t) => {
@@ -100,10 +148,27 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   const { local, client } = cluster;
   const place = local.places.find(({ serverId }) => serverId === 3) as ManagerPlace;
   await local.kill(local.managers.get(3) as NonNullable<ReturnType<typeof local.managers.get>>);
-  const expect = local.places.map(({ name, address }) => `${name}=${address.replace('https://', '')}`).join(',');
-  startCli(t, ['manager', '--name', place.name, '--data', place.directory, '--tls', '--expect', expect, '--listen-peer', `127.0.0.1:${place.peerPort}`], {
-    env: { NODE_OPTIONS: `--import ${encodeURI(AHEAD)}` },
-  });
+  const expect = local.places
+    .map(({ name, address }) => `${name}=${address.replace('https://', '')}`)
+    .join(',');
+  startCli(
+    t,
+    [
+      'manager',
+      '--name',
+      place.name,
+      '--data',
+      place.directory,
+      '--tls',
+      '--expect',
+      expect,
+      '--listen-peer',
+      `127.0.0.1:${place.peerPort}`,
+    ],
+    {
+      env: { NODE_OPTIONS: `--import ${encodeURI(AHEAD)}` },
+    },
+  );
   const seen = await waitFor('status to name the clock', async () => {
     const { stdout } = await cluster.cli('status');
     return stdout.includes('clock of manager') ? stdout : null;
@@ -111,7 +176,12 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
   t.match(seen, new RegExp(`clock of manager ${place.name} is 6912\\d\\d s ahead`));
 
   await client.submit({ id: 'stuck', run: { type: 'handler', name: 'nobodyHasIt' } });
-  const [listed, explained] = await type(t, cluster, place, commandsOf('QuorateHighQueueLatency', { ID: 'stuck' }));
+  const [listed, explained] = await type(
+    t,
+    cluster,
+    place,
+    commandsOf('QuorateHighQueueLatency', { ID: 'stuck' }),
+  );
   t.match(listed?.stdout, /stuck/);
   t.match(explained?.stdout, /nobodyHasIt/);
 

@@ -9,4 +9,9 @@ const handlers = defineHandlers({
     return { seen: file };
   },
 });
-await new Worker({ nodeId: 'images-1', managers: (process.env['QUORATE_MANAGERS'] ?? '').split(','), token: process.env['QUORATE_TOKEN'], handlers }).start();
+await new Worker({
+  nodeId: 'images-1',
+  managers: (process.env['QUORATE_MANAGERS'] ?? '').split(','),
+  token: process.env['QUORATE_TOKEN'],
+  handlers,
+}).start();

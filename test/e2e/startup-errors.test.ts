@@ -1,4 +1,7 @@
-/** A manager or worker that cannot start exits with its code, and one that is still starting obeys SIGTERM. */
+/**
+ * A manager or worker that cannot start exits with its code, and one that is still starting obeys
+ * SIGTERM.
+ */
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
@@ -12,8 +15,29 @@ const [data, token] = [join(directory, 'data'), join(directory, 'token')];
 await cli(t, ['init', '--data', data, '--out', token]);
 const [api, peer] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
 const UNAVAILABLE = '192.0.2.1:7201';
-const manager = ['manager', '--tls', '--name', 'm1', '--data', data, '--listen', api, '--listen-peer', peer, '--reserve-bytes-max', '0'];
-const worker = ['worker', '--managers', `https://${api}`, '--token-file', token, '--allow', 'handlers'];
+const manager = [
+  'manager',
+  '--tls',
+  '--name',
+  'm1',
+  '--data',
+  data,
+  '--listen',
+  api,
+  '--listen-peer',
+  peer,
+  '--reserve-bytes-max',
+  '0',
+];
+const worker = [
+  'worker',
+  '--managers',
+  `https://${api}`,
+  '--token-file',
+  token,
+  '--allow',
+  'handlers',
+];
 /** Under systemd there is also a child process. */
 const env = { NOTIFY_SOCKET: join(directory, 'notify') };
 
@@ -29,15 +53,36 @@ async function exitOf({ process, done, stderr }: CliCall): Promise<CliResult> {
   return done;
 }
 
-const FAILURES: readonly (readonly [name: string, args: string[], code: number, error: string])[] = [
-  ['a manager without its peer address', [...manager, '--listen-peer', UNAVAILABLE], 1, 'addressUnavailable'],
-  ['a manager without its API address', [...manager, '--listen', UNAVAILABLE], 1, 'addressUnavailable'],
-  ['a manager with a bad flag', [...manager, '--lease-ms', '1'], 2, 'invalidConfig'],
-  ['a manager whose directory is a file', [...manager, '--data', token], 1, 'storageOpenFailed'],
-  ['a worker without its metrics address', [...worker, '--listen-metrics', UNAVAILABLE], 1, 'addressUnavailable'],
-  ['a worker whose directory is a file', [...worker, '--state', token], 2, 'invalidConfig'],
-  ['a worker whose handlers throw', [...worker, ...handlers('throws', 'throw new Error("no database");')], 2, 'invalidHandlers'],
-];
+const FAILURES: readonly (readonly [name: string, args: string[], code: number, error: string])[] =
+  [
+    [
+      'a manager without its peer address',
+      [...manager, '--listen-peer', UNAVAILABLE],
+      1,
+      'addressUnavailable',
+    ],
+    [
+      'a manager without its API address',
+      [...manager, '--listen', UNAVAILABLE],
+      1,
+      'addressUnavailable',
+    ],
+    ['a manager with a bad flag', [...manager, '--lease-ms', '1'], 2, 'invalidConfig'],
+    ['a manager whose directory is a file', [...manager, '--data', token], 1, 'storageOpenFailed'],
+    [
+      'a worker without its metrics address',
+      [...worker, '--listen-metrics', UNAVAILABLE],
+      1,
+      'addressUnavailable',
+    ],
+    ['a worker whose directory is a file', [...worker, '--state', token], 2, 'invalidConfig'],
+    [
+      'a worker whose handlers throw',
+      [...worker, ...handlers('throws', 'throw new Error("no database");')],
+      2,
+      'invalidHandlers',
+    ],
+  ];
 for (const [name, args, code, error] of FAILURES)
   await t.test(`${name} exits with ${error}`, async (t) => {
     t.match(await exitOf(startCli(t, args, { env })), { code, stderr: `error [${error}]` });
@@ -46,11 +91,23 @@ for (const [name, args, code, error] of FAILURES)
 const WAITS: readonly (readonly [name: string, args: string[], output: string])[] = [
   [
     'a manager that finds no cluster',
-    [...manager, '--data', join(directory, 'blank'), '--token-file', token, '--expect', `m1=${api},m2=127.0.0.1:1,m3=127.0.0.1:2`],
+    [
+      ...manager,
+      '--data',
+      join(directory, 'blank'),
+      '--token-file',
+      token,
+      '--expect',
+      `m1=${api},m2=127.0.0.1:1,m3=127.0.0.1:2`,
+    ],
     'is looking for one',
   ],
   ['a worker that finds no manager', worker, 'connects to'],
-  ['a worker whose handlers never load', [...worker, ...handlers('hangs', 'console.log("loading"); await new Promise(() => {});')], 'loading'],
+  [
+    'a worker whose handlers never load',
+    [...worker, ...handlers('hangs', 'console.log("loading"); await new Promise(() => {});')],
+    'loading',
+  ],
 ];
 for (const [name, args, output] of WAITS)
   await t.test(`${name} obeys SIGTERM`, async (t) => {

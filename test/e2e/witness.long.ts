@@ -12,7 +12,10 @@ const WITNESS = 3;
 /** The approximate size of one task. */
 const TASK_BYTES = 50_000;
 const BATCH = 60;
-/** Mostly LevelDB's own files (its write-ahead log alone may reach 4 MiB). A copy of the submitted data would be many times larger. */
+/**
+ * Mostly LevelDB's own files (its write-ahead log alone may reach 4 MiB). A copy of the submitted
+ * data would be many times larger.
+ */
 const DIRECTORY_BYTES_MAX = 4 << 20;
 
 function bytesIn(directory: string): number {
@@ -23,14 +26,25 @@ function bytesIn(directory: string): number {
   }, 0);
 }
 
-/** Two full managers and a witness as real processes. Each is killed in turn, and no acknowledged task is lost. */
+/**
+ * Two full managers and a witness as real processes. Each is killed in turn, and no acknowledged
+ * task is lost.
+ */
 t.test('two full managers and a witness: any one of them may die', async (t) => {
-  const cluster = await TestCluster.start(t, { witnesses: [WITNESS], managerArgs: ['--log-bytes-kept', String(1 << 20)] });
+  const cluster = await TestCluster.start(t, {
+    witnesses: [WITNESS],
+    managerArgs: ['--log-bytes-kept', String(1 << 20)],
+  });
   const { local } = cluster;
   const witness = local.addressOf(WITNESS);
-  const throughWitness = new QuorateClient({ managers: [witness], ...local.credentials, timeoutMs: 90_000 });
+  const throughWitness = new QuorateClient({
+    managers: [witness],
+    ...local.credentials,
+    timeoutMs: 90_000,
+  });
   t.teardown(() => throughWitness.close());
-  const directoryOf = (serverId: number): string => local.places.find((place) => place.serverId === serverId)?.directory as string;
+  const directoryOf = (serverId: number): string =>
+    local.places.find((place) => place.serverId === serverId)?.directory as string;
   const child = (serverId: number) => {
     const found = local.managers.get(serverId);
     if (found === undefined) throw new Error(`manager ${serverId} was never started`);
@@ -49,7 +63,12 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
       const id = `task-${next++}`;
       const text = id.padEnd(TASK_BYTES, '.');
       cluster.expected.set(id, createHash('sha256').update(text).digest('hex'));
-      return { id, run: { type: 'handler' as const, name: 'digest', input: { text } }, attemptsMax: 1000, backoffMs: 10 };
+      return {
+        id,
+        run: { type: 'handler' as const, name: 'digest', input: { text } },
+        attemptsMax: 1000,
+        backoffMs: 10,
+      };
     });
     for (const { id, error } of await client.submitMany(tasks)) {
       if (error !== null) throw new Error(`${id} was refused: [${error.code}] ${error.detail}`);
@@ -59,7 +78,10 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   };
   const small = (when: string): void => {
     const bytes = bytesIn(directoryOf(WITNESS));
-    t.ok(bytes < DIRECTORY_BYTES_MAX, `${when}: ${bytes} bytes in the witness's directory, ${passed} bytes submitted`);
+    t.ok(
+      bytes < DIRECTORY_BYTES_MAX,
+      `${when}: ${bytes} bytes in the witness's directory, ${passed} bytes submitted`,
+    );
   };
 
   // Every request goes to the witness's address.
@@ -67,11 +89,18 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   t.equal((await throughWitness.waitFor('task-0')).state, 'succeeded');
   const known = [...cluster.acknowledged];
   for (const consistency of ['linearizable', 'stale'] as const) {
-    t.match(await throughWitness.getTask('task-0', { consistency }), { id: 'task-0', state: 'succeeded' }, `${consistency}, from its address`);
+    t.match(
+      await throughWitness.getTask('task-0', { consistency }),
+      { id: 'task-0', state: 'succeeded' },
+      `${consistency}, from its address`,
+    );
     const found: string[] = [];
     // On a busy machine a page may end before anything was found.
     for (let cursor: string | null = ''; cursor !== null; ) {
-      const page: TaskList = await throughWitness.listTasks({ consistency, ...(cursor === '' ? {} : { cursor }) });
+      const page: TaskList = await throughWitness.listTasks({
+        consistency,
+        ...(cursor === '' ? {} : { cursor }),
+      });
       found.push(...page.tasks.map(({ id }) => id));
       cursor = page.cursor;
     }
@@ -81,11 +110,18 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   t.match(cli.stdout, new RegExp(`${WITNESS} +https://127[.0-9:]+ +witness`), 'status names it');
   let named: unknown = null;
   const agreed = async (): Promise<boolean> => {
-    named = ((await (await cluster.fetch(`${witness}/v1/leader`)).json()) as { leader: { serverId: number } | null }).leader?.serverId;
+    named = (
+      (await (await cluster.fetch(`${witness}/v1/leader`)).json()) as {
+        leader: { serverId: number } | null;
+      }
+    ).leader?.serverId;
     return named === (await local.leader());
   };
   await waitFor('it to name the leader', agreed, () => `it named ${named}`);
-  await waitFor('it to be ready', async () => (await cluster.fetch(`${witness}/readyz`)).status === 200);
+  await waitFor(
+    'it to be ready',
+    async () => (await cluster.fetch(`${witness}/readyz`)).status === 200,
+  );
   const metrics = await (await cluster.fetch(`${witness}/metrics`)).text();
   t.match(metrics, /^quorate_raft_is_witness 1$/m);
   t.notMatch(metrics, /^quorate_tasks\{/m, 'it reports no task count, not even zero');
@@ -102,7 +138,8 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   small('one full manager is gone');
   await cluster.restart(killed);
 
-  // Kill the witness. The full managers continue until they have compacted past the end of its log, which depends on when they flush their state.
+  // Kill the witness. The full managers continue until they have compacted past the end of its log,
+  // which depends on when they flush their state.
   await local.kill(child(WITNESS));
   const stood = await metric(await local.leader(), 'raft_last_index');
   for (let turn = 0; turn < 4; turn += 1) {
@@ -115,14 +152,20 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
       first = await metric(serverId, 'raft_first_index');
       return first > stood + 1;
     };
-    await waitFor(`manager ${serverId} to compact its log up to ${stood}`, compacted, () => `its log begins with ${first}`);
+    await waitFor(
+      `manager ${serverId} to compact its log up to ${stood}`,
+      compacted,
+      () => `its log begins with ${first}`,
+    );
   }
   await cluster.restart(WITNESS);
   // This may happen more than once if the leader changes meanwhile.
   let told = '';
   const installed = async (): Promise<boolean> => {
     const text = await (await cluster.fetch(`${witness}/metrics`)).text();
-    told = (text.match(/^quorate_(snapshots_total|raft_(first|last|commit|applied)\w*)\b.*$/gm) ?? []).join('; ');
+    told = (
+      text.match(/^quorate_(snapshots_total|raft_(first|last|commit|applied)\w*)\b.*$/gm) ?? []
+    ).join('; ');
     return /^quorate_snapshots_total\{outcome="received"\} [1-9]/m.test(text);
   };
   await waitFor('the witness to receive a snapshot', installed, () => told);
@@ -140,7 +183,9 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   const verdict = await cluster.verdict();
   t.strictSame(faults(verdict), {});
   t.equal(verdict.completedOnce, next);
-  t.comment(`${next} tasks; the other full manager led ${Math.round(pauseMs)} ms after the kill; ${bytesIn(directoryOf(WITNESS))} bytes on the witness`);
+  t.comment(
+    `${next} tasks; the other full manager led ${Math.round(pauseMs)} ms after the kill; ${bytesIn(directoryOf(WITNESS))} bytes on the witness`,
+  );
   t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
   t.strictSame(cluster.leftBehind(), []);
 });

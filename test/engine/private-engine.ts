@@ -1,5 +1,13 @@
 import { type ChildProcess, execFile, execFileSync, spawn, spawnSync } from 'node:child_process';
-import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { promisify } from 'node:util';
@@ -11,34 +19,48 @@ export const IMAGE = 'tiny:1';
 const run = promisify(execFile);
 
 /**
- * A private Docker engine in its own namespaces. Its containers have no network access, and close() kills everything it started. Needs root and Debian's
- * docker.io package, but no registry.
+ * A private Docker engine in its own namespaces. Its containers have no network access, and close()
+ * kills everything it started. Needs root and Debian's docker.io package, but no registry.
  */
 export class PrivateEngine {
   readonly folder = mkdtempSync(join(tmpdir(), 'quorate-engine-'));
   readonly socket = join(this.folder, 'socket');
-  /** Process 1 of the namespace, which outlives the engine. When its stdin closes, it exits and everything in the namespace is killed. */
+  /**
+   * Process 1 of the namespace, which outlives the engine. When its stdin closes, it exits and
+   * everything in the namespace is killed.
+   */
   readonly #home: ChildProcess;
 
   /** Why this machine cannot run one, or null. */
   static missing(): string | null {
     if (process.getuid?.() !== 0) return 'a Docker engine needs root';
-    if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0) return 'a Docker engine needs the right to create namespaces';
-    return spawnSync('dockerd', ['--version']).error === undefined ? null : "dockerd is not installed (Debian's package docker.io)";
+    if (spawnSync('unshare', ['--net', '--pid', '--fork', '--mount-proc', 'true']).status !== 0)
+      return 'a Docker engine needs the right to create namespaces';
+    return spawnSync('dockerd', ['--version']).error === undefined
+      ? null
+      : "dockerd is not installed (Debian's package docker.io)";
   }
 
   private constructor() {
     const apart = ['--net', '--pid', '--fork', '--kill-child', '--mount-proc'];
-    this.#home = spawn('unshare', [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo up; exec cat'], {
-      stdio: ['pipe', 'pipe', 'inherit'],
-    });
+    this.#home = spawn(
+      'unshare',
+      [...apart, 'docker-init', '--', 'sh', '-c', 'ip link set lo up; echo up; exec cat'],
+      {
+        stdio: ['pipe', 'pipe', 'inherit'],
+      },
+    );
   }
 
   /** Starts an engine that has the image IMAGE. Rejects if it does not respond within a minute. */
   static async start(): Promise<PrivateEngine> {
     const engine = new PrivateEngine();
     try {
-      await new Promise((resolve, reject) => engine.#home.stdout?.once('data', resolve).once('end', () => reject(new Error('no namespace could be made'))));
+      await new Promise((resolve, reject) =>
+        engine.#home.stdout
+          ?.once('data', resolve)
+          .once('end', () => reject(new Error('no namespace could be made'))),
+      );
       await engine.begin();
       engine.addImage();
       return engine;
@@ -51,23 +73,43 @@ export class PrivateEngine {
   /** Starts the daemon, which must not be running yet. */
   async begin(): Promise<void> {
     const at = (name: string): string => join(this.folder, name);
-    const places = ['--data-root', at('data'), '--exec-root', at('exec'), '--pidfile', at('pid'), '--host', `unix://${this.socket}`];
+    const places = [
+      '--data-root',
+      at('data'),
+      '--exec-root',
+      at('exec'),
+      '--pidfile',
+      at('pid'),
+      '--host',
+      `unix://${this.socket}`,
+    ];
     const alone = ['--iptables=false', '--ip6tables=false', '--bridge=none'];
     // A killed engine leaves its pid file behind, and would then refuse to start.
     rmSync(at('pid'), { force: true });
-    await this.#inside(['sh', '-c', `exec dockerd "$@" > ${at('log')} 2>&1 &`, 'sh', ...places, ...alone]);
+    await this.#inside([
+      'sh',
+      '-c',
+      `exec dockerd "$@" > ${at('log')} 2>&1 &`,
+      'sh',
+      ...places,
+      ...alone,
+    ]);
     const answers = (): Promise<boolean> =>
       run('docker', ['version'], { env: this.env }).then(
         () => true,
         () => false,
       );
     for (let attempt = 0; !(await answers()); attempt += 1) {
-      if (attempt === 300) throw new Error(`dockerd does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`);
+      if (attempt === 300)
+        throw new Error(`dockerd does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`);
       await new Promise((resolve) => setTimeout(resolve, 200));
     }
   }
 
-  /** Stops the daemon, gracefully with SIGTERM as during an upgrade. Resolves when it has exited. Its children may keep running. */
+  /**
+   * Stops the daemon, gracefully with SIGTERM as during an upgrade. Resolves when it has exited.
+   * Its children may keep running.
+   */
   async end(signal: 'SIGTERM' | 'SIGKILL'): Promise<void> {
     const pid = readFileSync(join(this.folder, 'pid'), 'utf8').trim();
     await this.#inside([
@@ -77,21 +119,39 @@ export class PrivateEngine {
     ]);
   }
 
-  /** Starts a registry that only this engine reaches, with these passwords by user. Resolves to its address. Needs Debian's package docker-registry. */
+  /**
+   * Starts a registry that only this engine reaches, with these passwords by user. Resolves to its
+   * address. Needs Debian's package docker-registry.
+   */
   async startRegistry(passwords: { readonly [user: string]: string }): Promise<string> {
     const at = (name: string): string => join(this.folder, name);
     const address = '127.0.0.1:5000';
-    const bcrypt = (password: string): Buffer => execFileSync('perl', ['-e', 'print crypt($ARGV[0], $ARGV[1])', password, `$2b$04$${'.'.repeat(22)}`]);
+    const bcrypt = (password: string): Buffer =>
+      execFileSync('perl', [
+        '-e',
+        'print crypt($ARGV[0], $ARGV[1])',
+        password,
+        `$2b$04$${'.'.repeat(22)}`,
+      ]);
     writeFileSync(
       at('htpasswd'),
       Object.entries(passwords)
         .map(([user, password]) => `${user}:${bcrypt(password)}\n`)
         .join(''),
     );
-    const config = { version: '0.1', storage: { inmemory: {} }, http: { addr: address }, auth: { htpasswd: { realm: 'test', path: at('htpasswd') } } };
+    const config = {
+      version: '0.1',
+      storage: { inmemory: {} },
+      http: { addr: address },
+      auth: { htpasswd: { realm: 'test', path: at('htpasswd') } },
+    };
     writeFileSync(at('registry.yml'), JSON.stringify(config));
     const listens = `until ss -ltn | grep -q ${address}; do kill -0 $! || exit 1; sleep 0.05; done`;
-    await this.#inside(['sh', '-c', `docker-registry serve ${at('registry.yml')} > ${at('registry.log')} 2>&1 & ${listens}`]);
+    await this.#inside([
+      'sh',
+      '-c',
+      `docker-registry serve ${at('registry.yml')} > ${at('registry.log')} 2>&1 & ${listens}`,
+    ]);
     return address;
   }
 
@@ -101,7 +161,11 @@ export class PrivateEngine {
   }
 
   docker(...args: string[]): string {
-    return execFileSync('docker', args, { env: this.env, encoding: 'utf8', stdio: ['ignore', 'pipe', 'pipe'] }).trim();
+    return execFileSync('docker', args, {
+      env: this.env,
+      encoding: 'utf8',
+      stdio: ['ignore', 'pipe', 'pipe'],
+    }).trim();
   }
 
   /** Runs a docker command and ignores failure. */
@@ -116,8 +180,19 @@ export class PrivateEngine {
   }
 
   async #inside(command: readonly string[]): Promise<void> {
-    const [home] = readFileSync(`/proc/${this.#home.pid}/task/${this.#home.pid}/children`, 'utf8').split(' ');
-    await run('nsenter', ['--target', home as string, '--net', '--pid', '--mount', '--', ...command]);
+    const [home] = readFileSync(
+      `/proc/${this.#home.pid}/task/${this.#home.pid}/children`,
+      'utf8',
+    ).split(' ');
+    await run('nsenter', [
+      '--target',
+      home as string,
+      '--net',
+      '--pid',
+      '--mount',
+      '--',
+      ...command,
+    ]);
   }
 
   addImage(): void {
@@ -129,14 +204,25 @@ export class PrivateEngine {
     for (const program of PROGRAMS) {
       const path = execFileSync('sh', ['-c', `command -v ${program}`], { encoding: 'utf8' }).trim();
       take(path, `/bin/${program}`);
-      for (const [library] of execFileSync('ldd', [path], { encoding: 'utf8' }).matchAll(/\/\S+/g)) take(library);
+      for (const [library] of execFileSync('ldd', [path], { encoding: 'utf8' }).matchAll(/\/\S+/g))
+        take(library);
     }
     mkdirSync(join(root, 'etc'), { recursive: true });
     mkdirSync(join(root, 'tmp'));
-    writeFileSync(join(root, 'etc/passwd'), 'root:x:0:0::/:/bin/sh\nworker:x:1000:1000::/:/bin/sh\n');
-    execFileSync('sh', ['-c', `tar -C ${root} -c . | docker import --change 'ENV PATH=/bin' --change 'CMD ["sh","-c","echo the own command"]' - ${IMAGE}`], {
-      env: this.env,
-      stdio: ['ignore', 'ignore', 'inherit'],
-    });
+    writeFileSync(
+      join(root, 'etc/passwd'),
+      'root:x:0:0::/:/bin/sh\nworker:x:1000:1000::/:/bin/sh\n',
+    );
+    execFileSync(
+      'sh',
+      [
+        '-c',
+        `tar -C ${root} -c . | docker import --change 'ENV PATH=/bin' --change 'CMD ["sh","-c","echo the own command"]' - ${IMAGE}`,
+      ],
+      {
+        env: this.env,
+        stdio: ['ignore', 'ignore', 'inherit'],
+      },
+    );
   }
 }

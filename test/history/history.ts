@@ -1,9 +1,14 @@
 import { createReadStream } from 'node:fs';
 import { createInterface } from 'node:readline';
 
-/** An operation history: client requests, their responses and their times. One JSON object per line; the format is in test/chaos/README.md. */
+/**
+ * An operation history: client requests, their responses and their times. One JSON object per line;
+ * the format is in test/chaos/README.md.
+ */
 export interface Operation {
-  /** The operations of one process are sequential. An operation with an unknown outcome is its last. */
+  /**
+   * The operations of one process are sequential. An operation with an unknown outcome is its last.
+   */
   readonly process: number;
   readonly op: 'submit' | 'get' | 'cancel' | 'revision';
   readonly input: { readonly id: string; readonly payload?: string } | null;
@@ -12,11 +17,17 @@ export interface Operation {
   /** Microseconds of one monotonic clock. */
   readonly start: number;
   readonly end: number;
-  /** true: it happened, with this output. false: it did not happen and never will. null: unknown, and it may even happen after `end`. */
+  /**
+   * true: it happened, with this output. false: it did not happen and never will. null: unknown,
+   * and it may even happen after `end`.
+   */
   readonly ok: boolean | null;
 }
 
-/** created: the id was free. existing: the same task already existed. conflict: a different task had the id. */
+/**
+ * created: the id was free. existing: the same task already existed. conflict: a different task had
+ * the id.
+ */
 export interface SubmitOutput {
   readonly result: 'created' | 'existing' | 'conflict';
   /** Whether the existing task was cancelled, if the response includes that. */
@@ -55,7 +66,8 @@ export function fromLine(line: string, number: number): Operation {
   if (op === 'submit' && typeof input?.payload !== 'string') wrong('input has no payload');
   if (!(start <= end)) wrong(`start ${start}, end ${end}`);
   if (ok !== true && ok !== false && ok !== null) wrong(`ok is ${JSON.stringify(ok)}`);
-  if ((ok === true) !== (output !== null && output !== undefined)) wrong('output must be present if and only if ok is true');
+  if ((ok === true) !== (output !== null && output !== undefined))
+    wrong('output must be present if and only if ok is true');
   return value;
 }
 

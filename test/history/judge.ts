@@ -14,7 +14,10 @@ export interface Judgement {
   readonly looked: number;
 }
 
-/** Checks each task id separately (linearizability is local: Herlihy and Wing, 1990), and the cluster revision across all of them. */
+/**
+ * Checks each task id separately (linearizability is local: Herlihy and Wing, 1990), and the
+ * cluster revision across all of them.
+ */
 export function judge(history: readonly Operation[]): Judgement {
   const faults: string[] = [];
   const byTask = new Map<string, Operation[]>();
@@ -30,22 +33,44 @@ export function judge(history: readonly Operation[]): Judgement {
     const calls = operations
       // A read without a response has no effect.
       .filter(({ op, ok }) => !(op === 'get' && ok === null))
-      .map((operation) => ({ input: operation, output: operation.output as TaskOutput | null, start: operation.start, end: operation.end }));
+      .map((operation) => ({
+        input: operation,
+        output: operation.output as TaskOutput | null,
+        start: operation.start,
+        end: operation.end,
+      }));
     const verdict = check(calls, TASK);
     looked += verdict.looked;
     if (!verdict.linearizable)
-      faults.push(story(id, operations, verdict.longest.map((call) => call.input) as Operation[], verdict.stuckAt?.input as Operation));
+      faults.push(
+        story(
+          id,
+          operations,
+          verdict.longest.map((call) => call.input) as Operation[],
+          verdict.stuckAt?.input as Operation,
+        ),
+      );
   }
   faults.push(...revisions(history));
-  const count = (ok: boolean | null): number => history.filter((operation) => operation.ok === ok).length;
-  return { faults, operations: history.length, known: count(true), unknown: count(null), failed: count(false), tasks: byTask.size, looked };
+  const count = (ok: boolean | null): number =>
+    history.filter((operation) => operation.ok === ok).length;
+  return {
+    faults,
+    operations: history.length,
+    known: count(true),
+    unknown: count(null),
+    failed: count(false),
+    tasks: byTask.size,
+    looked,
+  };
 }
 
 /** Checks that the revisions returned by lists never decrease in real time. */
 function revisions(history: readonly Operation[]): string[] {
   const known = history.filter((operation) => operation.op === 'revision' && operation.ok === true);
   const byEnd = [...known].sort((a, b) => a.end - b.end);
-  const revisionOf = (operation: Operation): number => (operation.output as RevisionOutput).revision;
+  const revisionOf = (operation: Operation): number =>
+    (operation.output as RevisionOutput).revision;
   let newest: Operation | null = null;
   let ended = 0;
   const faults: string[] = [];
@@ -55,14 +80,21 @@ function revisions(history: readonly Operation[]): string[] {
       if (newest === null || revisionOf(one) > revisionOf(newest)) newest = one;
     }
     if (newest !== null && revisionOf(operation) < revisionOf(newest)) {
-      faults.push(`the revision went back: ${text(newest)}\n  and after that had ended ${text(operation)}`);
+      faults.push(
+        `the revision went back: ${text(newest)}\n  and after that had ended ${text(operation)}`,
+      );
       break;
     }
   }
   return faults;
 }
 
-function story(id: string, operations: readonly Operation[], longest: readonly Operation[], stuckAt: Operation): string {
+function story(
+  id: string,
+  operations: readonly Operation[],
+  longest: readonly Operation[],
+  stuckAt: Operation,
+): string {
   const byStart = [...operations].sort((a, b) => a.start - b.start);
   return [
     `task ${id} is not linearizable: no order of its ${operations.length} operations explains the responses`,
@@ -74,6 +106,7 @@ function story(id: string, operations: readonly Operation[], longest: readonly O
 }
 
 function text({ process, op, input, output, start, end, ok }: Operation): string {
-  const asked = input === null ? '' : ` ${input.id}${input.payload === undefined ? '' : ` ${input.payload}`}`;
+  const asked =
+    input === null ? '' : ` ${input.id}${input.payload === undefined ? '' : ` ${input.payload}`}`;
   return `${(start / 1e6).toFixed(6)} .. ${(end / 1e6).toFixed(6)} s  process ${process} ${op}${asked} -> ${ok === null ? 'unknown' : JSON.stringify(output)}`;
 }

@@ -9,7 +9,15 @@ import { type Call, check } from './linearizable.js';
 import { TASK, type TaskInput, type TaskOutput, type TaskState } from './task-model.js';
 
 /** `from` and `to` are in microseconds. Omit the output for an unknown outcome. */
-const op = (process: number, name: Operation['op'], payload: string | null, from: number, to: number, told?: Operation['output'], id = 'a'): Operation => ({
+const op = (
+  process: number,
+  name: Operation['op'],
+  payload: string | null,
+  from: number,
+  to: number,
+  told?: Operation['output'],
+  id = 'a',
+): Operation => ({
   process,
   op: name,
   input: name === 'revision' ? null : payload === null ? { id } : { id, payload },
@@ -29,43 +37,131 @@ const yes = { found: true } as const;
 
 const GOOD: readonly [string, Operation[]][] = [
   ['nothing happened', []],
-  ['sequential operations', [op(1, 'get', null, 0, 1, none), op(1, 'submit', 'x', 2, 3, created), op(1, 'get', null, 4, 5, x)]],
-  ['a concurrent read may or may not see the write', [op(1, 'submit', 'x', 0, 10, created), op(2, 'get', null, 1, 2, none), op(3, 'get', null, 3, 4, x)]],
+  [
+    'sequential operations',
+    [
+      op(1, 'get', null, 0, 1, none),
+      op(1, 'submit', 'x', 2, 3, created),
+      op(1, 'get', null, 4, 5, x),
+    ],
+  ],
+  [
+    'a concurrent read may or may not see the write',
+    [
+      op(1, 'submit', 'x', 0, 10, created),
+      op(2, 'get', null, 1, 2, none),
+      op(3, 'get', null, 3, 4, x),
+    ],
+  ],
   [
     'the operation answered later took effect first',
-    [op(1, 'submit', 'x', 0, 10, conflict), op(2, 'submit', 'y', 5, 12, created), op(3, 'get', null, 13, 14, y)],
+    [
+      op(1, 'submit', 'x', 0, 10, conflict),
+      op(2, 'submit', 'y', 5, 12, created),
+      op(3, 'get', null, 13, 14, y),
+    ],
   ],
-  ['an unknown outcome that takes effect later', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'get', null, 8, 9, x)]],
-  ['an unknown outcome that never takes effect', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'submit', 'y', 8, 9, created)]],
+  [
+    'an unknown outcome that takes effect later',
+    [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, none), op(2, 'get', null, 8, 9, x)],
+  ],
+  [
+    'an unknown outcome that never takes effect',
+    [
+      op(1, 'submit', 'x', 0, 5),
+      op(2, 'get', null, 6, 7, none),
+      op(2, 'submit', 'y', 8, 9, created),
+    ],
+  ],
   [
     'an unknown cancel, seen long after',
-    [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3), op(1, 'get', null, 4, 5, x), op(1, 'get', null, 50, 60, xCancelled)],
+    [
+      op(1, 'submit', 'x', 0, 1, created),
+      op(2, 'cancel', null, 2, 3),
+      op(1, 'get', null, 4, 5, x),
+      op(1, 'get', null, 50, 60, xCancelled),
+    ],
   ],
   [
     'a repeated submit and a conflicting one',
-    [op(1, 'submit', 'x', 0, 1, created), op(1, 'submit', 'x', 2, 3, existing), op(1, 'submit', 'y', 4, 5, conflict)],
+    [
+      op(1, 'submit', 'x', 0, 1, created),
+      op(1, 'submit', 'x', 2, 3, existing),
+      op(1, 'submit', 'y', 4, 5, conflict),
+    ],
   ],
-  ['a failed operation has no effect', [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, none)]],
-  ['operations whose ends touch may be concurrent', [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, none)]],
-  ['revisions at the same time, in any order', [op(1, 'revision', null, 0, 10, { revision: 7 }), op(2, 'revision', null, 1, 9, { revision: 6 })]],
+  [
+    'a failed operation has no effect',
+    [{ ...op(1, 'submit', 'x', 0, 1), ok: false }, op(1, 'get', null, 2, 3, none)],
+  ],
+  [
+    'operations whose ends touch may be concurrent',
+    [op(1, 'submit', 'x', 0, 5, created), op(2, 'get', null, 5, 6, none)],
+  ],
+  [
+    'revisions at the same time, in any order',
+    [
+      op(1, 'revision', null, 0, 10, { revision: 7 }),
+      op(2, 'revision', null, 1, 9, { revision: 6 }),
+    ],
+  ],
 ];
 
 const BAD: readonly [string, Operation[]][] = [
   ['a lost write', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none)]],
-  ['a stale read after a current one', [op(1, 'submit', 'x', 0, 20, created), op(2, 'get', null, 1, 2, x), op(3, 'get', null, 3, 4, none)]],
+  [
+    'a stale read after a current one',
+    [
+      op(1, 'submit', 'x', 0, 20, created),
+      op(2, 'get', null, 1, 2, x),
+      op(3, 'get', null, 3, 4, none),
+    ],
+  ],
   ['two created', [op(1, 'submit', 'x', 0, 5, created), op(2, 'submit', 'y', 1, 6, created)]],
-  ['an id that changes its task', [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, x), op(2, 'get', null, 4, 5, y)]],
-  ['a cancel that is forgotten', [op(1, 'submit', 'x', 0, 1, created), op(1, 'cancel', null, 2, 3, yes), op(2, 'get', null, 4, 5, x)]],
+  [
+    'an id that changes its task',
+    [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, x), op(2, 'get', null, 4, 5, y)],
+  ],
+  [
+    'a cancel that is forgotten',
+    [
+      op(1, 'submit', 'x', 0, 1, created),
+      op(1, 'cancel', null, 2, 3, yes),
+      op(2, 'get', null, 4, 5, x),
+    ],
+  ],
   ['a read of a value that was never written', [op(1, 'get', null, 0, 1, x)]],
-  ['a conflict with nothing', [op(1, 'submit', 'x', 0, 1, conflict), op(2, 'submit', 'y', 2, 3, created)]],
-  ['an unknown submit seen, gone, and another one created', [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, x), op(2, 'submit', 'y', 8, 9, created)]],
-  ['an unknown outcome that takes effect before it was asked', [op(2, 'get', null, 0, 1, x), op(1, 'submit', 'x', 2, 3)]],
-  ['a cancel that misses an existing task', [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, none)]],
+  [
+    'a conflict with nothing',
+    [op(1, 'submit', 'x', 0, 1, conflict), op(2, 'submit', 'y', 2, 3, created)],
+  ],
+  [
+    'an unknown submit seen, gone, and another one created',
+    [op(1, 'submit', 'x', 0, 5), op(2, 'get', null, 6, 7, x), op(2, 'submit', 'y', 8, 9, created)],
+  ],
+  [
+    'an unknown outcome that takes effect before it was asked',
+    [op(2, 'get', null, 0, 1, x), op(1, 'submit', 'x', 2, 3)],
+  ],
+  [
+    'a cancel that misses an existing task',
+    [op(1, 'submit', 'x', 0, 1, created), op(2, 'cancel', null, 2, 3, none)],
+  ],
   [
     'a cancelled task reported as alive',
-    [op(1, 'submit', 'x', 0, 1, created), op(1, 'cancel', null, 2, 3, yes), op(2, 'submit', 'x', 4, 5, { result: 'existing', cancelled: false })],
+    [
+      op(1, 'submit', 'x', 0, 1, created),
+      op(1, 'cancel', null, 2, 3, yes),
+      op(2, 'submit', 'x', 4, 5, { result: 'existing', cancelled: false }),
+    ],
   ],
-  ['a revision that goes back', [op(1, 'revision', null, 0, 1, { revision: 7 }), op(2, 'revision', null, 2, 3, { revision: 6 })]],
+  [
+    'a revision that goes back',
+    [
+      op(1, 'revision', null, 0, 1, { revision: 7 }),
+      op(2, 'revision', null, 2, 3, { revision: 6 }),
+    ],
+  ],
 ];
 
 t.test('histories that are linearizable, and histories that are not', async (t) => {
@@ -80,7 +176,12 @@ t.test('histories that are linearizable, and histories that are not', async (t) 
 t.test('each task is checked separately', async (t) => {
   const history = [op(1, 'submit', 'x', 0, 1, created), op(2, 'get', null, 2, 3, none, 'b')];
   t.same(judge(history).faults, []);
-  t.match(judge([...history, op(2, 'get', null, 4, 5, none)]), { faults: [/task a/], operations: 3, known: 3, tasks: 2 });
+  t.match(judge([...history, op(2, 'get', null, 4, 5, none)]), {
+    faults: [/task a/],
+    operations: 3,
+    known: 3,
+    tasks: 2,
+  });
 });
 
 t.test('the search agrees with trying every order', async (t) => {
@@ -106,7 +207,8 @@ t.test('the search agrees with trying every order', async (t) => {
     });
     const found = check(calls, TASK).linearizable;
     counts[found ? 'yes' : 'no'] += 1;
-    if (found !== byEveryOrder(calls, TASK.initial)) t.fail(`round ${round}: the search judged ${JSON.stringify(calls)} as ${found}`);
+    if (found !== byEveryOrder(calls, TASK.initial))
+      t.fail(`round ${round}: the search judged ${JSON.stringify(calls)} as ${found}`);
   }
   t.ok(counts.yes > 200 && counts.no > 200, JSON.stringify(counts));
 });
@@ -115,7 +217,8 @@ t.test('the search agrees with trying every order', async (t) => {
 function byEveryOrder(left: readonly Call<TaskInput, TaskOutput>[], state: TaskState): boolean {
   if (left.every((call) => call.output === null)) return true;
   return left.some((call) => {
-    if (left.some((other) => other !== call && other.output !== null && other.end < call.start)) return false;
+    if (left.some((other) => other !== call && other.output !== null && other.end < call.start))
+      return false;
     const after = TASK.step(state, call.input, call.output);
     return (
       after !== undefined &&
@@ -152,26 +255,36 @@ t.test('one wrong response in a long, contended history is found quickly', async
 });
 
 function tell(state: TaskState, name: string, payload: string): TaskOutput {
-  if (name === 'get') return state === null ? none : { found: true, payload: state.payload, cancelled: state.cancelled };
+  if (name === 'get')
+    return state === null
+      ? none
+      : { found: true, payload: state.payload, cancelled: state.cancelled };
   if (name === 'cancel') return { found: state !== null };
-  return state === null ? created : state.payload === payload ? { ...existing, cancelled: state.cancelled } : conflict;
+  return state === null
+    ? created
+    : state.payload === payload
+      ? { ...existing, cancelled: state.cancelled }
+      : conflict;
 }
 
-t.test('a history is read back as written, and an invalid line is reported by number', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'quorate-history-'));
-  t.teardown(() => rmSync(folder, { recursive: true }));
-  const path = join(folder, 'h.jsonl');
-  const history = [...GOOD, ...BAD].flatMap(([, one]) => one);
-  writeFileSync(path, history.map(toLine).join(''));
-  t.same(await readHistory(path), history);
-  const line = toLine(history[0] as Operation);
-  for (const [wrong, what] of [
-    ['{', /line 7/],
-    [line.replace('"get"', '"put"'), /op is "put"/],
-    [line.replace('"ok":true', '"ok":1'), /ok is 1/],
-    [line.replace('"ok":true', '"ok":null'), /output must be present/],
-    [line.replace('"start":0', '"start":9'), /start 9, end 1/],
-    [line.replace('"id":"a"', '"id":1'), /no id/],
-  ] as const)
-    t.throws(() => fromLine(wrong, 7), { message: what });
-});
+t.test(
+  'a history is read back as written, and an invalid line is reported by number',
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-history-'));
+    t.teardown(() => rmSync(folder, { recursive: true }));
+    const path = join(folder, 'h.jsonl');
+    const history = [...GOOD, ...BAD].flatMap(([, one]) => one);
+    writeFileSync(path, history.map(toLine).join(''));
+    t.same(await readHistory(path), history);
+    const line = toLine(history[0] as Operation);
+    for (const [wrong, what] of [
+      ['{', /line 7/],
+      [line.replace('"get"', '"put"'), /op is "put"/],
+      [line.replace('"ok":true', '"ok":1'), /ok is 1/],
+      [line.replace('"ok":true', '"ok":null'), /output must be present/],
+      [line.replace('"start":0', '"start":9'), /start 9, end 1/],
+      [line.replace('"id":"a"', '"id":1'), /no id/],
+    ] as const)
+      t.throws(() => fromLine(wrong, 7), { message: what });
+  },
+);

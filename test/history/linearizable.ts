@@ -1,10 +1,13 @@
 /**
- * Searches for a sequential order of the operations that explains every response and respects real time. Uses the algorithm of Wing and Gong ("Testing and
- * Verifying Concurrent Objects", 1993) with Lowe's memoization ("Testing for linearizability", 2017).
+ * Searches for a sequential order of the operations that explains every response and respects real
+ * time. Uses the algorithm of Wing and Gong ("Testing and Verifying Concurrent Objects", 1993) with
+ * Lowe's memoization ("Testing for linearizability", 2017).
  */
 export interface Call<Input, Output> {
   readonly input: Input;
-  /** Null if the outcome is unknown: the call may take effect at any time after `start`, or never. */
+  /**
+   * Null if the outcome is unknown: the call may take effect at any time after `start`, or never.
+   */
   readonly output: Output | null;
   readonly start: number;
   readonly end: number;
@@ -12,7 +15,10 @@ export interface Call<Input, Output> {
 
 export interface Model<State, Input, Output> {
   readonly initial: State;
-  /** Returns the next state, or undefined if this state cannot produce `output`. A null `output` matches anything. */
+  /**
+   * Returns the next state, or undefined if this state cannot produce `output`. A null `output`
+   * matches anything.
+   */
   step(state: State, input: Input, output: Output | null): State | undefined;
   /** Equal for equal states. */
   key(state: State): string;
@@ -38,7 +44,10 @@ interface Node {
   match: Node | null;
 }
 
-export function check<State, Input, Output>(calls: readonly Call<Input, Output>[], model: Model<State, Input, Output>): Verdict<Input, Output> {
+export function check<State, Input, Output>(
+  calls: readonly Call<Input, Output>[],
+  model: Model<State, Input, Output>,
+): Verdict<Input, Output> {
   const head = linkInTimeOrder(calls);
   const done = new Uint32Array((calls.length + 31) >> 5);
   const seen = new Set<string>();
@@ -87,18 +96,42 @@ export function check<State, Input, Output>(calls: readonly Call<Input, Output>[
     unlift(last.node);
     node = last.node.next;
   }
-  return { linearizable: true, looked, longest: order.map((step) => callOf(step.node)), stuckAt: null };
+  return {
+    linearizable: true,
+    looked,
+    longest: order.map((step) => callOf(step.node)),
+    stuckAt: null,
+  };
 }
 
-/** Links calls and returns in time order. At equal times calls come first, because the operations may be concurrent. Unknown outcomes return last. */
+/**
+ * Links calls and returns in time order. At equal times calls come first, because the operations
+ * may be concurrent. Unknown outcomes return last.
+ */
 function linkInTimeOrder<Input, Output>(calls: readonly Call<Input, Output>[]): Node {
   const nodes: Node[] = [];
   calls.forEach((call, at) => {
-    const back: Node = { at, call: false, time: call.output === null ? Number.POSITIVE_INFINITY : call.end, previous: null, next: null, match: null };
+    const back: Node = {
+      at,
+      call: false,
+      time: call.output === null ? Number.POSITIVE_INFINITY : call.end,
+      previous: null,
+      next: null,
+      match: null,
+    };
     nodes.push({ at, call: true, time: call.start, previous: null, next: null, match: back }, back);
   });
-  nodes.sort((a, b) => (a.time === b.time ? Number(b.call) - Number(a.call) : a.time < b.time ? -1 : 1));
-  const head: Node = { at: -1, call: false, time: Number.NEGATIVE_INFINITY, previous: null, next: null, match: null };
+  nodes.sort((a, b) =>
+    a.time === b.time ? Number(b.call) - Number(a.call) : a.time < b.time ? -1 : 1,
+  );
+  const head: Node = {
+    at: -1,
+    call: false,
+    time: Number.NEGATIVE_INFINITY,
+    previous: null,
+    next: null,
+    match: null,
+  };
   let last = head;
   for (const node of nodes) {
     last.next = node;

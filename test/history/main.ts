@@ -1,7 +1,10 @@
 import { judge } from './judge.js';
 import { readHistory } from './history.js';
 
-/** Checks a history file: node dist/test/history/main.js history.jsonl. Exits with 1 if it is not linearizable. */
+/**
+ * Checks a history file: node dist/test/history/main.js history.jsonl. Exits with 1 if it is not
+ * linearizable.
+ */
 const [path] = process.argv.slice(2);
 if (path === undefined) {
   process.stderr.write('usage: node dist/test/history/main.js HISTORY.jsonl\n');
@@ -14,7 +17,9 @@ if (path === undefined) {
     const said = Object.entries(figures)
       .map(([name, value]) => `${value} ${name}`)
       .join(', ');
-    process.stdout.write(`${faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${said}; ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`);
+    process.stdout.write(
+      `${faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${said}; ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`,
+    );
     process.exitCode = faults.length === 0 ? 0 : 1;
   } catch (error) {
     process.stderr.write(`error: ${(error as Error).message}\n`);

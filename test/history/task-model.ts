@@ -1,7 +1,10 @@
 import type { CancelOutput, GetOutput, Operation, SubmitOutput } from './history.js';
 import type { Model } from './linearizable.js';
 
-/** One task id as a register: free, or taken by a payload for good, cancelled or not. No worker runs, so nothing else happens to it. */
+/**
+ * One task id as a register: free, or taken by a payload for good, cancelled or not. No worker
+ * runs, so nothing else happens to it.
+ */
 export type TaskState = { readonly payload: string; readonly cancelled: boolean } | null;
 export type TaskInput = Pick<Operation, 'op' | 'input' | 'process'>;
 export type TaskOutput = SubmitOutput | GetOutput | CancelOutput;
@@ -23,10 +26,15 @@ export const TASK: Model<TaskState, TaskInput, TaskOutput> = {
   },
 };
 
-function submit(state: TaskState, payload: string, output: SubmitOutput | null): TaskState | undefined {
+function submit(
+  state: TaskState,
+  payload: string,
+  output: SubmitOutput | null,
+): TaskState | undefined {
   const result = state === null ? 'created' : state.payload === payload ? 'existing' : 'conflict';
   if (output !== null && output.result !== result) return undefined;
-  if (output?.cancelled !== undefined && output.cancelled !== (state?.cancelled ?? false)) return undefined;
+  if (output?.cancelled !== undefined && output.cancelled !== (state?.cancelled ?? false))
+    return undefined;
   return state ?? { payload, cancelled: false };
 }
 
@@ -38,6 +46,7 @@ function cancel(state: TaskState, output: CancelOutput | null): TaskState | unde
 function get(state: TaskState, output: GetOutput | null): TaskState | undefined {
   if (output === null) return state;
   if (output.found !== (state !== null)) return undefined;
-  if (state !== null && (output.payload !== state.payload || output.cancelled !== state.cancelled)) return undefined;
+  if (state !== null && (output.payload !== state.payload || output.cancelled !== state.cancelled))
+    return undefined;
   return state;
 }

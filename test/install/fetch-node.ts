@@ -6,7 +6,10 @@ import { packageRoot } from '../package-root.js';
 /** The releases of Node.js that the package supports. The README names the same. */
 export const NODES = [20, 22, 24, 26] as const;
 
-/** The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if npm cannot fetch it. */
+/**
+ * The folder with the newest `node` of a release, fetched from npm once and kept in .out; null if
+ * npm cannot fetch it.
+ */
 export function fetchNode(release: number): string | null {
   const name = `node-${process.platform === 'win32' ? 'win' : process.platform}-${process.arch}`;
   const project = join(packageRoot(), '.out', `node-${release}`);
@@ -14,10 +17,21 @@ export function fetchNode(release: number): string | null {
   if (existsSync(join(bin, 'node'))) return bin;
   mkdirSync(project, { recursive: true });
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
-  const { status } = spawnSync('npm', ['install', '--no-audit', '--no-fund', '--fetch-retries=1', '--loglevel=error', `${name}@${release}`], {
-    cwd: project,
-    stdio: ['ignore', 'ignore', 'inherit'],
-  });
+  const { status } = spawnSync(
+    'npm',
+    [
+      'install',
+      '--no-audit',
+      '--no-fund',
+      '--fetch-retries=1',
+      '--loglevel=error',
+      `${name}@${release}`,
+    ],
+    {
+      cwd: project,
+      stdio: ['ignore', 'ignore', 'inherit'],
+    },
+  );
   return status === 0 ? bin : null;
 }
 

@@ -5,7 +5,9 @@ import t from 'tap';
 import { packageRoot } from '../package-root.js';
 import { NODES } from './fetch-node.js';
 
-const { intersects } = createRequire(import.meta.url)('semver') as { intersects(a: string, b: string): boolean };
+const { intersects } = createRequire(import.meta.url)('semver') as {
+  intersects(a: string, b: string): boolean;
+};
 
 interface Locked {
   readonly dev?: boolean;
@@ -19,7 +21,9 @@ const shipped = Object.entries(packages).filter(([path, { dev }]) => path !== ''
 t.test('every locked dependency accepts each supported Node.js release', async (t) => {
   t.ok(shipped.length > 30, `${shipped.length} packages`);
   for (const release of NODES) {
-    const refusing = shipped.filter(([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`));
+    const refusing = shipped.filter(
+      ([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`),
+    );
     t.same(refusing, [], `Node.js ${release}`);
   }
 });

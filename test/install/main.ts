@@ -7,8 +7,9 @@ import { packageRoot } from '../package-root.js';
 import { fetchNode, NODES } from './fetch-node.js';
 
 /**
- * Packs the package, installs the file into an empty project, and runs a task on a cluster from there under each supported release of Node.js.
- * That every locked dependency accepts each release is the subject of lock.test.ts.
+ * Packs the package, installs the file into an empty project, and runs a task on a cluster from
+ * there under each supported release of Node.js. That every locked dependency accepts each release
+ * is the subject of lock.test.ts.
  */
 
 interface Ended {
@@ -18,9 +19,20 @@ interface Ended {
 }
 
 /** Runs a program with `bin` first on its PATH, so that `node` resolves to the binary there. */
-function start(bin: string, directory: string, command: string, ...args: string[]): { readonly child: ChildProcess; readonly ended: Promise<Ended> } {
-  const inherited = Object.entries(process.env).filter(([name]) => !/^npm_|^NODE_|^TAP|^QUORATE_/i.test(name));
-  const env = { ...Object.fromEntries(inherited), NO_COLOR: '1', PATH: `${bin}${delimiter}${process.env['PATH']}` };
+function start(
+  bin: string,
+  directory: string,
+  command: string,
+  ...args: string[]
+): { readonly child: ChildProcess; readonly ended: Promise<Ended> } {
+  const inherited = Object.entries(process.env).filter(
+    ([name]) => !/^npm_|^NODE_|^TAP|^QUORATE_/i.test(name),
+  );
+  const env = {
+    ...Object.fromEntries(inherited),
+    NO_COLOR: '1',
+    PATH: `${bin}${delimiter}${process.env['PATH']}`,
+  };
   const child = spawn(command, args, { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'] });
   let stdout = '';
   let stderr = '';
@@ -38,28 +50,67 @@ function start(bin: string, directory: string, command: string, ...args: string[
 }
 
 /** Expects exit code 0, matching stdout and an empty stderr. */
-async function expect(what: string, running: { readonly ended: Promise<Ended> }, wanted: RegExp): Promise<string> {
+async function expect(
+  what: string,
+  running: { readonly ended: Promise<Ended> },
+  wanted: RegExp,
+): Promise<string> {
   const { code, stdout, stderr } = await running.ended;
   if (code === 0 && wanted.test(stdout) && stderr === '') return stdout;
-  throw new Error(`${what}: exit code ${code}, expected 0, ${wanted} on stdout and nothing on stderr\nstdout: ${stdout}\nstderr: ${stderr}`);
+  throw new Error(
+    `${what}: exit code ${code}, expected 0, ${wanted} on stdout and nothing on stderr\nstdout: ${stdout}\nstderr: ${stderr}`,
+  );
 }
 
 async function useWith(bin: string, project: string): Promise<void> {
   const doors = "import 'quorate/client'; import 'quorate/worker'; import 'quorate/raft';";
   await expect('imports', start(bin, project, 'node', '--input-type=module', '-e', doors), /^$/);
   const quorate = join(project, 'node_modules/.bin/quorate');
-  const dev = start(bin, project, quorate, 'dev', '--managers', '1', '--workers', '1', '--port', '31600', '--json');
+  const dev = start(
+    bin,
+    project,
+    quorate,
+    'dev',
+    '--managers',
+    '1',
+    '--workers',
+    '1',
+    '--port',
+    '31600',
+    '--json',
+  );
   try {
     const address = await new Promise<string>((resolve, reject) => {
       let said = '';
       dev.child.stdout?.on('data', (text: string) => {
         said += text;
-        const ready = said.split('\n').find((line) => line.includes('"event":"ready"') && line.endsWith('}'));
-        if (ready !== undefined) resolve((JSON.parse(ready) as { managers: string[] }).managers[0] as string);
+        const ready = said
+          .split('\n')
+          .find((line) => line.includes('"event":"ready"') && line.endsWith('}'));
+        if (ready !== undefined)
+          resolve((JSON.parse(ready) as { managers: string[] }).managers[0] as string);
       });
-      dev.ended.then(({ stderr }) => reject(new Error(`quorate dev ended before it was ready: ${stderr}`)), reject);
+      dev.ended.then(
+        ({ stderr }) => reject(new Error(`quorate dev ended before it was ready: ${stderr}`)),
+        reject,
+      );
     });
-    await expect('quorate run', start(bin, project, 'env', `QUORATE_MANAGERS=${address}`, quorate, 'run', '--quiet', '--', 'echo', 'hello'), /^hello\n$/);
+    await expect(
+      'quorate run',
+      start(
+        bin,
+        project,
+        'env',
+        `QUORATE_MANAGERS=${address}`,
+        quorate,
+        'run',
+        '--quiet',
+        '--',
+        'echo',
+        'hello',
+      ),
+      /^hello\n$/,
+    );
   } finally {
     dev.child.kill('SIGINT');
   }
@@ -71,18 +122,42 @@ const release = Number(process.versions.node.split('.')[0]);
 const directory = mkdtempSync(join(tmpdir(), 'quorate-install-'));
 const missing: number[] = [];
 try {
-  const packed = await start(here, packageRoot(), 'npm', 'pack', '--ignore-scripts', '--json', '--pack-destination', directory).ended;
+  const packed = await start(
+    here,
+    packageRoot(),
+    'npm',
+    'pack',
+    '--ignore-scripts',
+    '--json',
+    '--pack-destination',
+    directory,
+  ).ended;
   if (packed.code !== 0) throw new Error(`npm pack ended with ${packed.code}: ${packed.stderr}`);
   const [file] = JSON.parse(packed.stdout) as { filename: string }[];
   const project = join(directory, 'project');
   mkdirSync(project);
   writeFileSync(join(project, 'package.json'), '{"private": true}\n');
   const tarball = join(directory, file?.filename as string);
-  await expect('publint', start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'), /All good/);
-  // npm may warn about the engines or install scripts of indirect dependencies, whose versions it chooses.
+  await expect(
+    'publint',
+    start(here, packageRoot(), 'node_modules/.bin/publint', 'run', tarball, '--strict'),
+    /All good/,
+  );
+  // npm may warn about the engines or install scripts of indirect dependencies, whose versions it
+  // chooses.
   await expect(
     'npm install',
-    start(here, project, 'npm', 'install', '--no-audit', '--no-fund', '--no-update-notifier', '--loglevel=error', tarball),
+    start(
+      here,
+      project,
+      'npm',
+      'install',
+      '--no-audit',
+      '--no-fund',
+      '--no-update-notifier',
+      '--loglevel=error',
+      tarball,
+    ),
     /added \d+ packages/,
   );
   process.stdout.write('checked with publint and installed\n');

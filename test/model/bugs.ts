@@ -1,4 +1,13 @@
-import type { Effects, Event, Outcome, RaftInit, RaftOptions, ServerId, Status, WriteSeq } from '../../raft/index.js';
+import type {
+  Effects,
+  Event,
+  Outcome,
+  RaftInit,
+  RaftOptions,
+  ServerId,
+  Status,
+  WriteSeq,
+} from '../../raft/index.js';
 import type { Core } from './core.js';
 import type { Numbers } from './numbers.js';
 import { honestShell, type Order, type Shell, writeOrder } from './server.js';
@@ -63,7 +72,10 @@ class CountsRefusals extends Wrapper {
   }
 }
 
-/** Answers reads from the leader's own commit index, without asking whether it still leads (trap A44). */
+/**
+ * Answers reads from the leader's own commit index, without asking whether it still leads (trap
+ * A44).
+ */
 class ReadsAlone extends Wrapper {
   #context = 0;
   override step(event: Event): Outcome {
@@ -93,17 +105,23 @@ export const BUGS: readonly Shell[] = [
   {
     ...honestShell,
     name: 'forgets-votes',
-    // Persists the term but not a vote for another server (trap A3), so the server can vote again after a crash.
+    // Persists the term but not a vote for another server (trap A3), so the server can vote again
+    // after a crash.
     write: (disk, { order, state }: Order, server) => {
       const { hardState } = order;
-      const forgotten = hardState !== null && hardState.vote !== server ? { ...hardState, vote: 0 as ServerId } : hardState;
+      const forgotten =
+        hardState !== null && hardState.vote !== server
+          ? { ...hardState, vote: 0 as ServerId }
+          : hardState;
       return writeOrder(disk, { order: { ...order, hardState: forgotten }, state });
     },
   },
   {
     ...honestShell,
     name: 'loses-entries',
-    // The truncation and the entries after it are two writes, and only the first is synced. The last appended entry is lost.
-    write: (disk, { order, state }: Order) => writeOrder(disk, { order: { ...order, entries: order.entries.slice(0, -1) }, state }),
+    // The truncation and the entries after it are two writes, and only the first is synced. The
+    // last appended entry is lost.
+    write: (disk, { order, state }: Order) =>
+      writeOrder(disk, { order: { ...order, entries: order.entries.slice(0, -1) }, state }),
   },
 ];

@@ -1,17 +1,20 @@
 import { Numbers } from './numbers.js';
 
 /**
- * Hashes the output of encode.ts to 64 bits (two words) under a permutation of the server ids. Details that cannot matter in a model are omitted, so that more
- * states are recognized as equal:
+ * Hashes the output of encode.ts to 64 bits (two words) under a permutation of the server ids.
+ * Details that cannot matter in a model are omitted, so that more states are recognized as equal:
  *
- * - Order numbers are hashed as distances from the last durable one, because the core only compares them.
- * - An age is hashed as whether it has reached the election timeout. The model (world.ts) advances time by whole timeouts, or by a few
- *   heartbeats that add up to less than one.
+ * - Order numbers are hashed as distances from the last durable one, because the core only compares
+ *   them.
+ * - An age is hashed as whether it has reached the election timeout. The model (world.ts) advances
+ *   time by whole timeouts, or by a few heartbeats that add up to less than one.
  * - The random word and the election timer are omitted, because the model starts elections itself.
  *
- * With leases, time advances tick by tick (ledger.ts), and ages, timers and the random word are hashed exactly.
+ * With leases, time advances tick by tick (ledger.ts), and ages, timers and the random word are
+ * hashed exactly.
  *
- * The reader below mirrors test/model/encode.ts number by number, and throws if the two have diverged.
+ * The reader below mirrors test/model/encode.ts number by number, and throws if the two have
+ * diverged.
  */
 export const PERMUTATIONS: readonly Uint8Array[] = [
   [0, 1, 2, 3],
@@ -32,7 +35,10 @@ export class Hasher {
   #at = 0;
   readonly #electionTicks: number;
 
-  /** The counter of forwarded reads starts at a random value, so it is omitted unless `reads` is true. */
+  /**
+   * The counter of forwarded reads starts at a random value, so it is omitted unless `reads` is
+   * true.
+   */
   readonly #reads: boolean;
 
   readonly #leases: boolean;
@@ -132,12 +138,17 @@ export class Hasher {
 
   #end(): void {
     if (this.#at !== this.#numbers.length) {
-      throw new Error(`test/model/canonical.ts read ${this.#at} numbers of ${this.#numbers.length}: update it to match test/model/encode.ts`);
+      throw new Error(
+        `test/model/canonical.ts read ${this.#at} numbers of ${this.#numbers.length}: update it to match test/model/encode.ts`,
+      );
     }
   }
 
   #next(): number {
-    if (this.#at === this.#numbers.length) throw new Error('test/model/canonical.ts read past the end: update it to match test/model/encode.ts');
+    if (this.#at === this.#numbers.length)
+      throw new Error(
+        'test/model/canonical.ts read past the end: update it to match test/model/encode.ts',
+      );
     const value = this.#numbers.values[this.#at] as number;
     this.#at += 1;
     return value;
@@ -352,7 +363,9 @@ export class Hasher {
         this.#plain(2);
         return;
       default:
-        throw new Error(`test/model/canonical.ts does not know message type ${type}: update it to match test/model/encode.ts`);
+        throw new Error(
+          `test/model/canonical.ts does not know message type ${type}: update it to match test/model/encode.ts`,
+        );
     }
   }
 }

@@ -4,15 +4,21 @@ import type { Progress, Window } from '../../raft/progress.js';
 import type { WriteQueue, Role, State } from '../../raft/state.js';
 
 /**
- * Returns an independent copy of a core. Entries and messages are immutable and shared. Uses the original's classes, because a core with a planted bug has its
- * own.
+ * Returns an independent copy of a core. Entries and messages are immutable and shared. Uses the
+ * original's classes, because a core with a planted bug has its own.
  */
 export function cloneRaft(raft: Raft): Raft {
   const { state } = raft;
-  return new (raft.constructor as new (state: RaftInit, options: State['options']) => Raft)(cloneState(state) as unknown as RaftInit, state.options);
+  return new (raft.constructor as new (state: RaftInit, options: State['options']) => Raft)(
+    cloneState(state) as unknown as RaftInit,
+    state.options,
+  );
 }
 
-/** PERF: every field by name, in the order of newState: copies have the shape of the original. A spread costs twice as much. */
+/**
+ * PERF: every field by name, in the order of newState: copies have the shape of the original. A
+ * spread costs twice as much.
+ */
 function cloneState(state: State): State {
   return {
     id: state.id,
@@ -35,7 +41,14 @@ function cloneState(state: State): State {
     timerAt: state.timerAt,
     timerTicks: state.timerTicks,
     random: state.random,
-    proposed: state.proposed.length === 0 ? [] : state.proposed.map((range) => ({ term: range.term, first: range.first, last: range.last })),
+    proposed:
+      state.proposed.length === 0
+        ? []
+        : state.proposed.map((range) => ({
+            term: range.term,
+            first: range.first,
+            last: range.last,
+          })),
     fetchNext: state.fetchNext,
     applyFetch: state.applyFetch,
     applyReady: state.applyReady,
@@ -57,7 +70,11 @@ const copy = <Item>(list: readonly Item[]): Item[] => (list.length === 0 ? [] : 
 function cloneRole(role: Role): Role {
   switch (role.name) {
     case 'follower':
-      return { name: 'follower', leader: role.leader, reads: role.reads.length === 0 ? [] : role.reads.map((read) => ({ ...read })) };
+      return {
+        name: 'follower',
+        leader: role.leader,
+        reads: role.reads.length === 0 ? [] : role.reads.map((read) => ({ ...read })),
+      };
     case 'preCandidate':
       return { name: 'preCandidate', yes: role.yes.slice(), no: role.no.slice() };
     case 'candidate':
@@ -83,7 +100,13 @@ function cloneRole(role: Role): Role {
 
 function cloneLog(log: Log): Log {
   const tail = log.first > log.last ? [] : log.slice(log.first, log.last, Number.POSITIVE_INFINITY);
-  const copy = new (log.constructor as typeof Log)(log.baseIndex, log.baseTerm, log.last, log.lastTerm, tail);
+  const copy = new (log.constructor as typeof Log)(
+    log.baseIndex,
+    log.baseTerm,
+    log.last,
+    log.lastTerm,
+    tail,
+  );
   copy.beforeTerm = log.beforeTerm;
   return copy;
 }
@@ -101,8 +124,14 @@ function cloneWriteQueue(writes: WriteQueue): WriteQueue {
     snapshot: writes.snapshot,
     commitWritten: writes.commitWritten,
     durableIndex: writes.durableIndex,
-    issued: writes.issued.length === 0 ? [] : writes.issued.map((order) => ({ seq: order.seq, last: order.last, tick: order.tick })),
-    held: writes.held.length === 0 ? [] : writes.held.map((held) => ({ seq: held.seq, message: held.message })),
+    issued:
+      writes.issued.length === 0
+        ? []
+        : writes.issued.map((order) => ({ seq: order.seq, last: order.last, tick: order.tick })),
+    held:
+      writes.held.length === 0
+        ? []
+        : writes.held.map((held) => ({ seq: held.seq, message: held.message })),
   };
 }
 
@@ -133,4 +162,6 @@ function cloneProgress(peer: Progress): Progress {
 
 /** The capacity of an empty window does not matter. */
 const cloneWindow = ({ last, cost, head, count, bytes }: Window): Window =>
-  count === 0 ? { last: [], cost: [], head: 0, count: 0, bytes: 0 } : { last: last.slice(), cost: cost.slice(), head, count, bytes };
+  count === 0
+    ? { last: [], cost: [], head: 0, count: 0, bytes: 0 }
+    : { last: last.slice(), cost: cost.slice(), head, count, bytes };

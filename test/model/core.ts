@@ -1,15 +1,30 @@
-import type { Effects, Event, LogIndex, Outcome, Raft, ServerId, Status, Term } from '../../raft/index.js';
+import type {
+  Effects,
+  Event,
+  LogIndex,
+  Outcome,
+  Raft,
+  ServerId,
+  Status,
+  Term,
+} from '../../raft/index.js';
 import { cloneRaft } from './clone.js';
 import { encodeState } from './encode.js';
 import { Numbers } from './numbers.js';
 
-/** The interface that a model needs from a core. Implemented by `CheckedRaft` and by the planted bugs that wrap it (bugs.ts). */
+/**
+ * The interface that a model needs from a core. Implemented by `CheckedRaft` and by the planted
+ * bugs that wrap it (bugs.ts).
+ */
 export interface Core {
   step(event: Event): Outcome;
   drain(effects: Effects): boolean;
   /** Independent of the original. */
   clone(): Core;
-  /** Appends the whole state to `numbers`. Two cores behave alike if and only if their encodings are equal. */
+  /**
+   * Appends the whole state to `numbers`. Two cores behave alike if and only if their encodings are
+   * equal.
+   */
   encodeTo(numbers: Numbers): void;
   status(): Status;
   readonly isLeader: boolean;

@@ -1,4 +1,9 @@
-import { type Configuration, ENTRY_KINDS, type Entry, type SnapshotMeta } from '../../raft/entry.js';
+import {
+  type Configuration,
+  ENTRY_KINDS,
+  type Entry,
+  type SnapshotMeta,
+} from '../../raft/entry.js';
 import { unreachable } from '../../raft/invariant.js';
 import { MESSAGE_TYPES, type Message } from '../../raft/message.js';
 import type { Progress, ProgressState } from '../../raft/progress.js';
@@ -7,11 +12,12 @@ import type { Numbers } from './numbers.js';
 import type { Leader, Role, State } from '../../raft/state.js';
 
 /**
- * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now, so uptime alone does not distinguish two cores. Options are
- * omitted because they never change.
- * Different states give different numbers, except that the log is represented by its hash (identity.ts).
- * PERF: parts that are usually empty take one presence bit, and follow only if it is set. The other parts are written in one go. Three servers take about 120
- * numbers, regardless of their logs.
+ * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now,
+ * so uptime alone does not distinguish two cores. Options are omitted because they never change.
+ * Different states give different numbers, except that the log is represented by its hash
+ * (identity.ts).
+ * PERF: parts that are usually empty take one presence bit, and follow only if it is set. The other
+ * parts are written in one go. Three servers take about 120 numbers, regardless of their logs.
  */
 export function encodeState(state: State, out: Numbers): void {
   const { tick, log, writes, role } = state;
@@ -53,7 +59,10 @@ export function encodeState(state: State, out: Numbers): void {
   if (state.options.leaseTicks > 0) lease(state, out);
 }
 
-/** Bits of the first number. They indicate which parts follow the role, in this order. The first three are plain flags. */
+/**
+ * Bits of the first number. They indicate which parts follow the role, in this order. The first
+ * three are plain flags.
+ */
 const HALTED = 1 << 0;
 const DIRTY = 1 << 1;
 const HARD_DIRTY = 1 << 2;
@@ -205,7 +214,10 @@ const PROGRESS: readonly ProgressState[] = ['probe', 'replicate', 'snapshot'];
 // PERF: the most common kind, precomputed to avoid a search.
 const COMMAND = ENTRY_KINDS.indexOf('command');
 const REPLICATE = PROGRESS.indexOf('replicate');
-/** Encodes a message by the same rules, with its entries byte by byte. For checkers that hold messages in flight. */
+/**
+ * Encodes a message by the same rules, with its entries byte by byte. For checkers that hold
+ * messages in flight.
+ */
 export function encodeMessageTo(message: Message, out: Numbers): void {
   out.put(MESSAGE_TYPES.indexOf(message.type));
   out.put(message.from);
@@ -407,9 +419,19 @@ function entry({ index, term, kind, data }: Entry, out: Numbers): void {
   v[at++] = size;
   let byte = 0;
   for (const whole = size & ~3; byte < whole; byte += 4) {
-    v[at++] = (((data[byte] as number) << 24) | ((data[byte + 1] as number) << 16) | ((data[byte + 2] as number) << 8) | (data[byte + 3] as number)) >>> 0;
+    v[at++] =
+      (((data[byte] as number) << 24) |
+        ((data[byte + 1] as number) << 16) |
+        ((data[byte + 2] as number) << 8) |
+        (data[byte + 3] as number)) >>>
+      0;
   }
-  if (byte < size) v[at++] = (((data[byte] as number) << 24) | ((data[byte + 1] ?? 0) << 16) | ((data[byte + 2] ?? 0) << 8)) >>> 0;
+  if (byte < size)
+    v[at++] =
+      (((data[byte] as number) << 24) |
+        ((data[byte + 1] ?? 0) << 16) |
+        ((data[byte + 2] ?? 0) << 8)) >>>
+      0;
   out.length = at;
 }
 
@@ -426,7 +448,10 @@ const WITNESSES = 4;
 const NEXT = 8;
 const BOOK = 16;
 
-function configuration({ voters, outgoing, learners, witnesses, next, book }: Configuration, out: Numbers): void {
+function configuration(
+  { voters, outgoing, learners, witnesses, next, book }: Configuration,
+  out: Numbers,
+): void {
   const has =
     (outgoing === null ? 0 : OUTGOING) |
     (learners.length === 0 ? 0 : LEARNERS) |

@@ -2,12 +2,18 @@ import { Violation } from './ledger.js';
 import { Frontier, Rows, Seen } from './tables.js';
 import type { Action, Model, World } from './world.js';
 
-/** Breadth-first search over worlds. Each world is visited once, identified by its hash. Parents are kept to report the shortest path to a violation. */
+/**
+ * Breadth-first search over worlds. Each world is visited once, identified by its hash. Parents are
+ * kept to report the shortest path to a violation.
+ */
 
 export interface Found {
   readonly rule: string;
   readonly text: string;
-  /** The worlds from the first on, and the action that led from each to the next; the last action breaks the rule. */
+  /**
+   * The worlds from the first on, and the action that led from each to the next; the last action
+   * breaks the rule.
+   */
   readonly path: readonly { readonly world: World; readonly action: Action }[];
 }
 
@@ -37,8 +43,16 @@ export interface Progress {
 /** The number of worlds explored between two progress reports. */
 const PROGRESS_EVERY = 1 << 14;
 
-/** Stops when all worlds are explored, `statesMax` worlds are reached, or `onProgress` returns false. */
-export function explore(model: Model, first: Int32Array, statesMax: number, onProgress: (progress: Progress) => boolean = () => true): Result {
+/**
+ * Stops when all worlds are explored, `statesMax` worlds are reached, or `onProgress` returns
+ * false.
+ */
+export function explore(
+  model: Model,
+  first: Int32Array,
+  statesMax: number,
+  onProgress: (progress: Progress) => boolean = () => true,
+): Result {
   const started = process.cpuUsage();
   const seen = new Seen();
   model.open(first, 0, first.length);
@@ -62,7 +76,9 @@ export function explore(model: Model, first: Int32Array, statesMax: number, onPr
     const next = new Frontier(free);
     const nextFrom = parents.length;
     for (let at = 0; at < layer.count; at += 1) {
-      const proceed = (at & (PROGRESS_EVERY - 1)) !== 0 || onProgress({ states: parents.length, depth, at, layer: layer.count, next: next.count });
+      const proceed =
+        (at & (PROGRESS_EVERY - 1)) !== 0 ||
+        onProgress({ states: parents.length, depth, at, layer: layer.count, next: next.count });
       if (parents.length >= statesMax || !proceed) {
         left = layer.count - at + next.count;
         break walk;
@@ -77,7 +93,11 @@ export function explore(model: Model, first: Int32Array, statesMax: number, onPr
           if (!model.take(ordinal)) continue;
         } catch (error) {
           if (!(error instanceof Violation)) throw error;
-          found = { rule: error.rule, text: error.message, path: pathTo(model, first, parents, ordinals, layerFrom + at, ordinal) };
+          found = {
+            rule: error.rule,
+            text: error.message,
+            path: pathTo(model, first, parents, ordinals, layerFrom + at, ordinal),
+          };
           break walk;
         }
         if (!seen.add(model.a, model.b)) continue;
@@ -95,11 +115,27 @@ export function explore(model: Model, first: Int32Array, statesMax: number, onPr
   }
   const used = process.cpuUsage(started);
   const cpuMs = (used.user + used.system) / 1000;
-  return { states: parents.length, steps, depth, left, cpuMs, wireMax: Math.max(0, wireMax - model.bare), widest, found };
+  return {
+    states: parents.length,
+    steps,
+    depth,
+    left,
+    cpuMs,
+    wireMax: Math.max(0, wireMax - model.bare),
+    widest,
+    found,
+  };
 }
 
 /** The path to world `to`, plus one more step. */
-function pathTo(model: Model, first: Int32Array, parents: Rows, ordinals: Rows, to: number, last: number): { world: World; action: Action }[] {
+function pathTo(
+  model: Model,
+  first: Int32Array,
+  parents: Rows,
+  ordinals: Rows,
+  to: number,
+  last: number,
+): { world: World; action: Action }[] {
   const way: number[] = [last];
   for (let at = to; at > 0; at = parents.at(at)) way.push(ordinals.at(at));
   const path: { world: World; action: Action }[] = [];

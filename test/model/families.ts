@@ -1,9 +1,18 @@
-import { type Configuration, type Message, plainConfiguration, type RaftOptions, type ServerId } from '../../raft/index.js';
+import {
+  type Configuration,
+  type Message,
+  plainConfiguration,
+  type RaftOptions,
+  type ServerId,
+} from '../../raft/index.js';
 import type { Budget, Choice } from './ledger.js';
 import type { Shell } from './server.js';
 import { type Action, Model } from './world.js';
 
-/** One exploration: its starting point, its budgets, and the events it must reach so that it cannot pass vacuously. */
+/**
+ * One exploration: its starting point, its budgets, and the events it must reach so that it cannot
+ * pass vacuously.
+ */
 export interface Family {
   readonly name: string;
   readonly what: string;
@@ -11,12 +20,18 @@ export interface Family {
   readonly budget: Partial<Budget>;
   /** A smaller budget for every test run, exhausted after tens of thousands of worlds. */
   readonly short: Partial<Budget>;
-  /** Budgets run in sequence as time allows, each exhausted after millions or tens of millions of worlds. */
+  /**
+   * Budgets run in sequence as time allows, each exhausted after millions or tens of millions of
+   * worlds.
+   */
   readonly long: readonly Partial<Budget>[];
   readonly symmetric: boolean;
   readonly promptDisk: boolean;
   readonly options?: Partial<RaftOptions>;
-  /** The initial members (by default servers 1, 2 and 3, without a witness), and the possible targets of a membership change. */
+  /**
+   * The initial members (by default servers 1, 2 and 3, without a witness), and the possible
+   * targets of a membership change.
+   */
   readonly voters?: readonly number[];
   readonly witnesses?: readonly number[];
   readonly learners?: readonly number[];
@@ -66,7 +81,10 @@ export class Stage {
     this.row = model.first(PLENTY);
   }
 
-  /** Performs the action, then delivers and writes until the cluster is idle. `without` is a server to isolate meanwhile, or selects messages to drop. */
+  /**
+   * Performs the action, then delivers and writes until the cluster is idle. `without` is a server
+   * to isolate meanwhile, or selects messages to drop.
+   */
   play(type: Choice, server: number, without: number | ((message: Message) => boolean) = 0): void {
     this.#take((action) => action.type === type && action.server === server);
     for (let steps = 0; steps < 1000; steps += 1) {
@@ -74,8 +92,12 @@ export class Stage {
       const [parcel] = this.model.look(this.row).wire;
       if (parcel === undefined) return;
       const { message } = parcel;
-      const lost = typeof without === 'number' ? message.to === without || message.from === without : without(message);
-      if (!lost && this.#take((action) => action.type === 'deliver' && action.parcel === parcel)) continue;
+      const lost =
+        typeof without === 'number'
+          ? message.to === without || message.from === without
+          : without(message);
+      if (!lost && this.#take((action) => action.type === 'deliver' && action.parcel === parcel))
+        continue;
       const { bare } = this.model;
       this.row = Int32Array.from([...this.row.subarray(0, bare), ...this.row.subarray(bare + 1)]);
     }
@@ -109,11 +131,19 @@ export const FAMILIES: readonly Family[] = [
     what: 'three new servers; every order of votes, elections and crashes; asynchronous writes',
     budget: { elections: 2, crashes: 1 },
     short: { elections: 2 },
-    long: [{ elections: 2, silences: 1, crashes: 1 }, { elections: 3 }, { elections: 2, crashes: 2, duplicates: 1 }],
+    long: [
+      { elections: 2, silences: 1, crashes: 1 },
+      { elections: 3 },
+      { elections: 2, crashes: 2, duplicates: 1 },
+    ],
     symmetric: true,
     promptDisk: false,
     start: () => {},
-    sometimes: ['a leader was elected', 'a candidate waits for its own vote to be durable', 'two leaders of different terms at once'],
+    sometimes: [
+      'a leader was elected',
+      'a candidate waits for its own vote to be durable',
+      'two leaders of different terms at once',
+    ],
   },
   {
     name: 'replication',
@@ -127,7 +157,11 @@ export const FAMILIES: readonly Family[] = [
     symmetric: true,
     promptDisk: false,
     start: leadsUnheard,
-    sometimes: ['two leaders of different terms at once', 'a log was truncated and rewritten', 'a leader stepped down'],
+    sometimes: [
+      'two leaders of different terms at once',
+      'a log was truncated and rewritten',
+      'a leader stepped down',
+    ],
   },
   {
     name: 'late-commit',
@@ -142,7 +176,11 @@ export const FAMILIES: readonly Family[] = [
     promptDisk: false,
     options: { commitWithTick: true },
     start: leadsUnheard,
-    sometimes: ['a commit was announced on a tick', 'two leaders of different terms at once', 'a log was truncated and rewritten'],
+    sometimes: [
+      'a commit was announced on a tick',
+      'two leaders of different terms at once',
+      'a log was truncated and rewritten',
+    ],
   },
   {
     name: 'conflict',
@@ -162,7 +200,11 @@ export const FAMILIES: readonly Family[] = [
       stage.play('silences', 3);
       stage.play('elections', 2, 1);
     },
-    sometimes: ['a log was truncated and rewritten', 'two leaders of different terms at once', 'a leader stepped down'],
+    sometimes: [
+      'a log was truncated and rewritten',
+      'two leaders of different terms at once',
+      'a leader stepped down',
+    ],
   },
   {
     name: 'reads',
@@ -176,7 +218,12 @@ export const FAMILIES: readonly Family[] = [
     symmetric: false,
     promptDisk: true,
     start: leadsUnheard,
-    sometimes: ['a read was granted on the leader', 'a read was granted on a follower', 'a read was not granted', 'two leaders of different terms at once'],
+    sometimes: [
+      'a read was granted on the leader',
+      'a read was granted on a follower',
+      'a read was not granted',
+      'two leaders of different terms at once',
+    ],
   },
   {
     name: 'snapshot',
@@ -232,7 +279,10 @@ export const FAMILIES: readonly Family[] = [
       stage.play('silences', 3);
       stage.play('elections', 3, ({ type }) => type === 'appendRequest');
     },
-    sometimes: ['an entry of an older term was committed by a newer one', 'a log was truncated and rewritten'],
+    sometimes: [
+      'an entry of an older term was committed by a newer one',
+      'a log was truncated and rewritten',
+    ],
   },
   {
     name: 'transfer',
@@ -248,7 +298,11 @@ export const FAMILIES: readonly Family[] = [
     start: (stage) => {
       stage.play('elections', 1);
     },
-    sometimes: ['a successor was told to campaign', 'a leader was elected', 'two leaders of different terms at once'],
+    sometimes: [
+      'a successor was told to campaign',
+      'a leader was elected',
+      'two leaders of different terms at once',
+    ],
   },
   {
     name: 'grow',
@@ -289,7 +343,11 @@ export const FAMILIES: readonly Family[] = [
       stage.play('elections', 1);
       stage.play('silences', 2);
     },
-    sometimes: ['a learner became a voter', 'a joint configuration was left', 'a leader that leaves handed over'],
+    sometimes: [
+      'a learner became a voter',
+      'a joint configuration was left',
+      'a leader that leaves handed over',
+    ],
   },
   {
     name: 'swap',
@@ -312,7 +370,12 @@ export const FAMILIES: readonly Family[] = [
       stage.play('elections', 1);
       stage.play('silences', 2);
     },
-    sometimes: ['a learner became a voter', 'a joint configuration was left', 'a leader that leaves handed over', 'a removed server learned that it is out'],
+    sometimes: [
+      'a learner became a voter',
+      'a joint configuration was left',
+      'a leader that leaves handed over',
+      'a removed server learned that it is out',
+    ],
   },
   {
     name: 'shrink',
@@ -350,7 +413,11 @@ export const FAMILIES: readonly Family[] = [
     start: (stage) => {
       stage.play('elections', 1);
     },
-    sometimes: ['a learner became a voter', 'a joint configuration was left', 'a leader that leaves handed over'],
+    sometimes: [
+      'a learner became a voter',
+      'a joint configuration was left',
+      'a leader that leaves handed over',
+    ],
   },
   {
     name: 'damage',
@@ -369,7 +436,11 @@ export const FAMILIES: readonly Family[] = [
       stage.play('silences', 2);
       stage.play('silences', 3);
     },
-    sometimes: ['a damaged disk was repaired', 'a leader was told of a lost tail', 'two leaders of different terms at once'],
+    sometimes: [
+      'a damaged disk was repaired',
+      'a leader was told of a lost tail',
+      'two leaders of different terms at once',
+    ],
   },
   {
     name: 'witness',
@@ -384,7 +455,11 @@ export const FAMILIES: readonly Family[] = [
     promptDisk: false,
     witnesses: [3],
     start: leadsUnheard,
-    sometimes: ['a commit relied on one full server and the witness', 'two leaders of different terms at once', 'a log was truncated and rewritten'],
+    sometimes: [
+      'a commit relied on one full server and the witness',
+      'two leaders of different terms at once',
+      'a log was truncated and rewritten',
+    ],
   },
   {
     name: 'change-reads',
@@ -424,28 +499,45 @@ export const FAMILIES: readonly Family[] = [
     options: { electionTicks: 3, heartbeatTicks: 1, leaseTicks: 1 },
     start: (stage) => {
       // A server that has just started honours any lease that it may have granted before.
-      for (let round = 0; round < 3; round += 1) for (const server of [1, 2, 3]) stage.play('ticks', server);
+      for (let round = 0; round < 3; round += 1)
+        for (const server of [1, 2, 3]) stage.play('ticks', server);
       stage.play('elections', 1);
       for (const server of [1, 2, 3]) stage.play('ticks', server);
       for (const server of [2, 3]) stage.play('ticks', server);
     },
-    sometimes: ['a read was granted on the leader', 'a read was granted on a follower', 'two leaders of different terms at once'],
+    sometimes: [
+      'a read was granted on the leader',
+      'a read was granted on a follower',
+      'two leaders of different terms at once',
+    ],
   },
 ];
 
-const configuration = ({ voters = [1, 2, 3], witnesses = [], learners = [] }: Family): Configuration => ({
+const configuration = ({
+  voters = [1, 2, 3],
+  witnesses = [],
+  learners = [],
+}: Family): Configuration => ({
   ...plainConfiguration(voters as ServerId[]),
   witnesses: witnesses as ServerId[],
   learners: learners as ServerId[],
 });
 
 /** Returns the family's first world, with its full budget. */
-export function begin(family: Family, budget: Partial<Budget>, shell?: Shell): { model: Model; first: Int32Array } {
+export function begin(
+  family: Family,
+  budget: Partial<Budget>,
+  shell?: Shell,
+): { model: Model; first: Int32Array } {
   const model = new Model({
     ...(shell === undefined ? {} : { shell }),
     servers: 3,
     bootstrap: configuration(family),
-    targets: (family.targets ?? []).map((voters) => ({ voters: voters as ServerId[], learners: [], witnesses: [] })),
+    targets: (family.targets ?? []).map((voters) => ({
+      voters: voters as ServerId[],
+      learners: [],
+      witnesses: [],
+    })),
     symmetric: family.symmetric,
     promptDisk: family.promptDisk,
     ...(family.options === undefined ? {} : { options: family.options }),

@@ -3,8 +3,9 @@ import { plus } from '../../raft/ids.js';
 import type { Log } from '../../raft/log.js';
 
 /**
- * A 64-bit hash (two words) of the terms, kinds and data of a list of entries. Two different lists collide with probability 2^-64. It is based on MurmurHash3
- * and does not resist deliberate collisions.
+ * A 64-bit hash (two words) of the terms, kinds and data of a list of entries. Two different lists
+ * collide with probability 2^-64. It is based on MurmurHash3 and does not resist deliberate
+ * collisions.
  */
 export class Identity {
   a = 0x2545f491;
@@ -20,13 +21,23 @@ export class Identity {
     const whole = size & ~3;
     let { a, b } = this;
     for (let at = 0; at < whole; at += 4) {
-      const word = stir(((data[at] as number) << 24) | ((data[at + 1] as number) << 16) | ((data[at + 2] as number) << 8) | (data[at + 3] as number));
+      const word = stir(
+        ((data[at] as number) << 24) |
+          ((data[at + 1] as number) << 16) |
+          ((data[at + 2] as number) << 8) |
+          (data[at + 3] as number),
+      );
       a = roundA(a, word);
       b = roundB(b, word);
     }
     this.a = a;
     this.b = b;
-    if (whole < size) this.#word(((data[whole] as number) << 24) | ((data[whole + 1] ?? 0) << 16) | ((data[whole + 2] ?? 0) << 8));
+    if (whole < size)
+      this.#word(
+        ((data[whole] as number) << 24) |
+          ((data[whole + 1] ?? 0) << 16) |
+          ((data[whole + 2] ?? 0) << 8),
+      );
   }
 
   #word(value: number): void {
@@ -39,7 +50,8 @@ export class Identity {
 /** Hashes the entries that a log holds in memory. */
 export function identityOf(log: Log): Identity {
   const identity = new Identity();
-  for (let index = log.first; index <= log.last; index = plus(index, 1)) identity.add(log.entryAt(index));
+  for (let index = log.first; index <= log.last; index = plus(index, 1))
+    identity.add(log.entryAt(index));
   return identity;
 }
 

@@ -5,8 +5,8 @@ import { Column, PairMap } from './tables.js';
 import type { Workshop } from './workshop.js';
 
 /**
- * A world's ledger holds the remaining budget and the history that the safety rules refer to. Ledgers are immutable and interned by number. Each transition
- * between ledgers is computed once.
+ * A world's ledger holds the remaining budget and the history that the safety rules refer to.
+ * Ledgers are immutable and interned by number. Each transition between ledgers is computed once.
  */
 
 export const CHOICES = [
@@ -40,10 +40,15 @@ export interface Ledger {
   readonly reads: readonly Read[];
   /** The leader of each term, or 0 if there was none. */
   readonly leaders: readonly number[];
-  /** The committed entries from index 1, and the term in which each was first known to be committed. */
+  /**
+   * The committed entries from index 1, and the term in which each was first known to be committed.
+   */
   readonly committed: readonly number[];
   readonly committedIn: readonly number[];
-  /** How many ticks each server's clock is ahead of the slowest. They run at the same rate, so no more than one: see `tick`. */
+  /**
+   * How many ticks each server's clock is ahead of the slowest. They run at the same rate, so no
+   * more than one: see `tick`.
+   */
   readonly clocks: readonly number[];
 }
 
@@ -75,7 +80,10 @@ export class Ledgers {
   /** The remaining budget, as `CHOICES.length` numbers per ledger. */
   readonly left = new Column();
   readonly hash = new Column();
-  /** Per ledger: the committed list's number and length, a number for that list plus committedIn, and the counts of proposals and reads. */
+  /**
+   * Per ledger: the committed list's number and length, a number for that list plus committedIn,
+   * and the counts of proposals and reads.
+   */
   readonly committed = new Column();
   readonly committedCount = new Column();
   readonly history = new Column();
@@ -89,7 +97,12 @@ export class Ledgers {
   readonly #prefix = new PairMap();
   readonly #complete = new PairMap();
   readonly #held = new PairMap();
-  readonly #quorums: { readonly voters: number; readonly outgoing: number; readonly joint: number; readonly all: number }[] = [];
+  readonly #quorums: {
+    readonly voters: number;
+    readonly outgoing: number;
+    readonly joint: number;
+    readonly all: number;
+  }[] = [];
 
   constructor(workshop: Workshop) {
     this.#workshop = workshop;
@@ -114,9 +127,12 @@ export class Ledgers {
     this.history.push(historyNumber);
     this.proposals.push(ledger.proposals);
     this.readCount.push(ledger.readCount);
-    this.mayTick.push(ledger.clocks.reduce((bits, ahead, at) => (ahead === 0 ? bits | (1 << at) : bits), 0));
+    this.mayTick.push(
+      ledger.clocks.reduce((bits, ahead, at) => (ahead === 0 ? bits | (1 << at) : bits), 0),
+    );
     this.leadersOf.push(ledger.leaders);
-    for (const word of this.#workshop.hashes(3, (hasher) => put(hasher, ledger))) this.hash.push(word);
+    for (const word of this.#workshop.hashes(3, (hasher) => put(hasher, ledger)))
+      this.hash.push(word);
     return number;
   }
 
@@ -133,13 +149,17 @@ export class Ledgers {
   spend(number: number, choice: number): number {
     return this.#change(number, SPEND, choice, (ledger) => {
       const name = CHOICES[choice] as Choice;
-      return { ...ledger, budget: { ...ledger.budget, [name]: ledger.budget[name] - 1 }, proposals: ledger.proposals + (name === 'proposals' ? 1 : 0) };
+      return {
+        ...ledger,
+        budget: { ...ledger.budget, [name]: ledger.budget[name] - 1 },
+        proposals: ledger.proposals + (name === 'proposals' ? 1 : 0),
+      };
     });
   }
 
   /**
-   * Advances a server's clock by one tick. Clocks run at the same rate in any phase, so a server is at most one tick ahead of another. This allows slightly
-   * more than fixed phases would.
+   * Advances a server's clock by one tick. Clocks run at the same rate in any phase, so a server is
+   * at most one tick ahead of another. This allows slightly more than fixed phases would.
    */
   tick(number: number, server: number): number {
     return this.#change(number, TICK, server, (ledger) => {
@@ -153,13 +173,20 @@ export class Ledgers {
   ask(number: number, server: number): number {
     return this.#change(number, ASK, server, (ledger) => {
       const context = ledger.readCount + 1;
-      return { ...ledger, readCount: context, reads: [...ledger.reads, { context, server, floor: ledger.committed.length }] };
+      return {
+        ...ledger,
+        readCount: context,
+        reads: [...ledger.reads, { context, server, floor: ledger.committed.length }],
+      };
     });
   }
 
   /** Drops the pending reads of a crashed server. */
   forget(number: number, server: number): number {
-    return this.#change(number, FORGET, server, (ledger) => ({ ...ledger, reads: ledger.reads.filter((read) => read.server !== server) }));
+    return this.#change(number, FORGET, server, (ledger) => ({
+      ...ledger,
+      reads: ledger.reads.filter((read) => read.server !== server),
+    }));
   }
 
   /** Completes reads and checks their indexes. */
@@ -169,13 +196,16 @@ export class Ledgers {
       for (const grant of this.#workshop.grants[grants] ?? []) {
         const at = left.findIndex((read) => read.context === grant.context);
         const read = left[at];
-        if (read === undefined) throw new Violation(`a read ends once: read ${grant.context} was ended twice`);
+        if (read === undefined)
+          throw new Violation(`a read ends once: read ${grant.context} was ended twice`);
         left.splice(at, 1);
         if (!grant.granted) {
           this.#workshop.marks.add('a read was not granted');
           continue;
         }
-        this.#workshop.marks.add(leads ? 'a read was granted on the leader' : 'a read was granted on a follower');
+        this.#workshop.marks.add(
+          leads ? 'a read was granted on the leader' : 'a read was granted on a follower',
+        );
         if (grant.index < read.floor) {
           throw new Violation(
             `no read older than an acknowledged write: read ${grant.context} on server ${server} is answered at ${grant.index}; entry ${read.floor} was committed before it was asked`,
@@ -190,7 +220,10 @@ export class Ledgers {
   lead(number: number, server: number, term: number): number {
     return this.#change(number, LEAD, term * 8 + server, (ledger) => {
       const known = ledger.leaders[term] ?? 0;
-      if (known !== 0 && known !== server) throw new Violation(`election safety: servers ${known} and ${server} both lead term ${term}`);
+      if (known !== 0 && known !== server)
+        throw new Violation(
+          `election safety: servers ${known} and ${server} both lead term ${term}`,
+        );
       const leaders = [...ledger.leaders];
       while (leaders.length <= term) leaders.push(0);
       leaders[term] = server;
@@ -203,7 +236,11 @@ export class Ledgers {
     return this.#change(number, COMMIT, prefix * 64 + term, (ledger) => {
       const committed = this.#list(prefix);
       const added = committed.length - ledger.committed.length;
-      return { ...ledger, committed, committedIn: ledger.committedIn.concat(Array.from({ length: added }, () => term)) };
+      return {
+        ...ledger,
+        committed,
+        committedIn: ledger.committedIn.concat(Array.from({ length: added }, () => term)),
+      };
     });
   }
 
@@ -211,7 +248,10 @@ export class Ledgers {
     return this.#workshop.lists[number] as readonly number[];
   }
 
-  /** Paper figure 3, log matching: where two logs hold the same term at an index, they are the same up to there. */
+  /**
+   * Paper figure 3, log matching: where two logs hold the same term at an index, they are the same
+   * up to there.
+   */
   match(one: number, other: number): boolean {
     const known = this.#matching.get(one, other);
     if (known >= 0) return known === 1;
@@ -231,19 +271,25 @@ export class Ledgers {
     if (known >= 0) return known === 1;
     const whole = this.#list(other);
     const part = this.#list(one);
-    const good = part.length <= whole.length && part.every((key, at) => same(key, whole[at] as number));
+    const good =
+      part.length <= whole.length && part.every((key, at) => same(key, whole[at] as number));
     this.#prefix.set(one, other, good ? 1 : 0);
     return good;
   }
 
-  /** Paper figure 3, leader completeness: a leader of `term` holds all that was known to be committed in earlier terms. */
+  /**
+   * Paper figure 3, leader completeness: a leader of `term` holds all that was known to be
+   * committed in earlier terms.
+   */
   complete(number: number, log: number, term: number): boolean {
     const by = (this.history.words[number] as number) * 64 + term;
     const known = this.#complete.get(log, by);
     if (known >= 0) return known === 1;
     const { committed, committedIn } = this.at(number);
     const keys = this.#list(log);
-    const good = committed.every((key, at) => (committedIn[at] as number) >= term || keys[at] === key);
+    const good = committed.every(
+      (key, at) => (committedIn[at] as number) >= term || keys[at] === key,
+    );
     this.#complete.set(log, by, good ? 1 : 0);
     return good;
   }
@@ -262,29 +308,46 @@ export class Ledgers {
   }
 
   /**
-   * Checks that every committed entry is durable on a quorum of the latest committed configuration. Entries after a joint configuration may already fall under
-   * the next one, so they need only the incoming voters. A disk under repair (-1) counts as holding everything.
+   * Checks that every committed entry is durable on a quorum of the latest committed configuration.
+   * Entries after a joint configuration may already fall under the next one, so they need only the
+   * incoming voters. A disk under repair (-1) counts as holding everything.
    */
   onQuorum(number: number, disks: readonly number[]): boolean {
     const committed = this.committed.words[number] as number;
-    const quorum = this.#quorums[committed] ?? quorumOf(this.#list(committed), this.#workshop.bootstrap);
+    const quorum =
+      this.#quorums[committed] ?? quorumOf(this.#list(committed), this.#workshop.bootstrap);
     this.#quorums[committed] = quorum;
     const holds = (disk: number): number => (disk < 0 ? quorum.all : this.#holds(disk, committed));
     if (held(disks, holds, quorum.voters) !== quorum.all) return false;
-    return quorum.outgoing === 0 || (held(disks, holds, quorum.outgoing) & quorum.joint) === quorum.joint;
+    return (
+      quorum.outgoing === 0 || (held(disks, holds, quorum.outgoing) & quorum.joint) === quorum.joint
+    );
   }
 }
 
-/** Also matches an entry with its witness form. local-rules.ts checks that only witnesses hold that form. */
-const same = (one: number, other: number): boolean => standsFor(one, other) || standsFor(other, one);
+/**
+ * Also matches an entry with its witness form. local-rules.ts checks that only witnesses hold that
+ * form.
+ */
+const same = (one: number, other: number): boolean =>
+  standsFor(one, other) || standsFor(other, one);
 
-const bitsOf = (servers: readonly number[]): number => servers.reduce((bits, server) => bits | (1 << (server - 1)), 0);
+const bitsOf = (servers: readonly number[]): number =>
+  servers.reduce((bits, server) => bits | (1 << (server - 1)), 0);
 
-function quorumOf(committed: readonly number[], bootstrap: Configuration): { voters: number; outgoing: number; joint: number; all: number } {
+function quorumOf(
+  committed: readonly number[],
+  bootstrap: Configuration,
+): { voters: number; outgoing: number; joint: number; all: number } {
   const { voters, outgoing } = newestConfiguration(committed, bootstrap);
   let index = committed.length;
   while (index > 0 && configurationOf(committed[index - 1] as number) === null) index -= 1;
-  return { voters: bitsOf(voters), outgoing: outgoing === null ? 0 : bitsOf(outgoing), joint: (1 << index) - 1, all: (1 << committed.length) - 1 };
+  return {
+    voters: bitsOf(voters),
+    outgoing: outgoing === null ? 0 : bitsOf(outgoing),
+    joint: (1 << index) - 1,
+    all: (1 << committed.length) - 1,
+  };
 }
 
 /** Bit n: a majority of `voters` holds entry n + 1. */

@@ -1,4 +1,7 @@
-/** The model check. Breadth first over the production core, with loss, duplication, reordering, and a crash between any write and its fsync. */
+/**
+ * The model check. Breadth first over the production core, with loss, duplication, reordering, and
+ * a crash between any write and its fsync.
+ */
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { cpus } from 'node:os';
@@ -51,11 +54,18 @@ if (values.help) {
 const statesMax = number('states');
 const untilMs = number('minutes') * 60_000;
 const inside = values.bug === undefined ? undefined : INSIDE[values.bug];
-const bug = inside !== undefined ? await plant(values.bug as string, inside) : BUGS.find((one) => one.name === values.bug);
+const bug =
+  inside !== undefined
+    ? await plant(values.bug as string, inside)
+    : BUGS.find((one) => one.name === values.bug);
 const wanted = values.family?.split(',');
 const families = FAMILIES.filter((family) => wanted === undefined || wanted.includes(family.name));
-if (wanted !== undefined && families.length < wanted.length) fail(`--family must be one or more of: ${FAMILIES.map((family) => family.name).join(', ')}`);
-if (values.bug !== undefined && bug === undefined) fail(`--bug must be one of: ${[...BUGS.map((one) => one.name), ...Object.keys(INSIDE)].join(', ')}`);
+if (wanted !== undefined && families.length < wanted.length)
+  fail(`--family must be one or more of: ${FAMILIES.map((family) => family.name).join(', ')}`);
+if (values.bug !== undefined && bug === undefined)
+  fail(
+    `--bug must be one of: ${[...BUGS.map((one) => one.name), ...Object.keys(INSIDE)].join(', ')}`,
+  );
 
 function number(name: 'states' | 'minutes'): number {
   const value = Number(values[name]);
@@ -78,7 +88,8 @@ interface Run {
   readonly budget: Partial<Budget>;
 }
 const runs: Run[] = families.flatMap((family) => {
-  if (values.budget !== undefined) return { family, budget: JSON.parse(values.budget) as Partial<Budget> };
+  if (values.budget !== undefined)
+    return { family, budget: JSON.parse(values.budget) as Partial<Budget> };
   if (values.long) return family.long.map((budget) => ({ family, budget }));
   return { family, budget: values.short ? family.short : family.budget };
 });
@@ -100,7 +111,9 @@ process.stdout.write(
 process.exitCode = broken ? 1 : 0;
 
 function budgetWords(budget: Partial<Budget>): string {
-  return CHOICES.flatMap((choice) => (budget[choice] === undefined ? [] : `${budget[choice]} ${choice}`)).join(', ');
+  return CHOICES.flatMap((choice) =>
+    budget[choice] === undefined ? [] : `${budget[choice]} ${choice}`,
+  ).join(', ');
 }
 
 interface Report {
@@ -122,7 +135,9 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
     const nowMs = performance.now();
     if (nowMs - toldMs > 2000) {
       toldMs = nowMs;
-      process.stderr.write(`  ${family.name}: ${progressWords(progress, states, nowMs - startedMs, mayEndMs - nowMs)}, ${count(rss / 2 ** 20)} MB\n`);
+      process.stderr.write(
+        `  ${family.name}: ${progressWords(progress, states, nowMs - startedMs, mayEndMs - nowMs)}, ${count(rss / 2 ** 20)} MB\n`,
+      );
     }
     return nowMs < mayEndMs;
   });
@@ -137,15 +152,35 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
   return {
     family: family.name,
     ...{ what: family.what, budget, symmetric: family.symmetric, promptDisk: family.promptDisk },
-    ...{ states: result.states, steps: result.steps, depth: result.depth, widest: result.widest, exhausted, left: result.left },
-    ...{ seconds: Math.round(seconds), statesPerSecond: Math.round(result.states / seconds), statesPerCpuSecond: perCpuSecond(result) },
+    ...{
+      states: result.states,
+      steps: result.steps,
+      depth: result.depth,
+      widest: result.widest,
+      exhausted,
+      left: result.left,
+    },
+    ...{
+      seconds: Math.round(seconds),
+      statesPerSecond: Math.round(result.states / seconds),
+      statesPerCpuSecond: perCpuSecond(result),
+    },
     ...{ peakRssMb: Math.round(rss / 2 ** 20), collision: collision(model, result.states) },
-    ...{ serverStates: model.workshop.servers.length, coreSteps: model.workshop.transitionCount, messagesOnWireMax: result.wireMax },
+    ...{
+      serverStates: model.workshop.servers.length,
+      coreSteps: model.workshop.transitionCount,
+      messagesOnWireMax: result.wireMax,
+    },
     ...{ sometimes: marks, never, found: result.found === null ? null : result.found.text },
   };
 }
 
-function progressWords({ states, depth, at, layer, next }: Progress, most: number, tookMs: number, leftMs: number): string {
+function progressWords(
+  { states, depth, at, layer, next }: Progress,
+  most: number,
+  tookMs: number,
+  leftMs: number,
+): string {
   const rate = (states / tookMs) * 1000;
   const left = Math.min((most - states) / rate, leftMs / 1000) / 60;
   const where = `depth ${depth} (${Math.floor((100 * at) / layer)} % of ${count(layer)}, ${count(next)} beyond)`;
@@ -167,25 +202,47 @@ function perCpuSecond(result: Result): number {
 }
 
 /**
- * The probability that any two states share a 64-bit hash is n^2 / 2^65. The minimum of six hashes is not uniform, which multiplies that by 36/11. The log's
- * own hash (identity.ts) adds no risk, because the log is also hashed entry by entry (workshop.ts).
+ * The probability that any two states share a 64-bit hash is n^2 / 2^65. The minimum of six hashes
+ * is not uniform, which multiplies that by 36/11. The log's own hash (identity.ts) adds no risk,
+ * because the log is also hashed entry by entry (workshop.ts).
  */
 function collision(model: Model, states: number): number {
   return (states * states * (model.workshop.permutations.length === 6 ? 36 / 11 : 1)) / 2 ** 65;
 }
 
-/** Replaces this commit's earlier result for the same family and budget. Drops the results of other commits. */
+/**
+ * Replaces this commit's earlier result for the same family and budget. Drops the results of other
+ * commits.
+ */
 function write(report: Report): void {
   const folder = join(packageRoot(), 'bench', 'results');
   const path = join(folder, 'model.json');
-  const before = existsSync(path) ? (JSON.parse(readFileSync(path, 'utf8')) as { commit?: string; families: Report[] }) : { families: [] };
-  const kept = before.commit === commit ? before.families.filter((one) => nameOf(one) !== nameOf(report)) : [];
-  const names = FAMILIES.flatMap(({ name, short, budget, long }) => [short, budget, ...long].map((one) => `${name}: ${budgetWords(one)}`));
+  const before = existsSync(path)
+    ? (JSON.parse(readFileSync(path, 'utf8')) as { commit?: string; families: Report[] })
+    : { families: [] };
+  const kept =
+    before.commit === commit ? before.families.filter((one) => nameOf(one) !== nameOf(report)) : [];
+  const names = FAMILIES.flatMap(({ name, short, budget, long }) =>
+    [short, budget, ...long].map((one) => `${name}: ${budgetWords(one)}`),
+  );
   const order = (one: Report): number => names.indexOf(nameOf(one));
   const families = [...kept, report].sort((a, b) => order(a) - order(b));
-  const machine = { cores: cpus().length, cpu: cpus()[0]?.model ?? 'unknown', node: process.version };
+  const machine = {
+    cores: cpus().length,
+    cpu: cpus()[0]?.model ?? 'unknown',
+    node: process.version,
+  };
   const states = families.reduce((sum, one) => sum + one.states, 0);
-  const whole = { name: 'model', at: new Date().toISOString(), commit, uncommitted, machine, states, families, notCovered: NOT_COVERED };
+  const whole = {
+    name: 'model',
+    at: new Date().toISOString(),
+    commit,
+    uncommitted,
+    machine,
+    states,
+    families,
+    notCovered: NOT_COVERED,
+  };
   mkdirSync(folder, { recursive: true });
   writeFileSync(path, `${JSON.stringify(whole, null, 2)}\n`);
 }
@@ -196,7 +253,11 @@ function nameOf(report: Report): string {
 
 function git(...args: string[]): string {
   try {
-    return execFileSync('git', args, { cwd: packageRoot(), encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] }).trim();
+    return execFileSync('git', args, {
+      cwd: packageRoot(),
+      encoding: 'utf8',
+      stdio: ['ignore', 'pipe', 'ignore'],
+    }).trim();
   } catch {
     return 'unknown';
   }

@@ -7,7 +7,10 @@ import type { Shell } from './server.js';
 import type { Budget } from './ledger.js';
 import { story } from './words.js';
 
-/** The shortest model check: exhausts every family with its smallest budget. For longer runs, use `make model`. */
+/**
+ * The shortest model check: exhausts every family with its smallest budget. For longer runs, use
+ * `make model`.
+ */
 t.setTimeout(240_000);
 
 const family = (name: string): Family => FAMILIES.find((one) => one.name === name) as Family;
@@ -26,7 +29,9 @@ function run(of: Family, budget: Partial<Budget>, shell?: Shell): Run {
 for (const one of FAMILIES) {
   t.test(`${one.name}: ${one.what}`, (t) => {
     const { result, marks } = run(one, one.short);
-    console.log(`${result.states} states, depth ${result.depth}, ${Math.round(result.cpuMs)} ms of CPU`);
+    console.log(
+      `${result.states} states, depth ${result.depth}, ${Math.round(result.cpuMs)} ms of CPU`,
+    );
     if (result.found !== null) console.log(story(result.found));
     t.equal(result.found?.text ?? 'nothing is broken', 'nothing is broken');
     t.equal(result.left, 0, 'every world within the budget was explored');
@@ -45,16 +50,28 @@ t.test('a planted bug is found and reported with the violated rule and a trace',
     ['tells-early', 'replication', { elections: 1, proposals: 1 }, 'applied is durable'],
     ['counts-refusals', 'election', { elections: 2 }, 'election safety'],
     ['counts-refusals', 'replication', { elections: 1, proposals: 1 }, 'leader completeness'],
-    ['reads-alone', 'reads', { elections: 1, reads: 1 }, 'no read older than an acknowledged write'],
+    [
+      'reads-alone',
+      'reads',
+      { elections: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
     ['forgets-votes', 'election', { elections: 2, crashes: 1 }, 'election safety'],
     ['loses-entries', 'election', { elections: 1 }, 'applied is durable'],
   ];
   for (const [name, where, budget, rule] of planted) {
     const { result } = run(family(where), budget, bug(name));
-    t.equal(result.found?.rule, rule, `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`);
+    t.equal(
+      result.found?.rule,
+      rule,
+      `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
+    );
   }
   const { found } = run(family('reads'), { elections: 1, reads: 1 }, bug('reads-alone')).result;
-  t.match(found === null ? '' : story(found), /BROKEN {2}no read older.*\n[\s\S]*server 2 starts an election[\s\S]*server 1 is asked for a read\n {6}here:/);
+  t.match(
+    found === null ? '' : story(found),
+    /BROKEN {2}no read older.*\n[\s\S]*server 2 starts an election[\s\S]*server 1 is asked for a read\n {6}here:/,
+  );
   t.end();
 });
 
@@ -66,36 +83,112 @@ t.test('a bug planted inside the core is found and named', async (t) => {
     ['votes-twice', 'election', { elections: 2 }, 'one vote in a term'],
     ['votes-early', 'election', { elections: 2, crashes: 1 }, 'election safety'],
     ['votes-for-older-logs', 'replication', { elections: 1, proposals: 1 }, 'leader completeness'],
-    ['reads-too-soon', 'reads', { elections: 1, proposals: 1, reads: 1 }, 'no read older than an acknowledged write'],
-    ['reads-without-round', 'reads', { elections: 1, reads: 1 }, 'no read older than an acknowledged write'],
+    [
+      'reads-too-soon',
+      'reads',
+      { elections: 1, proposals: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
+    [
+      'reads-without-round',
+      'reads',
+      { elections: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
     ['damaged-votes', 'damage', { damages: 1, elections: 1 }, 'leader completeness'],
     ['one-majority', 'shrink', { changes: 1, elections: 1 }, 'leader completeness'],
     ['one-majority', 'grow', { changes: 1, heartbeats: 1 }, 'commit is durable on a quorum'],
-    ['late-configuration', 'grow', { changes: 1 }, 'a configuration is in effect from when it is appended until it is cut'],
-    ['kept-configuration', 'shrink', { changes: 1, elections: 1 }, 'equal encodings mean equal states'],
-    ['told-too-soon', 'swap', { changes: 1, elections: 1 }, 'only a removed server believes that it is out'],
+    [
+      'late-configuration',
+      'grow',
+      { changes: 1 },
+      'a configuration is in effect from when it is appended until it is cut',
+    ],
+    [
+      'kept-configuration',
+      'shrink',
+      { changes: 1, elections: 1 },
+      'equal encodings mean equal states',
+    ],
+    [
+      'told-too-soon',
+      'swap',
+      { changes: 1, elections: 1 },
+      'only a removed server believes that it is out',
+    ],
     ['two-changes', 'shrink', { changes: 2 }, 'one change at a time'],
-    ['early-change', 'shrink', { changes: 1, elections: 1 }, 'no change before a commit in the current term'],
-    ['reads-one-majority', 'change-reads', { elections: 1, reads: 1 }, 'no read older than an acknowledged write'],
-    ['witness-ahead', 'witness', { elections: 1, proposals: 1 }, 'a witness holds nothing that no full voter holds'],
-    ['witness-votes-blindly', 'witness', { elections: 1, proposals: 1, crashes: 1 }, 'leader completeness'],
-    ['long-lease', 'lease', { ticks: 3, elections: 1, reads: 1 }, 'no read older than an acknowledged write'],
-    ['lease-in-transfer', 'lease', { transfers: 1, reads: 1 }, 'no read older than an acknowledged write'],
-    ['starts-free', 'lease', { elections: 1, reads: 1, crashes: 2 }, 'no read older than an acknowledged write'],
-    ['tells-beyond-match', 'conflict', { proposals: 1, heartbeats: 1, crashes: 1, duplicates: 1 }, 'state machine safety'],
+    [
+      'early-change',
+      'shrink',
+      { changes: 1, elections: 1 },
+      'no change before a commit in the current term',
+    ],
+    [
+      'reads-one-majority',
+      'change-reads',
+      { elections: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
+    [
+      'witness-ahead',
+      'witness',
+      { elections: 1, proposals: 1 },
+      'a witness holds nothing that no full voter holds',
+    ],
+    [
+      'witness-votes-blindly',
+      'witness',
+      { elections: 1, proposals: 1, crashes: 1 },
+      'leader completeness',
+    ],
+    [
+      'long-lease',
+      'lease',
+      { ticks: 3, elections: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
+    [
+      'lease-in-transfer',
+      'lease',
+      { transfers: 1, reads: 1 },
+      'no read older than an acknowledged write',
+    ],
+    [
+      'starts-free',
+      'lease',
+      { elections: 1, reads: 1, crashes: 2 },
+      'no read older than an acknowledged write',
+    ],
+    [
+      'tells-beyond-match',
+      'conflict',
+      { proposals: 1, heartbeats: 1, crashes: 1, duplicates: 1 },
+      'state machine safety',
+    ],
     ['no-joint', 'change-reads', { elections: 1 }, 'leader completeness'],
   ];
-  t.same([...new Set(planted.map(([name]) => name))].sort(), Object.keys(INSIDE).sort(), 'every planted bug is covered');
+  t.same(
+    [...new Set(planted.map(([name]) => name))].sort(),
+    Object.keys(INSIDE).sort(),
+    'every planted bug is covered',
+  );
   for (const [name, where, budget, rule] of planted) {
     const { result } = run(family(where), budget, await plant(name, INSIDE[name] ?? []));
-    t.equal(result.found?.rule, rule, `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`);
+    t.equal(
+      result.found?.rule,
+      rule,
+      `${name} in ${where}: after ${result.states} states, ${Math.round(result.cpuMs)} ms of CPU`,
+    );
   }
 });
 
 t.test('the exploration stops at the state limit and reports the unexplored states', (t) => {
   const { model, first } = begin(family('election'), { elections: 2 });
   const result = explore(model, first, 1000);
-  t.ok(result.states >= 1000 && result.states < 1100 && result.left > 0, `${result.states} states, ${result.left} left`);
+  t.ok(
+    result.states >= 1000 && result.states < 1100 && result.left > 0,
+    `${result.states} states, ${result.left} left`,
+  );
   t.end();
 });
 
@@ -127,6 +220,9 @@ t.test('worlds are merged if and only if they differ only in server ids', (t) =>
   t.equal(whole.result.depth, folded.result.depth);
   t.same([...whole.marks].sort(), [...folded.marks].sort());
   const ratio = whole.result.states / folded.result.states;
-  t.ok(ratio > 2.5 && ratio <= 6, `${whole.result.states} worlds, ${folded.result.states} after symmetry reduction`);
+  t.ok(
+    ratio > 2.5 && ratio <= 6,
+    `${whole.result.states} worlds, ${folded.result.states} after symmetry reduction`,
+  );
   t.end();
 });

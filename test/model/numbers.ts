@@ -1,6 +1,8 @@
 /**
- * A reusable buffer of numbers for `encode` to write into. Only the first `length` values are valid.
- * PERF: to write many numbers, reserve room once and write directly into the array. One call per number costs three times as much.
+ * A reusable buffer of numbers for `encode` to write into. Only the first `length` values are
+ * valid.
+ * PERF: to write many numbers, reserve room once and write directly into the array. One call per
+ * number costs three times as much.
  */
 export class Numbers {
   values = new Float64Array(1024);

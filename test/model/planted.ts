@@ -13,7 +13,10 @@ export interface Edit {
   readonly replace: string;
 }
 
-/** Plants a bug in a copy of the core by replacing text. Throws unless each text occurs exactly once. */
+/**
+ * Plants a bug in a copy of the core by replacing text. Throws unless each text occurs exactly
+ * once.
+ */
 export async function plant(name: string, edits: readonly Edit[]): Promise<Shell> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-model-'));
   try {
@@ -28,8 +31,14 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
         );
       writeFileSync(path, parts.join(replace));
     }
-    const module = (await import(pathToFileURL(join(folder, 'raft.js')).href)) as { Raft: typeof Raft };
-    return { ...honestShell, name, make: (init, options) => new CheckedRaft(new module.Raft(init, options)) };
+    const module = (await import(pathToFileURL(join(folder, 'raft.js')).href)) as {
+      Raft: typeof Raft;
+    };
+    return {
+      ...honestShell,
+      name,
+      make: (init, options) => new CheckedRaft(new module.Raft(init, options)),
+    };
   } finally {
     rmSync(folder, { recursive: true });
   }
@@ -37,25 +46,43 @@ export async function plant(name: string, edits: readonly Edit[]): Promise<Shell
 
 export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   // Paper figure 2, AppendEntries, rule 2: the preceding entry is not checked.
-  'no-consistency-check': [{ file: 'follower.js', find: 'else if (log.termAt(prevIndex) !== prevTerm)', replace: 'else if (log.termAt(prevIndex) === null)' }],
+  'no-consistency-check': [
+    {
+      file: 'follower.js',
+      find: 'else if (log.termAt(prevIndex) !== prevTerm)',
+      replace: 'else if (log.termAt(prevIndex) === null)',
+    },
+  ],
   // Paper section 5.4.2 and figure 8: an entry of an older term is committed by counting.
-  'commits-old-terms': [{ file: 'commit.js', find: 'if (reached <= state.commit || reached < leader.first)', replace: 'if (reached <= state.commit)' }],
+  'commits-old-terms': [
+    {
+      file: 'commit.js',
+      find: 'if (reached <= state.commit || reached < leader.first)',
+      replace: 'if (reached <= state.commit)',
+    },
+  ],
   // Paper section 5.3: a leader truncates its own entries.
   'leader-cuts': [
     {
       file: 'leader.js',
       find: "import { appendOwn, noteProposed } from './append.js';",
-      replace: "import { appendOwn, noteProposed } from './append.js';\nimport { writeTruncation } from './write-queue.js';",
+      replace:
+        "import { appendOwn, noteProposed } from './append.js';\nimport { writeTruncation } from './write-queue.js';",
     },
     {
       file: 'leader.js',
       find: 'const first = plus(log.last, 1);',
-      replace: 'if (log.last > state.commit) { const cut = log.last; log.truncate(cut); writeTruncation(state.writes, cut); } const first = plus(log.last, 1);',
+      replace:
+        'if (log.last > state.commit) { const cut = log.last; log.truncate(cut); writeTruncation(state.writes, cut); } const first = plus(log.last, 1);',
     },
   ],
   // Paper section 5.2: a second vote in the same term.
   'votes-twice': [
-    { file: 'vote.js', find: 'const free = state.vote === NO_SERVER || state.vote === message.from;', replace: 'const free = true;' },
+    {
+      file: 'vote.js',
+      find: 'const free = state.vote === NO_SERVER || state.vote === message.from;',
+      replace: 'const free = true;',
+    },
     {
       file: 'roles.js',
       find: "invariant(state.vote === NO_SERVER || state.vote === candidate, 'one vote in a term: voted, asked', state.vote, candidate);",
@@ -63,17 +90,35 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
   ],
   // Paper section 5.4.1: a vote for a candidate whose log is older.
-  'votes-for-older-logs': [{ file: 'vote.js', find: 'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))', replace: 'if (!free)' }],
+  'votes-for-older-logs': [
+    {
+      file: 'vote.js',
+      find: 'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))',
+      replace: 'if (!free)',
+    },
+  ],
   // Trap A23: a peer is sent a commit index that it may not have reached.
   'tells-beyond-match': [
-    { file: 'heartbeat.js', find: 'const commit = lesser(state.commit, peer.match);', replace: 'const commit = state.commit;' },
+    {
+      file: 'heartbeat.js',
+      find: 'const commit = lesser(state.commit, peer.match);',
+      replace: 'const commit = state.commit;',
+    },
     // With the term of that entry the follower would notice.
-    { file: 'heartbeat.js', find: 'commit, commitTerm, round', replace: 'commit, commitTerm: 0, round' },
+    {
+      file: 'heartbeat.js',
+      find: 'commit, commitTerm, round',
+      replace: 'commit, commitTerm: 0, round',
+    },
   ],
   // Trap A44: a read before the first commit of the leader's term.
-  'reads-too-soon': [{ file: 'reads.js', find: 'if (state.commit < leader.first)\n        return;', replace: '' }],
+  'reads-too-soon': [
+    { file: 'reads.js', find: 'if (state.commit < leader.first)\n        return;', replace: '' },
+  ],
   // Thesis 6.4: a read without a round of heartbeats.
-  'reads-without-round': [{ file: 'reads.js', find: 'reads[done].round <= reached', replace: 'true' }],
+  'reads-without-round': [
+    { file: 'reads.js', find: 'reads[done].round <= reached', replace: 'true' },
+  ],
   // Trap A38 once more: while joint, the new majority alone grants reads.
   'reads-one-majority': [
     {
@@ -93,25 +138,49 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // A witness votes without comparing logs.
   'witness-votes-blindly': [
-    { file: 'vote.js', find: 'if (!free || !isUpToDate(', replace: 'if (!free || !state.witness && !isUpToDate(' },
+    {
+      file: 'vote.js',
+      find: 'if (!free || !isUpToDate(',
+      replace: 'if (!free || !state.witness && !isUpToDate(',
+    },
     {
       file: 'vote.js',
       find: 'message.term > state.term && isUpToDate(state, message.lastIndex, message.lastTerm)',
-      replace: 'message.term > state.term && (state.witness || isUpToDate(state, message.lastIndex, message.lastTerm))',
+      replace:
+        'message.term > state.term && (state.witness || isUpToDate(state, message.lastIndex, message.lastTerm))',
     },
   ],
   // raft/lease.ts: the leader's lease is longer than its followers guarantee.
   'long-lease': [
-    { file: 'lease.js', find: 'if (leader.roundsBefore.length > leaseTicks)', replace: 'if (leader.roundsBefore.length > leaseTicks + 1)' },
-    { file: 'lease.js', find: 'leader.roundsBefore.length < leaseTicks ?', replace: 'leader.roundsBefore.length < leaseTicks + 1 ?' },
+    {
+      file: 'lease.js',
+      find: 'if (leader.roundsBefore.length > leaseTicks)',
+      replace: 'if (leader.roundsBefore.length > leaseTicks + 1)',
+    },
+    {
+      file: 'lease.js',
+      find: 'leader.roundsBefore.length < leaseTicks ?',
+      replace: 'leader.roundsBefore.length < leaseTicks + 1 ?',
+    },
   ],
-  // Trap A47: the lease stays valid during a leadership transfer, although that election bypasses it.
+  // Trap A47: the lease stays valid during a leadership transfer, although that election bypasses
+  // it.
   'lease-in-transfer': [
-    { file: 'lease.js', find: 'if (leaseTicks === 0 || leader.transferTo !== NO_SERVER)', replace: 'if (leaseTicks === 0)' },
+    {
+      file: 'lease.js',
+      find: 'if (leaseTicks === 0 || leader.transferTo !== NO_SERVER)',
+      replace: 'if (leaseTicks === 0)',
+    },
     { file: 'lease.js', find: 'leader.leaseAfter = Number.MAX_SAFE_INTEGER;', replace: '' },
   ],
   // A restarted server ignores any lease that it granted before.
-  'starts-free': [{ file: 'start.js', find: 'leaderHeardAt: 0', replace: 'leaderHeardAt: -options.electionTicks' }],
+  'starts-free': [
+    {
+      file: 'start.js',
+      find: 'leaderHeardAt: 0',
+      replace: 'leaderHeardAt: -options.electionTicks',
+    },
+  ],
   // Trap A1: a vote is sent before it is durable.
   'votes-early': [
     {
@@ -122,8 +191,16 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   ],
   // Trap A38: while joint, the new majority alone decides.
   'one-majority': [
-    { file: 'membership.js', find: 'if (configuration.outgoing === null)\n        return incoming;', replace: 'return incoming;' },
-    { file: 'membership.js', find: 'majorityAmong(configuration.voters, yes) && (', replace: 'majorityAmong(configuration.voters, yes) && (true || ' },
+    {
+      file: 'membership.js',
+      find: 'if (configuration.outgoing === null)\n        return incoming;',
+      replace: 'return incoming;',
+    },
+    {
+      file: 'membership.js',
+      find: 'majorityAmong(configuration.voters, yes) && (',
+      replace: 'majorityAmong(configuration.voters, yes) && (true || ',
+    },
   ],
   // Trap A35: a configuration is in effect when it is committed, not when it is appended.
   'late-configuration': [
@@ -135,7 +212,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     {
       file: 'commit.js',
       find: 'state.commit = index;',
-      replace: 'state.commit = index; for (const one of state.configurations) if (one.index <= index) state.configuration = one.configuration;',
+      replace:
+        'state.commit = index; for (const one of state.configurations) if (one.index <= index) state.configuration = one.configuration;',
     },
   ],
   // Trap A36: a configuration that was truncated from the log stays in effect.
@@ -147,16 +225,38 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
     },
   ],
   // Trap A58: a server receives the configuration that removes it before that is committed.
-  'told-too-soon': [{ file: 'leader.js', find: 'if (!isVoter(state.configuration, peer.server))\n        return state.commit;', replace: '' }],
+  'told-too-soon': [
+    {
+      file: 'leader.js',
+      find: 'if (!isVoter(state.configuration, peer.server))\n        return state.commit;',
+      replace: '',
+    },
+  ],
   // Paper section 6: the next change begins before the one before is committed.
-  'two-changes': [{ file: 'change.js', find: 'configuration.outgoing !== null || index > commit', replace: 'configuration.outgoing !== null' }],
+  'two-changes': [
+    {
+      file: 'change.js',
+      find: 'configuration.outgoing !== null || index > commit',
+      replace: 'configuration.outgoing !== null',
+    },
+  ],
   // Trap A34: a new leader accepts a change before it knows the commit index.
   'early-change': [{ file: 'change.js', find: 'if (commit < role.first)', replace: 'if (false)' }],
   // No joint configuration at all: straight to the new one.
-  'no-joint': [{ file: 'membership.js', find: 'outgoing: waiting.voters', replace: 'outgoing: null' }],
+  'no-joint': [
+    { file: 'membership.js', find: 'outgoing: waiting.voters', replace: 'outgoing: null' },
+  ],
   // raft/repair.ts: a server that has lost acknowledged entries still votes.
   'damaged-votes': [
-    { file: 'vote.js', find: "if (state.role.name === 'leader' || state.repair !== null)", replace: "if (state.role.name === 'leader')" },
-    { file: 'vote.js', find: 'const granted = state.repair === null && ', replace: 'const granted = ' },
+    {
+      file: 'vote.js',
+      find: "if (state.role.name === 'leader' || state.repair !== null)",
+      replace: "if (state.role.name === 'leader')",
+    },
+    {
+      file: 'vote.js',
+      find: 'const granted = state.repair === null && ',
+      replace: 'const granted = ',
+    },
   ],
 };

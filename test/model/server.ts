@@ -14,12 +14,21 @@ import {
 } from '../../raft/index.js';
 import { CheckedRaft, type Core } from './core.js';
 
-/** One server of a model: the production core, its disk and its state machine, as an immutable value that many worlds share. */
+/**
+ * One server of a model: the production core, its disk and its state machine, as an immutable value
+ * that many worlds share.
+ */
 
-/** The election timeout is much longer than a model's few heartbeats (see canonical.ts on ages), so a random timer rarely equals it exactly. */
+/**
+ * The election timeout is much longer than a model's few heartbeats (see canonical.ts on ages), so
+ * a random timer rarely equals it exactly.
+ */
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, heartbeatTicks: 64 };
 
-/** Encodes an entry's term and content as one number. Content 0 is a noop, 1 to 62 a command, 63 a command without data, 64 and up a configuration. */
+/**
+ * Encodes an entry's term and content as one number. Content 0 is a noop, 1 to 62 a command, 63 a
+ * command without data, 64 and up a configuration.
+ */
 export const keyOf = (entry: Entry): number => entry.term * 256 + whatOf(entry);
 function whatOf({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
@@ -30,11 +39,13 @@ const OMITTED = 63;
 export const isOmitted = (key: number): boolean => key % 256 === OMITTED;
 export const isCommand = (key: number): boolean => key % 256 > 0 && key % 256 < OMITTED;
 /** Whether `held` is the entry `whole` or its witness form. */
-export const standsFor = (held: number, whole: number): boolean => held === whole || (isOmitted(held) && isCommand(whole) && termOf(held) === termOf(whole));
+export const standsFor = (held: number, whole: number): boolean =>
+  held === whole || (isOmitted(held) && isCommand(whole) && termOf(held) === termOf(whole));
 export const termOf = (key: number): number => Math.floor(key / 256);
 export const showKey = (key: number): string => {
   const what = key % 256;
-  if (what >= 64) return `${termOf(key)}.${showConfiguration(CONFIGURATIONS[what - 64] as Configuration)}`;
+  if (what >= 64)
+    return `${termOf(key)}.${showConfiguration(CONFIGURATIONS[what - 64] as Configuration)}`;
   return `${termOf(key)}.${isOmitted(key) ? '-' : what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
 };
 
@@ -52,21 +63,32 @@ function configurationNumber(data: Uint8Array): number {
   return number;
 }
 /** Returns null if the key is not a configuration entry. */
-export const configurationOf = (key: number): Configuration | null => (key % 256 < 64 ? null : (CONFIGURATIONS[(key % 256) - 64] as Configuration));
+export const configurationOf = (key: number): Configuration | null =>
+  key % 256 < 64 ? null : (CONFIGURATIONS[(key % 256) - 64] as Configuration);
 /** The newest configuration in a log; `bootstrap` where it holds none. */
-export function newestConfiguration(keys: readonly number[], bootstrap: Configuration): Configuration {
+export function newestConfiguration(
+  keys: readonly number[],
+  bootstrap: Configuration,
+): Configuration {
   for (let at = keys.length - 1; at >= 0; at -= 1) {
     const found = configurationOf(keys[at] as number);
     if (found !== null) return found;
   }
   return bootstrap;
 }
-export const showConfiguration = ({ voters, outgoing, learners, witnesses }: Configuration): string => {
+export const showConfiguration = ({
+  voters,
+  outgoing,
+  learners,
+  witnesses,
+}: Configuration): string => {
   const others = `${learners.length === 0 ? '' : ` learns ${learners.join('')}`}${witnesses.length === 0 ? '' : ` witness ${witnesses.join('')}`}`;
   return `{${outgoing === null ? '' : `${outgoing.join('')}>`}${voters.join('')}${others}}`;
 };
 
-/** Creates the core and writes to the disk. The correct shell is below, and bugs.ts has faulty ones. */
+/**
+ * Creates the core and writes to the disk. The correct shell is below, and bugs.ts has faulty ones.
+ */
 export interface Shell {
   readonly name: string;
   make(init: RaftInit, options: RaftOptions): Core;
@@ -76,7 +98,9 @@ export interface Shell {
 export interface Disk {
   readonly hardState: HardState;
   readonly base: SnapshotMeta;
-  /** The keys of entries 1 .. last. Those up to base.index are in the snapshot, the rest in the log. */
+  /**
+   * The keys of entries 1 .. last. Those up to base.index are in the snapshot, the rest in the log.
+   */
   readonly keys: readonly number[];
   /** The log: base.index + 1 .. last. */
   readonly entries: readonly Entry[];
@@ -110,7 +134,10 @@ export interface Server {
   readonly commit: number;
 }
 
-/** An item in transit. Kind `state` is a snapshot stream, and kind `sent` reports the stream's outcome to its sender. */
+/**
+ * An item in transit. Kind `state` is a snapshot stream, and kind `sent` reports the stream's
+ * outcome to its sender.
+ */
 export interface Parcel {
   readonly number: number;
   readonly kind: 'message' | 'state' | 'sent';
@@ -125,7 +152,11 @@ export interface Grant {
   readonly index: number;
 }
 
-export const honestShell: Shell = { name: 'honest', make: (init, options) => new CheckedRaft(new Raft(init, options)), write: writeOrder };
+export const honestShell: Shell = {
+  name: 'honest',
+  make: (init, options) => new CheckedRaft(new Raft(init, options)),
+  write: writeOrder,
+};
 
 /** Applies one order atomically: hard state, snapshot, truncation, entries. */
 export function writeOrder(disk: Disk, { order, state }: Order): Disk {
@@ -133,8 +164,10 @@ export function writeOrder(disk: Disk, { order, state }: Order): Disk {
   let { base, keys, entries } = disk;
   if (order.snapshot !== null) {
     const { index } = order.snapshot;
-    if (state === null || state.length !== index) throw new Error('model: a snapshot was installed without being staged');
-    const agrees = keys.length >= index && termOf(keys[index - 1] as number) === order.snapshot.term;
+    if (state === null || state.length !== index)
+      throw new Error('model: a snapshot was installed without being staged');
+    const agrees =
+      keys.length >= index && termOf(keys[index - 1] as number) === order.snapshot.term;
     entries = agrees ? entries.filter((entry) => entry.index > index) : [];
     keys = agrees ? keys : state;
     base = order.snapshot;
@@ -145,7 +178,9 @@ export function writeOrder(disk: Disk, { order, state }: Order): Disk {
   }
   if (order.entries.length > 0) {
     if ((order.entries[0] as Entry).index !== keys.length + 1)
-      throw new Error(`model: entry ${(order.entries[0] as Entry).index} was written after entry ${keys.length}`);
+      throw new Error(
+        `model: entry ${(order.entries[0] as Entry).index} was written after entry ${keys.length}`,
+      );
     keys = keys.concat(order.entries.map(keyOf));
     entries = entries.concat(order.entries);
   }

@@ -1,4 +1,7 @@
-/** The exploration's data structures. Typed arrays hold hundreds of millions of worlds without work for the garbage collector. */
+/**
+ * The exploration's data structures. Typed arrays hold hundreds of millions of worlds without work
+ * for the garbage collector.
+ */
 
 /** A growable array of numbers. */
 export class Column {
@@ -69,7 +72,8 @@ export class PairMap {
     this.#mask = this.#mask * 2 + 1;
     this.#words = new Int32Array(3 * (this.#mask + 1));
     for (let at = 0; at < old.length; at += 3) {
-      if (old[at + 2] !== 0) this.#put(old[at] as number, old[at + 1] as number, old[at + 2] as number);
+      if (old[at + 2] !== 0)
+        this.#put(old[at] as number, old[at + 1] as number, old[at + 2] as number);
     }
   }
 
@@ -133,7 +137,10 @@ export class Seen {
   }
 }
 
-/** The worlds of one depth, each prefixed with its length. Chunks that have been read are reused for the next depth. */
+/**
+ * The worlds of one depth, each prefixed with its length. Chunks that have been read are reused for
+ * the next depth.
+ */
 export class Frontier {
   readonly #free: Int32Array[];
   readonly #chunks: Int32Array[] = [];
@@ -184,6 +191,7 @@ export class Frontier {
 
   /** Call after all worlds have been read. */
   release(): void {
-    for (; this.#chunkAt < this.#chunks.length; this.#chunkAt += 1) this.#free.push(this.#chunks[this.#chunkAt] as Int32Array);
+    for (; this.#chunkAt < this.#chunks.length; this.#chunkAt += 1)
+      this.#free.push(this.#chunks[this.#chunkAt] as Int32Array);
   }
 }

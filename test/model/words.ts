@@ -5,13 +5,19 @@ import type { Action, World } from './world.js';
 
 /** Formats a violation as a trace, with one line per action and one per changed server. */
 export function story(found: Found): string {
-  const lines = [`BROKEN  ${found.text}`, '', `Shortest path to the violation, ${found.path.length} steps:`];
+  const lines = [
+    `BROKEN  ${found.text}`,
+    '',
+    `Shortest path to the violation, ${found.path.length} steps:`,
+  ];
   const first = found.path[0]?.world;
-  if (first !== undefined) for (const server of first.servers) lines.push(`        ${serverLine(server)}`);
+  if (first !== undefined)
+    for (const server of first.servers) lines.push(`        ${serverLine(server)}`);
   found.path.forEach(({ action, world }, at) => {
     lines.push(`${String(at + 1).padStart(4)}  ${actionLine(action, world)}`);
     const after = found.path[at + 1]?.world.servers[action.server - 1];
-    if (after !== undefined && after !== world.servers[action.server - 1]) lines.push(`        ${serverLine(after)}`);
+    if (after !== undefined && after !== world.servers[action.server - 1])
+      lines.push(`        ${serverLine(after)}`);
   });
   lines.push(`      here: ${found.text}`);
   return lines.join('\n');
@@ -69,12 +75,16 @@ function actionLine(action: Action, world: World): string {
 function parcelWords(parcel: Parcel): string {
   const { message } = parcel;
   const way = `${message.from} -> ${message.to}`;
-  if (parcel.kind === 'sent') return `${way} the snapshot ${parcel.ok ? 'arrived' : 'did not arrive'}`;
+  if (parcel.kind === 'sent')
+    return `${way} the snapshot ${parcel.ok ? 'arrived' : 'did not arrive'}`;
   return `${way} ${messageWords(message)}`;
 }
 
 /** Formats a message for traces and scenario scripts. */
-export function messageWords(message: Message, showEntry: (entry: Parameters<typeof keyOf>[0]) => string = (entry) => showKey(keyOf(entry))): string {
+export function messageWords(
+  message: Message,
+  showEntry: (entry: Parameters<typeof keyOf>[0]) => string = (entry) => showKey(keyOf(entry)),
+): string {
   const { term } = message;
   switch (message.type) {
     case 'preVoteRequest':
@@ -86,7 +96,8 @@ export function messageWords(message: Message, showEntry: (entry: Parameters<typ
     case 'voteResponse':
       return `${message.granted ? 'my vote is yours' : 'no vote for you'} (term ${term})`;
     case 'appendRequest': {
-      const entries = message.entries.length === 0 ? 'nothing' : message.entries.map(showEntry).join(' ');
+      const entries =
+        message.entries.length === 0 ? 'nothing' : message.entries.map(showEntry).join(' ');
       return `append ${entries} behind ${message.prevIndex} of term ${message.prevTerm}, commit ${message.commit} (term ${term})`;
     }
     case 'appendResponse':
@@ -104,7 +115,9 @@ export function messageWords(message: Message, showEntry: (entry: Parameters<typ
     case 'readIndexRequest':
       return `a read index, please (term ${term})`;
     case 'readIndexResponse':
-      return message.granted ? `read at ${message.index} (term ${term})` : `no read index (term ${term})`;
+      return message.granted
+        ? `read at ${message.index} (term ${term})`
+        : `no read index (term ${term})`;
     case 'membershipRequest':
       return `do I still belong to the cluster? (term ${term})`;
     case 'removed':

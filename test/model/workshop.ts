@@ -19,7 +19,18 @@ import type { Core } from './core.js';
 import { Draft } from './draft.js';
 import { encodeMessageTo } from './encode.js';
 import { localFault } from './local-rules.js';
-import { configurationOf, type Disk, type Grant, honestShell, keyOf, OPTIONS, type Parcel, type Server, type Shell, termOf } from './server.js';
+import {
+  configurationOf,
+  type Disk,
+  type Grant,
+  honestShell,
+  keyOf,
+  OPTIONS,
+  type Parcel,
+  type Server,
+  type Shell,
+  termOf,
+} from './server.js';
 import { Numbers } from './numbers.js';
 import { Column, PairMap } from './tables.js';
 
@@ -37,10 +48,24 @@ export interface Setting {
   readonly targets?: readonly Target[];
 }
 
-const UNKNOWN: Configuration = { voters: [], outgoing: null, learners: [], witnesses: [], next: null, book: '' };
-const members = ({ voters, outgoing, learners }: Configuration): readonly number[] => [...voters, ...(outgoing ?? []), ...learners];
+const UNKNOWN: Configuration = {
+  voters: [],
+  outgoing: null,
+  learners: [],
+  witnesses: [],
+  next: null,
+  book: '',
+};
+const members = ({ voters, outgoing, learners }: Configuration): readonly number[] => [
+  ...voters,
+  ...(outgoing ?? []),
+  ...learners,
+];
 
-/** Transition codes: choices come first (16 of each kind), then crashes by the number of orders kept, then parcels by number. */
+/**
+ * Transition codes: choices come first (16 of each kind), then crashes by the number of orders
+ * kept, then parcels by number.
+ */
 export const CRASH_CODE = 256;
 export const PARCEL_CODE = 512;
 
@@ -63,8 +88,9 @@ const columns = <Name extends string>(...names: Name[]): Record<Name, Column> =>
   Object.fromEntries(names.map((name) => [name, new Column()])) as Record<Name, Column>;
 
 /**
- * Interns servers, parcels and transitions, so that equal ones share a number. The production core computes each transition once, and the result is cached. The
- * columns hold the fields that an exploration reads most often.
+ * Interns servers, parcels and transitions, so that equal ones share a number. The production core
+ * computes each transition once, and the result is cached. The columns hold the fields that an
+ * exploration reads most often.
  */
 export class Workshop {
   readonly shell: Shell;
@@ -78,7 +104,10 @@ export class Workshop {
   readonly lists: (readonly number[])[] = [];
   readonly grants: (readonly Grant[])[] = [];
   readonly faults: string[] = [];
-  /** `log`, `machine`, `disk` and `prefix` (the committed part of the log) are list numbers. `room` is 1 if the log can be compacted. */
+  /**
+   * `log`, `machine`, `disk` and `prefix` (the committed part of the log) are list numbers. `room`
+   * is 1 if the log can be compacted.
+   */
   readonly server = columns(
     'term',
     'role',
@@ -116,7 +145,9 @@ export class Workshop {
     this.#hasher = new Hasher(OPTIONS.electionTicks, setting.reads, this.#options.leaseTicks > 0);
   }
 
-  /** Also clears the cached transitions, because marks are set only when a transition is computed. */
+  /**
+   * Also clears the cached transitions, because marks are set only when a transition is computed.
+   */
   forgetMarks(): void {
     this.marks.clear();
     this.#transitions = new PairMap();
@@ -136,7 +167,10 @@ export class Workshop {
     return this.#intern(this.#boot(id, { hardState: none, base, keys: [], entries: [] }, 0));
   }
 
-  /** Returns the number of the server's cached transition for `code`, or -1 if it has not been computed. */
+  /**
+   * Returns the number of the server's cached transition for `code`, or -1 if it has not been
+   * computed.
+   */
   known(server: number, code: number): number {
     return this.#transitions.get(server, code);
   }
@@ -145,17 +179,26 @@ export class Workshop {
   crash(number: number, kept: number): number {
     const server = this.servers[number] as Server;
     let { disk } = server;
-    for (const order of server.orders.slice(0, kept)) disk = this.shell.write(disk, order, server.id);
+    for (const order of server.orders.slice(0, kept))
+      disk = this.shell.write(disk, order, server.id);
     const lost = server.orders.slice(kept);
-    if (lost.some(({ order }) => order.hardState !== null && order.hardState.vote !== 0)) this.marks.add('a crash lost a vote that was not synced');
-    if (lost.some(({ order }) => order.entries.length > 0)) this.marks.add('a crash lost an entry that was not synced');
+    if (lost.some(({ order }) => order.hardState !== null && order.hardState.vote !== 0))
+      this.marks.add('a crash lost a vote that was not synced');
+    if (lost.some(({ order }) => order.entries.length > 0))
+      this.marks.add('a crash lost an entry that was not synced');
     if (kept > 0) this.marks.add('a crash kept an unacknowledged write');
-    return this.#finish(number, CRASH_CODE + kept, this.#boot(server.id, disk, server.restarts + 1), null, true);
+    return this.#finish(
+      number,
+      CRASH_CODE + kept,
+      this.#boot(server.id, disk, server.restarts + 1),
+      null,
+      true,
+    );
   }
 
   /**
-   * Crashes a server and drops all entries after `kept`, synced or not. The server detects the loss, because storage keeps a second copy of the term, the vote
-   * and the end of the log.
+   * Crashes a server and drops all entries after `kept`, synced or not. The server detects the
+   * loss, because storage keeps a second copy of the term, the vote and the end of the log.
    */
   damage(number: number, code: number, kept: number): number {
     const server = this.servers[number] as Server;
@@ -213,11 +256,18 @@ export class Workshop {
     return draft;
   }
 
-  #finish(number: number, code: number, draft: Draft, thrown: string | null, crashed: boolean): number {
+  #finish(
+    number: number,
+    code: number,
+    draft: Draft,
+    thrown: string | null,
+    crashed: boolean,
+  ): number {
     const from = this.servers[number] as Server;
     const to = thrown === null ? this.#intern(draft) : number;
     const after = this.servers[to] as Server;
-    const fault = thrown ?? draft.fault ?? localFault(crashed ? null : from, after, this.isWitness(after.id));
+    const fault =
+      thrown ?? draft.fault ?? localFault(crashed ? null : from, after, this.isWitness(after.id));
     if (fault === null) this.#note(crashed ? null : from, after);
     const { server } = this;
     const changed = (column: Column): boolean => column.words[number] !== column.words[to];
@@ -232,10 +282,22 @@ export class Workshop {
     if (fault !== null) flags |= FAULT;
     if (draft.grants.length > 0) flags |= GRANTS;
     if (after.core.status().removedAt > from.core.status().removedAt) flags |= REMOVED;
-    if (draft.grants.some(({ granted }) => granted) && from.leads && from.core.status().configuration.outgoing !== null) {
+    if (
+      draft.grants.some(({ granted }) => granted) &&
+      from.leads &&
+      from.core.status().configuration.outgoing !== null
+    ) {
       this.marks.add('a read was granted in a joint configuration');
     }
-    if (draft.sent.some(({ message }) => message.type === 'appendRequest' && message.entries.length > 0 && this.isWitness(message.to))) flags |= WITNESSED;
+    if (
+      draft.sent.some(
+        ({ message }) =>
+          message.type === 'appendRequest' &&
+          message.entries.length > 0 &&
+          this.isWitness(message.to),
+      )
+    )
+      flags |= WITNESSED;
     const { transition } = this;
     const made = transition.to.push(to);
     transition.flags.push(flags);
@@ -249,29 +311,42 @@ export class Workshop {
   }
 
   #note(from: Server | null, to: Server): void {
-    if (to.role === 'candidate' && to.orders.length > 0) this.marks.add('a candidate waits for its own vote to be durable');
+    if (to.role === 'candidate' && to.orders.length > 0)
+      this.marks.add('a candidate waits for its own vote to be durable');
     if (from === null) return;
     const status = to.core.status();
     if (to.leads && !from.leads) this.marks.add('a leader was elected');
-    if (to.leads && !from.leads && status.configuration.outgoing !== null) this.marks.add('a leader was elected by two majorities');
+    if (to.leads && !from.leads && status.configuration.outgoing !== null)
+      this.marks.add('a leader was elected by two majorities');
     if (from.leads && !to.leads) this.marks.add('a leader stepped down');
-    if (from.leads && !to.leads && !status.configuration.voters.includes(to.id as ServerId)) this.marks.add('a leader that leaves handed over');
+    if (from.leads && !to.leads && !status.configuration.voters.includes(to.id as ServerId))
+      this.marks.add('a leader that leaves handed over');
     if (status.removedAt > 0 && from.core.status().removedAt === 0) {
       this.marks.add('a removed server learned that it is out');
-      if (members(status.configuration).includes(to.id)) this.marks.add('a removed server was told so by another member');
+      if (members(status.configuration).includes(to.id))
+        this.marks.add('a removed server was told so by another member');
     }
     if (to.leads && to.commit > from.commit && termOf(to.log[from.commit] as number) < to.term)
       this.marks.add('an entry of an older term was committed by a newer one');
-    if ((from.disk.hardState.repair ?? null) !== null && (to.disk.hardState.repair ?? null) === null) this.marks.add('a damaged disk was repaired');
+    if (
+      (from.disk.hardState.repair ?? null) !== null &&
+      (to.disk.hardState.repair ?? null) === null
+    )
+      this.marks.add('a damaged disk was repaired');
     let same = 0;
-    while (same < to.log.length && same < from.log.length && from.log[same] === to.log[same]) same += 1;
-    if (same < to.log.length && same < from.log.length) this.marks.add('a log was truncated and rewritten');
-    if (from.log.slice(same).some((key) => configurationOf(key) !== null)) this.marks.add('a configuration was truncated from a log');
+    while (same < to.log.length && same < from.log.length && from.log[same] === to.log[same])
+      same += 1;
+    if (same < to.log.length && same < from.log.length)
+      this.marks.add('a log was truncated and rewritten');
+    if (from.log.slice(same).some((key) => configurationOf(key) !== null))
+      this.marks.add('a configuration was truncated from a log');
     const before = from.core.status().configuration;
     if (status.configuration === before) return;
     const { voters, outgoing } = status.configuration;
-    if (same === from.log.length && before.outgoing !== null && outgoing === null) this.marks.add('a joint configuration was left');
-    if (voters.some((server) => before.learners.includes(server))) this.marks.add('a learner became a voter');
+    if (same === from.log.length && before.outgoing !== null && outgoing === null)
+      this.marks.add('a joint configuration was left');
+    if (voters.some((server) => before.learners.includes(server)))
+      this.marks.add('a learner became a voter');
   }
 
   /** Interns a list of keys and returns its number. */
@@ -310,7 +385,8 @@ export class Workshop {
     if (known !== undefined) {
       const one = picture(status);
       const other = picture((this.servers[known] as Server).core.status());
-      if (one !== other) draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
+      if (one !== other)
+        draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
       return known;
     }
     const made: Server = {
@@ -330,7 +406,8 @@ export class Workshop {
       follows: status.role === 'follower' ? status.leader : 0,
       commit: status.commit,
     };
-    if (made.orders.length > 15) throw new Error('model: too many orders in flight to encode in a transition');
+    if (made.orders.length > 15)
+      throw new Error('model: too many orders in flight to encode in a transition');
     this.servers.push(made);
     this.#serverNumbers.set(name, made.number);
     const { server } = this;
@@ -351,7 +428,12 @@ export class Workshop {
     return made.number;
   }
 
-  wrap(kind: Parcel['kind'], message: Message, state: readonly number[] | null, ok: boolean): Parcel {
+  wrap(
+    kind: Parcel['kind'],
+    message: Message,
+    state: readonly number[] | null,
+    ok: boolean,
+  ): Parcel {
     const numbers = this.#numbers;
     numbers.clear();
     encodeMessageTo(message, numbers);
@@ -396,8 +478,34 @@ function mix(word: number): number {
   return mixed ^ (mixed >>> 15);
 }
 /** The core's status, without the details that a model omits (see canonical.ts). */
-function picture({ id, role, term, vote, leader, commit, applied, lastIndex, durableIndex, configuration, removedAt, halted }: Status): string {
-  return JSON.stringify({ id, role, term, vote, leader, commit, applied, lastIndex, durableIndex, configuration, removedAt, halted });
+function picture({
+  id,
+  role,
+  term,
+  vote,
+  leader,
+  commit,
+  applied,
+  lastIndex,
+  durableIndex,
+  configuration,
+  removedAt,
+  halted,
+}: Status): string {
+  return JSON.stringify({
+    id,
+    role,
+    term,
+    vote,
+    leader,
+    commit,
+    applied,
+    lastIndex,
+    durableIndex,
+    configuration,
+    removedAt,
+    halted,
+  });
 }
 function list(hasher: Hasher, values: readonly number[]): void {
   hasher.put(values.length);

@@ -23,12 +23,15 @@ import {
 import { sentAhead, witnessCounts } from './witness-rules.js';
 
 /**
- * A world is three servers, the parcels in transit between them, and a ledger. `open` loads a world and `count` returns the number of possible actions. `take`
- * performs one, and produces the next world or throws a Violation.
+ * A world is three servers, the parcels in transit between them, and a ledger. `open` loads a world
+ * and `count` returns the number of possible actions. `take` performs one, and produces the next
+ * world or throws a Violation.
  *
- * Spontaneous actions have a budget (ledger.ts). Reactions to them do not. A lost message is one that is never delivered.
+ * Spontaneous actions have a budget (ledger.ts). Reactions to them do not. A lost message is one
+ * that is never delivered.
  *
- * A world is stored as a row of numbers: its servers, its ledger, and its parcels in ascending order.
+ * A world is stored as a row of numbers: its servers, its ledger, and its parcels in ascending
+ * order.
  */
 
 /** Kinds of action. Those with a budget come last, each with the choice that it spends. */
@@ -42,10 +45,18 @@ const CHOOSE = 5;
 export type Action =
   | { readonly type: 'persist'; readonly server: number; readonly count: number }
   | { readonly type: 'crash'; readonly server: number; readonly kept: number }
-  | { readonly type: 'deliver'; readonly server: number; readonly parcel: Parcel; readonly keep: boolean }
+  | {
+      readonly type: 'deliver';
+      readonly server: number;
+      readonly parcel: Parcel;
+      readonly keep: boolean;
+    }
   /** The stream of a snapshot breaks: its sender learns of it. */
   | { readonly type: 'break'; readonly server: number; readonly parcel: Parcel }
-  /** `argument` is the next leader, the index of the membership target, or the number of entries that the disk keeps. */
+  /**
+   * `argument` is the next leader, the index of the membership target, or the number of entries
+   * that the disk keeps.
+   */
   | { readonly type: Choice; readonly server: number; readonly argument: number };
 
 /** A decoded world, for inspection. */
@@ -96,7 +107,10 @@ export class Model {
   readonly #ways = new Int32Array(4096);
   readonly #arguments = new Int32Array(4096);
   readonly #ats = new Int32Array(4096);
-  /** The result of `take`: the row, its length and its two hash words. Worlds that differ only in server ids have the same hash. */
+  /**
+   * The result of `take`: the row, its length and its two hash words. Worlds that differ only in
+   * server ids have the same hash.
+   */
   nextLength = 0;
   readonly next: Int32Array;
   a = 0;
@@ -132,7 +146,9 @@ export class Model {
 
   /** The world in which every server starts for the first time. */
   first(budget: Ledger['budget']): Int32Array {
-    const servers = Array.from({ length: this.#count }, (_, at) => this.workshop.emptyServer(at + 1));
+    const servers = Array.from({ length: this.#count }, (_, at) =>
+      this.workshop.emptyServer(at + 1),
+    );
     const ledger = this.ledgers.add({
       budget,
       proposals: 0,
@@ -149,15 +165,24 @@ export class Model {
   /** The same world with a different budget. */
   withBudget(world: Int32Array, budget: Ledger['budget']): Int32Array {
     const copy = world.slice();
-    copy[this.#count] = this.ledgers.add({ ...this.ledgers.at(copy[this.#count] as number), budget });
+    copy[this.#count] = this.ledgers.add({
+      ...this.ledgers.at(copy[this.#count] as number),
+      budget,
+    });
     return copy;
   }
 
   look(world: Int32Array): World {
     const { workshop } = this;
     return {
-      servers: Array.from(world.subarray(0, this.#count), (number) => workshop.servers[number] as Server),
-      wire: Array.from(world.subarray(this.#count + 1), (number) => workshop.parcels[number] as Parcel),
+      servers: Array.from(
+        world.subarray(0, this.#count),
+        (number) => workshop.servers[number] as Server,
+      ),
+      wire: Array.from(
+        world.subarray(this.#count + 1),
+        (number) => workshop.parcels[number] as Parcel,
+      ),
       ledger: this.ledgers.at(world[this.#count] as number),
     };
   }
@@ -214,22 +239,37 @@ export class Model {
       const leads = column.role.words[number] === LEADER;
       const follows = column.follows.words[number] !== 0;
       if (!leads && (left[base + ELECTIONS] as number) > 0) this.#way(CHOOSE + ELECTIONS, at, 0);
-      if ((leads || (follows && column.lapsed.words[number] === 0)) && (left[base + SILENCES] as number) > 0) this.#way(CHOOSE + SILENCES, at, 0);
+      if (
+        (leads || (follows && column.lapsed.words[number] === 0)) &&
+        (left[base + SILENCES] as number) > 0
+      )
+        this.#way(CHOOSE + SILENCES, at, 0);
       if (leads && (left[base + PROPOSALS] as number) > 0) this.#way(CHOOSE + PROPOSALS, at, 0);
-      if ((leads || follows) && (left[base + READS] as number) > 0) this.#way(CHOOSE + READS, at, 0);
+      if ((leads || follows) && (left[base + READS] as number) > 0)
+        this.#way(CHOOSE + READS, at, 0);
       if (leads && (left[base + HEARTBEATS] as number) > 0) this.#way(CHOOSE + HEARTBEATS, at, 0);
-      if ((left[base + TICKS] as number) > 0 && ((this.ledgers.mayTick.words[this.#ledger] as number) & (1 << at)) !== 0) this.#way(CHOOSE + TICKS, at, 0);
+      if (
+        (left[base + TICKS] as number) > 0 &&
+        ((this.ledgers.mayTick.words[this.#ledger] as number) & (1 << at)) !== 0
+      )
+        this.#way(CHOOSE + TICKS, at, 0);
       if (leads && (left[base + TRANSFERS] as number) > 0) {
-        for (let to = 1; to <= this.#count; to += 1) if (to !== at + 1) this.#way(CHOOSE + TRANSFERS, at, to);
+        for (let to = 1; to <= this.#count; to += 1)
+          if (to !== at + 1) this.#way(CHOOSE + TRANSFERS, at, to);
       }
       if (leads && (left[base + CHANGES] as number) > 0)
-        for (let target = 0; target < this.targets.length; target += 1) this.#way(CHOOSE + CHANGES, at, target);
-      if (column.room.words[number] === 1 && (left[base + COMPACTIONS] as number) > 0) this.#way(CHOOSE + COMPACTIONS, at, 0);
+        for (let target = 0; target < this.targets.length; target += 1)
+          this.#way(CHOOSE + CHANGES, at, target);
+      if (column.room.words[number] === 1 && (left[base + COMPACTIONS] as number) > 0)
+        this.#way(CHOOSE + COMPACTIONS, at, 0);
       if ((left[base + DAMAGES] as number) > 0) {
         const { disk } = this.workshop.servers[number] as Server;
-        for (let kept: number = disk.base.index; kept < disk.keys.length; kept += 1) this.#way(CHOOSE + DAMAGES, at, kept);
+        for (let kept: number = disk.base.index; kept < disk.keys.length; kept += 1)
+          this.#way(CHOOSE + DAMAGES, at, kept);
       }
-      if ((left[base + CRASHES] as number) > 0) for (let kept = 0; kept <= (column.orders.words[number] as number); kept += 1) this.#way(CRASH, at, kept);
+      if ((left[base + CRASHES] as number) > 0)
+        for (let kept = 0; kept <= (column.orders.words[number] as number); kept += 1)
+          this.#way(CRASH, at, kept);
     }
     return this.#waysCount;
   }
@@ -250,10 +290,15 @@ export class Model {
     if (way === CRASH) return { type: 'crash', server, kept: argument };
     if (way >= CHOOSE) return { type: CHOICES[way - CHOOSE] as Choice, server, argument };
     const parcel = this.workshop.parcels[this.#wire[argument] as number] as Parcel;
-    return way === BREAK ? { type: 'break', server, parcel } : { type: 'deliver', server, parcel, keep: way === DELIVER_KEEP };
+    return way === BREAK
+      ? { type: 'break', server, parcel }
+      : { type: 'deliver', server, parcel, keep: way === DELIVER_KEEP };
   }
 
-  /** Returns false if the action has no effect. Skipping it loses no behaviour, because the message or the budget stays available. */
+  /**
+   * Returns false if the action has no effect. Skipping it loses no behaviour, because the message
+   * or the budget stays available.
+   */
   take(ordinal: number): boolean {
     const { workshop, ledgers } = this;
     const way = this.#ways[ordinal] as number;
@@ -263,8 +308,12 @@ export class Model {
     const transition = this.#transition(way, from, argument);
     const flags = workshop.transition.flags.words[transition] as number;
     const to = workshop.transition.to.words[transition] as number;
-    if ((flags & FAULT) !== 0) throw new Violation(workshop.faults[workshop.transition.fault.words[transition] as number] as string);
-    if ((flags & IDLE) !== 0 && (way !== CRASH || ledgers.readCount.words[this.#ledger] === 0)) return false;
+    if ((flags & FAULT) !== 0)
+      throw new Violation(
+        workshop.faults[workshop.transition.fault.words[transition] as number] as string,
+      );
+    if ((flags & IDLE) !== 0 && (way !== CRASH || ledgers.readCount.words[this.#ledger] === 0))
+      return false;
 
     let ledger = this.#ledger;
     let gone = -1;
@@ -277,18 +326,30 @@ export class Model {
       if ((ledgers.readCount.words[ledger] as number) > 0) ledger = ledgers.forget(ledger, at + 1);
     } else if (way >= CHOOSE) {
       ledger = ledgers.spend(ledger, way - CHOOSE);
-      if (way === CHOOSE + DAMAGES && (ledgers.readCount.words[ledger] as number) > 0) ledger = ledgers.forget(ledger, at + 1);
+      if (way === CHOOSE + DAMAGES && (ledgers.readCount.words[ledger] as number) > 0)
+        ledger = ledgers.forget(ledger, at + 1);
       if (way === CHOOSE + READS) ledger = ledgers.ask(ledger, at + 1);
       if (way === CHOOSE + TICKS) ledger = ledgers.tick(ledger, at + 1);
     }
     if ((flags & GRANTS) !== 0) {
-      ledger = ledgers.settle(ledger, workshop.transition.grants.words[transition] as number, at + 1, workshop.server.role.words[from] === LEADER);
+      ledger = ledgers.settle(
+        ledger,
+        workshop.transition.grants.words[transition] as number,
+        at + 1,
+        workshop.server.role.words[from] === LEADER,
+      );
     }
     this.#servers[at] = to;
     try {
-      if ((flags & (LOG | COMMIT | MACHINE | DISK | LEADS | REMOVED)) !== 0) ledger = this.#check(ledger, at, to, flags);
+      if ((flags & (LOG | COMMIT | MACHINE | DISK | LEADS | REMOVED)) !== 0)
+        ledger = this.#check(ledger, at, to, flags);
       if ((flags & WITNESSED) !== 0) {
-        const ahead = sentAhead(workshop, this.#servers, transition, ledgers.committedCount.words[ledger] as number);
+        const ahead = sentAhead(
+          workshop,
+          this.#servers,
+          transition,
+          ledgers.committedCount.words[ledger] as number,
+        );
         if (ahead !== null) throw new Violation(ahead);
       }
       this.#build(ledger, transition, gone, from, to);
@@ -301,19 +362,24 @@ export class Model {
   #transition(way: number, from: number, argument: number): number {
     const { workshop } = this;
     let code: number;
-    if (way === DELIVER || way === DELIVER_KEEP) code = PARCEL_CODE + (this.#wire[argument] as number);
+    if (way === DELIVER || way === DELIVER_KEEP)
+      code = PARCEL_CODE + (this.#wire[argument] as number);
     else if (way === PERSIST) code = 240 + Math.min(argument, 15);
     else if (way === CRASH) code = CRASH_CODE + argument;
-    else if (way === BREAK) code = PARCEL_CODE + this.#breakNoticeOf(this.#wire[argument] as number);
+    else if (way === BREAK)
+      code = PARCEL_CODE + this.#breakNoticeOf(this.#wire[argument] as number);
     else {
       code = (way - CHOOSE) * 16 + argument;
       if (way === CHOOSE + PROPOSALS) code += Math.min(this.#proposal(), 15);
-      else if (way === CHOOSE + READS) code += Math.min((this.ledgers.readCount.words[this.#ledger] as number) + 1, 15);
+      else if (way === CHOOSE + READS)
+        code += Math.min((this.ledgers.readCount.words[this.#ledger] as number) + 1, 15);
     }
     const known = workshop.known(from, code);
     if (known >= 0) return known;
     if (way === CHOOSE + DAMAGES) return workshop.damage(from, code, argument);
-    return way === CRASH ? workshop.crash(from, argument) : workshop.make(from, code, (draft) => this.#act(draft, way, argument));
+    return way === CRASH
+      ? workshop.crash(from, argument)
+      : workshop.make(from, code, (draft) => this.#act(draft, way, argument));
   }
 
   #proposal = (): number => (this.ledgers.proposals.words[this.#ledger] as number) + 1;
@@ -322,19 +388,28 @@ export class Model {
   #act(draft: Draft, way: number, argument: number): void {
     const { parcels } = this.workshop;
     if (way === PERSIST) draft.persist(argument);
-    else if (way === DELIVER || way === DELIVER_KEEP) draft.deliver(parcels[this.#wire[argument] as number] as Parcel);
-    else if (way === BREAK) draft.deliver(parcels[this.#breakNoticeOf(this.#wire[argument] as number)] as Parcel);
+    else if (way === DELIVER || way === DELIVER_KEEP)
+      draft.deliver(parcels[this.#wire[argument] as number] as Parcel);
+    else if (way === BREAK)
+      draft.deliver(parcels[this.#breakNoticeOf(this.#wire[argument] as number)] as Parcel);
     else {
       const chosen = way - CHOOSE;
       if (chosen === ELECTIONS) draft.event({ type: 'campaign' });
       else if (chosen === SILENCES) passElectionTimeout(draft);
-      else if (chosen === PROPOSALS) draft.event({ type: 'propose', commands: [Uint8Array.of(this.#proposal())] });
-      else if (chosen === READS) draft.event({ type: 'read', context: (this.ledgers.readCount.words[this.#ledger] as number) + 1 });
+      else if (chosen === PROPOSALS)
+        draft.event({ type: 'propose', commands: [Uint8Array.of(this.#proposal())] });
+      else if (chosen === READS)
+        draft.event({
+          type: 'read',
+          context: (this.ledgers.readCount.words[this.#ledger] as number) + 1,
+        });
       else if (chosen === HEARTBEATS) draft.ticks(OPTIONS.heartbeatTicks);
       else if (chosen === TICKS) draft.ticks(1);
       else if (chosen === COMPACTIONS) draft.compact();
-      else if (chosen === TRANSFERS) draft.event({ type: 'transferLeadership', to: argument as ServerId });
-      else if (chosen === CHANGES) draft.event({ type: 'changeMembership', target: this.targets[argument] as Target });
+      else if (chosen === TRANSFERS)
+        draft.event({ type: 'transferLeadership', to: argument as ServerId });
+      else if (chosen === CHANGES)
+        draft.event({ type: 'changeMembership', target: this.targets[argument] as Target });
     }
   }
 
@@ -343,12 +418,20 @@ export class Model {
     const known = this.#breakNotices[number];
     if (known !== undefined) return known;
     const { message } = this.workshop.parcels[number] as Parcel;
-    const told = this.workshop.wrap('sent', { ...message, from: message.to, to: message.from } as Parcel['message'], null, false).number;
+    const told = this.workshop.wrap(
+      'sent',
+      { ...message, from: message.to, to: message.from } as Parcel['message'],
+      null,
+      false,
+    ).number;
     this.#breakNotices[number] = told;
     return told;
   }
 
-  /** Checks the rules that span several servers, after the server at `at` has become `to`. Returns the updated ledger. */
+  /**
+   * Checks the rules that span several servers, after the server at `at` has become `to`. Returns
+   * the updated ledger.
+   */
   #check(old: number, at: number, to: number, flags: number): number {
     const { workshop, ledgers } = this;
     const { server: column } = workshop;
@@ -360,7 +443,11 @@ export class Model {
     if ((flags & LOG) !== 0) {
       const log = column.log.words[to] as number;
       for (let other = 0; other < this.#count; other += 1) {
-        if (other !== at && !ledgers.match(log, column.log.words[servers[other] as number] as number)) throw this.#mismatch(at, other);
+        if (
+          other !== at &&
+          !ledgers.match(log, column.log.words[servers[other] as number] as number)
+        )
+          throw this.#mismatch(at, other);
       }
     }
     let commitAdvanced = false;
@@ -368,10 +455,12 @@ export class Model {
       const prefix = column.prefix.words[to] as number;
       const committed = ledgers.committed.words[ledger] as number;
       if ((column.commit.words[to] as number) > (ledgers.committedCount.words[ledger] as number)) {
-        if (!ledgers.begins(committed, prefix)) throw this.#contradiction('state machine safety', ledger, to);
+        if (!ledgers.begins(committed, prefix))
+          throw this.#contradiction('state machine safety', ledger, to);
         ledger = ledgers.commit(ledger, prefix, term);
         commitAdvanced = true;
-      } else if (!ledgers.begins(prefix, committed)) throw this.#contradiction('state machine safety', ledger, to);
+      } else if (!ledgers.begins(prefix, committed))
+        throw this.#contradiction('state machine safety', ledger, to);
     }
     const committed = ledgers.committed.words[ledger] as number;
     if ((flags & MACHINE) !== 0 && !ledgers.begins(column.machine.words[to] as number, committed)) {
@@ -384,7 +473,11 @@ export class Model {
       for (let one = 0; one < this.#count; one += 1) {
         const number = servers[one] as number;
         if (column.role.words[number] !== LEADER) continue;
-        const complete = ledgers.complete(ledger, column.log.words[number] as number, column.term.words[number] as number);
+        const complete = ledgers.complete(
+          ledger,
+          column.log.words[number] as number,
+          column.term.words[number] as number,
+        );
         if (!complete) throw this.#contradiction('leader completeness', ledger, number);
       }
     }
@@ -395,20 +488,36 @@ export class Model {
     const { server: column } = this.workshop;
     for (let other = 0; other < this.#count; other += 1) {
       const number = this.#servers[other] as number;
-      if (other === at || column.role.words[number] !== LEADER || column.term.words[number] === term) continue;
+      if (
+        other === at ||
+        column.role.words[number] !== LEADER ||
+        column.term.words[number] === term
+      )
+        continue;
       this.#twoLeadersSeen = true;
       this.workshop.marks.add('two leaders of different terms at once');
     }
   }
 
-  /** A server may consider itself removed only if a committed configuration excludes it (trap A58). */
+  /**
+   * A server may consider itself removed only if a committed configuration excludes it (trap A58).
+   */
   #removed(ledger: number, number: number): void {
     const { id, core } = this.workshop.servers[number] as Server;
     const { removedAt } = core.status();
     const { committed } = this.ledgers.at(ledger);
-    const { voters, outgoing, learners } = newestConfiguration(committed.slice(0, removedAt), this.workshop.bootstrap);
-    if (removedAt <= committed.length && ![...voters, ...(outgoing ?? []), ...learners].includes(id as ServerId)) return;
-    throw new Violation(`only a removed server believes that it is out: server ${id} does at ${removedAt}, committed is ${keys(committed)}`);
+    const { voters, outgoing, learners } = newestConfiguration(
+      committed.slice(0, removedAt),
+      this.workshop.bootstrap,
+    );
+    if (
+      removedAt <= committed.length &&
+      ![...voters, ...(outgoing ?? []), ...learners].includes(id as ServerId)
+    )
+      return;
+    throw new Violation(
+      `only a removed server believes that it is out: server ${id} does at ${removedAt}, committed is ${keys(committed)}`,
+    );
   }
 
   readonly #disks: number[] = [];
@@ -419,7 +528,10 @@ export class Model {
       this.#disks[at] = repairing.words[number] === 1 ? -1 : (disk.words[number] as number);
     }
     if (this.ledgers.onQuorum(ledger, this.#disks)) {
-      if (!this.#witnessCounted && witnessCounts(this.workshop, this.#servers, this.ledgers.at(ledger).committed)) {
+      if (
+        !this.#witnessCounted &&
+        witnessCounts(this.workshop, this.#servers, this.ledgers.at(ledger).committed)
+      ) {
         this.#witnessCounted = true;
         this.workshop.marks.add('a commit relied on one full server and the witness');
       }
@@ -427,20 +539,34 @@ export class Model {
     }
     const { committed } = this.ledgers.at(ledger);
     const on = this.#disks.map(
-      (disk, at) => `disk ${at + 1} ${disk < 0 ? 'is being repaired' : `holds ${keys(this.workshop.lists[disk] as readonly number[])}`}`,
+      (disk, at) =>
+        `disk ${at + 1} ${disk < 0 ? 'is being repaired' : `holds ${keys(this.workshop.lists[disk] as readonly number[])}`}`,
     );
-    throw new Violation(`commit is durable on a quorum: committed is ${keys(committed)}; ${on.join(', ')}`);
+    throw new Violation(
+      `commit is durable on a quorum: committed is ${keys(committed)}; ${on.join(', ')}`,
+    );
   }
 
   #mismatch(one: number, other: number): Violation {
-    const [first, second] = [one, other].map((at) => this.workshop.servers[this.#servers[at] as number] as Server) as [Server, Server];
-    return new Violation(`log matching: server ${first.id} holds ${keys(first.log)}, server ${second.id} holds ${keys(second.log)}`);
+    const [first, second] = [one, other].map(
+      (at) => this.workshop.servers[this.#servers[at] as number] as Server,
+    ) as [Server, Server];
+    return new Violation(
+      `log matching: server ${first.id} holds ${keys(first.log)}, server ${second.id} holds ${keys(second.log)}`,
+    );
   }
 
-  #contradiction(rule: string, ledger: number, number: number, held?: readonly number[]): Violation {
+  #contradiction(
+    rule: string,
+    ledger: number,
+    number: number,
+    held?: readonly number[],
+  ): Violation {
     const server = this.workshop.servers[number] as Server;
     const { committed } = this.ledgers.at(ledger);
-    return new Violation(`${rule}: committed is ${keys(committed)}, server ${server.id} (term ${server.term}) has ${keys(held ?? server.log)}`);
+    return new Violation(
+      `${rule}: committed is ${keys(committed)}, server ${server.id} (term ${server.term}) has ${keys(held ?? server.log)}`,
+    );
   }
 
   /** Builds the next world's row and hash. The changed server is already in place. */
@@ -462,10 +588,13 @@ export class Model {
     next[this.#count] = ledger;
     let length = wireFrom;
     const left = ledger * CHOICES.length;
-    const campaigns = (ledgers.left.words[left + ELECTIONS] as number) > 0 || (ledgers.left.words[left + TICKS] as number) > 0;
+    const campaigns =
+      (ledgers.left.words[left + ELECTIONS] as number) > 0 ||
+      (ledgers.left.words[left + TICKS] as number) > 0;
     for (let at = 0; at < this.#wireCount; at += 1) {
       const number = this.#wire[at] as number;
-      if (at === gone || this.#isSpent(number, campaigns)) subtract(hash, ofParcels, number * words);
+      if (at === gone || this.#isSpent(number, campaigns))
+        subtract(hash, ofParcels, number * words);
       else {
         next[length] = number;
         length += 1;
@@ -506,20 +635,27 @@ export class Model {
   }
 
   /**
-   * Whether a parcel can never have an effect again. Such parcels are dropped, so that more worlds are equal. Only durable state is considered, since a crash
-   * could undo the rest. A receiver ignores responses from older terms. A response to a candidate or leader expires with that role, because no server campaigns
-   * twice in a durable term. A pre-vote has no effect once no server can campaign.
+   * Whether a parcel can never have an effect again. Such parcels are dropped, so that more worlds
+   * are equal. Only durable state is considered, since a crash could undo the rest. A receiver
+   * ignores responses from older terms. A response to a candidate or leader expires with that role,
+   * because no server campaigns twice in a durable term. A pre-vote has no effect once no server
+   * can campaign.
    */
   #isSpent(number: number, campaigns: boolean): boolean {
     const { parcel, server: column } = this.workshop;
     if (parcel.kind.words[number] !== 0) return false;
     const type = parcel.type.words[number] as number;
     if (type === PRE_VOTE_REQUEST) {
-      return !campaigns && column.role.words[this.#servers[(parcel.from.words[number] as number) - 1] as number] !== PRE_CANDIDATE;
+      return (
+        !campaigns &&
+        column.role.words[this.#servers[(parcel.from.words[number] as number) - 1] as number] !==
+          PRE_CANDIDATE
+      );
     }
     const server = this.#servers[(parcel.to.words[number] as number) - 1] as number;
     const role = column.role.words[server] as number;
-    const late = (parcel.term.words[number] as number) - (column.durableTerm.words[server] as number);
+    const late =
+      (parcel.term.words[number] as number) - (column.durableTerm.words[server] as number);
     switch (type) {
       case PRE_VOTE_RESPONSE:
         return !campaigns && role !== PRE_CANDIDATE && late <= 0;
@@ -538,13 +674,18 @@ export class Model {
 }
 
 function add(sums: Int32Array, words: Int32Array, from: number): void {
-  for (let at = 0; at < sums.length; at += 1) sums[at] = ((sums[at] as number) + (words[from + at] as number)) | 0;
+  for (let at = 0; at < sums.length; at += 1)
+    sums[at] = ((sums[at] as number) + (words[from + at] as number)) | 0;
 }
 function subtract(sums: Int32Array, words: Int32Array, from: number): void {
-  for (let at = 0; at < sums.length; at += 1) sums[at] = ((sums[at] as number) - (words[from + at] as number)) | 0;
+  for (let at = 0; at < sums.length; at += 1)
+    sums[at] = ((sums[at] as number) - (words[from + at] as number)) | 0;
 }
 
-/** A follower forgets its leader, and a leader without responses steps down. Messages that a leader sends meanwhile are lost. */
+/**
+ * A follower forgets its leader, and a leader without responses steps down. Messages that a leader
+ * sends meanwhile are lost.
+ */
 function passElectionTimeout(draft: Draft): void {
   draft.muted = draft.core?.isLeader === true;
   draft.lapsed = true;

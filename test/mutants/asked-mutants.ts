@@ -30,9 +30,24 @@ export const ASKED: readonly Mutant[] = [
     id: 'paused-and-started',
     why: 'tasks are placed as if nothing was paused',
     edits: [
-      { file: 'src/scheduler/plan.ts', find: ' || isPaused(state.paused, needs.run)) return;', replace: ') return;' },
-      { file: 'src/scheduler/plan.ts', find: ' || state.paused.has(EVERYTHING)) return [];', replace: ') return [];' },
-      { file: 'src/cluster/rules/tasks.ts', find: ' && !isPaused(state.paused, task.requirement.run);', replace: ';' },
+      {
+        file: 'src/scheduler/plan.ts',
+        find: ' || isPaused(state.paused, needs.run)) return;',
+        replace: ') return;',
+      },
+      {
+        file: 'src/scheduler/plan.ts',
+        find: ` ||
+    state.paused.has(EVERYTHING)
+  )
+    return [];`,
+        replace: ') return [];',
+      },
+      {
+        file: 'src/cluster/rules/tasks.ts',
+        find: ' &&\n      !isPaused(state.paused, task.requirement.run);',
+        replace: ';',
+      },
     ],
     checkers: [sim('workers', 20, 'pauses')],
   },
@@ -56,7 +71,7 @@ export const ASKED: readonly Mutant[] = [
     'list-misses-what-is-tried-again',
     'a task that is retried while a list reads the unfinished tasks is missing from the list',
     'src/manager/api/handlers/list-tasks.ts',
-    'queuedSeq: position.queuedSeq, finishedSeq',
+    'queuedSeq: position.queuedSeq,\n      finishedSeq',
     'queuedSeq: source.live().queuedSeq, finishedSeq',
     unit('a task retried after the alive tasks were read is listed exactly once'),
   ),

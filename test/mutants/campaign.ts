@@ -34,23 +34,41 @@ export interface Campaign {
 }
 
 /**
- * Runs every mutant in a copy of the compiled tree. A control run comes first: the same checkers must pass on unmodified code.
- * Throws if a mutant does not apply, a checker does not exist or the control fails, because the run would then prove nothing.
+ * Runs every mutant in a copy of the compiled tree. A control run comes first: the same checkers
+ * must pass on unmodified code. Throws if a mutant does not apply, a checker does not exist or the
+ * control fails, because the run would then prove nothing.
  */
-export async function campaign(mutants: readonly Mutant[], options: CampaignOptions): Promise<Campaign> {
+export async function campaign(
+  mutants: readonly Mutant[],
+  options: CampaignOptions,
+): Promise<Campaign> {
   const startedMs = performance.now();
   const wrong = faultsOf(mutants);
   if (wrong.length > 0) throw new Error(wrong.join('\n'));
-  const slots = Array.from({ length: options.jobs }, (_, at) => new Slot(join(options.directory, `slot-${at + 1}`)));
-  const control = options.control ? await controlRun(slots, distinct(mutants.flatMap((mutant) => mutant.checkers)), options) : [];
+  const slots = Array.from(
+    { length: options.jobs },
+    (_, at) => new Slot(join(options.directory, `slot-${at + 1}`)),
+  );
+  const control = options.control
+    ? await controlRun(slots, distinct(mutants.flatMap((mutant) => mutant.checkers)), options)
+    : [];
   const results = await inSlots(slots, mutants, async (slot, mutant, done) => {
     const result = await judge(slot, mutant, options.every);
-    const said = result.asked.map((one) => `[${one.checker}: ${one.kind}${one.text === '' ? '' : `, ${one.text}`}]`).join(' ');
-    const by = result.killedBy === null ? `SURVIVED ${said}` : `killed by ${result.killedBy}${options.every ? ` ${said}` : ''}`;
-    options.log(`${done}/${mutants.length} ${mutant.id}: ${by}, ${(result.ms / 1000).toFixed(1)} s`);
+    const said = result.asked
+      .map((one) => `[${one.checker}: ${one.kind}${one.text === '' ? '' : `, ${one.text}`}]`)
+      .join(' ');
+    const by =
+      result.killedBy === null
+        ? `SURVIVED ${said}`
+        : `killed by ${result.killedBy}${options.every ? ` ${said}` : ''}`;
+    options.log(
+      `${done}/${mutants.length} ${mutant.id}: ${by}, ${(result.ms / 1000).toFixed(1)} s`,
+    );
     return result;
   });
-  const survivors = results.filter((result) => result.killedBy === null).map((result) => result.mutant.id);
+  const survivors = results
+    .filter((result) => result.killedBy === null)
+    .map((result) => result.mutant.id);
   return { control, results, survivors, ms: Math.round(performance.now() - startedMs) };
 }
 
@@ -70,15 +88,22 @@ export function faultsOf(mutants: readonly Mutant[]): string[] {
     ids.add(mutant.id);
     attempt(() => applied(mutant));
     if (mutant.checkers.length === 0) wrong.push(`mutant ${mutant.id} names no checker`);
-    for (const checker of mutant.checkers) if (checker.kind === 'unit') attempt(() => fileOf(checker));
+    for (const checker of mutant.checkers)
+      if (checker.kind === 'unit') attempt(() => fileOf(checker));
   }
   return wrong;
 }
 
-async function controlRun(slots: readonly Slot[], checkers: readonly Checker[], { log }: CampaignOptions): Promise<Asked[]> {
+async function controlRun(
+  slots: readonly Slot[],
+  checkers: readonly Checker[],
+  { log }: CampaignOptions,
+): Promise<Asked[]> {
   const asked = await inSlots(slots, checkers, async (slot, checker, done) => {
     const verdict = await ask(slot, checker);
-    log(`control ${done}/${checkers.length} ${checkerText(checker)}: ${verdict.kind}, ${(verdict.ms / 1000).toFixed(1)} s`);
+    log(
+      `control ${done}/${checkers.length} ${checkerText(checker)}: ${verdict.kind}, ${(verdict.ms / 1000).toFixed(1)} s`,
+    );
     return { checker: checkerText(checker), ...verdict };
   });
   const red = asked.filter((one) => one.kind !== 'green');
@@ -101,7 +126,8 @@ async function judge(slot: Slot, mutant: Mutant, every: boolean): Promise<Result
     asked.push({ checker: checkerText(checker), ...verdict });
     if (killedBy === null) ms = Math.round(performance.now() - startedMs);
     // A hang also counts as a kill, and is reported as a hang.
-    if (killedBy === null && (verdict.kind === 'seen' || verdict.kind === 'hung')) killedBy = checkerText(checker);
+    if (killedBy === null && (verdict.kind === 'seen' || verdict.kind === 'hung'))
+      killedBy = checkerText(checker);
   }
   slot.restore();
   return { mutant, killedBy, asked, ms };

@@ -1,7 +1,10 @@
 import { explore } from '../model/explore.js';
 import { begin, FAMILIES } from '../model/families.js';
 
-/** A child process of the mutation run. Explores one family with its short budget. The last line of output names the violated rule. */
+/**
+ * A child process of the mutation run. Explores one family with its short budget. The last line of
+ * output names the violated rule.
+ */
 const name = process.argv[2];
 const family = FAMILIES.find((one) => one.name === name);
 if (family === undefined) throw new Error(`no family is called ${name}`);

@@ -2,11 +2,20 @@ import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { packageRoot } from '../package-root.js';
-import { type Checker, checkerText, type ModelChecker, type SimChecker, type UnitChecker } from './mutant.js';
+import {
+  type Checker,
+  checkerText,
+  type ModelChecker,
+  type SimChecker,
+  type UnitChecker,
+} from './mutant.js';
 import type { Slot } from './slot.js';
 
 export interface Verdict {
-  /** green: the checker passed. seen: it detected the bug. hung: it timed out. other: something else failed. */
+  /**
+   * green: the checker passed. seen: it detected the bug. hung: it timed out. other: something else
+   * failed.
+   */
   readonly kind: 'green' | 'seen' | 'hung' | 'other';
   /** A one-line summary of its output. */
   readonly text: string;
@@ -18,30 +27,53 @@ const LIMIT_MS: Record<Checker['kind'], number> = { unit: 180_000, model: 180_00
 /** Runs one checker on the tree in `slot`. */
 export async function ask(slot: Slot, checker: Checker): Promise<Verdict> {
   const startedMs = performance.now();
-  const verdict = await (checker.kind === 'unit' ? askUnit(slot, checker) : checker.kind === 'model' ? askModel(slot, checker) : askSim(slot, checker));
+  const verdict = await (checker.kind === 'unit'
+    ? askUnit(slot, checker)
+    : checker.kind === 'model'
+      ? askModel(slot, checker)
+      : askSim(slot, checker));
   return { ...verdict, ms: Math.round(performance.now() - startedMs) };
 }
 
 type Finding = Omit<Verdict, 'ms'>;
 
 async function askUnit(slot: Slot, checker: UnitChecker): Promise<Finding> {
-  const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, { TAP_GREP: `/^${escaped(checker.name)}/` });
+  const run = await child(slot.script(fileOf(checker)), [], LIMIT_MS.unit, {
+    TAP_GREP: `/^${escaped(checker.name)}/`,
+  });
   if (run === null) return HUNG;
-  const results = [...run.stdout.matchAll(/^(ok|not ok) \d+ - (.*)$/gm)].filter((line) => (line[2] as string).startsWith(checker.name));
+  const results = [...run.stdout.matchAll(/^(ok|not ok) \d+ - (.*)$/gm)].filter((line) =>
+    (line[2] as string).startsWith(checker.name),
+  );
   if (results.length === 0) return { kind: 'other', text: lastLine(run.stderr || run.stdout) };
-  if (results.some((line) => line[1] === 'not ok')) return { kind: 'seen', text: firstReason(run.stdout) };
-  return run.code === 0 ? { kind: 'green', text: '' } : { kind: 'other', text: lastLine(run.stderr || run.stdout) };
+  if (results.some((line) => line[1] === 'not ok'))
+    return { kind: 'seen', text: firstReason(run.stdout) };
+  return run.code === 0
+    ? { kind: 'green', text: '' }
+    : { kind: 'other', text: lastLine(run.stderr || run.stdout) };
 }
 
 async function askModel(slot: Slot, checker: ModelChecker): Promise<Finding> {
-  return judged(await child(slot.script('test/mutants/check-model.js'), [checker.family], LIMIT_MS.model), checker.rules);
+  return judged(
+    await child(slot.script('test/mutants/check-model.js'), [checker.family], LIMIT_MS.model),
+    checker.rules,
+  );
 }
 
 async function askSim(slot: Slot, checker: SimChecker): Promise<Finding> {
-  return judged(await child(slot.script('test/mutants/check-sim.js'), [checker.profile, String(checker.seeds)], LIMIT_MS.sim), checker.checkers);
+  return judged(
+    await child(
+      slot.script('test/mutants/check-sim.js'),
+      [checker.profile, String(checker.seeds)],
+      LIMIT_MS.sim,
+    ),
+    checker.checkers,
+  );
 }
 
-/** The child's last line is {"named": ..., "text": ...}, where `named` is null if nothing was found. */
+/**
+ * The child's last line is {"named": ..., "text": ...}, where `named` is null if nothing was found.
+ */
 function judged(run: Run | null, expected: readonly string[]): Finding {
   if (run === null) return HUNG;
   const line = run.stdout.trimEnd().split('\n').at(-1) ?? '';
@@ -65,9 +97,17 @@ interface Run {
 }
 
 /** Resolves with null if the child was killed after `limitMs`. */
-function child(script: string, args: readonly string[], limitMs: number, env: Record<string, string> = {}): Promise<Run | null> {
+function child(
+  script: string,
+  args: readonly string[],
+  limitMs: number,
+  env: Record<string, string> = {},
+): Promise<Run | null> {
   return new Promise((resolve, reject) => {
-    const running = spawn(process.execPath, [script, ...args], { stdio: ['ignore', 'pipe', 'pipe'], env: { ...cleanEnv(), ...env } });
+    const running = spawn(process.execPath, [script, ...args], {
+      stdio: ['ignore', 'pipe', 'pipe'],
+      env: { ...cleanEnv(), ...env },
+    });
     let stdout = '';
     let stderr = '';
     running.stdout.setEncoding('utf8').on('data', (text: string) => {
@@ -91,7 +131,9 @@ function child(script: string, args: readonly string[], limitMs: number, env: Re
 
 /** The environment without the variables set by an enclosing test runner. */
 function cleanEnv(): NodeJS.ProcessEnv {
-  return Object.fromEntries(Object.entries(process.env).filter(([name]) => !/^TAP|^NODE_TEST|^NODE_V8|^SEEDS$/.test(name)));
+  return Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !/^TAP|^NODE_TEST|^NODE_V8|^SEEDS$/.test(name)),
+  );
 }
 
 const titles: { readonly file: string; readonly name: string }[] = [];
@@ -101,14 +143,19 @@ export function fileOf(checker: UnitChecker): string {
   if (titles.length === 0) titles.push(...testTitles());
   const found = titles.filter(({ file, name }) => {
     if (checker.file === null) return name.startsWith(checker.name);
-    // A title made at run time: its fixed beginning must match, and the rest must begin a string in the same file.
+    // A title made at run time: its fixed beginning must match, and the rest must begin a string in
+    // the same file.
     const [fixed = ''] = name.split('${');
     if (file !== checker.file || !checker.name.startsWith(fixed)) return false;
-    return readFileSync(join(packageRoot(), file), 'utf8').includes(`'${checker.name.slice(fixed.length)}`);
+    return readFileSync(join(packageRoot(), file), 'utf8').includes(
+      `'${checker.name.slice(fixed.length)}`,
+    );
   });
   if (found.length !== 1) {
     const where = found.map(({ file, name }) => `${file}: ${name}`).join('; ') || 'none';
-    throw new Error(`a checker's name must be the beginning of exactly one test title; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`);
+    throw new Error(
+      `a checker's name must be the beginning of exactly one test title; ${JSON.stringify(checker.name)} begins ${found.length} (${where})`,
+    );
   }
   return (found[0] as { file: string }).file.replace(/\.ts$/, '.js');
 }
@@ -116,9 +163,15 @@ export function fileOf(checker: UnitChecker): string {
 /** Every test in the sources whose title is a literal. */
 export function testTitles(): { readonly file: string; readonly name: string }[] {
   const root = packageRoot();
-  const files = readdirSync(join(root, 'test'), { recursive: true, encoding: 'utf8' }).filter((file) => file.endsWith('.test.ts'));
+  const files = readdirSync(join(root, 'test'), { recursive: true, encoding: 'utf8' }).filter(
+    (file) => file.endsWith('.test.ts'),
+  );
   return files.flatMap((file) =>
-    [...readFileSync(join(root, 'test', file), 'utf8').matchAll(/^ {0,2}t\.test\(\s*(?:'((?:[^'\\]|\\.)*)'|"((?:[^"\\]|\\.)*)"|`([^`]*)`)/gm)].map((match) => ({
+    [
+      ...readFileSync(join(root, 'test', file), 'utf8').matchAll(
+        /^ {0,2}t\.test\(\s*(?:'((?:[^'\\]|\\.)*)'|"((?:[^"\\]|\\.)*)"|`([^`]*)`)/gm,
+      ),
+    ].map((match) => ({
       file: join('test', file),
       name: (match[1] ?? match[2] ?? match[3] ?? '').replace(/\\(.)/g, '$1'),
     })),
@@ -126,7 +179,8 @@ export function testTitles(): { readonly file: string; readonly name: string }[]
 }
 
 const escaped = (text: string): string => text.replace(/[.*+?^${}()|[\]\\/]/g, '\\$&');
-const lastLine = (text: string): string => text.trimEnd().split('\n').slice(-6).join(' | ').slice(0, 300);
+const lastLine = (text: string): string =>
+  text.trimEnd().split('\n').slice(-6).join(' | ').slice(0, 300);
 
 /** The innermost failed assertion. */
 function firstReason(tap: string): string {
@@ -138,9 +192,18 @@ function firstReason(tap: string): string {
 export function distinct(checkers: Iterable<Checker>): Checker[] {
   const seen = new Map<string, Checker>();
   for (const checker of checkers) {
-    const key = checker.kind === 'model' ? `model ${checker.family}` : checker.kind === 'sim' ? `sim ${checker.profile}` : checkerText(checker);
+    const key =
+      checker.kind === 'model'
+        ? `model ${checker.family}`
+        : checker.kind === 'sim'
+          ? `sim ${checker.profile}`
+          : checkerText(checker);
     const known = seen.get(key);
-    if (known === undefined || (known.kind === 'sim' && checker.kind === 'sim' && checker.seeds > known.seeds)) seen.set(key, checker);
+    if (
+      known === undefined ||
+      (known.kind === 'sim' && checker.kind === 'sim' && checker.seeds > known.seeds)
+    )
+      seen.set(key, checker);
   }
   return [...seen.values()];
 }

@@ -1,6 +1,9 @@
 import { type Mutant, mutant, sim, unit } from './mutant.js';
 
-/** Bugs in manager identity: founding, disk replacement, old copies of disks, eras (docs/decisions/0011-who-a-manager-is.md). */
+/**
+ * Bugs in manager identity: founding, disk replacement, old copies of disks, eras
+ * (docs/decisions/0011-who-a-manager-is.md).
+ */
 
 const DECIDE = 'src/manager/founding/decide.ts';
 const REQUESTS = 'src/manager/members/requests.ts';
@@ -21,7 +24,7 @@ const founding: readonly Mutant[] = [
     'founds-before-all-follow',
     'a cluster is founded while another manager has not recorded that it follows the founder',
     DECIDE,
-    'return undecided.length === 0 ?',
+    'return undecided.length === 0\n    ?',
     'return undecided.length <= 1 ?',
     unit('the manager with the smallest name founds the cluster'),
   ),
@@ -39,7 +42,9 @@ const founding: readonly Mutant[] = [
     'src/manager/founding/bootstrap-server.ts',
     'path === LINE_PATH',
     "path === ''",
-    unit('an empty manager founds no new cluster once a worker or client has asked it for an existing one'),
+    unit(
+      'an empty manager founds no new cluster once a worker or client has asked it for an existing one',
+    ),
   ),
   mutant(
     'work-before-three-vote',
@@ -161,7 +166,9 @@ const meeting: readonly Mutant[] = [
     STARTS,
     'const isNewer = known === undefined || start.number > known.number;',
     'const isNewer = known === undefined;',
-    unit('a manager that missed a later start refuses an old copy of the disk once a peer has told it'),
+    unit(
+      'a manager that missed a later start refuses an old copy of the disk once a peer has told it',
+    ),
   ),
   mutant(
     'two-copies-stay-connected',

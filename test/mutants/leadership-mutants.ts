@@ -79,7 +79,7 @@ export const LEADERSHIP: readonly Mutant[] = [
     'silence-dies-with-the-leader',
     'a new leader does not know which nodes had already fallen silent',
     'src/manager/leadership/inheritance.ts',
-    'nowMs - this.receivedMs > withinMs ? NONE',
+    'nowMs - this.receivedMs > withinMs\n      ? NONE',
     'nowMs - this.receivedMs >= 0 ? NONE',
     unit("a dead worker's task runs elsewhere within 12 s"),
   ),

@@ -29,17 +29,26 @@ async function main(): Promise<number> {
     return 0;
   }
   const wanted = values.only?.split(',');
-  const mutants = MUTANTS.filter((mutant) => wanted === undefined || wanted.some((part) => mutant.id.includes(part)));
+  const mutants = MUTANTS.filter(
+    (mutant) => wanted === undefined || wanted.some((part) => mutant.id.includes(part)),
+  );
   if (mutants.length === 0) throw new Error(`no mutant's id contains ${values.only}`);
   if (values.list) {
     for (const mutant of mutants) process.stdout.write(`${mutant.id}: ${mutant.why}\n`);
     return 0;
   }
   const jobs = Number(values.jobs);
-  if (!Number.isInteger(jobs) || jobs < 1) throw new Error(`--jobs must be a whole number, got ${values.jobs}`);
+  if (!Number.isInteger(jobs) || jobs < 1)
+    throw new Error(`--jobs must be a whole number, got ${values.jobs}`);
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   try {
-    const done = await campaign(mutants, { directory, jobs, every: values.every, control: !values['no-control'], log: progress });
+    const done = await campaign(mutants, {
+      directory,
+      jobs,
+      every: values.every,
+      control: !values['no-control'],
+      log: progress,
+    });
     report(done);
     if (values.write) writeResult('mutants', json(done));
     return done.survivors.length === 0 ? 0 : 1;
@@ -54,7 +63,12 @@ function report({ control, results, survivors, ms }: Campaign): void {
     ['mutant', 'killed by', 's', 'message'],
     results.map(({ mutant, killedBy, asked, ms: took }) => {
       const killer = asked.find((one) => one.checker === killedBy);
-      return [mutant.id, killedBy?.slice(0, 60) ?? 'NOBODY', (took / 1000).toFixed(1), (killer?.text ?? '').slice(0, 70)];
+      return [
+        mutant.id,
+        killedBy?.slice(0, 60) ?? 'NOBODY',
+        (took / 1000).toFixed(1),
+        (killer?.text ?? '').slice(0, 70),
+      ];
     }),
   );
   const controlMs = control.reduce((sum, one) => sum + one.ms, 0);
@@ -76,7 +90,12 @@ const json = ({ control, results, survivors, ms }: Campaign): object => ({
     files: [...new Set(mutant.edits.map((edit) => edit.file))],
     killedBy,
     ms: took,
-    asked: asked.map(({ checker, kind, text, ms: each }) => ({ checker, verdict: kind, said: text, ms: each })),
+    asked: asked.map(({ checker, kind, text, ms: each }) => ({
+      checker,
+      verdict: kind,
+      said: text,
+      ms: each,
+    })),
   })),
 });
 

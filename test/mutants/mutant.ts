@@ -11,7 +11,10 @@ export interface Edit {
 
 export type Checker = UnitChecker | ModelChecker | SimChecker;
 
-/** One test, identified by the beginning of its title. `file` is needed only if the title is built at run time. */
+/**
+ * One test, identified by the beginning of its title. `file` is needed only if the title is built
+ * at run time.
+ */
 export interface UnitChecker {
   readonly kind: 'unit';
   readonly name: string;
@@ -40,11 +43,31 @@ export interface Mutant {
   readonly checkers: readonly Checker[];
 }
 
-export const unit = (name: string, file: string | null = null): UnitChecker => ({ kind: 'unit', name, file });
-export const model = (family: string, ...rules: string[]): ModelChecker => ({ kind: 'model', family, rules });
-export const sim = (profile: ProfileName, seeds: number, ...checkers: string[]): SimChecker => ({ kind: 'sim', profile, seeds, checkers });
+export const unit = (name: string, file: string | null = null): UnitChecker => ({
+  kind: 'unit',
+  name,
+  file,
+});
+export const model = (family: string, ...rules: string[]): ModelChecker => ({
+  kind: 'model',
+  family,
+  rules,
+});
+export const sim = (profile: ProfileName, seeds: number, ...checkers: string[]): SimChecker => ({
+  kind: 'sim',
+  profile,
+  seeds,
+  checkers,
+});
 
-export const mutant = (id: string, why: string, file: string, find: string, replace: string, ...checkers: Checker[]): Mutant => ({
+export const mutant = (
+  id: string,
+  why: string,
+  file: string,
+  find: string,
+  replace: string,
+  ...checkers: Checker[]
+): Mutant => ({
   id,
   why,
   edits: [{ file, find, replace }],

@@ -7,7 +7,10 @@ import { campaign, faultsOf } from './campaign.js';
 import { type Mutant, mutant, unit } from './mutant.js';
 import { MUTANTS } from './mutants.js';
 
-/** Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make mutants` runs them all. */
+/**
+ * Keeps the mutation harness working: checks that all mutants apply, and runs a few. `make mutants`
+ * runs them all.
+ */
 
 t.setTimeout(300_000);
 
@@ -16,7 +19,13 @@ const FEW = ['lead-before-own-vote-durable', 'stale-epoch-accepted'];
 function run(t: Test, mutants: readonly Mutant[], control: boolean): ReturnType<typeof campaign> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-mutants-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  return campaign(mutants, { directory, jobs: 1, every: false, control, log: (line) => t.comment(line) });
+  return campaign(mutants, {
+    directory,
+    jobs: 1,
+    every: false,
+    control,
+    log: (line) => t.comment(line),
+  });
 }
 
 t.test('every mutant applies: its text occurs exactly once, and its checkers exist', async (t) => {
@@ -24,50 +33,95 @@ t.test('every mutant applies: its text occurs exactly once, and its checkers exi
   t.ok(MUTANTS.length >= 30, `${MUTANTS.length} mutants`);
 });
 
-t.test('a few mutants are killed by the checkers they name, and the same checkers are green without them', { timeout: 240_000 }, async (t) => {
-  // Skip the simulation, which is slow. `make mutants` runs it.
-  const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map((one) => ({
-    ...one,
-    checkers: one.checkers.filter((checker) => checker.kind !== 'sim'),
-  }));
-  const before = few.flatMap(({ edits }) => edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8')));
-  const { control, results, survivors } = await run(t, few, true);
-  t.same(survivors, []);
-  t.ok(control.length >= FEW.length && control.every((one) => one.kind === 'green'));
-  t.ok(results.every((result) => result.killedBy !== null && result.asked.at(-1)?.text !== ''));
-  t.same(
-    few.flatMap(({ edits }) => edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8'))),
-    before,
-    'the sources are unchanged',
-  );
-});
+t.test(
+  'a few mutants are killed by the checkers they name, and the same checkers are green without them',
+  { timeout: 240_000 },
+  async (t) => {
+    // Skip the simulation, which is slow. `make mutants` runs it.
+    const few = FEW.map((id) => MUTANTS.find((mutant) => mutant.id === id) as Mutant).map(
+      (one) => ({
+        ...one,
+        checkers: one.checkers.filter((checker) => checker.kind !== 'sim'),
+      }),
+    );
+    const before = few.flatMap(({ edits }) =>
+      edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8')),
+    );
+    const { control, results, survivors } = await run(t, few, true);
+    t.same(survivors, []);
+    t.ok(control.length >= FEW.length && control.every((one) => one.kind === 'green'));
+    t.ok(results.every((result) => result.killedBy !== null && result.asked.at(-1)?.text !== ''));
+    t.same(
+      few.flatMap(({ edits }) =>
+        edits.map(({ file }) => readFileSync(join(packageRoot(), file), 'utf8')),
+      ),
+      before,
+      'the sources are unchanged',
+    );
+  },
+);
 
-t.test('a mutant that no checker detects is reported as a survivor', { timeout: 120_000 }, async (t) => {
-  const harmless = mutant('harmless', 'other words', 'raft/leader.ts', "'nothing was proposed'", "'there was nothing'", unit('A24 figure 8'));
-  const { survivors, results } = await run(t, [harmless], false);
-  t.same(survivors, ['harmless']);
-  t.match(results, [{ killedBy: null, asked: [{ kind: 'green' }] }]);
-});
+t.test(
+  'a mutant that no checker detects is reported as a survivor',
+  { timeout: 120_000 },
+  async (t) => {
+    const harmless = mutant(
+      'harmless',
+      'other words',
+      'raft/leader.ts',
+      "'nothing was proposed'",
+      "'there was nothing'",
+      unit('A24 figure 8'),
+    );
+    const { survivors, results } = await run(t, [harmless], false);
+    t.same(survivors, ['harmless']);
+    t.match(results, [{ killedBy: null, asked: [{ kind: 'green' }] }]);
+  },
+);
 
-t.test('a mutant whose code or checker no longer exists is reported before anything runs', async (t) => {
-  const wrong = [
-    mutant('gone', '', 'raft/leader.ts', 'no such text', '', unit('A24 figure 8')),
-    mutant('twice', '', 'raft/leader.ts', 'state', '', unit('A24 figure 8')),
-    mutant('same', '', 'raft/leader.ts', "'nothing was proposed'", "'nothing was proposed'", unit('A24 figure 8')),
-    mutant('nobody', '', 'raft/leader.ts', "'nothing was proposed'", "'x'", unit('no test is called so')),
-    mutant('several', '', 'raft/leader.ts', "'nothing was proposed'", "'x'", unit('A')),
-    mutant('unasked', '', 'raft/leader.ts', "'nothing was proposed'", "'x'"),
-  ];
-  const faults = faultsOf(wrong);
-  t.equal(faults.length, wrong.length);
-  t.match(
-    faults.join('\n'),
-    /gone does not apply any more.*0 times[\s\S]*twice does not apply any more[\s\S]*same changes nothing[\s\S]*begins 0[\s\S]*begins [1-9][\s\S]*unasked names no checker/,
-  );
-  await t.rejects(run(t, wrong, false), { message: /gone does not apply any more/ });
-});
+t.test(
+  'a mutant whose code or checker no longer exists is reported before anything runs',
+  async (t) => {
+    const wrong = [
+      mutant('gone', '', 'raft/leader.ts', 'no such text', '', unit('A24 figure 8')),
+      mutant('twice', '', 'raft/leader.ts', 'state', '', unit('A24 figure 8')),
+      mutant(
+        'same',
+        '',
+        'raft/leader.ts',
+        "'nothing was proposed'",
+        "'nothing was proposed'",
+        unit('A24 figure 8'),
+      ),
+      mutant(
+        'nobody',
+        '',
+        'raft/leader.ts',
+        "'nothing was proposed'",
+        "'x'",
+        unit('no test is called so'),
+      ),
+      mutant('several', '', 'raft/leader.ts', "'nothing was proposed'", "'x'", unit('A')),
+      mutant('unasked', '', 'raft/leader.ts', "'nothing was proposed'", "'x'"),
+    ];
+    const faults = faultsOf(wrong);
+    t.equal(faults.length, wrong.length);
+    t.match(
+      faults.join('\n'),
+      /gone does not apply any more.*0 times[\s\S]*twice does not apply any more[\s\S]*same changes nothing[\s\S]*begins 0[\s\S]*begins [1-9][\s\S]*unasked names no checker/,
+    );
+    await t.rejects(run(t, wrong, false), { message: /gone does not apply any more/ });
+  },
+);
 
 t.test('a mutant that does not compile is reported as such', { timeout: 60_000 }, async (t) => {
-  const broken = mutant('broken', '', 'raft/leader.ts', "return ignored('nothing was proposed');", 'return return;', unit('A24 figure 8'));
+  const broken = mutant(
+    'broken',
+    '',
+    'raft/leader.ts',
+    "return ignored('nothing was proposed');",
+    'return return;',
+    unit('A24 figure 8'),
+  );
   await t.rejects(run(t, [broken], false), { message: /broken does not compile/ });
 });

@@ -8,4 +8,13 @@ import { RAFT } from './raft-mutants.js';
 import { SHELL } from './shell-mutants.js';
 import { UPGRADE } from './upgrade-mutants.js';
 
-export const MUTANTS: readonly Mutant[] = [...RAFT, ...MEMBERSHIP, ...SHELL, ...LEADERSHIP, ...IDENTITY, ...ASKED, ...DASHBOARD, ...UPGRADE];
+export const MUTANTS: readonly Mutant[] = [
+  ...RAFT,
+  ...MEMBERSHIP,
+  ...SHELL,
+  ...LEADERSHIP,
+  ...IDENTITY,
+  ...ASKED,
+  ...DASHBOARD,
+  ...UPGRADE,
+];

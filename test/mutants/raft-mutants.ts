@@ -1,6 +1,8 @@
 import { type Mutant, model, mutant, sim, unit } from './mutant.js';
 
-/** Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/raft-traps.md. */
+/**
+ * Known bugs of consensus implementations. `A…` numbers refer to the traps in docs/raft-traps.md.
+ */
 
 const elections: readonly Mutant[] = [
   {
@@ -12,16 +14,27 @@ const elections: readonly Mutant[] = [
         find: "if (role.name !== 'candidate' || !hardStateDurable(state.writes)) return OK;",
         replace: "if (role.name !== 'candidate') return OK;",
       },
-      { file: 'raft/candidate.ts', find: "sendWhenDurable(state, { type: 'voteRequest'", replace: "state.outbox.push({ type: 'voteRequest'" },
-      { file: 'raft/roles.ts', find: 'state.vote === state.id && hardStateDurable(state.writes),', replace: 'state.vote === state.id,' },
+      {
+        file: 'raft/candidate.ts',
+        find: "sendWhenDurable(state, {\n      type: 'voteRequest'",
+        replace: "state.outbox.push({ type: 'voteRequest'",
+      },
+      {
+        file: 'raft/roles.ts',
+        find: 'state.vote === state.id && hardStateDurable(state.writes),',
+        replace: 'state.vote === state.id,',
+      },
     ],
-    checkers: [unit('A0 a candidate counts votes only once its own term and vote are durable'), model('election', 'durable vote before leading')],
+    checkers: [
+      unit('A0 a candidate counts votes only once its own term and vote are durable'),
+      model('election', 'durable vote before leading'),
+    ],
   },
   mutant(
     'ask-before-own-vote-durable',
     'A0: votes granted for a longer log are counted after a crash lost its tail',
     'raft/candidate.ts',
-    "sendWhenDurable(state, { type: 'voteRequest'",
+    "sendWhenDurable(state, {\n      type: 'voteRequest'",
     "state.outbox.push({ type: 'voteRequest'",
     unit('A0 a candidate that crashes before its vote'),
   ),
@@ -29,7 +42,13 @@ const elections: readonly Mutant[] = [
     'vote-told-before-durable',
     'A1: a vote is sent before it is durable',
     'raft/vote.ts',
-    "sendWhenDurable(state, { type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
+    `sendWhenDurable(state, {
+    type: 'voteResponse',
+    from: state.id,
+    to: message.from,
+    term: state.term,
+    granted: true,
+  });`,
     "state.outbox.push({ type: 'voteResponse', from: state.id, to: message.from, term: state.term, granted: true });",
     unit('A1 a vote is sent only once it is durable'),
   ),
@@ -40,7 +59,8 @@ const elections: readonly Mutant[] = [
       {
         file: 'raft/write-queue.ts',
         find: 'const { term, vote, commit, repair } = state;',
-        replace: 'const { term, commit, repair } = state;\n    const vote = writes.voteTerm === term ? state.vote : 0;',
+        replace:
+          'const { term, commit, repair } = state;\n    const vote = writes.voteTerm === term ? state.vote : 0;',
       },
       {
         file: 'raft/write-queue.ts',
@@ -63,7 +83,7 @@ const elections: readonly Mutant[] = [
     'same-vote-given-unseen',
     'A14: a candidate is granted the same vote again, although it restarted with a shorter log',
     'raft/vote.ts',
-    'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm)) return refuseVote(state, message);',
+    'if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))\n    return refuseVote(state, message);',
     'if (!free || (state.vote === NO_SERVER && !isUpToDate(state, message.lastIndex, message.lastTerm))) return refuseVote(state, message);',
     unit('A14 '),
   ),
@@ -97,7 +117,7 @@ const elections: readonly Mutant[] = [
     'stale-heartbeat-not-answered',
     'A16: a server that came back with a higher term can neither vote nor follow',
     'raft/raft.ts',
-    "else if (message.type === 'heartbeat') sendWhenDurable(",
+    "else if (message.type === 'heartbeat')\n    sendWhenDurable(",
     "else if (message.type === 'heartbeat' && message.round < 0) sendWhenDurable(",
     unit('5.1 a request with an old term is refused'),
     unit('A16 '),
@@ -106,7 +126,7 @@ const elections: readonly Mutant[] = [
     'lease-without-end',
     'A18: one message from a leader blocks elections forever',
     'raft/vote.ts',
-    'state.role.leader !== NO_SERVER && state.tick - state.timerAt < state.options.electionTicks);',
+    'state.role.leader !== NO_SERVER &&\n    state.tick - state.timerAt < state.options.electionTicks);',
     'state.role.leader !== NO_SERVER);',
     unit('A18 the lease ends after the minimum election timeout'),
     unit('A18 a remembered leader does not block elections'),
@@ -115,7 +135,7 @@ const elections: readonly Mutant[] = [
     'partitioned-server-disturbs',
     'A18: a vote request with a higher term deposes a healthy leader',
     'raft/raft.ts',
-    "if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state)) return ignored('a leader is alive');",
+    "if (message.type === 'voteRequest' && !message.transfer && hasRecentLeader(state))\n      return ignored('a leader is alive');",
     '',
     unit('6 (end) a vote request'),
   ),
@@ -143,7 +163,17 @@ const elections: readonly Mutant[] = [
     'count >> 1',
     unit('A26 '),
     model('election', 'commit is durable on a quorum', 'election safety'),
-    sim('partitions', 10, 'election safety', 'commit', 'disk', 'log matching', 'term', 'fatal', 'vote'),
+    sim(
+      'partitions',
+      10,
+      'election safety',
+      'commit',
+      'disk',
+      'log matching',
+      'term',
+      'fatal',
+      'vote',
+    ),
   ),
   mutant(
     'majority-of-an-even-number',
@@ -260,7 +290,11 @@ const log: readonly Mutant[] = [
         find: "if (peer.state === 'snapshot' || message.refusedIndex <= peer.match) return;",
         replace: "if (peer.state === 'snapshot') return;",
       },
-      { file: 'raft/leader.ts', find: 'greater(plus(agreed, 1), plus(peer.match, 1))', replace: 'plus(agreed, 1)' },
+      {
+        file: 'raft/leader.ts',
+        find: 'greater(plus(agreed, 1), plus(peer.match, 1))',
+        replace: 'plus(agreed, 1)',
+      },
     ],
     checkers: [unit('A27 ')],
   },
@@ -313,7 +347,14 @@ const log: readonly Mutant[] = [
     '  becomeLeader(state);\n',
     unit('8 a new leader commits a noop'),
   ),
-  mutant('failed-write-goes-on', 'A8: the core ignores a failed write', 'raft/raft.ts', '      state.halted = true;\n', '', unit('A8 ')),
+  mutant(
+    'failed-write-goes-on',
+    'A8: the core ignores a failed write',
+    'raft/raft.ts',
+    '      state.halted = true;\n',
+    '',
+    unit('A8 '),
+  ),
   mutant(
     'snapshot-leaves-the-old-log',
     'A11: a snapshot that conflicts with the log is installed without truncating the log',

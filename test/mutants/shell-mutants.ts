@@ -39,10 +39,14 @@ const storage: readonly Mutant[] = [
       {
         file: 'storage/engine.ts',
         find: '    return write().then(\n',
-        replace: '    return (early === null ? Promise.resolve() : early.write(true)).then(write).then(\n',
+        replace:
+          '    return (early === null ? Promise.resolve() : early.write(true)).then(write).then(\n',
       },
     ],
-    checkers: [unit('every write is one synced batch'), unit('a crash at any point keeps all acknowledged writes')],
+    checkers: [
+      unit('every write is one synced batch'),
+      unit('a crash at any point keeps all acknowledged writes'),
+    ],
   },
   mutant(
     'failed-write-tried-again',
@@ -90,7 +94,9 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     '  position.vote === slot.vote &&\n',
     '',
-    unit('a term, a vote and the first entry of a term are written to a slot before they are acknowledged'),
+    unit(
+      'a term, a vote and the first entry of a term are written to a slot before they are acknowledged',
+    ),
   ),
   mutant(
     'slot-that-reaches-for-ever',
@@ -98,7 +104,9 @@ const storage: readonly Mutant[] = [
     'storage/position.ts',
     '  position.next.sequence <= slot.reach.sequence &&\n  position.lastIndex <= slot.reach.index;',
     '  position.next.sequence > 0;',
-    unit('a term, a vote and the first entry of a term are written to a slot before they are acknowledged'),
+    unit(
+      'a term, a vote and the first entry of a term are written to a slot before they are acknowledged',
+    ),
     unit('after a machine crash leaves an old or torn note'),
   ),
   mutant(
@@ -133,7 +141,7 @@ const cluster: readonly Mutant[] = [
     'schedule-twice-an-hour',
     'when daylight saving time ends, a fixed time runs twice and a repeating schedule skips an hour',
     'src/manager/leadership/next-run.ts',
-    'if (fixed && here.since !== null) from',
+    'if (fixed && here.since !== null)\n    from',
     'if (!fixed && here.since !== null) from',
     unit('cases that cron libraries often get wrong are handled correctly'),
   ),
@@ -141,7 +149,7 @@ const cluster: readonly Mutant[] = [
     'alike-but-for-the-options',
     'tasks with different options share one run of a pack, so all get the options of the first',
     'src/cluster/format/packing.ts',
-    ' && sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
+    ' &&\n  sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
     ';',
     unit('tasks that never ran share their common fields in a pack'),
   ),
@@ -149,7 +157,7 @@ const cluster: readonly Mutant[] = [
     'run-over-two-blocks',
     'tasks of two blocks share one run of a pack, so all get the revision of the first',
     'src/cluster/format/untouched-pack.ts',
-    ' || next.submittedRevision !== first.submittedRevision',
+    ' ||\n      next.submittedRevision !== first.submittedRevision',
     '',
     unit('tasks that never ran share their common fields in a pack'),
   ),
@@ -162,10 +170,16 @@ const cluster: readonly Mutant[] = [
         find: '  else leaveNode(turn, task);\n  leaveRequirement',
         replace: "  else if (as !== 'succeeded') leaveNode(turn, task);\n  leaveRequirement",
       },
-      { file: 'src/cluster/rules/tasks.ts', find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);\n", replace: '' },
+      {
+        file: 'src/cluster/rules/tasks.ts',
+        find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);\n",
+        replace: '',
+      },
     ],
     checkers: [
-      unit('a report that is not for the current attempt gets the right verdict and has no effect (P3)'),
+      unit(
+        'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
+      ),
       unit('a task is submitted, assigned'),
       sim('quiet', 3, 'invariants', 'one completion'),
     ],
@@ -185,7 +199,9 @@ const cluster: readonly Mutant[] = [
     'src/cluster/rules/reports.ts',
     'if (task !== undefined && task.epoch === item.epoch) {',
     'if (task !== undefined) {',
-    unit('a report that is not for the current attempt gets the right verdict and has no effect (P3)'),
+    unit(
+      'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
+    ),
     sim('workers', 10, 'stale report', 'one completion'),
   ),
   mutant(
@@ -201,7 +217,10 @@ const cluster: readonly Mutant[] = [
     'capacity-not-checked',
     'an assign is carried out as planned, though the node has filled up meanwhile',
     'src/cluster/state/fit.ts',
-    "return node.state === 'ready' && hasRoom(node, needs.resources) && hasDevices",
+    `return (
+    node.state === 'ready' &&
+    hasRoom(node, needs.resources) &&
+    hasDevices`,
     "return node.state === 'ready' && hasDevices",
     unit('an assign is checked again'),
   ),
@@ -209,7 +228,7 @@ const cluster: readonly Mutant[] = [
     'devices-not-counted',
     'an assign is carried out as planned, though the devices were given away meanwhile',
     'src/cluster/state/fit.ts',
-    ' && hasDevices(node, needs.devices) && isSuitable',
+    ' &&\n    hasDevices(node, needs.devices) &&\n    isSuitable',
     ' && isSuitable',
     unit('devices and secrets are considered in placement and in explain'),
   ),
@@ -225,7 +244,7 @@ const cluster: readonly Mutant[] = [
     'id-taken-over',
     'a different task submitted under an existing id is treated as a resubmission',
     'src/cluster/rules/submit.ts',
-    "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec)) return { code: 'taskConflict', taskId: spec.id };\n",
+    "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec))\n      return { code: 'taskConflict', taskId: spec.id };\n",
     '',
     unit('a repeated submit returns the same task'),
     sim('quiet', 10, 'idempotent submit'),
@@ -258,7 +277,12 @@ const cluster: readonly Mutant[] = [
     'dehydrates-what-ran',
     'a task that came back from an attempt is dehydrated, and its attempts are forgotten',
     'src/cluster/state/task-store.ts',
-    "if (task.queued !== 'listed' || task.requirement.placeable <= this.#hotTasks || !isUntouched(task)) return false;",
+    `if (
+        task.queued !== 'listed' ||
+        task.requirement.placeable <= this.#hotTasks ||
+        !isUntouched(task)
+      )
+        return false;`,
     'if (task.requirement.placeable <= this.#hotTasks) return false;',
     unit('random backlogs'),
   ),
@@ -328,7 +352,11 @@ const manager: readonly Mutant[] = [
     'handed-over-is-refused',
     'a write that waits for a transfer is refused as soon as leadership ends, before there is a new leader',
     'src/manager/replica/loop.ts',
-    "return outcome.code === 'busy' || outcome.code === 'transferring' || this.transfer.successor !== NO_SERVER ? 'busy' : 'refused';",
+    `return outcome.code === 'busy' ||
+          outcome.code === 'transferring' ||
+          this.transfer.successor !== NO_SERVER
+          ? 'busy'
+          : 'refused';`,
     "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'refused';",
     unit('a stopping leader first transfers leadership'),
   ),
@@ -346,13 +374,15 @@ const manager: readonly Mutant[] = [
     'src/scheduler/plan.ts',
     'if (!inFlight.assigns(value.queuedSeq)) return value;',
     'return value;',
-    unit('random pipelines: right predictions are all accepted and fill as much as planning after each commit'),
+    unit(
+      'random pipelines: right predictions are all accepted and fill as much as planning after each commit',
+    ),
   ),
   mutant(
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
     'src/cluster/rules/tasks.ts',
-    'isDue(task, state.nowMs) && mayRun(node, task.requirement)',
+    'isDue(task, state.nowMs) &&\n      mayRun(node, task.requirement)',
     'isDue(task, state.nowMs)',
     unit('when a report is in flight twice'),
   ),
@@ -360,7 +390,7 @@ const manager: readonly Mutant[] = [
     'suspect-beside-others',
     'a task suspected of killing a worker shares a node with others if a plan puts it there',
     'src/cluster/rules/tasks.ts',
-    'fits && mayJoin(node, task, state.nowMs)',
+    'fits &&\n      mayJoin(node, task, state.nowMs)',
     'fits',
     unit('a stale plan never puts a suspect and another task on the same node'),
   ),
@@ -408,7 +438,7 @@ const manager: readonly Mutant[] = [
     'queue-refused-between-leaders',
     'a write that waits for a leadership transfer is refused before a new leader is known',
     'src/manager/replica/loop.ts',
-    'if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER) this.proposals',
+    'if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)\n      this.proposals',
     'if (this.proposals.queued > 0) this.proposals',
     unit('a stopping leader first transfers leadership'),
   ),
@@ -416,7 +446,7 @@ const manager: readonly Mutant[] = [
     'stopping-takes-over',
     'a stopping manager accepts a leadership transfer, and exits after it has won',
     'src/manager/replica/loop.ts',
-    "if (message.type !== 'timeoutNow' || this.phase === 'running') this.step",
+    "if (message.type !== 'timeoutNow' || this.phase === 'running')\n          this.step",
     "if (message.type !== 'timeoutNow' || this.alive) this.step",
     unit('a stopping manager does not take over leadership'),
   ),
@@ -448,15 +478,17 @@ const manager: readonly Mutant[] = [
     'cursor-stands-still',
     'a page of only removed tasks returns its own cursor again',
     'src/manager/api/handlers/list-tasks.ts',
-    'if (group >= 0) last = ',
+    'if (group >= 0)\n      last = ',
     'if (group < 0) last = ',
-    unit('a stale list makes progress through thousands of records whose tasks have finished since they were written'),
+    unit(
+      'a stale list makes progress through thousands of records whose tasks have finished since they were written',
+    ),
   ),
   mutant(
     'reads-between-two-states',
     'a stale read is answered while memory and disk belong to different states',
     'src/manager/api/handlers/reads.ts',
-    ' && !replica.isReplacing ? undefined',
+    ' && !replica.isReplacing\n    ? undefined',
     ' ? undefined',
     unit('while a snapshot is being loaded'),
   ),
@@ -480,7 +512,7 @@ const manager: readonly Mutant[] = [
     'asked-too-early',
     'a worker that asks before its turn gets no answer, and gives up its line',
     'src/manager/api/lines/lines.ts',
-    'if (this.waiting.has(line)) line.wire.send(',
+    'if (this.waiting.has(line))\n        line.wire.send(',
     'if (!this.waiting.has(line)) line.wire.send(',
     unit('a worker that asks before its turn gets an answer'),
   ),
@@ -563,7 +595,10 @@ const worker: readonly Mutant[] = [
     'unanswered-end-lost',
     'the end of an attempt is not reported again after a lost response',
     'src/worker/reports.ts',
-    'if (isEnd(item) ? this.ends.get(item.epoch) === entry : ',
+    `if (
+        isEnd(item)
+          ? this.ends.get(item.epoch) === entry
+          : `,
     'if (isEnd(item) ? false : ',
     unit('outbox: keeps the latest item per attempt'),
   ),

@@ -1,5 +1,13 @@
 import { execFile } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  cpSync,
+  existsSync,
+  mkdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import { packageRoot } from '../package-root.js';
 import type { Edit, Mutant } from './mutant.js';
@@ -12,7 +20,9 @@ const ROOMS = ['raft', 'storage', 'src', 'test', 'bench'];
 export function mutated(source: string, { file, find, replace }: Edit, id: string): string {
   const count = source.split(find).length - 1;
   if (count !== 1)
-    throw new Error(`mutant ${id} does not apply any more: in ${file} its text occurs ${count} times instead of once. Update the mutant to match the code`);
+    throw new Error(
+      `mutant ${id} does not apply any more: in ${file} its text occurs ${count} times instead of once. Update the mutant to match the code`,
+    );
   return source.replace(find, () => replace);
 }
 
@@ -21,12 +31,20 @@ export const readSource = (file: string): string => readFileSync(join(packageRoo
 /** Returns the changed sources by file. Throws unless every edit of the mutant applies. */
 export function applied(mutant: Mutant): Map<string, string> {
   const changed = new Map<string, string>();
-  for (const edit of mutant.edits) changed.set(edit.file, mutated(changed.get(edit.file) ?? readSource(edit.file), edit, mutant.id));
-  for (const [file, text] of changed) if (text === readSource(file)) throw new Error(`mutant ${mutant.id} changes nothing in ${file}`);
+  for (const edit of mutant.edits)
+    changed.set(
+      edit.file,
+      mutated(changed.get(edit.file) ?? readSource(edit.file), edit, mutant.id),
+    );
+  for (const [file, text] of changed)
+    if (text === readSource(file))
+      throw new Error(`mutant ${mutant.id} changes nothing in ${file}`);
   return changed;
 }
 
-/** A copy of the compiled tree to break; the sources and the compiled tree itself are never touched. */
+/**
+ * A copy of the compiled tree to break; the sources and the compiled tree itself are never touched.
+ */
 export class Slot {
   readonly directory: string;
   #broken: readonly string[] = [];
@@ -37,7 +55,8 @@ export class Slot {
     const root = packageRoot();
     cpSync(join(root, 'package.json'), join(directory, 'package.json'));
     // Link the packages and the files that tests read.
-    for (const name of ['node_modules', ...ROOMS]) symlinkSync(join(root, name), join(directory, name));
+    for (const name of ['node_modules', ...ROOMS])
+      symlinkSync(join(root, name), join(directory, name));
     for (const room of ROOMS) {
       cpSync(join(COMPILED, room), join(directory, 'dist', room), {
         recursive: true,
@@ -61,11 +80,33 @@ export class Slot {
       mkdirSync(dirname(join(patched, file)), { recursive: true });
       writeFileSync(join(patched, file), text);
     }
-    const options = ['--ignoreConfig', '--noCheck', '--noResolve', '--target', 'es2023', '--module', 'nodenext', '--verbatimModuleSyntax', '--types', ''];
-    const said = await compile([...options, '--rootDir', patched, '--outDir', join(this.directory, 'dist'), ...files]);
-    if (/error TS1\d\d\d:/.test(said)) throw new Error(`mutant ${mutant.id} does not compile: ${said}`);
+    const options = [
+      '--ignoreConfig',
+      '--noCheck',
+      '--noResolve',
+      '--target',
+      'es2023',
+      '--module',
+      'nodenext',
+      '--verbatimModuleSyntax',
+      '--types',
+      '',
+    ];
+    const said = await compile([
+      ...options,
+      '--rootDir',
+      patched,
+      '--outDir',
+      join(this.directory, 'dist'),
+      ...files,
+    ]);
+    if (/error TS1\d\d\d:/.test(said))
+      throw new Error(`mutant ${mutant.id} does not compile: ${said}`);
     for (const file of this.#broken) {
-      if (readFileSync(this.#emitted(file), 'utf8') === readFileSync(join(COMPILED, scriptOf(file)), 'utf8'))
+      if (
+        readFileSync(this.#emitted(file), 'utf8') ===
+        readFileSync(join(COMPILED, scriptOf(file)), 'utf8')
+      )
         throw new Error(`mutant ${mutant.id}: ${file} came out of the compiler unchanged`);
     }
   }
@@ -78,7 +119,8 @@ export class Slot {
   /** A compiled file of this copy. */
   script(path: string): string {
     const script = join(this.directory, 'dist', path);
-    if (!existsSync(script)) throw new Error(`${path} is not in the compiled tree ${COMPILED}: compile first`);
+    if (!existsSync(script))
+      throw new Error(`${path} is not in the compiled tree ${COMPILED}: compile first`);
     return script;
   }
 
@@ -93,7 +135,8 @@ function compile(args: readonly string[]): Promise<string> {
   const tsc = join(packageRoot(), 'node_modules/typescript/bin/tsc');
   return new Promise((resolve, reject) => {
     execFile(process.execPath, [tsc, ...args], { encoding: 'utf8' }, (error, stdout, stderr) => {
-      if (error !== null && stdout === '') reject(new Error(`the compiler could not be run: ${stderr || error.message}`));
+      if (error !== null && stdout === '')
+        reject(new Error(`the compiler could not be run: ${stderr || error.message}`));
       else resolve(stdout);
     });
   });

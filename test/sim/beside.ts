@@ -3,7 +3,10 @@ import type { Intent } from '../../src/manager/founding/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
 import { type Start, type StartBook, startAfter } from '../../src/manager/peers/starts.js';
 
-/** The small files next to the database in a data directory: this disk's identity, and the peers it has met. */
+/**
+ * The small files next to the database in a data directory: this disk's identity, and the peers it
+ * has met.
+ */
 export class Beside implements StartBook {
   /** The `joining` file. Exists only until the disk has joined. */
   intent: Intent | null = null;

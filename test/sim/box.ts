@@ -28,7 +28,10 @@ export interface ManagerBox {
   readonly record: DiskRecord;
   /** The configuration for its first start, or null if the disk has not joined the cluster yet. */
   bootstrap: Configuration | null;
-  /** stale: an old disk that no peer may admit. out: removed or rejected, and no longer restarted. gone: replaced by another disk. */
+  /**
+   * stale: an old disk that no peer may admit. out: removed or rejected, and no longer restarted.
+   * gone: replaced by another disk.
+   */
   fate: 'fine' | 'stale' | 'out' | 'gone';
   boot: number;
   /** How often it has exited because its peers rejected it. */

@@ -5,7 +5,10 @@ import type { Handlers } from '../../src/manager/api/api.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';
 
-/** The current build. The simulation pretends that `keepLog` was added later, so this build does not support it. */
+/**
+ * The current build. The simulation pretends that `keepLog` was added later, so this build does not
+ * support it.
+ */
 export const THIS_BUILD: Versions = VERSIONS;
 /** The next build, with a newer cluster version that adds `keepLog`. */
 export const NEXT_BUILD: Versions = {
@@ -20,16 +23,23 @@ export const withoutNewFields = (handlers: Handlers): Handlers => ({
   ...handlers,
   submitTasks: async (input, context) => {
     for (const task of Array.isArray(input.body) ? input.body : [input.body])
-      if (task.keepLog !== undefined) throw new QuorateError('invalidRequest', 'task.keepLog: unknown field');
+      if (task.keepLog !== undefined)
+        throw new QuorateError('invalidRequest', 'task.keepLog: unknown field');
     return handlers.submitTasks(input, context);
   },
 });
 
-/** Checks that every build allowed in the cluster can read this block. `number` is the cluster version before the block. */
+/**
+ * Checks that every build allowed in the cluster can read this block. `number` is the cluster
+ * version before the block.
+ */
 export function checkReadable({ commands }: Block, number: number, index: number): void {
   for (const command of commands) {
     const early = command.type === 'submit' ? tooEarly(command.task, number, NEXT_BUILD) : null;
     if (early !== null)
-      fail('cluster version', `entry ${index} contains ${early.option}, which needs version ${early.version}, but the cluster version is ${number}`);
+      fail(
+        'cluster version',
+        `entry ${index} contains ${early.option}, which needs version ${early.version}, but the cluster version is ${number}`,
+      );
   }
 }

@@ -13,7 +13,10 @@ import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
 import { responseViolation, requestViolation } from './validation.js';
 
-/** The manager currently listening at an address. `handlers` is null while it starts and after it stops serving. */
+/**
+ * The manager currently listening at an address. `handlers` is null while it starts and after it
+ * stops serving.
+ */
 export interface Server {
   process: Process;
   readonly endpoint: string;
@@ -33,7 +36,10 @@ export interface CallHooks {
   answered(endpoint: string, route: RouteName, answer: unknown): unknown;
 }
 
-type AnyHandler = (input: unknown, context: { forwarded: boolean; signal: AbortSignal }) => Promise<unknown>;
+type AnyHandler = (
+  input: unknown,
+  context: { forwarded: boolean; signal: AbortSignal },
+) => Promise<unknown>;
 
 /** One machine's access to the managers. Simulates HTTP's JSON round trip and connection faults. */
 export class SimCallPort implements CallPort {
@@ -43,7 +49,13 @@ export class SimCallPort implements CallPort {
   readonly #servers: ServerTable;
   readonly #hooks: CallHooks;
 
-  constructor(network: Network, process: Process, endpoint: string, servers: ServerTable, hooks: CallHooks) {
+  constructor(
+    network: Network,
+    process: Process,
+    endpoint: string,
+    servers: ServerTable,
+    hooks: CallHooks,
+  ) {
     this.#network = network;
     this.#process = process;
     this.#endpoint = endpoint;
@@ -57,7 +69,11 @@ export class SimCallPort implements CallPort {
     address: string,
     route: Name,
     input: CallInput<Name>,
-    options: { readonly timeoutMs: number; readonly signal?: AbortSignal; readonly forwarded?: boolean },
+    options: {
+      readonly timeoutMs: number;
+      readonly signal?: AbortSignal;
+      readonly forwarded?: boolean;
+    },
   ): Promise<CallResult<Name>> {
     return new Promise((resolve) => {
       let timer: Timer | null = null;
@@ -73,18 +89,29 @@ export class SimCallPort implements CallPort {
         },
       );
       if (connection.over) return;
-      timer = this.#process.at(options.timeoutMs, 'callTimeout', () => connection.breakNow(`no answer within ${options.timeoutMs} ms`));
+      timer = this.#process.at(options.timeoutMs, 'callTimeout', () =>
+        connection.breakNow(`no answer within ${options.timeoutMs} ms`),
+      );
       connection.request(route, input, (server, parsed) => {
-        const handler = (server.handlers as unknown as Record<string, AnyHandler>)[route] as AnyHandler;
+        const handler = (server.handlers as unknown as Record<string, AnyHandler>)[
+          route
+        ] as AnyHandler;
         run(() => handler(parsed, connection.context(options.forwarded ?? false)))
           .then(
             (answer) => {
               const complaint = responseViolation(route, answer);
-              if (complaint !== null) throw new SimFailure('protocol', `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`);
-              connection.answer(JSON.stringify(this.#hooks.answered(server.endpoint, route, answer)), (text) => {
-                timer?.cancel();
-                resolve({ kind: 'ok', answer: JSON.parse(text) } as CallResult<Name>);
-              });
+              if (complaint !== null)
+                throw new SimFailure(
+                  'protocol',
+                  `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`,
+                );
+              connection.answer(
+                JSON.stringify(this.#hooks.answered(server.endpoint, route, answer)),
+                (text) => {
+                  timer?.cancel();
+                  resolve({ kind: 'ok', answer: JSON.parse(text) } as CallResult<Name>);
+                },
+              );
             },
             (error: unknown) => {
               const body = this.#problemOf(server.endpoint, route, error);
@@ -99,7 +126,11 @@ export class SimCallPort implements CallPort {
     });
   }
 
-  watch(address: string, input: CallInput<'watchAssignments'>, options: WatchOptions): Promise<Watched<AssignmentLine>> {
+  watch(
+    address: string,
+    input: CallInput<'watchAssignments'>,
+    options: WatchOptions,
+  ): Promise<Watched<AssignmentLine>> {
     const parse = (text: string): AssignmentLine[] => [JSON.parse(text) as AssignmentLine];
     return this.#stream(
       address,
@@ -112,9 +143,21 @@ export class SimCallPort implements CallPort {
     );
   }
 
-  follow(address: string, input: CallInput<'watchEvents'>, options: WatchOptions): Promise<Watched<EventLine>> {
+  follow(
+    address: string,
+    input: CallInput<'watchEvents'>,
+    options: WatchOptions,
+  ): Promise<Watched<EventLine>> {
     const parse = (text: string): EventLine[] => JSON.parse(text) as EventLine[];
-    return this.#stream(address, 'watchEvents', input, options, (handlers, parsed, context) => handlers.watchEvents(parsed, context), JSON.stringify, parse);
+    return this.#stream(
+      address,
+      'watchEvents',
+      input,
+      options,
+      (handlers, parsed, context) => handlers.watchEvents(parsed, context),
+      JSON.stringify,
+      parse,
+    );
   }
 
   /** `Opened` is the value that the manager returns immediately. */
@@ -123,7 +166,11 @@ export class SimCallPort implements CallPort {
     route: Name,
     input: CallInput<Name>,
     options: WatchOptions,
-    open: (handlers: Handlers, input: CallInput<Name>, context: CallContext) => Promise<AsyncIterable<Opened>>,
+    open: (
+      handlers: Handlers,
+      input: CallInput<Name>,
+      context: CallContext,
+    ) => Promise<AsyncIterable<Opened>>,
     textOf: (opened: Opened) => string,
     parse: (text: string) => Line[],
   ): Promise<Watched<Line>> {
@@ -134,22 +181,36 @@ export class SimCallPort implements CallPort {
         () => connection.breakNow('silence'),
         () => connection.breakNow('the reader left'),
       );
-      const connection = new Connection(this.#network, this.#process, this.#endpoint, this.#servers.get(address) ?? null, options.signal, (reason, sent) => {
-        lines.end();
-        resolve({ kind: 'unreachable', sent, reason });
-      });
+      const connection = new Connection(
+        this.#network,
+        this.#process,
+        this.#endpoint,
+        this.#servers.get(address) ?? null,
+        options.signal,
+        (reason, sent) => {
+          lines.end();
+          resolve({ kind: 'unreachable', sent, reason });
+        },
+      );
       if (connection.over) return;
       lines.heard();
       connection.request(route, input, (server, parsed) => {
         const serve = async (): Promise<void> => {
           let source: AsyncIterable<Opened>;
           try {
-            source = await open(server.handlers as Handlers, parsed as CallInput<Name>, connection.context(false));
+            source = await open(
+              server.handlers as Handlers,
+              parsed as CallInput<Name>,
+              connection.context(false),
+            );
           } catch (error) {
-            connection.answer(JSON.stringify(this.#problemOf(server.endpoint, route, error)), (text) => {
-              lines.end();
-              resolve({ kind: 'refused', problem: JSON.parse(text) as Problem });
-            });
+            connection.answer(
+              JSON.stringify(this.#problemOf(server.endpoint, route, error)),
+              (text) => {
+                lines.end();
+                resolve({ kind: 'refused', problem: JSON.parse(text) as Problem });
+              },
+            );
             return;
           }
           connection.push('', () => resolve({ kind: 'ok', lines }));
@@ -161,7 +222,8 @@ export class SimCallPort implements CallPort {
               });
             }
           } catch (error) {
-            if (!connection.serverSignal.aborted) this.#hooks.unexpected(server.endpoint, route, error);
+            if (!connection.serverSignal.aborted)
+              this.#hooks.unexpected(server.endpoint, route, error);
           }
           connection.answer('', () => lines.end());
         };
@@ -174,7 +236,12 @@ export class SimCallPort implements CallPort {
     if (error instanceof QuorateError) {
       this.#hooks.refused(endpoint, route, error.code);
       if (error.code === 'internal') this.#hooks.unexpected(endpoint, route, error);
-      return problem(error.code, error.message, error.retryAfterMs ?? undefined, error instanceof CompactedError ? error.cursor : undefined);
+      return problem(
+        error.code,
+        error.message,
+        error.retryAfterMs ?? undefined,
+        error instanceof CompactedError ? error.cursor : undefined,
+      );
     }
     this.#hooks.unexpected(endpoint, route, error);
     return problem('internal', String(error));
@@ -183,7 +250,10 @@ export class SimCallPort implements CallPort {
 
 const run = async <Value>(call: () => Promise<Value>): Promise<Value> => call();
 
-/** A connection from a caller to a server. Carries one request and its ordered responses. Either end can lose it. */
+/**
+ * A connection from a caller to a server. Carries one request and its ordered responses. Either end
+ * can lose it.
+ */
 class Connection {
   /** Whether the request may have arrived. */
   sent = false;
@@ -252,14 +322,24 @@ class Connection {
     this.#abort?.abort();
   }
 
-  request(route: RouteName, input: { params: unknown; query: unknown; body: unknown }, serve: (server: Server, parsed: unknown) => void): void {
+  request(
+    route: RouteName,
+    input: { params: unknown; query: unknown; body: unknown },
+    serve: (server: Server, parsed: unknown) => void,
+  ): void {
     if (this.over) return;
     const network = this.#network;
     const server = this.#server;
-    const text = JSON.stringify({ params: input.params ?? {}, query: input.query ?? {}, body: input.body ?? null });
+    const text = JSON.stringify({
+      params: input.params ?? {},
+      query: input.query ?? {},
+      body: input.body ?? null,
+    });
     network.scheduler.note(text);
     if (server === null || !server.process.alive || server.handlers === null) {
-      this.#caller.at(network.latencyMs(this.#from, this.#from), 'refused', () => this.breakNow('connection refused'));
+      this.#caller.at(network.latencyMs(this.#from, this.#from), 'refused', () =>
+        this.breakNow('connection refused'),
+      );
       return;
     }
     const to = server.endpoint;
@@ -273,13 +353,17 @@ class Connection {
     }
     if (random.chance(faults.reset / 2)) {
       network.stats.resets++;
-      this.#caller.at(network.latencyMs(to, this.#from), 'reset', () => this.breakNow('connection reset'));
+      this.#caller.at(network.latencyMs(to, this.#from), 'reset', () =>
+        this.breakNow('connection reset'),
+      );
       return;
     }
     this.#forget.push(
       server.process.onEnd(() => {
         if (network.isCut(to, this.#from)) return;
-        this.#caller.at(network.latencyMs(to, this.#from), 'reset', () => this.breakNow('connection reset by a dying manager'));
+        this.#caller.at(network.latencyMs(to, this.#from), 'reset', () =>
+          this.breakNow('connection reset by a dying manager'),
+        );
       }),
     );
     server.process.at(network.latencyMs(this.#from, to), 'request', () => {
@@ -289,7 +373,11 @@ class Connection {
       }
       const parsed = JSON.parse(text) as { params: unknown; query: unknown; body: unknown };
       const complaint = requestViolation(route, parsed);
-      if (complaint !== null) throw new SimFailure('protocol', `the request of ${this.#from} for ${route} at ${to} violates the schema: ${complaint}`);
+      if (complaint !== null)
+        throw new SimFailure(
+          'protocol',
+          `the request of ${this.#from} for ${route} at ${to} violates the schema: ${complaint}`,
+        );
       if (server.handlers === null) {
         this.push('', () => this.breakNow('connection closed'));
         return;
@@ -310,12 +398,17 @@ class Connection {
     if (network.random.chance(network.faults.reset / 2)) {
       network.stats.resets++;
       this.#stalled = true;
-      this.#caller.at(network.latencyMs(server.endpoint, this.#from), 'reset', () => this.breakNow('connection reset'));
+      this.#caller.at(network.latencyMs(server.endpoint, this.#from), 'reset', () =>
+        this.breakNow('connection reset'),
+      );
       return;
     }
     network.scheduler.note(text);
     const now = network.scheduler.nowMs;
-    this.#lastArrivalMs = Math.max(this.#lastArrivalMs, now + network.latencyMs(server.endpoint, this.#from));
+    this.#lastArrivalMs = Math.max(
+      this.#lastArrivalMs,
+      now + network.latencyMs(server.endpoint, this.#from),
+    );
     this.#caller.at(this.#lastArrivalMs - now, 'answer', () => {
       if (this.#stalled) return;
       if (network.isCut(server.endpoint, this.#from)) {
@@ -345,7 +438,10 @@ class Connection {
     this.#broken(reason, this.sent);
   }
 
-  /** Stops all delivery, because a stream cannot continue past lost data. The server notices only later. */
+  /**
+   * Stops all delivery, because a stream cannot continue past lost data. The server notices only
+   * later.
+   */
   #stall(): void {
     this.#stalled = true;
     const server = this.#server as Server;

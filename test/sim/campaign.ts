@@ -8,7 +8,16 @@ export class Campaign {
   readonly sums: Record<string, number> = {};
   readonly profiles = new Map<
     string,
-    { seeds: number; virtualMs: number; cpuMs: number; events: number; acknowledged: number; completions: number; elections: number; failures: number }
+    {
+      seeds: number;
+      virtualMs: number;
+      cpuMs: number;
+      events: number;
+      acknowledged: number;
+      completions: number;
+      elections: number;
+      failures: number;
+    }
   >();
   virtualMs = 0;
   cpuMs = 0;
@@ -20,10 +29,21 @@ export class Campaign {
     this.virtualMs += result.virtualMs;
     this.cpuMs += result.cpuMs;
     this.events += result.events;
-    if (result.cpuMs > this.longest.cpuMs) this.longest = { seed: result.seed, cpuMs: result.cpuMs };
-    for (const [name, value] of Object.entries(result.counts)) this.sums[name] = (this.sums[name] ?? 0) + value;
+    if (result.cpuMs > this.longest.cpuMs)
+      this.longest = { seed: result.seed, cpuMs: result.cpuMs };
+    for (const [name, value] of Object.entries(result.counts))
+      this.sums[name] = (this.sums[name] ?? 0) + value;
     const name = result.plan.profile.name;
-    const profile = this.profiles.get(name) ?? { seeds: 0, virtualMs: 0, cpuMs: 0, events: 0, acknowledged: 0, completions: 0, elections: 0, failures: 0 };
+    const profile = this.profiles.get(name) ?? {
+      seeds: 0,
+      virtualMs: 0,
+      cpuMs: 0,
+      events: 0,
+      acknowledged: 0,
+      completions: 0,
+      elections: 0,
+      failures: 0,
+    };
     profile.seeds++;
     profile.virtualMs += result.virtualMs;
     profile.cpuMs += result.cpuMs;
@@ -44,36 +64,52 @@ export class Campaign {
 
   /** For bench/results/sim.json. */
   json(): object {
-    const speed = ({ events, cpuMs }: { events: number; cpuMs: number }): number => Math.round((events / cpuMs) * 1000);
+    const speed = ({ events, cpuMs }: { events: number; cpuMs: number }): number =>
+      Math.round((events / cpuMs) * 1000);
     return {
       seeds: this.results.length,
-      failed: this.failures.map((result) => ({ seed: result.seed, checker: result.failure?.checker, message: result.failure?.message })),
+      failed: this.failures.map((result) => ({
+        seed: result.seed,
+        checker: result.failure?.checker,
+        message: result.failure?.message,
+      })),
       simulatedHours: round(this.virtualMs / 3_600_000),
       events: this.events,
       eventsPerCpuSecond: speed(this),
       cpuSeconds: round(this.cpuMs / 1000),
       profiles: Object.fromEntries(
-        [...this.profiles]
-          .sort()
-          .map(([name, { virtualMs, cpuMs, ...rest }]) => [
-            name,
-            { ...rest, simulatedHours: round(virtualMs / 3_600_000), eventsPerCpuSecond: speed({ events: rest.events, cpuMs }) },
-          ]),
+        [...this.profiles].sort().map(([name, { virtualMs, cpuMs, ...rest }]) => [
+          name,
+          {
+            ...rest,
+            simulatedHours: round(virtualMs / 3_600_000),
+            eventsPerCpuSecond: speed({ events: rest.events, cpuMs }),
+          },
+        ]),
       ),
       counters: Object.fromEntries(Object.entries(this.sums).sort(([a], [b]) => (a < b ? -1 : 1))),
     };
   }
 
-  /** The events that never occurred, but must occur at least once for a large campaign to be meaningful. */
+  /**
+   * The events that never occurred, but must occur at least once for a large campaign to be
+   * meaningful.
+   */
   missing(hasty: boolean): string[] {
-    return SOMETIMES.filter(({ counter, slow }) => this.sum(counter) === 0 && !(hasty && slow === true)).map(({ what, counter }) => `${what} (${counter})`);
+    return SOMETIMES.filter(
+      ({ counter, slow }) => this.sum(counter) === 0 && !(hasty && slow === true),
+    ).map(({ what, counter }) => `${what} (${counter})`);
   }
 }
 
 const round = (value: number): number => Math.round(value * 1000) / 1000;
 
 /** `slow` marks events that take longer than a hasty seed runs. */
-export const SOMETIMES: readonly { readonly what: string; readonly counter: string; readonly slow?: true }[] = [
+export const SOMETIMES: readonly {
+  readonly what: string;
+  readonly counter: string;
+  readonly slow?: true;
+}[] = [
   { what: 'leadership moved', counter: 'raft.leaderChanges' },
   { what: 'a log was truncated', counter: 'raft.truncations' },
   { what: 'a manager crashed', counter: 'crashes' },
@@ -126,7 +162,12 @@ export const SOMETIMES: readonly { readonly what: string; readonly counter: stri
   { what: 'two attempts of a task ran at once', counter: 'runs.overlaps' },
 ];
 
-export function failureText(result: RunResult, forced: ProfileName | null, faultsMs: number, lines = 25): string {
+export function failureText(
+  result: RunResult,
+  forced: ProfileName | null,
+  faultsMs: number,
+  lines = 25,
+): string {
   const { failure, plan } = result;
   if (failure === null) return '';
   return [
@@ -140,7 +181,19 @@ export function failureText(result: RunResult, forced: ProfileName | null, fault
 }
 
 export function summary(campaign: Campaign): string {
-  const rows = [['profile', 'seeds', 'virtual h', 'events', 'events/CPU s', 'elections', 'acknowledged', 'completions', 'failed']];
+  const rows = [
+    [
+      'profile',
+      'seeds',
+      'virtual h',
+      'events',
+      'events/CPU s',
+      'elections',
+      'acknowledged',
+      'completions',
+      'failed',
+    ],
+  ];
   for (const [name, profile] of [...campaign.profiles].sort()) {
     rows.push([
       name,
@@ -165,9 +218,17 @@ export function summary(campaign: Campaign): string {
     String(campaign.sum('tasks.completions')),
     String(campaign.failures.length),
   ]);
-  const widths = (rows[0] as string[]).map((_, column) => Math.max(...rows.map((row) => (row[column] as string).length)));
+  const widths = (rows[0] as string[]).map((_, column) =>
+    Math.max(...rows.map((row) => (row[column] as string).length)),
+  );
   const lines = rows.map((row) =>
-    row.map((cell, column) => (column === 0 ? cell.padEnd(widths[column] as number) : cell.padStart(widths[column] as number))).join('  '),
+    row
+      .map((cell, column) =>
+        column === 0
+          ? cell.padEnd(widths[column] as number)
+          : cell.padStart(widths[column] as number),
+      )
+      .join('  '),
   );
   const counters = Object.keys(campaign.sums)
     .sort()

@@ -8,7 +8,10 @@ process.on('message', (message) => {
     const { failure } = result;
     const answer: Answer = {
       result: { ...result, failure: null, log: failure === null ? [] : result.log },
-      failure: failure === null ? null : { checker: failure.checker, message: failure.message, atMs: failure.atMs },
+      failure:
+        failure === null
+          ? null
+          : { checker: failure.checker, message: failure.message, atMs: failure.atMs },
     };
     process.send?.(answer);
   });

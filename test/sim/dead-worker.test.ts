@@ -1,4 +1,7 @@
-/** How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/0013). Whole managers and workers, virtual time. */
+/**
+ * How soon a dead worker's task runs elsewhere when leaders die as well (docs/decisions/0013).
+ * Whole managers and workers, virtual time.
+ */
 import t from 'tap';
 import { Story } from './story.js';
 
@@ -6,8 +9,15 @@ t.setTimeout(0);
 
 const TASK = 'orphan';
 
-/** Kills a worker, then one or two leaders. The first delay counts from the worker's death, the second from the new leader's start. */
-function msUntilItRunsElsewhere(seed: number, managers: number, leadersDieAtMs: readonly number[]): Promise<number> {
+/**
+ * Kills a worker, then one or two leaders. The first delay counts from the worker's death, the
+ * second from the new leader's start.
+ */
+function msUntilItRunsElsewhere(
+  seed: number,
+  managers: number,
+  leadersDieAtMs: readonly number[],
+): Promise<number> {
   const story = new Story('dead worker', seed, { managers, workers: 4 });
   const { world, random } = story;
   return story.run(async () => {
@@ -43,6 +53,9 @@ t.test("a dead worker's task runs elsewhere within 18 s if two leaders die in a 
   for (const [at, atMs] of HALF_SECONDS.entries()) {
     const secondMs = at % 2 === 0 ? 5500 : 2500;
     const tookMs = await msUntilItRunsElsewhere(at + 1, 5, [atMs, secondMs]);
-    t.ok(tookMs < 18_000, `${tookMs} ms, with the first dead after ${atMs} ms and the second after ${secondMs} ms more`);
+    t.ok(
+      tookMs < 18_000,
+      `${tookMs} ms, with the first dead after ${atMs} ms and the second after ${secondMs} ms more`,
+    );
   }
 });

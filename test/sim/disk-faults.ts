@@ -8,7 +8,10 @@ import type { ManagerBox } from './box.js';
 import type { Workload } from './workload.js';
 import type { World } from './world.js';
 
-export type DiskFault = Extract<FaultName, 'loseDisk' | 'rollBackDisk' | 'copyDisk' | 'loseMajority' | 'leaveAndJoin' | 'moveManager'>;
+export type DiskFault = Extract<
+  FaultName,
+  'loseDisk' | 'rollBackDisk' | 'copyDisk' | 'loseMajority' | 'leaveAndJoin' | 'moveManager'
+>;
 
 /** An earlier copy of a data directory. */
 interface OldDisk {
@@ -18,7 +21,10 @@ interface OldDisk {
 
 const RETRY_MS = 500;
 
-/** Faults in identity and membership: disks are lost, copied or rolled back, and managers leave, join and move. */
+/**
+ * Faults in identity and membership: disks are lost, copied or rolled back, and managers leave,
+ * join and move.
+ */
 export class DiskFaults {
   readonly #world: World;
   readonly #random: SimRandom;
@@ -64,7 +70,10 @@ export class DiskFaults {
         if (box.process === null) return;
         world.note(`${box.endpoint} moves`);
         world.crashManager(box);
-        box.config = { ...box.config, at: { ...box.config.at, peer: `${box.endpoint}-${world.log.length}:7100` } };
+        box.config = {
+          ...box.config,
+          at: { ...box.config.at, peer: `${box.endpoint}-${world.log.length}:7100` },
+        };
         this.#startSoon(box, 2000);
         return;
       }
@@ -81,7 +90,10 @@ export class DiskFaults {
     this.#startSoon(this.#world.newDisk(box), 3000);
   }
 
-  /** Retries the removal until its outcome is known. A removed manager rejoins with an empty disk. Continues after the heal. */
+  /**
+   * Retries the removal until its outcome is known. A removed manager rejoins with an empty disk.
+   * Continues after the heal.
+   */
   #leave(box: ManagerBox, client: QuorateClient): void {
     const world = this.#world;
     const left = (): void => {
@@ -96,20 +108,36 @@ export class DiskFaults {
     });
   }
 
-  /** An old copy is detectable only if peers have seen a later start of the disk (docs/decisions/0027-disk-history.md). */
+  /**
+   * An old copy is detectable only if peers have seen a later start of the disk
+   * (docs/decisions/0027-disk-history.md).
+   */
   #isSeenByPeers({ config, beside }: ManagerBox): boolean {
-    return this.#world.managers.every((other) => other.config === config || other.beside.seen.get(config.serverId)?.number === beside.start.number);
+    return this.#world.managers.every(
+      (other) =>
+        other.config === config ||
+        other.beside.seen.get(config.serverId)?.number === beside.start.number,
+    );
   }
 
-  /** Restores an old copy of the disk if there is one and all peers have seen a later start. Otherwise makes a copy. */
+  /**
+   * Restores an old copy of the disk if there is one and all peers have seen a later start.
+   * Otherwise makes a copy.
+   */
   #rollBack(box: ManagerBox): void {
     const world = this.#world;
     const { start } = box.beside;
     if (box.process === null || box.bootstrap === null || box.fate !== 'fine') return;
     const old = this.#oldDisks.get(box);
-    if (old === undefined || old.beside.start.number === start.number || !this.#isSeenByPeers(box) || incomplete(world) !== null) {
+    if (
+      old === undefined ||
+      old.beside.start.number === start.number ||
+      !this.#isSeenByPeers(box) ||
+      incomplete(world) !== null
+    ) {
       world.crashManager(box);
-      if (old === undefined) this.#oldDisks.set(box, { disk: box.disk.copy(), beside: box.beside.copy() });
+      if (old === undefined)
+        this.#oldDisks.set(box, { disk: box.disk.copy(), beside: box.beside.copy() });
       this.#startSoon(box, 1000);
       return;
     }
@@ -118,14 +146,17 @@ export class DiskFaults {
     Object.assign(box.beside, old.beside);
     box.fate = 'stale';
     world.stats.oldCopies++;
-    world.note(`${box.endpoint} gets an old copy of its disk: start ${old.beside.start.number}, not ${start.number}`);
+    world.note(
+      `${box.endpoint} gets an old copy of its disk: start ${old.beside.start.number}, not ${start.number}`,
+    );
     world.startManager(box);
     this.#later(this.#random.real(2000, 6000), () => this.#replace(box));
   }
 
   /**
-   * Copies the disk while its manager is down, and starts the copy once the original has reconnected to its peers. Skips a manager that was alone, because its
-   * copy knows no peer that could refuse it.
+   * Copies the disk while its manager is down, and starts the copy once the original has
+   * reconnected to its peers. Skips a manager that was alone, because its copy knows no peer that
+   * could refuse it.
    */
   #copy(box: ManagerBox): void {
     const world = this.#world;
@@ -135,7 +166,11 @@ export class DiskFaults {
     this.#startSoon(box, 500);
     const start = (): void => {
       if (box.fate !== 'fine') return;
-      if (box.beside.start.number > copy.beside.start.number && incomplete(world) === null && this.#isSeenByPeers(box))
+      if (
+        box.beside.start.number > copy.beside.start.number &&
+        incomplete(world) === null &&
+        this.#isSeenByPeers(box)
+      )
         world.startCopy(box, copy.disk, copy.beside);
       else this.#later(RETRY_MS, start);
     };
@@ -143,8 +178,9 @@ export class DiskFaults {
   }
 
   /**
-   * Replaces two of three disks with empty ones at once, and recovers the cluster from the third. That disk holds every committed entry, so nothing may be
-   * lost. Then the lost disks reappear and are started. Continues after the heal.
+   * Replaces two of three disks with empty ones at once, and recovers the cluster from the third.
+   * That disk holds every committed entry, so nothing may be lost. Then the lost disks reappear and
+   * are started. Continues after the heal.
    */
   #loseMajority(): void {
     const world = this.#world;
@@ -153,14 +189,20 @@ export class DiskFaults {
     if (last === undefined || incomplete(world) !== null) return;
     const termOf = ({ record }: ManagerBox): number => record.issued?.hardState.term ?? 0;
     const newest = Math.max(...managers.map(termOf));
-    const survivor = this.#random.shuffled(managers).find((box) => box.record.durable?.holds(last) === true && box.record.durable.hardState.term === newest);
+    const survivor = this.#random
+      .shuffled(managers)
+      .find(
+        (box) =>
+          box.record.durable?.holds(last) === true && box.record.durable.hardState.term === newest,
+      );
     if (survivor === undefined) return;
     world.note(`only the disk of ${survivor.endpoint} is left`);
     world.survivor = survivor;
     const lost = managers.filter((box) => box !== survivor);
     for (const box of managers) world.crashManager(box);
     const old = lost.map((box) => ({ box, disk: box.disk.copy(), beside: box.beside.copy() }));
-    for (const box of [...lost.map((each) => world.newDisk(each)), survivor]) this.#startSoon(box, 2000);
+    for (const box of [...lost.map((each) => world.newDisk(each)), survivor])
+      this.#startSoon(box, 2000);
     const recovered = (): void => {
       world.survivor = null;
       world.startManager(survivor);

@@ -10,15 +10,19 @@ import { type Storage, StorageError } from '../../storage/storage.js';
 export interface SimDiskOptions {
   readonly clock: Clock;
   readonly random: Random;
-  /** Virtual milliseconds that a synced batch takes; `bytes` are its keys and values. Default: 1. */
+  /**
+   * Virtual milliseconds that a synced batch takes; `bytes` are its keys and values. Default: 1.
+   */
   readonly writeMs?: (bytes: number, random: Random) => number;
 }
 
 /**
- * The simulated disk: one manager's data directory, in memory. It holds encoded bytes and survives crashes. The production storage engine runs on it unchanged,
- * so a restart decodes everything again. Only LevelDB and the file system are simulated:
+ * The simulated disk: one manager's data directory, in memory. It holds encoded bytes and survives
+ * crashes. The production storage engine runs on it unchanged, so a restart decodes everything
+ * again. Only LevelDB and the file system are simulated:
  *
- * - A batch is atomic. The seed decides whether a batch in flight survives a crash, and separately whether its slot or note does.
+ * - A batch is atomic. The seed decides whether a batch in flight survives a crash, and separately
+ *   whether its slot or note does.
  * - If the whole machine crashes, the note may be torn or revert to any older value.
  * - A crash may lose the latest unsynced batches, until a later synced batch completes.
  * - Reads take no virtual time. Writes take `writeMs`.
@@ -34,9 +38,13 @@ export class SimDisk {
     this.#options = options;
   }
 
-  /** Like openLevelStorage, without a directory. The previous user must have closed the disk or crashed. */
+  /**
+   * Like openLevelStorage, without a directory. The previous user must have closed the disk or
+   * crashed.
+   */
   async open(options: EngineOptions): Promise<Storage> {
-    if (this.#device?.alive === true) throw new StorageError('storageLocked', 'sim disk: in use by another process');
+    if (this.#device?.alive === true)
+      throw new StorageError('storageLocked', 'sim disk: in use by another process');
     const device = new SimDevice(this.#image, this.#options, () => {
       this.syncCount += 1;
     });
@@ -50,15 +58,21 @@ export class SimDisk {
   }
 
   /**
-   * Crashes the process that has the disk open. Its calls never settle, and each batch in flight survives entirely or not at all.
-   * `of` selects whether the machine crashes too. By default the seed decides.
+   * Crashes the process that has the disk open. Its calls never settle, and each batch in flight
+   * survives entirely or not at all. `of` selects whether the machine crashes too. By default the
+   * seed decides.
    */
-  crash(of: 'process' | 'machine' = fraction(this.#options.random) < 0.5 ? 'process' : 'machine'): void {
+  crash(
+    of: 'process' | 'machine' = fraction(this.#options.random) < 0.5 ? 'process' : 'machine',
+  ): void {
     this.#device?.crash(of);
     this.#device = null;
   }
 
-  /** Makes the next synced batch fail with EIO. Depending on the seed, the batch may still reach the disk. */
+  /**
+   * Makes the next synced batch fail with EIO. Depending on the seed, the batch may still reach the
+   * disk.
+   */
   failNextWrite(): void {
     this.#image.failNext = true;
   }
@@ -73,14 +87,20 @@ export class SimDisk {
     this.#image.full = full;
   }
 
-  /** Clears all faults for future writes. Writes already in flight still stall or fail, as on a faulty disk. */
+  /**
+   * Clears all faults for future writes. Writes already in flight still stall or fail, as on a
+   * faulty disk.
+   */
   heal(): void {
     this.#image.full = false;
     this.#device?.heal(this.#image.failNext);
     this.#image.failNext = false;
   }
 
-  /** Whether a write from before the heal is still in flight, or has failed and its process has not exited yet. */
+  /**
+   * Whether a write from before the heal is still in flight, or has failed and its process has not
+   * exited yet.
+   */
   get healing(): boolean {
     return this.#device?.healing ?? false;
   }
@@ -92,9 +112,13 @@ export class SimDisk {
     return sum;
   }
 
-  /** Silently flips one bit in a random value whose key starts with `keyStart`, as can happen in LevelDB's table files. The disk must be closed. */
+  /**
+   * Silently flips one bit in a random value whose key starts with `keyStart`, as can happen in
+   * LevelDB's table files. The disk must be closed.
+   */
   flipBit(keyStart = ''): string {
-    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before flipping bits');
+    if (this.#device?.alive === true)
+      throw new Error('sim disk: close the disk before flipping bits');
     const { random } = this.#options;
     const keys = this.#image.keys.filter((one) => one.startsWith(keyStart));
     const key = keys[random.uint32() % keys.length] as string;
@@ -105,11 +129,19 @@ export class SimDisk {
     return `bit ${bit} of ${JSON.stringify(key)}`;
   }
 
-  /** Deletes a random record whose key starts with `keyStart` ('l' for the log), or reverts it to its value in `copy`. The disk must be closed. */
+  /**
+   * Deletes a random record whose key starts with `keyStart` ('l' for the log), or reverts it to
+   * its value in `copy`. The disk must be closed.
+   */
   lose(keyStart: string, copy: unknown = null): string {
-    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before losing records');
+    if (this.#device?.alive === true)
+      throw new Error('sim disk: close the disk before losing records');
     const old = (copy as Saved | null)?.records ?? new Map<string, Uint8Array>();
-    const keys = this.#image.keys.filter((key) => key.startsWith(keyStart) && (copy === null || !same(old.get(key), this.#image.records.get(key))));
+    const keys = this.#image.keys.filter(
+      (key) =>
+        key.startsWith(keyStart) &&
+        (copy === null || !same(old.get(key), this.#image.records.get(key))),
+    );
     const key = keys[this.#options.random.uint32() % keys.length] as string;
     this.#image.apply([{ key, value: old.get(key) ?? null }]);
     return `${copy === null ? 'lost' : 'back to old'}: ${JSON.stringify(key)}`;
@@ -120,41 +152,56 @@ export class SimDisk {
     const device = this.#device;
     this.#device = null;
     try {
-      return this.#image.keys.some((key) => key.startsWith(keyStart)) ? this.lose(keyStart, copy) : null;
+      return this.#image.keys.some((key) => key.startsWith(keyStart))
+        ? this.lose(keyStart, copy)
+        : null;
     } finally {
       this.#device = device;
     }
   }
 
   /**
-   * Rolls the database back to `copy` or damages one record, at random. Returns a description, or null if an ordinary crash could have left the old copy. The
-   * disk must be closed.
+   * Rolls the database back to `copy` or damages one record, at random. Returns a description, or
+   * null if an ordinary crash could have left the old copy. The disk must be closed.
    */
   damage(copy: unknown): string | null {
-    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before damaging it');
+    if (this.#device?.alive === true)
+      throw new Error('sim disk: close the disk before damaging it');
     const { random } = this.#options;
-    // A crash may have torn a slot. Damaging the head too would be a double fault: the latest vote is lost and the directory is refused for good.
+    // A crash may have torn a slot. Damaging the head too would be a double fault: the latest vote
+    // is lost and the directory is refused for good.
     const torn = this.#image.slots.some((slot) => slot !== null && decodePosition(slot) === null);
     if (copy !== null && fraction(random) < 0.3 && !torn) {
       const now = this.copy();
       this.restore(copy, 'database');
       const sealed = this.#image.records.get('h');
       const newest = newestPosition(this.#image);
-      if (sealed !== undefined && newest !== null && !headFits(unsealHead(sealed), headHash(sealed), newest, this.#image))
+      if (
+        sealed !== undefined &&
+        newest !== null &&
+        !headFits(unsealHead(sealed), headHash(sealed), newest, this.#image)
+      )
         return 'an old copy of the database was put back';
       this.restore(now);
       return null;
     }
-    const starts = (torn ? ['l', 'l', 'l', 's'] : ['l', 'l', 'l', 's', 'h', 'i']).filter((start) => this.#image.keys.some((key) => key.startsWith(start)));
+    const starts = (torn ? ['l', 'l', 'l', 's'] : ['l', 'l', 'l', 's', 'h', 'i']).filter((start) =>
+      this.#image.keys.some((key) => key.startsWith(start)),
+    );
     const start = starts[random.uint32() % starts.length];
     if (start === undefined) return null;
     return fraction(random) < 0.6 || start === 's' ? this.flipBit(start) : this.lose(start);
   }
 
-  /** Makes one of the two slots, or the note, unreadable. Defaults to the first slot that has been written. */
+  /**
+   * Makes one of the two slots, or the note, unreadable. Defaults to the first slot that has been
+   * written.
+   */
   spoilSlot(place: 0 | 1 | 'note' = this.#image.slots[0] !== null ? 0 : 1): void {
     const { slots } = this.#image;
-    const bytes = new Uint8Array((place === 'note' ? this.#image.note : slots[place]) as Uint8Array);
+    const bytes = new Uint8Array(
+      (place === 'note' ? this.#image.note : slots[place]) as Uint8Array,
+    );
     bytes[20] = (bytes[20] as number) ^ 1;
     if (place === 'note') this.#image.note = bytes;
     else slots[place] = bytes;
@@ -165,14 +212,19 @@ export class SimDisk {
     return this.#image.save();
   }
 
-  /** Restores a result of `copy`. `parts` selects the parts of the data directory to restore. The disk must be closed. */
+  /**
+   * Restores a result of `copy`. `parts` selects the parts of the data directory to restore. The
+   * disk must be closed.
+   */
   restore(copy: unknown, parts: 'all' | 'database' | 'position' = 'all'): void {
-    if (this.#device?.alive === true) throw new Error('sim disk: close the disk before restoring it');
+    if (this.#device?.alive === true)
+      throw new Error('sim disk: close the disk before restoring it');
     this.#image.load(copy as Saved, parts);
   }
 }
 
-const same = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean => a !== undefined && b !== undefined && Buffer.compare(a, b) === 0;
+const same = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
+  a !== undefined && b !== undefined && Buffer.compare(a, b) === 0;
 
 interface Saved {
   readonly records: ReadonlyMap<string, Uint8Array>;
@@ -186,7 +238,10 @@ interface Saved {
 /** The maximum number of older values that the note can revert to. */
 const NOTES_MAX = 100;
 
-/** The contents of the medium. Keys are byte strings (one character per byte), so JavaScript's string order is byte order. */
+/**
+ * The contents of the medium. Keys are byte strings (one character per byte), so JavaScript's
+ * string order is byte order.
+ */
 class Image {
   records = new Map<string, Uint8Array>();
   slots: [Uint8Array | null, Uint8Array | null] = [null, null];
@@ -246,7 +301,14 @@ class Image {
   }
 
   save(): Saved {
-    return { records: new Map(this.records), slots: [this.slots[0], this.slots[1]], note: this.note, stamp: this.stamp, booted: this.booted, boot: this.boot };
+    return {
+      records: new Map(this.records),
+      slots: [this.slots[0], this.slots[1]],
+      note: this.note,
+      stamp: this.stamp,
+      booted: this.booted,
+      boot: this.boot,
+    };
   }
 
   load(saved: Saved, parts: 'all' | 'database' | 'position'): void {
@@ -261,7 +323,8 @@ class Image {
       this.notes = [];
       this.stamp = saved.stamp;
       this.booted = saved.booted;
-      // A copy restored to another disk runs on a different machine, or on a later boot of the same one.
+      // A copy restored to another disk runs on a different machine, or on a later boot of the same
+      // one.
       this.boot = Math.max(this.boot, saved.boot);
     }
   }
@@ -275,7 +338,8 @@ interface Operation {
 function lowerBound(keys: readonly string[], key: string): number {
   let low = 0;
   let high = keys.length;
-  // Most new keys go to the end of their table. Checking the last key first avoids the search for the last table.
+  // Most new keys go to the end of their table. Checking the last key first avoids the search for
+  // the last table.
   if (high > 0 && (keys[high - 1] as string) < key) return high;
   while (low < high) {
     const middle = (low + high) >>> 1;
@@ -285,9 +349,11 @@ function lowerBound(keys: readonly string[], key: string): number {
   return low;
 }
 
-const nameOf = (key: Uint8Array): string => Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
+const nameOf = (key: Uint8Array): string =>
+  Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 
-const systemError = (code: string): Error => Object.assign(new Error(`${code}: simulated`), { code });
+const systemError = (code: string): Error =>
+  Object.assign(new Error(`${code}: simulated`), { code });
 
 interface InFlight {
   readonly operations: readonly Operation[];
@@ -307,7 +373,10 @@ class SimDevice implements Device {
   readonly #inFlight: InFlight[] = [];
   /** The number of batches in flight that were issued before the heal. */
   #unhealed = 0;
-  /** The previous value of a slot written while a batch is in flight. A crash may restore it until the batch completes. */
+  /**
+   * The previous value of a slot written while a batch is in flight. A crash may restore it until
+   * the batch completes.
+   */
   #slotInDoubt: { readonly place: 0 | 1; readonly before: Uint8Array | null } | null = null;
   #noteInDoubt: { readonly before: Uint8Array | null } | null = null;
   /** Undo lists for unsynced batches that a crash may still lose. */
@@ -379,10 +448,14 @@ class SimDevice implements Device {
     const item: InFlight = { operations, sync, fails: false };
     this.#inFlight.push(item);
     // There is one write-ahead log, so batches complete in order.
-    this.#freeAtMs = Math.max(this.#freeAtMs, this.#clock.nowMs() + this.#writeMs(bytes, this.#random));
+    this.#freeAtMs = Math.max(
+      this.#freeAtMs,
+      this.#clock.nowMs() + this.#writeMs(bytes, this.#random),
+    );
     return new Promise((done, failed) => {
       this.#clock.after(this.#freeAtMs - this.#clock.nowMs(), () => {
-        // A dead process gets no completion. crash() has already decided whether the batch survived.
+        // A dead process gets no completion. crash() has already decided whether the batch
+        // survived.
         if (!this.alive) return;
         this.#inFlight.shift();
         if (this.#image.full) return failed(systemError('ENOSPC'));
@@ -406,7 +479,10 @@ class SimDevice implements Device {
     });
   }
 
-  /** Takes no time: a slot is written in parallel with a batch, and their order matters only in a crash. */
+  /**
+   * Takes no time: a slot is written in parallel with a batch, and their order matters only in a
+   * crash.
+   */
   async writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
     if (!this.alive) return never();
     const before = this.#image.slots[place];
@@ -431,13 +507,16 @@ class SimDevice implements Device {
 
   get(key: Uint8Array, picture: ReadView | null): Uint8Array | undefined {
     this.#assertAlive();
-    const value = (picture === null ? this.#image.records : (picture as SimPicture).records).get(nameOf(key));
+    const value = (picture === null ? this.#image.records : (picture as SimPicture).records).get(
+      nameOf(key),
+    );
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
   pages(range: Range, picture: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
     this.#assertAlive();
-    // Without a picture, read everything at once. Sharing the whole disk for a few records would make the next write copy it.
+    // Without a picture, read everything at once. Sharing the whole disk for a few records would
+    // make the next write copy it.
     if (picture === null) return given([...readPages(this.#image, range)]);
     return given(readPages(picture as SimPicture, range));
   }
@@ -459,11 +538,14 @@ class SimDevice implements Device {
     if (!this.alive) return;
     this.alive = false;
     // Unsynced batches are lost from the end.
-    while (this.#volatile.length > 0 && fraction(this.#random) < 0.5) this.#image.apply(this.#volatile.pop() as Operation[]);
+    while (this.#volatile.length > 0 && fraction(this.#random) < 0.5)
+      this.#image.apply(this.#volatile.pop() as Operation[]);
     const slot = this.#slotInDoubt;
     if (slot !== null && fraction(this.#random) < 0.5) {
       const torn = fraction(this.#random) < 0.5;
-      this.#image.slots[slot.place] = torn ? tear(this.#image.slots[slot.place] as Uint8Array, slot.before) : slot.before;
+      this.#image.slots[slot.place] = torn
+        ? tear(this.#image.slots[slot.place] as Uint8Array, slot.before)
+        : slot.before;
     }
     const note = this.#noteInDoubt;
     if (note !== null && fraction(this.#random) < 0.5) this.#image.note = note.before;
@@ -489,7 +571,10 @@ class SimPicture implements ReadView {
   readonly keys: readonly string[];
   readonly records: ReadonlyMap<string, Uint8Array>;
 
-  constructor(shared: { readonly keys: readonly string[]; readonly records: ReadonlyMap<string, Uint8Array> }) {
+  constructor(shared: {
+    readonly keys: readonly string[];
+    readonly records: ReadonlyMap<string, Uint8Array>;
+  }) {
     this.keys = shared.keys;
     this.records = shared.records;
   }
@@ -512,7 +597,9 @@ function* readPages(
   let bytes = 0;
   for (let step = 0; step < high - low && left > 0; step += 1, left -= 1) {
     const name = source.keys[range.reverse ? high - 1 - step : low + step] as string;
-    const value = range.keysOnly ? new Uint8Array(0) : new Uint8Array(source.records.get(name) as Uint8Array);
+    const value = range.keysOnly
+      ? new Uint8Array(0)
+      : new Uint8Array(source.records.get(name) as Uint8Array);
     page.push([Buffer.from(name, 'latin1'), value]);
     bytes += name.length + value.byteLength;
     if (bytes >= range.pageBytes) {

@@ -7,84 +7,110 @@ import type { ManagerBox } from './box.js';
 import { World } from './world.js';
 
 /**
- * Figure 8 of the Raft paper, with complete managers. It needs a scripted scenario because random seeds do not reach it. Appends are shortened in transit, as
- * if a correct leader sent smaller ones. The cluster does everything else by itself.
+ * Figure 8 of the Raft paper, with complete managers. It needs a scripted scenario because random
+ * seeds do not reach it. Appends are shortened in transit, as if a correct leader sent smaller
+ * ones. The cluster does everything else by itself.
  */
 
 const NOTHING = 0;
 const EVERYTHING = Number.MAX_SAFE_INTEGER;
 
-t.test('figure 8 in a whole cluster: an entry of an older term on a majority is not committed, and the checkers would see it', async (t) => {
-  const random = new SimRandom(8, 'figure 8');
-  const plan = { ...planOf(8, random.fork('plan'), 'quiet', 5000), managers: 5, workers: 0, clients: 0, unordered: false, logBytesKept: 1 << 20 };
-  let carriedUpTo = EVERYTHING;
-  const shortened = (message: Message): Message =>
-    message.type === 'appendRequest' ? { ...message, entries: message.entries.filter((entry) => entry.index <= carriedUpTo) } : message;
-  const world = new World(plan, random.fork('world'), { planted: { message: shortened } });
-  let over = false;
-  world.scheduler.at(0, null, 'start', () => {
-    world.start();
-    play(world).then(
-      () => {
-        over = true;
-      },
-      (error: unknown) => world.scheduler.breakWith(error),
-    );
-  });
-  await world.scheduler.run(() => over);
-  t.ok(over, 'the scenario completed and no checker failed');
+t.test(
+  'figure 8 in a whole cluster: an entry of an older term on a majority is not committed, and the checkers would see it',
+  async (t) => {
+    const random = new SimRandom(8, 'figure 8');
+    const plan = {
+      ...planOf(8, random.fork('plan'), 'quiet', 5000),
+      managers: 5,
+      workers: 0,
+      clients: 0,
+      unordered: false,
+      logBytesKept: 1 << 20,
+    };
+    let carriedUpTo = EVERYTHING;
+    const shortened = (message: Message): Message =>
+      message.type === 'appendRequest'
+        ? { ...message, entries: message.entries.filter((entry) => entry.index <= carriedUpTo) }
+        : message;
+    const world = new World(plan, random.fork('world'), { planted: { message: shortened } });
+    let over = false;
+    world.scheduler.at(0, null, 'start', () => {
+      world.start();
+      play(world).then(
+        () => {
+          over = true;
+        },
+        (error: unknown) => world.scheduler.breakWith(error),
+      );
+    });
+    await world.scheduler.run(() => over);
+    t.ok(over, 'the scenario completed and no checker failed');
 
-  async function play(world: World): Promise<void> {
-    const s1 = await leader(world, 0);
-    await until(world, 'a first commit everywhere', () => world.managers.every((box) => statusOf(box).commit === statusOf(s1).lastIndex));
-    const agreed = statusOf(s1).lastIndex;
-    const first = statusOf(s1).term;
-    const disputed = (agreed + 1) as LogIndex;
-    const [s2, ...rest] = world.managers.filter((box) => box !== s1) as [ManagerBox, ...ManagerBox[]];
+    async function play(world: World): Promise<void> {
+      const s1 = await leader(world, 0);
+      await until(world, 'a first commit everywhere', () =>
+        world.managers.every((box) => statusOf(box).commit === statusOf(s1).lastIndex),
+      );
+      const agreed = statusOf(s1).lastIndex;
+      const first = statusOf(s1).term;
+      const disputed = (agreed + 1) as LogIndex;
+      const [s2, ...rest] = world.managers.filter((box) => box !== s1) as [
+        ManagerBox,
+        ...ManagerBox[],
+      ];
 
-    // (a) S1 leads, and its entry reaches S2 alone.
-    for (const box of rest) world.network.cutBoth(s1.endpoint, box.endpoint);
-    s1.replica?.propose([{ type: 'tick' }], 16, 'internal').catch(() => {});
-    await until(world, 'the entry on S2', () => statusOf(s2).lastIndex === disputed);
-    await world.scheduler.sleep(50);
+      // (a) S1 leads, and its entry reaches S2 alone.
+      for (const box of rest) world.network.cutBoth(s1.endpoint, box.endpoint);
+      s1.replica?.propose([{ type: 'tick' }], 16, 'internal').catch(() => {});
+      await until(world, 'the entry on S2', () => statusOf(s2).lastIndex === disputed);
+      await world.scheduler.sleep(50);
 
-    // (b) S1 crashes; S5 leads a later term, with another entry at the same index, which reaches nobody.
-    for (const box of rest) world.network.cutBoth(s2.endpoint, box.endpoint);
-    world.crashManager(s1);
-    carriedUpTo = NOTHING;
-    const s5 = await leader(world, first);
-    const second = statusOf(s5).term;
-    await world.scheduler.sleep(50);
-    t.equal(statusOf(s5).lastIndex, disputed);
-    world.crashManager(s5);
+      // (b) S1 crashes; S5 leads a later term, with another entry at the same index, which reaches
+      // nobody.
+      for (const box of rest) world.network.cutBoth(s2.endpoint, box.endpoint);
+      world.crashManager(s1);
+      carriedUpTo = NOTHING;
+      const s5 = await leader(world, first);
+      const second = statusOf(s5).term;
+      await world.scheduler.sleep(50);
+      t.equal(statusOf(s5).lastIndex, disputed);
+      world.crashManager(s5);
 
-    // (c) S1 or S2 leads a third term and brings the old entry to a majority, but nothing of its own term.
-    carriedUpTo = disputed;
-    world.network.heal();
-    world.startManager(s1);
-    const third = await leader(world, second);
-    t.ok(third === s1 || third === s2, 'only a server that has the entry can win');
-    const others = world.managers.filter((box) => box !== s5 && box !== third);
-    await until(world, 'the entry on four servers', () => others.every((box) => statusOf(box).lastIndex === disputed));
-    await world.scheduler.sleep(300);
-    t.equal(world.leader, third);
-    t.equal(statusOf(third).commit, agreed, '(c) on four of five, and not committed');
+      // (c) S1 or S2 leads a third term and brings the old entry to a majority, but nothing of its
+      // own term.
+      carriedUpTo = disputed;
+      world.network.heal();
+      world.startManager(s1);
+      const third = await leader(world, second);
+      t.ok(third === s1 || third === s2, 'only a server that has the entry can win');
+      const others = world.managers.filter((box) => box !== s5 && box !== third);
+      await until(world, 'the entry on four servers', () =>
+        others.every((box) => statusOf(box).lastIndex === disputed),
+      );
+      await world.scheduler.sleep(300);
+      t.equal(world.leader, third);
+      t.equal(statusOf(third).commit, agreed, '(c) on four of five, and not committed');
 
-    // (d) It crashes, and S5 comes back and overwrites the entry everywhere.
-    world.crashManager(third);
-    for (const box of others) for (const other of others) if (box !== other) world.network.cut(box.endpoint, other.endpoint);
-    carriedUpTo = EVERYTHING;
-    world.startManager(s5);
-    const last = await leader(world, statusOf(others[0] as ManagerBox).term);
-    t.equal(last, s5);
-    world.heal();
-    await until(world, 'agreement', () => world.managers.every((box) => box.replica !== null && statusOf(box).commit > disputed));
-    t.ok(
-      world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
-      '(d) the entry of the second term is the one committed',
-    );
-  }
-});
+      // (d) It crashes, and S5 comes back and overwrites the entry everywhere.
+      world.crashManager(third);
+      for (const box of others)
+        for (const other of others)
+          if (box !== other) world.network.cut(box.endpoint, other.endpoint);
+      carriedUpTo = EVERYTHING;
+      world.startManager(s5);
+      const last = await leader(world, statusOf(others[0] as ManagerBox).term);
+      t.equal(last, s5);
+      world.heal();
+      await until(world, 'agreement', () =>
+        world.managers.every((box) => box.replica !== null && statusOf(box).commit > disputed),
+      );
+      t.ok(
+        world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
+        '(d) the entry of the second term is the one committed',
+      );
+    }
+  },
+);
 
 const statusOf = (box: ManagerBox) => {
   if (box.replica === null) throw new Error(`${box.endpoint} is not running`);
@@ -92,7 +118,11 @@ const statusOf = (box: ManagerBox) => {
 };
 
 async function leader(world: World, afterTerm: number): Promise<ManagerBox> {
-  await until(world, `a leader of a term after ${afterTerm}`, () => world.leader !== null && statusOf(world.leader).term > afterTerm);
+  await until(
+    world,
+    `a leader of a term after ${afterTerm}`,
+    () => world.leader !== null && statusOf(world.leader).term > afterTerm,
+  );
   return world.leader as ManagerBox;
 }
 

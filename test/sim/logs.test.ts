@@ -1,4 +1,7 @@
-/** A client follows a task's log while managers crash and connections break. No byte is repeated or skipped. Runs in virtual time. */
+/**
+ * A client follows a task's log while managers crash and connections break. No byte is repeated or
+ * skipped. Runs in virtual time.
+ */
 import t from 'tap';
 import { type LogPiece, QuorateClient, type TaskView } from '../../src/client/index.js';
 import { fail } from './failure.js';
@@ -8,7 +11,8 @@ import { logLine } from './workers.js';
 t.setTimeout(0);
 
 const LINES = 300;
-const textOf = (epoch: number): string => Array.from({ length: LINES }, (_, line) => `${logLine(epoch, line)}\n`).join('');
+const textOf = (epoch: number): string =>
+  Array.from({ length: LINES }, (_, line) => `${logLine(epoch, line)}\n`).join('');
 
 interface Seen {
   /** The bytes read from each attempt, by epoch. */
@@ -36,11 +40,19 @@ function follow(seed: number): Promise<Seen> {
     const { epoch, bytes, next, skipped } = piece;
     const from = next.from - bytes.length;
     const before = last?.epoch === epoch ? last.next.from : 0;
-    if (last !== null && epoch < last.epoch) fail('logs', `epoch ${epoch} arrived after epoch ${last.epoch}`);
+    if (last !== null && epoch < last.epoch)
+      fail('logs', `epoch ${epoch} arrived after epoch ${last.epoch}`);
     if (skipped !== 0 || from !== before)
-      fail('logs', `epoch ${epoch}: ${before} bytes were read, ${skipped} were skipped, and the next ones begin at ${from}`);
+      fail(
+        'logs',
+        `epoch ${epoch}: ${before} bytes were read, ${skipped} were skipped, and the next ones begin at ${from}`,
+      );
     const expected = textOf(epoch).slice(from, next.from);
-    if (bytes.toString() !== expected) fail('logs', `epoch ${epoch}, from ${from}: ${JSON.stringify(bytes.toString())} instead of ${JSON.stringify(expected)}`);
+    if (bytes.toString() !== expected)
+      fail(
+        'logs',
+        `epoch ${epoch}, from ${from}: ${JSON.stringify(bytes.toString())} instead of ${JSON.stringify(expected)}`,
+      );
     last = piece;
     read.set(epoch, next.from);
   };
@@ -58,15 +70,24 @@ function follow(seed: number): Promise<Seen> {
     const breaking = async (): Promise<void> => {
       for (; !over; faults++) {
         const manager = random.pick(world.managers);
-        if (random.chance(0.4) && manager.process !== null && world.managers.every((box) => box.replica !== null)) {
+        if (
+          random.chance(0.4) &&
+          manager.process !== null &&
+          world.managers.every((box) => box.replica !== null)
+        ) {
           world.crashManager(manager);
           scheduler.at(random.real(100, 1500), null, 'restart', () => world.startManager(manager));
-        } else cutForAWhile(manager.endpoint, random.pick(['reader', ...world.workers.map(({ nodeId }) => nodeId)]));
+        } else
+          cutForAWhile(
+            manager.endpoint,
+            random.pick(['reader', ...world.workers.map(({ nodeId }) => nodeId)]),
+          );
         await scheduler.sleep(random.real(500, 3000));
       }
     };
     const broken = breaking();
-    for await (const piece of client.logs('told', { follow: true, after: { epoch: 0, from: 0 } })) if (piece.bytes.length > 0) saw(piece);
+    for await (const piece of client.logs('told', { follow: true, after: { epoch: 0, from: 0 } }))
+      if (piece.bytes.length > 0) saw(piece);
     over = true;
     await broken;
     const { attempts } = await client.getTask('told');
@@ -74,17 +95,24 @@ function follow(seed: number): Promise<Seen> {
   });
 }
 
-t.test('following a log across crashes and broken connections delivers each byte once', async (t) => {
-  let [faults, whole] = [0, 0];
-  for (let seed = 1; seed <= 15; seed++) {
-    const seen = await follow(seed);
-    faults += seen.faults;
-    // The log of a lost or reassigned attempt is incomplete.
-    for (const { epoch, end, nodeId } of seen.attempts)
-      if (end === 'failed' || end === 'succeeded') {
-        whole++;
-        t.equal(seen.read.get(epoch), textOf(epoch).length, `seed ${seed}: epoch ${epoch} on ${nodeId}, which has ${end}, was read to its end`);
-      }
-  }
-  t.ok(faults > 100 && whole > 20, `${faults} faults, ${whole} whole logs`);
-});
+t.test(
+  'following a log across crashes and broken connections delivers each byte once',
+  async (t) => {
+    let [faults, whole] = [0, 0];
+    for (let seed = 1; seed <= 15; seed++) {
+      const seen = await follow(seed);
+      faults += seen.faults;
+      // The log of a lost or reassigned attempt is incomplete.
+      for (const { epoch, end, nodeId } of seen.attempts)
+        if (end === 'failed' || end === 'succeeded') {
+          whole++;
+          t.equal(
+            seen.read.get(epoch),
+            textOf(epoch).length,
+            `seed ${seed}: epoch ${epoch} on ${nodeId}, which has ${end}, was read to its end`,
+          );
+        }
+    }
+    t.ok(faults > 100 && whole > 20, `${faults} faults, ${whole} whole logs`);
+  },
+);

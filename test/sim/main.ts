@@ -39,13 +39,17 @@ async function main(): Promise<number> {
     process.stdout.write(`${USAGE}\n`);
     return 0;
   }
-  const profile = values.profile === undefined || values.profile === '' ? null : (values.profile as ProfileName);
-  if (profile !== null && !PROFILE_NAMES.includes(profile)) throw new Error(`--profile ${profile} is not one of ${PROFILE_NAMES.join(', ')}`);
+  const profile =
+    values.profile === undefined || values.profile === '' ? null : (values.profile as ProfileName);
+  if (profile !== null && !PROFILE_NAMES.includes(profile))
+    throw new Error(`--profile ${profile} is not one of ${PROFILE_NAMES.join(', ')}`);
   const faultsMs = Number(values['faults-ms']);
-  if (!(faultsMs > 0)) throw new Error(`--faults-ms ${values['faults-ms']} is not a number of milliseconds`);
+  if (!(faultsMs > 0))
+    throw new Error(`--faults-ms ${values['faults-ms']} is not a number of milliseconds`);
   const seeds = seedsOf(values.seeds);
   const asked = values.jobs === undefined ? availableParallelism() : Number(values.jobs);
-  if (!(Number.isSafeInteger(asked) && asked > 0)) throw new Error(`--jobs ${values.jobs} is not a number of processes`);
+  if (!(Number.isSafeInteger(asked) && asked > 0))
+    throw new Error(`--jobs ${values.jobs} is not a number of processes`);
   const jobs = Math.min(asked, seeds.length);
   const rerunEvery = values.twice ? 1 : seeds.length >= RERUN_EVERY ? RERUN_EVERY : 0;
   const campaign = new Campaign();
@@ -60,7 +64,10 @@ async function main(): Promise<number> {
       rerunEvery,
       after: (result) => {
         campaign.add(result);
-        if (result.failure !== null) process.stdout.write(`\n${failureText(result, profile, faultsMs, values.verbose ? 0 : 25)}\n`);
+        if (result.failure !== null)
+          process.stdout.write(
+            `\n${failureText(result, profile, faultsMs, values.verbose ? 0 : 25)}\n`,
+          );
         const now = performance.now();
         if (process.stderr.isTTY || now - lastMs > 10_000) {
           lastMs = now;
@@ -72,9 +79,15 @@ async function main(): Promise<number> {
       },
       rerun: ({ first, again }) => {
         reruns++;
-        if (again.traceHash === first.traceHash && JSON.stringify(again.counts) === JSON.stringify(first.counts)) return;
+        if (
+          again.traceHash === first.traceHash &&
+          JSON.stringify(again.counts) === JSON.stringify(first.counts)
+        )
+          return;
         differing++;
-        process.stdout.write(`seed ${first.seed} ran differently the second time: trace ${again.traceHash}, not ${first.traceHash}\n`);
+        process.stdout.write(
+          `seed ${first.seed} ran differently the second time: trace ${again.traceHash}, not ${first.traceHash}\n`,
+        );
       },
     });
   } finally {
@@ -85,10 +98,15 @@ async function main(): Promise<number> {
     `\n${summary(campaign)}\n${jobs} processes, ${seconds.toFixed(0)} s, ${Math.round(campaign.events / seconds)} events/s; ${reruns} seeds run a second time, ${differing} of them differently\n`,
   );
   const missing =
-    campaign.virtualMs >= FULL_COVERAGE_MS && profile === null && campaign.failures.length === 0 ? campaign.missing(faultsMs < HASTY_BELOW_MS) : [];
-  if (missing.length > 0) process.stdout.write(`never happened in ${seeds.length} seeds: ${missing.join('; ')}\n`);
+    campaign.virtualMs >= FULL_COVERAGE_MS && profile === null && campaign.failures.length === 0
+      ? campaign.missing(faultsMs < HASTY_BELOW_MS)
+      : [];
+  if (missing.length > 0)
+    process.stdout.write(`never happened in ${seeds.length} seeds: ${missing.join('; ')}\n`);
   if (campaign.failures.length > 0)
-    process.stdout.write(`failed seeds: ${campaign.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`);
+    process.stdout.write(
+      `failed seeds: ${campaign.failures.map((result) => `${result.seed} (${result.failure?.checker})`).join(', ')}\n`,
+    );
   if (values.write)
     writeResult('sim', {
       faultsMs,

@@ -69,7 +69,9 @@ export class Nemesis {
   #fillDisks(): void {
     const world = this.#world;
     const random = this.#rooms;
-    const filled = random.shuffled(world.managers).slice(0, random.between(1, world.managers.length));
+    const filled = random
+      .shuffled(world.managers)
+      .slice(0, random.between(1, world.managers.length));
     const [what, freeBytes] = random.pick(NEARLY_FULL);
     world.note(`the disks of ${filled.map(({ endpoint }) => endpoint).join(' ')} are ${what}`);
     for (const box of filled) box.room = { freeBytes, sizeBytes: DISK_BYTES };
@@ -79,7 +81,9 @@ export class Nemesis {
   }
 
   #while(): number {
-    return this.#random.chance(0.2) ? this.#random.real(8000, 25_000) : this.#random.real(100, 6000);
+    return this.#random.chance(0.2)
+      ? this.#random.real(8000, 25_000)
+      : this.#random.real(100, 6000);
   }
 
   #strike(fault: FaultName): void {
@@ -116,12 +120,15 @@ export class Nemesis {
         return;
       }
       case 'sleepingLeader': {
-        // Pause and isolate the leader while the others continue. When it wakes, it still believes that it leads.
+        // Pause and isolate the leader while the others continue. When it wakes, it still believes
+        // that it leads.
         const { process } = leader;
         const others = names.filter((name) => name !== leader.endpoint);
         if (process === null || process.paused || others.length === 0) return;
         const ms = random.real(1200, 4000);
-        world.note(`${leader.endpoint} pauses for ${ms.toFixed(0)} ms, cut off from ${others.join(' ')}`);
+        world.note(
+          `${leader.endpoint} pauses for ${ms.toFixed(0)} ms, cut off from ${others.join(' ')}`,
+        );
         world.stats.pauses++;
         for (const other of others) network.cutBoth(leader.endpoint, other);
         process.pause();
@@ -139,7 +146,9 @@ export class Nemesis {
         return;
       }
       case 'jumpWall': {
-        const byMs = random.pick([-31_536_000_000, -3_600_000, -5000, 5000, 3_600_000, 86_400_000, 691_200_000]);
+        const byMs = random.pick([
+          -31_536_000_000, -3_600_000, -5000, 5000, 3_600_000, 86_400_000, 691_200_000,
+        ]);
         world.note(`the wall clock of ${manager.endpoint} jumps by ${byMs} ms`);
         manager.process?.jumpWall(byMs);
         return;
@@ -147,7 +156,8 @@ export class Nemesis {
       case 'stallDisk': {
         const ms = random.pick([50, 300, 1500, 6000]);
         world.note(`the disk of ${leader.endpoint} stalls for ${ms} ms`);
-        (random.chance(0.5) ? leader : manager).stalledUntilMs = world.scheduler.nowMs + ms / world.plan.haste;
+        (random.chance(0.5) ? leader : manager).stalledUntilMs =
+          world.scheduler.nowMs + ms / world.plan.haste;
         return;
       }
       case 'failWrite':
@@ -181,7 +191,11 @@ export class Nemesis {
       case 'splitHalves': {
         const order = random.shuffled(names);
         const size = random.between(1, Math.max(1, names.length - 1));
-        this.#cut(`${order.slice(0, size).join(' ')} from ${order.slice(size).join(' ')}`, pairs(order.slice(0, size), order.slice(size)), true);
+        this.#cut(
+          `${order.slice(0, size).join(' ')} from ${order.slice(size).join(' ')}`,
+          pairs(order.slice(0, size), order.slice(size)),
+          true,
+        );
         return;
       }
       case 'oneWay': {
@@ -206,14 +220,23 @@ export class Nemesis {
         const order = random.shuffled(names);
         const cuts: [string, string][] = [];
         for (let a = 0; a < order.length; a++) {
-          for (let b = a + 2; b < order.length; b++) if (!(a === 0 && b === order.length - 1)) cuts.push([order[a] as string, order[b] as string]);
+          for (let b = a + 2; b < order.length; b++)
+            if (!(a === 0 && b === order.length - 1))
+              cuts.push([order[a] as string, order[b] as string]);
         }
         this.#cut(`all but a ring ${order.join(' ')}`, cuts, true);
         return;
       }
       case 'cutClients': {
-        const ends = [...clients.map((client) => client.name), ...workers.map((worker) => worker.nodeId)];
-        this.#cut(`clients and workers from ${leader.endpoint}`, pairs(ends, [leader.endpoint]), true);
+        const ends = [
+          ...clients.map((client) => client.name),
+          ...workers.map((worker) => worker.nodeId),
+        ];
+        this.#cut(
+          `clients and workers from ${leader.endpoint}`,
+          pairs(ends, [leader.endpoint]),
+          true,
+        );
         return;
       }
       case 'slowLink': {
@@ -292,10 +315,13 @@ export class Nemesis {
       case 'changeBuild': {
         // Prefer the newer build, or the upgrade would never finish.
         manager.build = random.chance(0.75) ? NEXT_BUILD : THIS_BUILD;
-        world.note(`${manager.endpoint} gets a build that knows version ${newestOf(manager.build)}`);
+        world.note(
+          `${manager.endpoint} gets a build that knows version ${newestOf(manager.build)}`,
+        );
         world.stats.builds++;
         random.chance(0.7) ? this.#stop(manager) : this.#crash([manager]);
-        if (random.chance(0.4)) this.#follow('finish of the upgrade', random.pick(clients).client.finishUpgrade());
+        if (random.chance(0.4))
+          this.#follow('finish of the upgrade', random.pick(clients).client.finishUpgrade());
         return;
       }
       default:
@@ -307,7 +333,10 @@ export class Nemesis {
     for (const box of boxes) {
       if (box.process === null) continue;
       this.#world.crashManager(box);
-      this.#later(this.#random.chance(0.2) ? this.#random.real(5000, 15_000) : this.#random.real(5, 3000), () => this.#world.startManager(box));
+      this.#later(
+        this.#random.chance(0.2) ? this.#random.real(5000, 15_000) : this.#random.real(5, 3000),
+        () => this.#world.startManager(box),
+      );
     }
   }
 
@@ -315,7 +344,12 @@ export class Nemesis {
   #damage(box: ManagerBox): void {
     const { managers } = this.#world;
     const bad = managers.filter((one) => one !== box && one.record.lost.length > 0).length;
-    if (box.process === null || box.record.durable === null || bad + 1 > Math.floor((managers.length - 1) / 2)) return;
+    if (
+      box.process === null ||
+      box.record.durable === null ||
+      bad + 1 > Math.floor((managers.length - 1) / 2)
+    )
+      return;
     this.#world.crashManager(box);
     const copy = box.disk.copy();
     const what = box.disk.damage(this.#copies.get(box) ?? null);
@@ -325,20 +359,27 @@ export class Nemesis {
       this.#world.stats.damages++;
       this.#world.note(`the disk of ${box.endpoint} is damaged: ${what}`);
     }
-    this.#later(this.#random.chance(0.2) ? this.#random.real(3000, 8000) : this.#random.real(5, 2000), () => this.#world.startManager(box));
+    this.#later(
+      this.#random.chance(0.2) ? this.#random.real(3000, 8000) : this.#random.real(5, 2000),
+      () => this.#world.startManager(box),
+    );
   }
 
   #stop(box: ManagerBox): void {
     const ms = this.#random.real(5, 3000) / this.#world.plan.haste;
     // Restart even after the heal, because the stop was requested before it.
-    this.#world.stopManager(box, () => this.#world.scheduler.at(ms, null, 'restart', () => this.#world.startManager(box)));
+    this.#world.stopManager(box, () =>
+      this.#world.scheduler.at(ms, null, 'restart', () => this.#world.startManager(box)),
+    );
   }
 
   #stopWorker(worker: SimWorker, downMs: number): void {
     const { plan, scheduler } = this.#world;
     const drainMs = this.#stops.pick([0, 0, 500, 3000]) / plan.haste;
     const graceMs = this.#stops.pick([0, 300, 3000]) / plan.haste;
-    worker.stop({ drainMs, graceMs }, () => scheduler.at(downMs / plan.haste, null, 'restart', () => worker.start()));
+    worker.stop({ drainMs, graceMs }, () =>
+      scheduler.at(downMs / plan.haste, null, 'restart', () => worker.start()),
+    );
   }
 
   #pauseManager(box: ManagerBox): void {
@@ -370,7 +411,11 @@ export class Nemesis {
     const { managers, clients, workers } = this.#world;
     const others = managers.map((box) => box.endpoint).filter((name) => name !== endpoint);
     const all = this.#random.chance(0.5);
-    if (all) others.push(...clients.map((client) => client.name), ...workers.map((worker) => worker.nodeId));
+    if (all)
+      others.push(
+        ...clients.map((client) => client.name),
+        ...workers.map((worker) => worker.nodeId),
+      );
     this.#cut(`${endpoint} from ${others.join(' ')}`, pairs([endpoint], others), true);
     return all;
   }
@@ -398,7 +443,12 @@ export class Nemesis {
     const { nodeId } = this.#random.pick(workers);
     const act = this.#random.weighted({ drain: 5, undrain: 5, remove: 1 });
     this.#world.note(`an operator will ${act} ${nodeId}`);
-    const done = act === 'drain' ? client.drain(nodeId) : act === 'undrain' ? client.undrain(nodeId) : client.removeNode(nodeId);
+    const done =
+      act === 'drain'
+        ? client.drain(nodeId)
+        : act === 'undrain'
+          ? client.undrain(nodeId)
+          : client.removeNode(nodeId);
     this.#follow(`${act} of ${nodeId}`, done);
   }
 
@@ -408,7 +458,9 @@ export class Nemesis {
     const { client } = this.#pauses.pick(clients);
     const handler = this.#pauses.chance(0.7) ? 'work' : undefined;
     this.#follow(`pause of ${handler ?? 'everything'}`, client.pause(handler));
-    this.#later(this.#pauses.between(200, 6000) / plan.haste, () => this.#follow(`resume of ${handler ?? 'everything'}`, client.resume(handler)));
+    this.#later(this.#pauses.between(200, 6000) / plan.haste, () =>
+      this.#follow(`resume of ${handler ?? 'everything'}`, client.resume(handler)),
+    );
   }
 
   #follow(what: string, done: Promise<unknown>): void {
@@ -423,7 +475,16 @@ export class Nemesis {
       (error: unknown) => {
         ended(String(error));
         const code = (error as { code?: unknown }).code;
-        if (!['nodeNotFound', 'noLeader', 'outcomeUnknown', 'overloaded', 'upgradeUnfinished'].includes(String(code))) scheduler.breakWith(error);
+        if (
+          ![
+            'nodeNotFound',
+            'noLeader',
+            'outcomeUnknown',
+            'overloaded',
+            'upgradeUnfinished',
+          ].includes(String(code))
+        )
+          scheduler.breakWith(error);
       },
     );
   }

@@ -18,16 +18,39 @@ export interface NetworkFaults {
   damage: number;
 }
 
-export const NO_FAULTS: NetworkFaults = { drop: 0, duplicate: 0, reorder: 0, reset: 0, delay: 0, delayMs: 0, damage: 0 };
+export const NO_FAULTS: NetworkFaults = {
+  drop: 0,
+  duplicate: 0,
+  reorder: 0,
+  reset: 0,
+  delay: 0,
+  delayMs: 0,
+  damage: 0,
+};
 
-/** Connectivity, latency and faults between endpoints. Endpoints are machines, such as m1, w1 and c1. */
+/**
+ * Connectivity, latency and faults between endpoints. Endpoints are machines, such as m1, w1 and
+ * c1.
+ */
 export class Network {
   readonly scheduler: Scheduler;
   readonly random: SimRandom;
   faults: NetworkFaults = NO_FAULTS;
-  /** Up to this time messages between managers may still be held up by faults from before the heal. */
+  /**
+   * Up to this time messages between managers may still be held up by faults from before the heal.
+   */
   lateUntilMs = 0;
-  readonly stats = { messages: 0, dropped: 0, duplicated: 0, reordered: 0, cut: 0, calls: 0, lines: 0, resets: 0, damaged: 0 };
+  readonly stats = {
+    messages: 0,
+    dropped: 0,
+    duplicated: 0,
+    reordered: 0,
+    cut: 0,
+    calls: 0,
+    lines: 0,
+    resets: 0,
+    damaged: 0,
+  };
   readonly #cut = new Set<string>();
   readonly #slow = new Map<string, number>();
   readonly #lastArrival = new Map<string, number>();
@@ -54,7 +77,10 @@ export class Network {
     return this.#cut.size;
   }
 
-  /** Removes all faults, partitions and slow links. Messages in flight keep their delay and still hold up those queued after them. */
+  /**
+   * Removes all faults, partitions and slow links. Messages in flight keep their delay and still
+   * hold up those queued after them.
+   */
   heal(): void {
     this.#cut.clear();
     this.#slow.clear();
@@ -73,7 +99,10 @@ export class Network {
     return this.#slow.size === 0 ? ms : ms + (this.#slow.get(`${from}>${to}`) ?? 0);
   }
 
-  /** The delay of a message sent now, preserving the order on its link. `lane` separates independent connections. */
+  /**
+   * The delay of a message sent now, preserving the order on its link. `lane` separates independent
+   * connections.
+   */
   orderedDelayMs(from: string, to: string, lane = ''): number {
     const key = `${from}>${to}${lane}`;
     const now = this.scheduler.nowMs;

@@ -10,8 +10,17 @@ import type { Process } from './scheduler.js';
 import type { ManagerBox } from './box.js';
 import type { World } from './world.js';
 
-/** Joins a manager with an empty disk to the cluster, using the production code. It contacts its expected peers and answers their queries meanwhile. */
-export async function joinCluster(world: World, box: ManagerBox, process: Process, random: SimRandom, logger: Logger): Promise<Configuration> {
+/**
+ * Joins a manager with an empty disk to the cluster, using the production code. It contacts its
+ * expected peers and answers their queries meanwhile.
+ */
+export async function joinCluster(
+  world: World,
+  box: ManagerBox,
+  process: Process,
+  random: SimRandom,
+  logger: Logger,
+): Promise<Configuration> {
   const bootstrapper = new Bootstrapper({
     settings: box.config,
     expected: world.managers.map(({ config }) => ({ name: config.name, api: config.at.api })),
@@ -40,14 +49,20 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
     (route: string) =>
     async (input: CallInput<'getLeader'>): Promise<unknown> => {
       if (route === 'getManager') return bootstrapper.identity;
-      if (route === 'getLeader' && input.query.cluster !== undefined) bootstrapper.clusterRequested(input.query.cluster);
+      if (route === 'getLeader' && input.query.cluster !== undefined)
+        bootstrapper.clusterRequested(input.query.cluster);
       const { code, detail, retryAfterMs } = bootstrapper.refusal;
       throw new QuorateError(code, detail, retryAfterMs ?? null);
     };
-  return Object.fromEntries(Object.keys(contracts).map((route) => [route, answer(route)])) as unknown as Handlers;
+  return Object.fromEntries(
+    Object.keys(contracts).map((route) => [route, answer(route)]),
+  ) as unknown as Handlers;
 }
 
-/** Returns the reason why not every disk is a voter yet, or null if all are. No further disk may be lost until then. */
+/**
+ * Returns the reason why not every disk is a voter yet, or null if all are. No further disk may be
+ * lost until then.
+ */
 export function incomplete({ managers, leader, leaving, survivor, copies }: World): string | null {
   if (leaving !== null) return `${leaving.endpoint} leaves`;
   if (survivor !== null) return `the majority is lost; ${survivor.endpoint} is left`;
@@ -58,9 +73,15 @@ export function incomplete({ managers, leader, leaving, survivor, copies }: Worl
   const { configuration, configurationIndex, commit } = status;
   const wanted = managers.map(({ config }) => config.serverId).sort((a, b) => a - b);
   const now = `voters ${configuration.voters.join(' ')}, learners ${configuration.learners.join(' ')}`;
-  if (configurationIndex > commit || configuration.outgoing !== null || configuration.next !== null) return `the membership is changing: ${now}`;
-  if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine')) return `a disk has not joined: ${now}`;
+  if (configurationIndex > commit || configuration.outgoing !== null || configuration.next !== null)
+    return `the membership is changing: ${now}`;
+  if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine'))
+    return `a disk has not joined: ${now}`;
   const inBook = bookOf(configuration).managers.map(({ id }) => id);
-  const same = [configuration.voters, inBook].every((ids) => [...ids].sort((a, b) => a - b).join() === wanted.join());
-  return same ? null : `expected managers ${wanted.join(' ')}, but found ${now}, address book ${inBook.join(' ')}`;
+  const same = [configuration.voters, inBook].every(
+    (ids) => [...ids].sort((a, b) => a - b).join() === wanted.join(),
+  );
+  return same
+    ? null
+    : `expected managers ${wanted.join(' ')}, but found ${now}, address book ${inBook.join(' ')}`;
 }

@@ -2,7 +2,14 @@ import { applyBlock } from '../../src/cluster/rules/apply.js';
 import { changesDurable, liveRecords, takeChanges } from '../../src/cluster/state/changes.js';
 import { decodeBlock } from '../../src/cluster/format/blocks.js';
 import { ChangeReader } from '../../src/cluster/format/change-reader.js';
-import { decodeMeta, finishedHeader, HISTORY_KEY, META_KEY, PEOPLE_PREFIX, RECORD_PREFIX } from '../../src/cluster/format/records.js';
+import {
+  decodeMeta,
+  finishedHeader,
+  HISTORY_KEY,
+  META_KEY,
+  PEOPLE_PREFIX,
+  RECORD_PREFIX,
+} from '../../src/cluster/format/records.js';
 import { ChangeTail } from '../../src/cluster/rules/record.js';
 import type { Change } from '../../src/cluster/words/change.js';
 import type { Block, Outcome } from '../../src/cluster/words/command.js';
@@ -24,8 +31,9 @@ import { RecordDigest, type Share, shareOf } from './record-digest.js';
 const DIGESTS_KEPT = 4000;
 
 /**
- * The expected cluster state: every committed entry applied once, in order, by the production `apply`. Managers are compared with it at equal revisions. It
- * reports every change to the ledger and the read checker.
+ * The expected cluster state: every committed entry applied once, in order, by the production
+ * `apply`. Managers are compared with it at equal revisions. It reports every change to the ledger
+ * and the read checker.
  */
 export class Oracle {
   readonly state: ClusterState = newState();
@@ -40,17 +48,28 @@ export class Oracle {
   readonly #all = new RecordDigest();
   readonly #live = new RecordDigest();
   /** Each record's share of the digests, and its lines if it is a pack of tasks. */
-  readonly #known = new Map<string, { readonly share: Share; readonly lines: ReadonlySet<string> | null }>();
+  readonly #known = new Map<
+    string,
+    { readonly share: Share; readonly lines: ReadonlySet<string> | null }
+  >();
   /** The digests of the records after each log index. */
   readonly #digests = new Map<number, Digests>();
   /** The digests of a disk with no applied block. */
   readonly empty: Digests = { all: this.#all.text, live: this.#live.text };
 
   readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
-  /** The lines of the retained finished tasks, by finishedSeq. Disks may group them into records differently. */
+  /**
+   * The lines of the retained finished tasks, by finishedSeq. Disks may group them into records
+   * differently.
+   */
   readonly #lines = new Map<number, Uint8Array>();
   #forgotten = 0;
-  readonly #tail = new ChangeTail(this.state.history.all, { revision: 0, place: 0 }, {}, this.finished);
+  readonly #tail = new ChangeTail(
+    this.state.history.all,
+    { revision: 0, place: 0 },
+    {},
+    this.finished,
+  );
 
   commit(entry: Entry): void {
     if (entry.kind === 'command') {
@@ -58,13 +77,16 @@ export class Oracle {
       try {
         block = decodeBlock(entry.data);
       } catch (error) {
-        throw new SimFailure('apply', `the committed entry ${entry.index} does not decode`, { cause: error });
+        throw new SimFailure('apply', `the committed entry ${entry.index} does not decode`, {
+          cause: error,
+        });
       }
       checkReadable(block, this.state.version.number, entry.index);
       let outcomes: readonly Outcome[];
       try {
         ({ outcomes } = applyBlock(this.state, block, revision(entry.index), this.finished));
-        // PERF: this check scans the whole state, so a large state is not checked after every block.
+        // PERF: this check scans the whole state, so a large state is not checked after every
+        // block.
         if (this.state.tasks.size < 40 || entry.index % 8 === 0) {
           checkInvariants(this.state);
           this.stats.invariantChecks++;
@@ -89,7 +111,8 @@ export class Oracle {
       const { changes, mark } = takeChanges(this.state);
       for (const change of changes) this.#record(change.key, change.value, touched);
       changesDurable(this.state, mark);
-      for (; this.#forgotten < this.state.finished.forgottenSeq; this.#forgotten++) this.#forget(this.#forgotten + 1, touched);
+      for (; this.#forgotten < this.state.finished.forgottenSeq; this.#forgotten++)
+        this.#forget(this.#forgotten + 1, touched);
       for (const id of touched) this.#changed(id as TaskId, entry.index);
       this.asked.settled(entry.index);
     }
@@ -123,8 +146,11 @@ export class Oracle {
         this.#all.put(share);
         this.#live.put(share);
         const lines = key.startsWith('t/') ? new Set(linesOf(value)) : null;
-        // Only the tasks whose line changed. A task that left the pack has finished and is handled with the finished tasks.
-        if (lines !== null) for (const line of lines) if (before?.lines?.has(line) !== true) touched.add(idOfLine(line));
+        // Only the tasks whose line changed. A task that left the pack has finished and is handled
+        // with the finished tasks.
+        if (lines !== null)
+          for (const line of lines)
+            if (before?.lines?.has(line) !== true) touched.add(idOfLine(line));
         this.#known.set(key, { share, lines });
       }
     }
@@ -160,20 +186,31 @@ export interface Digests {
   readonly live: string;
 }
 
-const isHistory = (key: string): boolean => key === HISTORY_KEY || key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX);
+const isHistory = (key: string): boolean =>
+  key === HISTORY_KEY || key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX);
 
-const changeRecord = (change: Change): [key: string, value: Uint8Array] => [`${change.revision}.${change.place}`, Buffer.from(JSON.stringify(change))];
+const changeRecord = (change: Change): [key: string, value: Uint8Array] => [
+  `${change.revision}.${change.place}`,
+  Buffer.from(JSON.stringify(change)),
+];
 
 const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 const linesOf = (record: Uint8Array): string[] => textOf(record).split('\n').slice(1);
 
 /** A task's line is JSON, followed by a tab and its input. */
-const idOfLine = (line: string): string => (JSON.parse(line.split('\t', 1)[0] as string) as [string])[0];
+const idOfLine = (line: string): string =>
+  (JSON.parse(line.split('\t', 1)[0] as string) as [string])[0];
 
 /** Splits a record of finished tasks into lines. */
-export function finishedLines(record: Uint8Array): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
+export function finishedLines(
+  record: Uint8Array,
+): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
   const { first, ids } = finishedHeader(record);
-  return linesOf(record).map((line, at) => ({ seq: first + at, id: ids[at] as string, line: Buffer.from(line) }));
+  return linesOf(record).map((line, at) => ({
+    seq: first + at,
+    id: ids[at] as string,
+    line: Buffer.from(line),
+  }));
 }
 
 /** The digest of a disk's records. The meta record must come first, the rest in any order. */
@@ -184,9 +221,13 @@ export class DiskDigest {
   add(key: string, value: Uint8Array): void {
     if (key === META_KEY) this.#forgotten = decodeMeta(value).forgottenSeq;
     if (isHistory(key)) {
-      if (key.startsWith(RECORD_PREFIX)) for (const change of new ChangeReader().read(value)) this.#digest.add(...changeRecord(change));
+      if (key.startsWith(RECORD_PREFIX))
+        for (const change of new ChangeReader().read(value))
+          this.#digest.add(...changeRecord(change));
     } else if (!key.startsWith('f/')) this.#digest.add(key, value);
-    else for (const { seq, line } of finishedLines(value)) if (seq > this.#forgotten) this.#digest.add(`f/${seq}`, line);
+    else
+      for (const { seq, line } of finishedLines(value))
+        if (seq > this.#forgotten) this.#digest.add(`f/${seq}`, line);
   }
 
   get text(): string {

@@ -6,8 +6,8 @@ import type { Planted } from './box.js';
 import type { World } from './world.js';
 
 /**
- * Tests the checkers by planting bugs in the ports. One of the listed checkers must find each bug within a few seeds. Otherwise a passing simulation would
- * prove nothing.
+ * Tests the checkers by planting bugs in the ports. One of the listed checkers must find each bug
+ * within a few seeds. Otherwise a passing simulation would prove nothing.
  */
 
 t.setTimeout(400_000);
@@ -28,19 +28,29 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
   return {
     recovered: inner.recovered,
     write(batch: Batch): Promise<void> {
-      const kept: Batch = { orders: [...batch.orders], state: [...batch.state], applied: batch.applied, compact: batch.compact };
+      const kept: Batch = {
+        orders: [...batch.orders],
+        state: [...batch.state],
+        applied: batch.applied,
+        compact: batch.compact,
+      };
       for (const { key, value } of kept.state) queued.set(key, { value, by: kept });
       const written = (): void => {
         for (const { key } of kept.state) if (queued.get(key)?.by === kept) queued.delete(key);
       };
       last = last
         .then(() => world.scheduler.sleep(40))
-        .then(() => (world.managers.find((box) => box.endpoint === endpoint)?.process?.alive === true ? inner.write(kept) : undefined))
+        .then(() =>
+          world.managers.find((box) => box.endpoint === endpoint)?.process?.alive === true
+            ? inner.write(kept)
+            : undefined,
+        )
         .then(written, () => undefined);
       return Promise.resolve();
     },
     readEntries: (from, to, bytesMax) => inner.readEntries(from, to, bytesMax),
-    getState: (key) => (queued.has(key) ? (queued.get(key)?.value ?? undefined) : inner.getState(key)),
+    getState: (key) =>
+      queued.has(key) ? (queued.get(key)?.value ?? undefined) : inner.getState(key),
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),
     stageSnapshot: (meta) => inner.stageSnapshot(meta),
@@ -77,7 +87,12 @@ const SAFETY = [
   'term',
   'vote',
 ];
-const noCompaction = (plan: Plan): Plan => ({ ...plan, managers: 3, logBytesKept: 1 << 20, thinkMs: 150 });
+const noCompaction = (plan: Plan): Plan => ({
+  ...plan,
+  managers: 3,
+  logBytesKept: 1 << 20,
+  thinkMs: 150,
+});
 
 const BUGS: readonly Bug[] = [
   {
@@ -92,14 +107,23 @@ const BUGS: readonly Bug[] = [
     named: SAFETY,
     profile: 'crashes',
     change: noCompaction,
-    planted: () => ({ lenientDisk: true, storage: (inner, box, world) => lyingDisk(inner, world, box.endpoint) }),
+    planted: () => ({
+      lenientDisk: true,
+      storage: (inner, box, world) => lyingDisk(inner, world, box.endpoint),
+    }),
   },
   {
     what: 'a vote is forgotten across a restart',
     named: ['disk'],
     profile: 'crashes',
     planted: () => ({
-      storage: (inner) => altered(inner, { recovered: { ...inner.recovered, hardState: { ...inner.recovered.hardState, vote: 0 as never } } }),
+      storage: (inner) =>
+        altered(inner, {
+          recovered: {
+            ...inner.recovered,
+            hardState: { ...inner.recovered.hardState, vote: 0 as never },
+          },
+        }),
     }),
   },
   {
@@ -112,7 +136,12 @@ const BUGS: readonly Bug[] = [
           write: (batch) =>
             inner.write({
               ...batch,
-              state: box.config.serverId === 2 ? batch.state.filter((change) => !change.key.startsWith('t/') || change.value === null) : batch.state,
+              state:
+                box.config.serverId === 2
+                  ? batch.state.filter(
+                      (change) => !change.key.startsWith('t/') || change.value === null,
+                    )
+                  : batch.state,
             }),
         }),
     }),
@@ -124,7 +153,10 @@ const BUGS: readonly Bug[] = [
     faultsMs: 500,
     change: noCompaction,
     planted: () => ({
-      message: (message) => (message.type === 'voteResponse' || message.type === 'preVoteResponse' ? { ...message, granted: true } : message),
+      message: (message) =>
+        message.type === 'voteResponse' || message.type === 'preVoteResponse'
+          ? { ...message, granted: true }
+          : message,
     }),
   },
   {
@@ -136,9 +168,13 @@ const BUGS: readonly Bug[] = [
       const sent = new Map<number, number>();
       return {
         message: (message) => {
-          if (message.type === 'appendRequest') sent.set(message.to, message.prevIndex + message.entries.length);
+          if (message.type === 'appendRequest')
+            sent.set(message.to, message.prevIndex + message.entries.length);
           return message.type === 'appendResponse' && message.accepted
-            ? { ...message, matchIndex: Math.max(message.matchIndex, sent.get(message.from) ?? 0) as never }
+            ? {
+                ...message,
+                matchIndex: Math.max(message.matchIndex, sent.get(message.from) ?? 0) as never,
+              }
             : message;
         },
       };
@@ -150,7 +186,11 @@ const BUGS: readonly Bug[] = [
     profile: 'partitions',
     change: noCompaction,
     planted: () => ({
-      handlers: (inner) => ({ ...inner, getTask: (input, context) => inner.getTask({ ...input, query: { ...input.query, consistency: 'stale' } }, context) }),
+      handlers: (inner) => ({
+        ...inner,
+        getTask: (input, context) =>
+          inner.getTask({ ...input, query: { ...input.query, consistency: 'stale' } }, context),
+      }),
     }),
   },
   {
@@ -163,7 +203,17 @@ const BUGS: readonly Bug[] = [
         submitTasks: async (input, context) => {
           const { body } = input;
           if (!Array.isArray(body) || body.length !== 1) return inner.submitTasks(input, context);
-          return { results: [{ id: body[0]?.id as string, state: 'pending', existing: false, revision: 1, error: null }] };
+          return {
+            results: [
+              {
+                id: body[0]?.id as string,
+                state: 'pending',
+                existing: false,
+                revision: 1,
+                error: null,
+              },
+            ],
+          };
         },
       }),
     }),
@@ -175,11 +225,18 @@ const BUGS: readonly Bug[] = [
     planted: () => ({
       answer: (route, answer) => {
         const view = answer as { state?: string; result?: { value?: unknown } | null };
-        return route === 'getTask' && view.state === 'succeeded' ? { ...view, result: { ...view.result, value: 'made up' } } : answer;
+        return route === 'getTask' && view.state === 'succeeded'
+          ? { ...view, result: { ...view.result, value: 'made up' } }
+          : answer;
       },
     }),
   },
-  { what: 'a worker runs an epoch twice', named: ['an epoch runs once'], profile: 'quiet', planted: () => ({ runTwice: true }) },
+  {
+    what: 'a worker runs an epoch twice',
+    named: ['an epoch runs once'],
+    profile: 'quiet',
+    planted: () => ({ runTwice: true }),
+  },
 ];
 
 for (const bug of BUGS) {

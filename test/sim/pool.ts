@@ -3,7 +3,10 @@ import { join } from 'node:path';
 import { SimFailure } from './failure.js';
 import { type RunOptions, type RunResult, runSeed } from './run.js';
 
-/** The options sent to a child process. Planted bugs are excluded because functions cannot be serialized. */
+/**
+ * The options sent to a child process. Planted bugs are excluded because functions cannot be
+ * serialized.
+ */
 export type TaskOptions = Pick<RunOptions, 'profile' | 'faultsMs' | 'verbose'>;
 
 /** Runs one seed at a time. */
@@ -20,7 +23,11 @@ export interface Task {
 export interface Answer {
   readonly result: RunResult;
   /** A plain object, because serialization drops an Error's fields. */
-  readonly failure: { readonly checker: string; readonly message: string; readonly atMs: number } | null;
+  readonly failure: {
+    readonly checker: string;
+    readonly message: string;
+    readonly atMs: number;
+  } | null;
 }
 
 export function runnersOf(jobs: number, options: TaskOptions): Runner[] {
@@ -35,18 +42,30 @@ class ChildRunner implements Runner {
 
   constructor(options: TaskOptions) {
     this.#options = options;
-    // PERF: use a 32 MiB young generation. With 16 MiB, garbage collection takes a tenth of the time.
-    this.#child = fork(join(import.meta.dirname, 'child.js'), { execArgv: [...process.execArgv, '--max-semi-space-size=32'] });
+    // PERF: use a 32 MiB young generation. With 16 MiB, garbage collection takes a tenth of the
+    // time.
+    this.#child = fork(join(import.meta.dirname, 'child.js'), {
+      execArgv: [...process.execArgv, '--max-semi-space-size=32'],
+    });
     this.#child.on('message', (message) => {
       const { result, failure } = message as Answer;
       const waiting = this.#waiting;
       this.#waiting = null;
       waiting?.resolve({
         ...result,
-        failure: failure === null ? null : Object.assign(new SimFailure(failure.checker, failure.message), { atMs: failure.atMs }),
+        failure:
+          failure === null
+            ? null
+            : Object.assign(new SimFailure(failure.checker, failure.message), {
+                atMs: failure.atMs,
+              }),
       });
     });
-    this.#child.on('exit', (code, signal) => this.#waiting?.reject(new Error(`a process of the campaign ended (${signal ?? code}) in the middle of a seed`)));
+    this.#child.on('exit', (code, signal) =>
+      this.#waiting?.reject(
+        new Error(`a process of the campaign ended (${signal ?? code}) in the middle of a seed`),
+      ),
+    );
   }
 
   run(seed: number): Promise<RunResult> {
@@ -76,13 +95,18 @@ export interface Deal {
 }
 
 /** Distributes the seeds among the runners. Resolves when the last one has finished. */
-export async function deal(runners: readonly Runner[], { seeds, rerunEvery, after, rerun }: Deal): Promise<void> {
+export async function deal(
+  runners: readonly Runner[],
+  { seeds, rerunEvery, after, rerun }: Deal,
+): Promise<void> {
   const reruns: { readonly first: RunResult; readonly by: Runner }[] = [];
   let next = 0;
   let open = true;
   const loop = async (runner: Runner): Promise<void> => {
     while (open) {
-      const at = reruns.findIndex(({ by }) => by !== runner || runners.length === 1 || next >= seeds.length);
+      const at = reruns.findIndex(
+        ({ by }) => by !== runner || runners.length === 1 || next >= seeds.length,
+      );
       if (at >= 0) {
         const { first } = reruns.splice(at, 1)[0] as { readonly first: RunResult };
         rerun({ first, again: await runner.run(first.seed) });

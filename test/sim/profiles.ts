@@ -1,7 +1,19 @@
 import { DEFAULT_TIMING, type Timing } from '../../src/manager/shared/config.js';
 import { SimRandom } from './random.js';
 
-export const PROFILE_NAMES = ['quiet', 'crashes', 'partitions', 'lossy', 'disk', 'pauses', 'workers', 'storm', 'rot', 'disks', 'upgrades'] as const;
+export const PROFILE_NAMES = [
+  'quiet',
+  'crashes',
+  'partitions',
+  'lossy',
+  'disk',
+  'pauses',
+  'workers',
+  'storm',
+  'rot',
+  'disks',
+  'upgrades',
+] as const;
 export type ProfileName = (typeof PROFILE_NAMES)[number];
 
 /** The faults that the nemesis can inject. A profile gives each one a weight. */
@@ -47,21 +59,68 @@ export interface Profile {
   readonly everyMs: number;
 }
 
-const MANAGERS: Profile['faults'] = { crashManager: 4, crashLeader: 6, crashMajority: 2, crashAll: 1 };
-const CUTS: Profile['faults'] = { isolateLeader: 6, isolateOne: 4, splitHalves: 4, oneWay: 4, partialCut: 3, ring: 2, cutClients: 2, slowLink: 3 };
-const DISKS: Profile['faults'] = { stallDisk: 6, failWrite: 3, fillDisk: 2, crashManager: 2, crashLeader: 2 };
-const PAUSES: Profile['faults'] = { pauseManager: 4, pauseLeader: 6, sleepingLeader: 4, jumpWall: 3, pauseWorker: 2 };
-const WORKERS: Profile['faults'] = { crashWorker: 6, pauseWorker: 5, cutWorker: 5, flapWorker: 2, operator: 4 };
+const MANAGERS: Profile['faults'] = {
+  crashManager: 4,
+  crashLeader: 6,
+  crashMajority: 2,
+  crashAll: 1,
+};
+const CUTS: Profile['faults'] = {
+  isolateLeader: 6,
+  isolateOne: 4,
+  splitHalves: 4,
+  oneWay: 4,
+  partialCut: 3,
+  ring: 2,
+  cutClients: 2,
+  slowLink: 3,
+};
+const DISKS: Profile['faults'] = {
+  stallDisk: 6,
+  failWrite: 3,
+  fillDisk: 2,
+  crashManager: 2,
+  crashLeader: 2,
+};
+const PAUSES: Profile['faults'] = {
+  pauseManager: 4,
+  pauseLeader: 6,
+  sleepingLeader: 4,
+  jumpWall: 3,
+  pauseWorker: 2,
+};
+const WORKERS: Profile['faults'] = {
+  crashWorker: 6,
+  pauseWorker: 5,
+  cutWorker: 5,
+  flapWorker: 2,
+  operator: 4,
+};
 
 export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
   quiet: { name: 'quiet', faults: { operator: 1 }, everyMs: 8000 },
   crashes: { name: 'crashes', faults: { ...MANAGERS, crashWorker: 2 }, everyMs: 2500 },
   partitions: { name: 'partitions', faults: { ...CUTS, crashLeader: 1 }, everyMs: 2500 },
-  lossy: { name: 'lossy', faults: { burst: 8, slowLink: 4, crashLeader: 1, oneWay: 1 }, everyMs: 2000 },
+  lossy: {
+    name: 'lossy',
+    faults: { burst: 8, slowLink: 4, crashLeader: 1, oneWay: 1 },
+    everyMs: 2000,
+  },
   disk: { name: 'disk', faults: DISKS, everyMs: 2500 },
   pauses: { name: 'pauses', faults: PAUSES, everyMs: 3000 },
   workers: { name: 'workers', faults: { ...WORKERS, crashLeader: 1, burst: 1 }, everyMs: 1500 },
-  rot: { name: 'rot', faults: { damageDisk: 8, crashLeader: 4, crashManager: 2, isolateLeader: 2, crashMajority: 1, burst: 1 }, everyMs: 1500 },
+  rot: {
+    name: 'rot',
+    faults: {
+      damageDisk: 8,
+      crashLeader: 4,
+      crashManager: 2,
+      isolateLeader: 2,
+      crashMajority: 1,
+      burst: 1,
+    },
+    everyMs: 1500,
+  },
   // Faults in identity and membership.
   disks: {
     name: 'disks',
@@ -82,10 +141,33 @@ export const PROFILES: Readonly<Record<ProfileName, Profile>> = {
   // Two builds in one cluster. Each manager switches back and forth between them.
   upgrades: {
     name: 'upgrades',
-    faults: { changeBuild: 12, crashManager: 2, crashLeader: 4, crashAll: 1, isolateLeader: 2, isolateOne: 2, stallDisk: 1, burst: 1, pauseLeader: 1 },
+    faults: {
+      changeBuild: 12,
+      crashManager: 2,
+      crashLeader: 4,
+      crashAll: 1,
+      isolateLeader: 2,
+      isolateOne: 2,
+      stallDisk: 1,
+      burst: 1,
+      pauseLeader: 1,
+    },
     everyMs: 1000,
   },
-  storm: { name: 'storm', faults: { ...MANAGERS, ...CUTS, ...PAUSES, ...WORKERS, ...DISKS, burst: 6, slowLink: 3, crashLeader: 5 }, everyMs: 1200 },
+  storm: {
+    name: 'storm',
+    faults: {
+      ...MANAGERS,
+      ...CUTS,
+      ...PAUSES,
+      ...WORKERS,
+      ...DISKS,
+      burst: 6,
+      slowLink: 3,
+      crashLeader: 5,
+    },
+    everyMs: 1200,
+  },
 };
 
 /** The parameters of one seed's run. */
@@ -99,7 +181,10 @@ export interface Plan {
   readonly founds: boolean;
   readonly workers: number;
   readonly clients: number;
-  /** The virtual duration of faults and load. The first `calmMs` are free of faults, so that the cluster can elect its first leader. */
+  /**
+   * The virtual duration of faults and load. The first `calmMs` are free of faults, so that the
+   * cluster can elect its first leader.
+   */
   readonly faultsMs: number;
   readonly calmMs: number;
   /** The speed-up factor for faults, client operations and task durations. 1 is normal speed. */
@@ -107,7 +192,10 @@ export interface Plan {
   readonly timing: Timing;
   /** The time after which a client gives up. */
   readonly clientTimeoutMs: number;
-  /** An operation begun within `graceMs` of the heal may still fail. The load then continues for `healthyMs`. */
+  /**
+   * An operation begun within `graceMs` of the heal may still fail. The load then continues for
+   * `healthyMs`.
+   */
   readonly graceMs: number;
   readonly healthyMs: number;
   /** Mean pause of a client between two operations. */
@@ -124,15 +212,34 @@ export interface Plan {
   readonly hurried: string | null;
 }
 
-/** A seed with a shorter fault phase is hasty: it packs the same number of faults into a tenth of the time. */
+/**
+ * A seed with a shorter fault phase is hasty: it packs the same number of faults into a tenth of
+ * the time.
+ */
 export const HASTY_BELOW_MS = 3000;
 
 const HASTE = 4;
 
-export function planOf(seed: number, random: SimRandom, forced: ProfileName | null, faultsMs: number): Plan {
-  const drawn = random.weighted<ProfileName>({ quiet: 1, crashes: 3, partitions: 3, lossy: 3, disk: 3, pauses: 2, workers: 3, storm: 6 });
+export function planOf(
+  seed: number,
+  random: SimRandom,
+  forced: ProfileName | null,
+  faultsMs: number,
+): Plan {
+  const drawn = random.weighted<ProfileName>({
+    quiet: 1,
+    crashes: 3,
+    partitions: 3,
+    lossy: 3,
+    disk: 3,
+    pauses: 2,
+    workers: 3,
+    storm: 6,
+  });
   // Separate random streams, so that the other draws are unaffected.
-  const apart = (['rot', 'disks', 'upgrades'] as const).find((each) => new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07));
+  const apart = (['rot', 'disks', 'upgrades'] as const).find((each) =>
+    new SimRandom(seed, each).chance(each === 'rot' ? 0.1 : 0.07),
+  );
   const name = forced ?? apart ?? drawn;
   const managers = random.weighted<'1' | '3' | '5'>({ 1: 1, 3: 8, 5: 3 });
   const plan: Plan = {
@@ -162,7 +269,10 @@ export function planOf(seed: number, random: SimRandom, forced: ProfileName | nu
   return faultsMs < HASTY_BELOW_MS ? hasty(plan, new SimRandom(seed, 'haste')) : plan;
 }
 
-/** A seed mostly waits for leases, timeouts and tasks. Shortening them gives the same faults and checks in a third of the time. */
+/**
+ * A seed mostly waits for leases, timeouts and tasks. Shortening them gives the same faults and
+ * checks in a third of the time.
+ */
 function hasty(plan: Plan, random: SimRandom): Plan {
   const { profile } = plan;
   const calmMs = random.between(0, 1000);
@@ -190,10 +300,13 @@ function hasty(plan: Plan, random: SimRandom): Plan {
 }
 
 /**
- * In some seeds, makes one of three or five managers a witness. Uses a separate random stream, so that other seeds are unaffected. Profiles that damage disks
- * get no witness: with one full manager down, the other holds the only copy of the data (see raft/README.md).
+ * In some seeds, makes one of three or five managers a witness. Uses a separate random stream, so
+ * that other seeds are unaffected. Profiles that damage disks get no witness: with one full manager
+ * down, the other holds the only copy of the data (see raft/README.md).
  */
 function witnessOf(seed: number, profile: ProfileName, managers: number): number {
   const random = new SimRandom(seed, 'witness');
-  return managers > 1 && profile !== 'rot' && profile !== 'disks' && random.chance(0.15) ? random.between(1, managers) : 0;
+  return managers > 1 && profile !== 'rot' && profile !== 'disks' && random.chance(0.15)
+    ? random.between(1, managers)
+    : 0;
 }

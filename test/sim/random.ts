@@ -7,7 +7,10 @@ export function hashText(text: string, from = 0x811c9dc5): number {
   return hash >>> 0;
 }
 
-/** A seeded random generator (sfc32). Each part of the simulation has its own fork, so an extra draw in one part does not affect the others. */
+/**
+ * A seeded random generator (sfc32). Each part of the simulation has its own fork, so an extra draw
+ * in one part does not affect the others.
+ */
 export class SimRandom implements Random {
   #a: number;
   #b: number;

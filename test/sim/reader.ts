@@ -6,7 +6,10 @@ import type { World } from './world.js';
 /** Codes with which a stream of events may end while things are broken. */
 const OUTAGE = new Set(['noLeader', 'shuttingDown', 'overloaded', 'notFounded', 'outcomeUnknown']);
 
-/** Reads events from the start of the record until the run ends. Occasionally disconnects, like a restarted program, and resumes after its last event. */
+/**
+ * Reads events from the start of the record until the run ends. Occasionally disconnects, like a
+ * restarted program, and resumes after its last event.
+ */
 export async function readEvents(world: World, name: string, client: QuorateClient): Promise<void> {
   const { events } = world.oracle;
   const random = new SimRandom(world.plan.seed, `reader of ${name}`);
@@ -23,10 +26,12 @@ export async function readEvents(world: World, name: string, client: QuorateClie
     } catch (error) {
       if (error instanceof SimFailure) throw error;
       if (error instanceof CompactedError) {
-        // The cluster was recovered into a new era from a complete disk, so no event after the cursor is missing.
+        // The cluster was recovered into a new era from a complete disk, so no event after the
+        // cursor is missing.
         events.stats.compacted++;
         from = { after: error.cursor };
-      } else if (!(error instanceof QuorateError) || !OUTAGE.has(error.code)) fail('client', `${name}, which reads events, got ${String(error)}`);
+      } else if (!(error instanceof QuorateError) || !OUTAGE.has(error.code))
+        fail('client', `${name}, which reads events, got ${String(error)}`);
     }
     await world.scheduler.sleep(random.real(0, 100));
   }

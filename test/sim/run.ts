@@ -21,7 +21,9 @@ export interface RunResult {
   readonly failure: SimFailure | null;
   readonly virtualMs: number;
   readonly realMs: number;
-  /** The CPU time of the process during the run, including JIT compilation and garbage collection. */
+  /**
+   * The CPU time of the process during the run, including JIT compilation and garbage collection.
+   */
   readonly cpuMs: number;
   readonly events: number;
   readonly traceHash: string;
@@ -45,7 +47,13 @@ function guard(): void {
     (error: unknown): void => {
       if (current === null) throw error;
       current.scheduler.breakWith(
-        error instanceof SimFailure ? error : new SimFailure('unhandled', `${kind}: ${error instanceof Error ? error.stack : String(error)}`, { cause: error }),
+        error instanceof SimFailure
+          ? error
+          : new SimFailure(
+              'unhandled',
+              `${kind}: ${error instanceof Error ? error.stack : String(error)}`,
+              { cause: error },
+            ),
       );
     };
   process.on('unhandledRejection', report('an unhandled rejection'));
@@ -56,19 +64,32 @@ function guard(): void {
 export async function runSeed(seed: number, options: RunOptions = {}): Promise<RunResult> {
   guard();
   const random = new SimRandom(seed, 'quorate');
-  const drawn = planOf(seed, random.fork('plan'), options.profile ?? null, options.faultsMs ?? DEFAULT_FAULTS_MS);
+  const drawn = planOf(
+    seed,
+    random.fork('plan'),
+    options.profile ?? null,
+    options.faultsMs ?? DEFAULT_FAULTS_MS,
+  );
   const changed = options.change?.(drawn) ?? drawn;
-  const plan = changed.managers === 1 || changed.witness > changed.managers ? { ...changed, witness: 0 } : changed;
+  const plan =
+    changed.managers === 1 || changed.witness > changed.managers
+      ? { ...changed, witness: 0 }
+      : changed;
   const startedMs = performance.now();
   const startedCpu = process.cpuUsage();
-  const world = new World(plan, random.fork('world'), { verbose: options.verbose ?? false, planted: options.planted ?? {} });
+  const world = new World(plan, random.fork('world'), {
+    verbose: options.verbose ?? false,
+    planted: options.planted ?? {},
+  });
   const nemesis = new Nemesis(world, random.fork('nemesis'));
   current = world;
   let failure: SimFailure | null = null;
   try {
     let over = false;
     world.scheduler.at(0, null, 'start', () => world.start());
-    world.scheduler.at(plan.haste === 1 ? random.real(0, 2000) : plan.calmMs, null, 'nemesis', () => nemesis.start());
+    world.scheduler.at(plan.haste === 1 ? random.real(0, 2000) : plan.calmMs, null, 'nemesis', () =>
+      nemesis.start(),
+    );
     world.scheduler.at(plan.faultsMs, null, 'heal', () => {
       nemesis.stop();
       world.heal();
@@ -80,12 +101,17 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
       );
     });
     await world.scheduler.run(() => over);
-    if (!over) throw new SimFailure('liveness', 'the event queue ran empty before the run finished');
+    if (!over)
+      throw new SimFailure('liveness', 'the event queue ran empty before the run finished');
   } catch (error) {
     failure =
       error instanceof SimFailure
         ? error
-        : new SimFailure('unexpected', error instanceof Error ? (error.stack ?? error.message) : String(error), { cause: error });
+        : new SimFailure(
+            'unexpected',
+            error instanceof Error ? (error.stack ?? error.message) : String(error),
+            { cause: error },
+          );
     failure.atMs = world.scheduler.nowMs;
   } finally {
     current = null;
@@ -110,7 +136,8 @@ function countsOf(world: World, nemesis: Nemesis): Record<string, number> {
   const { workload, ...managers } = stats;
   const counts: Record<string, number> = {};
   const take = (prefix: string, from: object): void => {
-    for (const [name, value] of Object.entries(from)) if (typeof value === 'number' && name !== 'longestMs') counts[`${prefix}${name}`] = value;
+    for (const [name, value] of Object.entries(from))
+      if (typeof value === 'number' && name !== 'longestMs') counts[`${prefix}${name}`] = value;
   };
   take('', managers);
   take('workload.', workload);
@@ -128,5 +155,9 @@ function countsOf(world: World, nemesis: Nemesis): Record<string, number> {
 }
 
 /** The command that runs this seed again. */
-export const replayCommand = (result: RunResult, forced: ProfileName | null, faultsMs: number): string =>
+export const replayCommand = (
+  result: RunResult,
+  forced: ProfileName | null,
+  faultsMs: number,
+): string =>
   `make sim SEEDS=${result.seed}${forced === null ? '' : ` PROFILE=${forced}`}${faultsMs === DEFAULT_FAULTS_MS ? '' : ` FAULTS_MS=${faultsMs}`}`;

@@ -14,15 +14,21 @@ interface Scheduled {
 }
 
 /**
- * Virtual time: one queue ordered by (time, insertion). One event runs per turn of the real event loop. Node drains all microtasks and nextTicks before
- * setImmediate fires, so all work triggered by an event completes before time advances. Simulated code must not wait for anything outside this queue.
+ * Virtual time: one queue ordered by (time, insertion). One event runs per turn of the real event
+ * loop. Node drains all microtasks and nextTicks before setImmediate fires, so all work triggered
+ * by an event completes before time advances. Simulated code must not wait for anything outside
+ * this queue.
  */
 export class Scheduler {
   nowMs = 0;
   events = 0;
-  /** Called after each event and all its microtasks. The checkers live here; a throw ends the run. */
+  /**
+   * Called after each event and all its microtasks. The checkers live here; a throw ends the run.
+   */
   afterEvent: ((owner: Process | null) => void) | null = null;
-  readonly #events = new Heap<Scheduled>((a, b) => a.timeMs < b.timeMs || (a.timeMs === b.timeMs && a.order < b.order));
+  readonly #events = new Heap<Scheduled>(
+    (a, b) => a.timeMs < b.timeMs || (a.timeMs === b.timeMs && a.order < b.order),
+  );
   #order = 0;
   #hashA = 0x811c9dc5;
   #hashB = 0x1234567;
@@ -32,8 +38,15 @@ export class Scheduler {
 
   at(delayMs: number, owner: Process | null, label: string, call: () => void): Timer {
     this.asked();
-    if (!(delayMs >= 0)) throw new RangeError(`a delay must be 0 or more, got ${delayMs} for ${label}`);
-    const event: Scheduled = { timeMs: this.nowMs + delayMs, order: this.#order++, owner, label, call };
+    if (!(delayMs >= 0))
+      throw new RangeError(`a delay must be 0 or more, got ${delayMs} for ${label}`);
+    const event: Scheduled = {
+      timeMs: this.nowMs + delayMs,
+      order: this.#order++,
+      owner,
+      label,
+      call,
+    };
     this.#events.push(event);
     return {
       cancel() {
@@ -42,14 +55,25 @@ export class Scheduler {
     };
   }
 
-  /** Detects code that reads the clock or sets timers endlessly within one event. Such a loop would starve a real process too. */
+  /**
+   * Detects code that reads the clock or sets timers endlessly within one event. Such a loop would
+   * starve a real process too.
+   */
   asked(): void {
     if (++this.#asked < ASKED_MAX) return;
-    this.breakWith(new SimFailure('starvation', 'one event read the clock or set timers a million times: a loop is starving the event loop'));
+    this.breakWith(
+      new SimFailure(
+        'starvation',
+        'one event read the clock or set timers a million times: a loop is starving the event loop',
+      ),
+    );
     throw this.#broken;
   }
 
-  /** For code that waits inside the simulation (nemesis, workload): belongs to no process, so it is never paused or lost. */
+  /**
+   * For code that waits inside the simulation (nemesis, workload): belongs to no process, so it is
+   * never paused or lost.
+   */
   sleep(ms: number): Promise<void> {
     return new Promise((resolve) => {
       this.at(ms, null, 'sleep', resolve);
@@ -101,7 +125,8 @@ export class Scheduler {
 
   noteBytes(bytes: Uint8Array): void {
     let hash = this.#hashA;
-    for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
+    for (let at = 0; at < bytes.length; at++)
+      hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
     this.#hashA = hash >>> 0;
     this.#hashB = Math.imul(this.#hashB ^ this.#hashA, 0x85ebca6b) >>> 0;
   }
@@ -158,8 +183,9 @@ export interface ProcessOptions {
 }
 
 /**
- * A simulated operating system process, which owns timers, deliveries and disk completions. Once it is dead, its events never run.
- * While it is paused, its events queue up in order and its clocks keep running.
+ * A simulated operating system process, which owns timers, deliveries and disk completions. Once it
+ * is dead, its events never run. While it is paused, its events queue up in order and its clocks
+ * keep running.
  */
 export class Process {
   readonly name: string;
@@ -213,7 +239,10 @@ export class Process {
     this.#scheduler.release(this.held.splice(0));
   }
 
-  /** Registers a callback for the death of the process, for example to break its sockets. Returns a function that unregisters it. */
+  /**
+   * Registers a callback for the death of the process, for example to break its sockets. Returns a
+   * function that unregisters it.
+   */
   onEnd(call: () => void): () => void {
     if (!this.alive) call();
     else this.#onEnd.add(call);

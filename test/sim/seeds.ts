@@ -2,7 +2,11 @@
 export function seedsOf(text: string): number[] {
   return text.split(',').flatMap((part) => {
     const [from, to] = part.split('..').map(Number);
-    if (from === undefined || !Number.isSafeInteger(from) || (to !== undefined && (!Number.isSafeInteger(to) || to < from)))
+    if (
+      from === undefined ||
+      !Number.isSafeInteger(from) ||
+      (to !== undefined && (!Number.isSafeInteger(to) || to < from))
+    )
       throw new Error(`${text} is not a seed, a range or a list of them`);
     return Array.from({ length: (to ?? from) - from + 1 }, (_, at) => from + at);
   });

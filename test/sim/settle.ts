@@ -14,17 +14,24 @@ const ELECTION_LIMIT_MS = 8000;
 const LATE_MS = 3000;
 /** Covers the longest stall, the slowest clean stop and the longest restart delay combined. */
 const LINGERING_LIMIT_MS = 30_000;
-/** An upper bound on how late an abandoned request can arrive: twice the longest delay on the slowest link, since it may be forwarded. */
+/**
+ * An upper bound on how late an abandoned request can arrive: twice the longest delay on the
+ * slowest link, since it may be forwarded.
+ */
 const STRAGGLER_MS = 5000;
 
-/** Checks a healed cluster: it elects a leader, every operation and task finishes, and all managers agree, both before and after a restart. */
+/**
+ * Checks a healed cluster: it elects a leader, every operation and task finishes, and all managers
+ * agree, both before and after a restart.
+ */
 export async function settle(world: World): Promise<void> {
   await until(
     world,
     'liveness',
     LINGERING_LIMIT_MS,
     () => lingeringFaults(world).length === 0,
-    () => `faults are still in effect ${LINGERING_LIMIT_MS} ms after the heal: ${lingeringFaults(world).join(', ')}`,
+    () =>
+      `faults are still in effect ${LINGERING_LIMIT_MS} ms after the heal: ${lingeringFaults(world).join(', ')}`,
   );
   const healthy = world.scheduler.nowMs;
   world.healthySinceMs = healthy;
@@ -49,9 +56,12 @@ export async function settle(world: World): Promise<void> {
       'cluster version',
       30_000,
       () => world.oracle.state.version.number === newestOf(NEXT_BUILD),
-      () => `all managers support version ${newestOf(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
+      () =>
+        `all managers support version ${newestOf(NEXT_BUILD)}, but the cluster version is ${JSON.stringify(world.oracle.state.version)}`,
     );
-  await world.scheduler.sleep(Math.max(0, healthy + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs));
+  await world.scheduler.sleep(
+    Math.max(0, healthy + world.plan.graceMs + world.plan.healthyMs - world.scheduler.nowMs),
+  );
   for (const client of world.clients) client.stopped = true;
   await undrainAndResume(world, healthy);
   await endSchedules(world);
@@ -60,7 +70,8 @@ export async function settle(world: World): Promise<void> {
     'liveness',
     60_000,
     () => world.clients.every((client) => client.underWay.size === 0),
-    () => `operations that never end: ${world.clients.flatMap((client) => [...client.underWay.values()].map((operation) => operation.what)).join('; ')}`,
+    () =>
+      `operations that never end: ${world.clients.flatMap((client) => [...client.underWay.values()].map((operation) => operation.what)).join('; ')}`,
   );
   await until(
     world,
@@ -74,14 +85,17 @@ export async function settle(world: World): Promise<void> {
           (task) =>
             `${task.spec.id} ${task.state} attempt ${task.attempt}/${task.spec.attemptsMax} epoch ${task.epoch} on ${task.nodeId} (${JSON.stringify(task.spec.run)}, ${JSON.stringify(task.spec.resources)}, ${JSON.stringify(task.spec.constraints)})`,
         )
-        .join('; ')}; nodes: ${[...world.oracle.state.nodes.values()].map((node) => `${node.id} ${node.state} ${JSON.stringify(node.used)}`).join(', ')}`,
+        .join(
+          '; ',
+        )}; nodes: ${[...world.oracle.state.nodes.values()].map((node) => `${node.id} ${node.state} ${JSON.stringify(node.used)}`).join(', ')}`,
   );
   await until(
     world,
     'liveness',
     30_000,
     () => world.runs.running.length === 0,
-    () => `handlers still running after all tasks finished: ${world.runs.running.map((run) => `${run.taskId} epoch ${run.epoch} on ${run.nodeId}`).join('; ')}`,
+    () =>
+      `handlers still running after all tasks finished: ${world.runs.running.map((run) => `${run.taskId} epoch ${run.epoch} on ${run.nodeId}`).join('; ')}`,
   );
   await until(
     world,
@@ -94,7 +108,11 @@ export async function settle(world: World): Promise<void> {
   await allRead(world);
   for (const box of world.managers) checkState(world, box, box.replica as Replica);
   for (const account of world.oracle.ledger.accounts.values())
-    if (account.final === null) fail('acknowledged is never lost', `${account.id} is ${account.state} in the ledger, but missing from the state`);
+    if (account.final === null)
+      fail(
+        'acknowledged is never lost',
+        `${account.id} is ${account.state} in the ledger, but missing from the state`,
+      );
   // Restart all managers to check their disks.
   for (const box of world.managers) world.crashManager(box);
   for (const box of world.managers) world.startManager(box);
@@ -129,8 +147,19 @@ async function allRead(world: World): Promise<void> {
   );
 }
 
-/** Lists the lingering effects of faults from before the heal, such as stopped managers, stopping workers, stalled writes and delayed messages. */
-function lingeringFaults({ managers, workers, network, scheduler, leaving, survivor, isOpen }: World): string[] {
+/**
+ * Lists the lingering effects of faults from before the heal, such as stopped managers, stopping
+ * workers, stalled writes and delayed messages.
+ */
+function lingeringFaults({
+  managers,
+  workers,
+  network,
+  scheduler,
+  leaving,
+  survivor,
+  isOpen,
+}: World): string[] {
   const what: string[] = [];
   if (leaving !== null) what.push(`${leaving.endpoint} leaves`);
   if (survivor !== null) what.push(`recovery from the disk of ${survivor.endpoint} is pending`);
@@ -157,16 +186,25 @@ async function undrainAndResume(world: World, healthy: number): Promise<void> {
     () => `${world.operatorCalls} operator calls never finished`,
   );
   await world.scheduler.sleep(Math.max(0, healthy + STRAGGLER_MS - world.scheduler.nowMs));
-  for (const node of [...world.oracle.state.nodes.values()]) if (node.draining) await operate(world, (client) => client.undrain(node.id), ['nodeNotFound']);
+  for (const node of [...world.oracle.state.nodes.values()])
+    if (node.draining) await operate(world, (client) => client.undrain(node.id), ['nodeNotFound']);
   for (const handler of [...world.oracle.state.paused.keys()])
-    await operate(world, (client) => client.resume(handler === EVERYTHING ? undefined : handler), []);
+    await operate(
+      world,
+      (client) => client.resume(handler === EVERYTHING ? undefined : handler),
+      [],
+    );
   if (world.oracle.state.paused.size > 0) fail('liveness', 'tasks are still paused after a resume');
   // Cancel tasks that were submitted with a date just before the clock was corrected by a year.
   const { nowMs } = world.oracle.state;
   for (const { spec } of [...world.oracle.state.tasks.values()])
-    if (spec.notBefore > nowMs + 60_000) await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
-  const draining = [...world.oracle.state.nodes.values()].filter((node) => node.draining).map((node) => node.id);
-  if (draining.length > 0) fail('liveness', `nodes are still draining after an undrain: ${draining.join(', ')}`);
+    if (spec.notBefore > nowMs + 60_000)
+      await operate(world, (client) => client.cancel(spec.id), ['taskFinished', 'taskNotFound']);
+  const draining = [...world.oracle.state.nodes.values()]
+    .filter((node) => node.draining)
+    .map((node) => node.id);
+  if (draining.length > 0)
+    fail('liveness', `nodes are still draining after an undrain: ${draining.join(', ')}`);
 }
 
 /** Checks that no schedule is overdue, then removes them all so that the cluster becomes idle. */
@@ -174,8 +212,10 @@ async function endSchedules(world: World): Promise<void> {
   const { schedules, state } = world.oracle;
   const nowMs = world.leader?.replica?.leadership?.time.nowMs() ?? state.nowMs;
   const late = schedules.late(nowMs - LATE_MS);
-  if (late.length > 0) fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
-  for (const { id } of [...state.schedules.values()]) await operate(world, (client) => client.removeSchedule(id), ['scheduleNotFound']);
+  if (late.length > 0)
+    fail('liveness', `schedules are overdue in a healed cluster: ${late.join('; ')}`);
+  for (const { id } of [...state.schedules.values()])
+    await operate(world, (client) => client.removeSchedule(id), ['scheduleNotFound']);
 }
 
 function converged({ oracle, managers }: World): boolean {
@@ -183,11 +223,17 @@ function converged({ oracle, managers }: World): boolean {
     const { replica } = box;
     if (replica === null) return false;
     // A witness has no revision, so compare its applied index.
-    return replica.isWitness ? replica.status().applied >= oracle.state.revision : replica.state.revision === oracle.state.revision;
+    return replica.isWitness
+      ? replica.status().applied >= oracle.state.revision
+      : replica.state.revision === oracle.state.revision;
   });
 }
 
-async function operate(world: World, call: (client: QuorateClient) => Promise<unknown>, allowed: readonly string[]): Promise<void> {
+async function operate(
+  world: World,
+  call: (client: QuorateClient) => Promise<unknown>,
+  allowed: readonly string[],
+): Promise<void> {
   const { client } = world.clients[0] as Workload;
   try {
     await call(client);
@@ -198,7 +244,13 @@ async function operate(world: World, call: (client: QuorateClient) => Promise<un
 }
 
 /** Waits for `done`, and fails after `limitMs` of virtual time. */
-async function until(world: World, checker: string, limitMs: number, done: () => boolean, complaint: () => string): Promise<void> {
+async function until(
+  world: World,
+  checker: string,
+  limitMs: number,
+  done: () => boolean,
+  complaint: () => string,
+): Promise<void> {
   const untilMs = world.scheduler.nowMs + limitMs;
   while (!done()) {
     if (world.scheduler.nowMs >= untilMs) fail(checker, complaint());

@@ -17,43 +17,50 @@ const SEEDS = [
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
 ];
 
-t.test('a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)', { timeout: 580_000 }, async (t) => {
-  const campaign = new Campaign();
-  for (const { what, faultsMs, seeds } of SEEDS) {
-    for (const seed of seedsOf(seeds)) {
-      const result = await runSeed(seed, { faultsMs });
-      campaign.add(result);
-      if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
-      if (campaign.failures.length >= 3) break;
+t.test(
+  'a campaign of seeds passes every checker and covers the common faults (P1, P3, P4)',
+  { timeout: 580_000 },
+  async (t) => {
+    const campaign = new Campaign();
+    for (const { what, faultsMs, seeds } of SEEDS) {
+      for (const seed of seedsOf(seeds)) {
+        const result = await runSeed(seed, { faultsMs });
+        campaign.add(result);
+        if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
+        if (campaign.failures.length >= 3) break;
+      }
+      t.comment(`${seeds} ${what} seeds: ${(campaign.cpuMs / 1000).toFixed(0)} CPU s so far`);
     }
-    t.comment(`${seeds} ${what} seeds: ${(campaign.cpuMs / 1000).toFixed(0)} CPU s so far`);
-  }
-  t.equal(campaign.failures.length, 0);
-  t.comment(
-    `${campaign.results.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.sum('workload.acknowledged')} acknowledged, ${campaign.sum('tasks.completions')} completions`,
-  );
-  // Rarer events need more seeds. `make campaign` requires all of them.
-  const often = [
-    'raft.leaderChanges',
-    'crashes',
-    'restarts',
-    'stateDigests',
-    'diskDigests',
-    'tasks.returned',
-    'tasks.repeatedEnds',
-    'tasks.superseded',
-    'tasks.losses',
-    'tasks.cancels',
-    'tasks.existing',
-    'network.cut',
-    'network.duplicated',
-    'reads.reads',
-  ];
-  for (const counter of often) {
-    t.ok(SOMETIMES.some((sometimes) => sometimes.counter === counter) || counter === 'reads.reads', `${counter} is a known counter`);
-    t.ok(campaign.sum(counter) > 0, `${counter} happened in ${campaign.results.length} seeds`);
-  }
-});
+    t.equal(campaign.failures.length, 0);
+    t.comment(
+      `${campaign.results.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.sum('workload.acknowledged')} acknowledged, ${campaign.sum('tasks.completions')} completions`,
+    );
+    // Rarer events need more seeds. `make campaign` requires all of them.
+    const often = [
+      'raft.leaderChanges',
+      'crashes',
+      'restarts',
+      'stateDigests',
+      'diskDigests',
+      'tasks.returned',
+      'tasks.repeatedEnds',
+      'tasks.superseded',
+      'tasks.losses',
+      'tasks.cancels',
+      'tasks.existing',
+      'network.cut',
+      'network.duplicated',
+      'reads.reads',
+    ];
+    for (const counter of often) {
+      t.ok(
+        SOMETIMES.some((sometimes) => sometimes.counter === counter) || counter === 'reads.reads',
+        `${counter} is a known counter`,
+      );
+      t.ok(campaign.sum(counter) > 0, `${counter} happened in ${campaign.results.length} seeds`);
+    }
+  },
+);
 
 t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => {
   for (const [seed, profile] of [
@@ -70,116 +77,145 @@ t.test('the same seed gives the same bytes', { timeout: 200_000 }, async (t) => 
   }
 });
 
-t.test('three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end', { timeout: 200_000 }, async (t) => {
-  const faults = {
-    loseDisk: 'newDisks',
-    rollBackDisk: 'oldCopies',
-    copyDisk: 'oldCopies',
-    loseMajority: 'recoveries',
-    leaveAndJoin: 'newDisks',
-    moveManager: 'crashes',
-  };
-  for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
-    const change = (plan: Plan): Plan => ({ ...plan, founds: at % 2 === 0, profile: { ...plan.profile, faults: { [fault]: 1 }, everyMs: 1500 } });
-    const { failure, counts } = await runSeed(at + 1, { profile: 'disks', faultsMs: 10_000, change });
-    t.equal(failure, null, `${fault}, seed ${at + 1}`);
-    t.ok((counts[counter] ?? 0) > 0, `${fault}: ${counts[counter]} ${counter}`);
-    t.equal(counts.foundings, at % 2 === 0 ? 1 : 0);
-  }
-});
-
-t.test('a manager whose disk fails while it installs a snapshot stops itself', { timeout: 200_000 }, async (t) => {
-  // Found by seed 1084 of storm. The manager wrote nothing else, so it kept running and was sent the snapshot ten times a second.
-  let failed = 0;
-  let stopped = 0;
-  for (let seed = 1; seed <= 20 && failed === 0; seed++) {
-    const result = await runSeed(seed, {
-      profile: 'crashes',
-      faultsMs: 6000,
-      change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
-      planted: {
-        storage: (inner) =>
-          withStage(inner, (stage) => ({
-            get next() {
-              return stage.next;
-            },
-            get bare() {
-              return stage.bare;
-            },
-            add: (chunk) => stage.add(chunk),
-            abort: () => stage.abort(),
-            finish: async () => {
-              if (failed > 0) return stage.finish();
-              failed++;
-              throw new StorageError('storageWriteFailed', 'planted: EIO while a snapshot is staged');
-            },
-          })),
-      },
-    });
-    t.equal(result.failure, null);
-    stopped += result.counts['fatals'] ?? 0;
-  }
-  t.equal(failed, 1, 'a snapshot was staged');
-  t.equal(stopped, 1, 'and its manager stopped');
-});
-
-t.test('an interrupted snapshot stream resumes after the last chunk received', { timeout: 200_000 }, async (t) => {
-  let cuts = 0;
-  let resumed = 0;
-  for (let seed = 1; seed <= 20 && resumed === 0; seed++) {
-    const result = await runSeed(seed, {
-      profile: 'crashes',
-      faultsMs: 6000,
-      change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
-      planted: {
-        storage: (inner, box, { network, managers, scheduler }) =>
-          withStage(inner, (stage) => ({
-            get next() {
-              return stage.next;
-            },
-            get bare() {
-              return stage.bare;
-            },
-            add: async (chunk) => {
-              await stage.add(chunk);
-              if (stage.next !== 2 || cuts > 3) return;
-              cuts++;
-              const others = managers.filter((one) => one !== box);
-              for (const { endpoint } of others) network.cutBoth(endpoint, box.endpoint);
-              scheduler.at(1500, null, 'mend', () => {
-                for (const { endpoint } of others) {
-                  network.healLink(endpoint, box.endpoint);
-                  network.healLink(box.endpoint, endpoint);
-                }
-              });
-            },
-            abort: () => stage.abort(),
-            finish: () => stage.finish(),
-          })),
-      },
-    });
-    t.equal(result.failure, null, `seed ${seed}`);
-    resumed += result.counts['snapshotsResumed'] ?? 0;
-  }
-  t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
-});
-
-t.test('a fault that starts before the heal and takes effect after it does not fail the run', { timeout: 60_000 }, async (t) => {
-  // Covers a retried drain and a stalled write that fails. If a change in the random draws moves them all before the heal, pick new seeds.
-  for (const [late, seeds] of [
-    [/the operator's drain of w\d ended: done/, [6323, 8024]],
-    [/m\d stops itself: .* EIO/, [8288, 8304, 8324]],
-  ] as const) {
-    let seen = 0;
-    for (const seed of seeds) {
-      const { failure, log } = await runSeed(seed, { faultsMs: 500 });
-      t.equal(failure, null, `seed ${seed}`);
-      const healedAt = log.findIndex((line) => line.endsWith('  heal'));
-      if (healedAt >= 0 && log.slice(healedAt).some((line) => late.test(line))) seen += 1;
+t.test(
+  'three empty disks found one cluster; disk and membership faults lose nothing, and three managers vote in the end',
+  { timeout: 200_000 },
+  async (t) => {
+    const faults = {
+      loseDisk: 'newDisks',
+      rollBackDisk: 'oldCopies',
+      copyDisk: 'oldCopies',
+      loseMajority: 'recoveries',
+      leaveAndJoin: 'newDisks',
+      moveManager: 'crashes',
+    };
+    for (const [at, [fault, counter]] of Object.entries(faults).entries()) {
+      const change = (plan: Plan): Plan => ({
+        ...plan,
+        founds: at % 2 === 0,
+        profile: { ...plan.profile, faults: { [fault]: 1 }, everyMs: 1500 },
+      });
+      const { failure, counts } = await runSeed(at + 1, {
+        profile: 'disks',
+        faultsMs: 10_000,
+        change,
+      });
+      t.equal(failure, null, `${fault}, seed ${at + 1}`);
+      t.ok((counts[counter] ?? 0) > 0, `${fault}: ${counts[counter]} ${counter}`);
+      t.equal(counts.foundings, at % 2 === 0 ? 1 : 0);
     }
-    t.ok(seen > 0, `${late} after the heal in ${seen} of ${seeds.length} seeds`);
-  }
-});
+  },
+);
+
+t.test(
+  'a manager whose disk fails while it installs a snapshot stops itself',
+  { timeout: 200_000 },
+  async (t) => {
+    // Found by seed 1084 of storm. The manager wrote nothing else, so it kept running and was sent
+    // the snapshot ten times a second.
+    let failed = 0;
+    let stopped = 0;
+    for (let seed = 1; seed <= 20 && failed === 0; seed++) {
+      const result = await runSeed(seed, {
+        profile: 'crashes',
+        faultsMs: 6000,
+        change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
+        planted: {
+          storage: (inner) =>
+            withStage(inner, (stage) => ({
+              get next() {
+                return stage.next;
+              },
+              get bare() {
+                return stage.bare;
+              },
+              add: (chunk) => stage.add(chunk),
+              abort: () => stage.abort(),
+              finish: async () => {
+                if (failed > 0) return stage.finish();
+                failed++;
+                throw new StorageError(
+                  'storageWriteFailed',
+                  'planted: EIO while a snapshot is staged',
+                );
+              },
+            })),
+        },
+      });
+      t.equal(result.failure, null);
+      stopped += result.counts['fatals'] ?? 0;
+    }
+    t.equal(failed, 1, 'a snapshot was staged');
+    t.equal(stopped, 1, 'and its manager stopped');
+  },
+);
+
+t.test(
+  'an interrupted snapshot stream resumes after the last chunk received',
+  { timeout: 200_000 },
+  async (t) => {
+    let cuts = 0;
+    let resumed = 0;
+    for (let seed = 1; seed <= 20 && resumed === 0; seed++) {
+      const result = await runSeed(seed, {
+        profile: 'crashes',
+        faultsMs: 6000,
+        change: (plan) => ({ ...plan, managers: 3, logBytesKept: 1000, thinkMs: 150 }),
+        planted: {
+          storage: (inner, box, { network, managers, scheduler }) =>
+            withStage(inner, (stage) => ({
+              get next() {
+                return stage.next;
+              },
+              get bare() {
+                return stage.bare;
+              },
+              add: async (chunk) => {
+                await stage.add(chunk);
+                if (stage.next !== 2 || cuts > 3) return;
+                cuts++;
+                const others = managers.filter((one) => one !== box);
+                for (const { endpoint } of others) network.cutBoth(endpoint, box.endpoint);
+                scheduler.at(1500, null, 'mend', () => {
+                  for (const { endpoint } of others) {
+                    network.healLink(endpoint, box.endpoint);
+                    network.healLink(box.endpoint, endpoint);
+                  }
+                });
+              },
+              abort: () => stage.abort(),
+              finish: () => stage.finish(),
+            })),
+        },
+      });
+      t.equal(result.failure, null, `seed ${seed}`);
+      resumed += result.counts['snapshotsResumed'] ?? 0;
+    }
+    t.ok(cuts > 0 && resumed > 0, `${cuts} streams were cut, ${resumed} resumed`);
+  },
+);
+
+t.test(
+  'a fault that starts before the heal and takes effect after it does not fail the run',
+  { timeout: 60_000 },
+  async (t) => {
+    // Covers a retried drain and a stalled write that fails. If a change in the random draws moves
+    // them all before the heal, pick new seeds.
+    for (const [late, seeds] of [
+      [/the operator's drain of w\d ended: done/, [6323, 8024]],
+      [/m\d stops itself: .* EIO/, [8288, 8304, 8324]],
+    ] as const) {
+      let seen = 0;
+      for (const seed of seeds) {
+        const { failure, log } = await runSeed(seed, { faultsMs: 500 });
+        t.equal(failure, null, `seed ${seed}`);
+        const healedAt = log.findIndex((line) => line.endsWith('  heal'));
+        if (healedAt >= 0 && log.slice(healedAt).some((line) => late.test(line))) seen += 1;
+      }
+      t.ok(seen > 0, `${late} after the heal in ${seen} of ${seeds.length} seeds`);
+    }
+  },
+);
 
 function withStage(inner: Storage, change: (stage: SnapshotStage) => SnapshotStage): Storage {
   return {
@@ -271,12 +307,23 @@ t.test('random values depend only on the seed', async (t) => {
 
 t.test('the Raft checker detects violations that are fed to it directly', async (t) => {
   const checker = new RaftChecker(3);
-  for (const id of [1, 2, 3]) checker.member(id, { durable: null, issued: null, underWay: null, opened() {} } as never);
+  for (const id of [1, 2, 3])
+    checker.member(id, { durable: null, issued: null, underWay: null, opened() {} } as never);
   const base = { commit: 0, lastIndex: 0, applied: 0, revision: 0 };
   checker.observe(1, { ...base, role: 'leader', term: 4 });
   t.throws(() => checker.observe(2, { ...base, role: 'leader', term: 4 }), /both lead term 4/);
-  t.throws(() => checker.observe(1, { ...base, role: 'follower', term: 3 }), /goes back from term 4/);
-  t.throws(() => checker.observe(3, { ...base, role: 'follower', term: 4, commit: 1 }), /no quorum of disks holds/);
+  t.throws(
+    () => checker.observe(1, { ...base, role: 'follower', term: 3 }),
+    /goes back from term 4/,
+  );
+  t.throws(
+    () => checker.observe(3, { ...base, role: 'follower', term: 4, commit: 1 }),
+    /no quorum of disks holds/,
+  );
   checker.booted(1, 2);
-  t.throws(() => checker.observe(1, { ...base, role: 'leader', term: 4 }), /both lead term 4/, 'the same server, but a later start of it (trap A0)');
+  t.throws(
+    () => checker.observe(1, { ...base, role: 'leader', term: 4 }),
+    /both lead term 4/,
+    'the same server, but a later start of it (trap A0)',
+  );
 });

@@ -16,7 +16,9 @@ export interface WorldStats {
   /** Clusters founded by empty disks, and clusters recovered from a single disk. */
   foundings: number;
   recoveries: number;
-  /** Managers restarted with a different build, and managers refused because their build is too old. */
+  /**
+   * Managers restarted with a different build, and managers refused because their build is too old.
+   */
   builds: number;
   tooOld: number;
   /** Accepted and refused tasks that use a feature of the next build. */

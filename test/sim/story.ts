@@ -7,7 +7,10 @@ import { World } from './world.js';
 
 const CONTEXT = { forwarded: false, signal: new AbortController().signal };
 
-/** A scripted scenario in a cluster without clients. The only faults are those that `play` injects. Each `name` and `seed` gives a different cluster. */
+/**
+ * A scripted scenario in a cluster without clients. The only faults are those that `play` injects.
+ * Each `name` and `seed` gives a different cluster.
+ */
 export class Story {
   readonly world: World;
   readonly random: SimRandom;
@@ -15,7 +18,10 @@ export class Story {
   constructor(name: string, seed: number, plan: Partial<Plan>) {
     this.random = new SimRandom(seed, name);
     const drawn = planOf(seed, this.random.fork('plan'), 'quiet', 5000);
-    this.world = new World({ ...drawn, witness: 0, clients: 0, unordered: false, ...plan }, this.random.fork('world'));
+    this.world = new World(
+      { ...drawn, witness: 0, clients: 0, unordered: false, ...plan },
+      this.random.fork('world'),
+    );
   }
 
   /** Resolves with the result of `play`. Rejects as soon as a checker fails. */
@@ -49,7 +55,10 @@ export class Story {
     const { workers } = this.world.plan;
     await this.until('the nodes', () => this.leader?.replica?.state.nodes.size === workers);
     const body = { id, run: { type: 'handler', name: 'work', input } };
-    const submitted = this.leader?.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, CONTEXT);
+    const submitted = this.leader?.server.handlers?.submitTasks(
+      { params: {}, query: {}, body } as never,
+      CONTEXT,
+    );
     await this.until('the task runs', () => this.task(id)?.state === 'running');
     await submitted;
     return this.task(id) as Task;
@@ -57,7 +66,10 @@ export class Story {
 
   /** The equivalent of `quorate nodes remove`. */
   async removeNode(id: string): Promise<void> {
-    await this.leader?.server.handlers?.removeNode({ params: { id }, query: {}, body: null } as never, CONTEXT);
+    await this.leader?.server.handlers?.removeNode(
+      { params: { id }, query: {}, body: null } as never,
+      CONTEXT,
+    );
   }
 
   async until<Value>(what: string, look: () => Value | null | undefined | false): Promise<Value> {

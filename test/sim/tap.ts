@@ -1,6 +1,13 @@
 import type { Entry, HardState, SnapshotMeta } from '../../raft/entry.js';
 import type { LogIndex } from '../../raft/ids.js';
-import type { Batch, OwnSnapshot, Recovered, SnapshotOptions, SnapshotStage, Storage } from '../../storage/storage.js';
+import type {
+  Batch,
+  OwnSnapshot,
+  Recovered,
+  SnapshotOptions,
+  SnapshotStage,
+  Storage,
+} from '../../storage/storage.js';
 import { fail } from './failure.js';
 
 /** Identifies an entry to the checkers: its index, term and content hash. */
@@ -11,8 +18,12 @@ export interface Mark {
   readonly entry: Entry;
 }
 
-/** Compares two entries with the same index and term. A witness's entry has no content, so it always matches. */
-export const sameContent = (own: Mark, other: { readonly hash: number }): boolean => own.entry.kind === 'omitted' || own.hash === other.hash;
+/**
+ * Compares two entries with the same index and term. A witness's entry has no content, so it always
+ * matches.
+ */
+export const sameContent = (own: Mark, other: { readonly hash: number }): boolean =>
+  own.entry.kind === 'omitted' || own.hash === other.hash;
 
 const marks = new WeakMap<Entry, Mark>();
 export function markOf(entry: Entry): Mark {
@@ -24,7 +35,12 @@ export function markOf(entry: Entry): Mark {
       a = Math.imul(a ^ (entry.data[at] as number), 0x01000193);
       b = Math.imul(b ^ a, 0x85ebca6b);
     }
-    mark = { index: entry.index, term: entry.term, hash: (a >>> 0) * 0x20_0000 + ((b >>> 0) & 0x1f_ffff), entry };
+    mark = {
+      index: entry.index,
+      term: entry.term,
+      hash: (a >>> 0) * 0x20_0000 + ((b >>> 0) & 0x1f_ffff),
+      entry,
+    };
     marks.set(entry, mark);
   }
   return mark;
@@ -53,7 +69,10 @@ export class DiskView {
   at(index: number): Mark | undefined {
     return this.log[index - this.base.index - 1];
   }
-  /** Whether this disk counts towards a quorum for the entry: it holds the entry, or a state that includes it. */
+  /**
+   * Whether this disk counts towards a quorum for the entry: it holds the entry, or a state that
+   * includes it.
+   */
   holds(mark: { index: number; term: number; hash: number }): boolean {
     if (mark.index <= this.base.index) return true;
     const own = this.at(mark.index);
@@ -73,9 +92,17 @@ export class DiskView {
         this.rebase(order.snapshot);
         this.applied = Math.max(this.applied, order.snapshot.index);
       }
-      if (order.truncateFrom !== null) this.log.length = Math.min(this.log.length, Math.max(0, order.truncateFrom - this.base.index - 1));
+      if (order.truncateFrom !== null)
+        this.log.length = Math.min(
+          this.log.length,
+          Math.max(0, order.truncateFrom - this.base.index - 1),
+        );
       for (const entry of order.entries) {
-        if (entry.index !== this.lastIndex + 1) fail('storage port', `a write appends entry ${entry.index}, but the log ends at ${this.lastIndex}`);
+        if (entry.index !== this.lastIndex + 1)
+          fail(
+            'storage port',
+            `a write appends entry ${entry.index}, but the log ends at ${this.lastIndex}`,
+          );
         this.log.push(markOf(entry));
       }
     }
@@ -86,7 +113,10 @@ export class DiskView {
   rebase(meta: { readonly index: LogIndex; readonly term: number }): void {
     if (meta.index <= this.base.index) return;
     const own = this.at(meta.index);
-    this.log = own !== undefined && own.term === meta.term ? this.log.slice(meta.index - this.base.index) : [];
+    this.log =
+      own !== undefined && own.term === meta.term
+        ? this.log.slice(meta.index - this.base.index)
+        : [];
     this.base = { index: meta.index, term: meta.term };
   }
 
@@ -97,12 +127,15 @@ export class DiskView {
       return `term ${told.term} vote ${told.vote}, not term ${this.hardState.term} vote ${this.hardState.vote}`;
     if (recovered.lastIndex !== this.lastIndex || recovered.lastTerm !== this.lastTerm)
       return `last entry ${recovered.lastIndex}/${recovered.lastTerm}, not ${this.lastIndex}/${this.lastTerm}`;
-    if (recovered.base.index !== this.base.index) return `base ${recovered.base.index}, not ${this.base.index}`;
-    if (recovered.applied.index !== this.applied) return `applied ${recovered.applied.index}, not ${this.applied}`;
+    if (recovered.base.index !== this.base.index)
+      return `base ${recovered.base.index}, not ${this.base.index}`;
+    if (recovered.applied.index !== this.applied)
+      return `applied ${recovered.applied.index}, not ${this.applied}`;
     for (const entry of recovered.tail) {
       const own = this.at(entry.index);
       const mark = markOf(entry);
-      if (own === undefined || own.term !== mark.term || own.hash !== mark.hash) return `a different entry at index ${entry.index}`;
+      if (own === undefined || own.term !== mark.term || own.hash !== mark.hash)
+        return `a different entry at index ${entry.index}`;
     }
     return null;
   }
@@ -115,7 +148,10 @@ export class DiskRecord {
   /** The acknowledged writes plus those in flight. */
   issued: DiskView | null = null;
   underWay: Batch | null = null;
-  /** The contents before each damage. Until the disk is repaired, they still count as acknowledged and the manager must not vote. */
+  /**
+   * The contents before each damage. Until the disk is repaired, they still count as acknowledged
+   * and the manager must not vote.
+   */
   lost: DiskView[] = [];
   /** It was damaged while it was closed. */
   damaged = false;
@@ -127,15 +163,18 @@ export class DiskRecord {
   }
 
   /**
-   * Checks a damaged disk that reopened with `entries`. It must still have its latest term and vote. It must also either hold its whole log after the applied
-   * index, or report an upper bound on the lost entries.
+   * Checks a damaged disk that reopened with `entries`. It must still have its latest term and
+   * vote. It must also either hold its whole log after the applied index, or report an upper bound
+   * on the lost entries.
    */
   openedDamaged(recovered: Recovered, entries: readonly Entry[], name: string): boolean {
     const before = this.durable as DiskView;
     const more = before.clone();
     if (this.underWay !== null) more.put(this.underWay);
     const { hardState } = recovered;
-    const end = [before, more].find((view) => view.hardState.term === hardState.term && view.hardState.vote === hardState.vote);
+    const end = [before, more].find(
+      (view) => view.hardState.term === hardState.term && view.hardState.vote === hardState.vote,
+    );
     if (end === undefined)
       fail(
         'disk',
@@ -143,11 +182,21 @@ export class DiskRecord {
       );
     const repair = hardState.repair ?? null;
     const whole = [before, more].some(
-      (view) => view.lastIndex === recovered.lastIndex && view.lastTerm === recovered.lastTerm && view.applied === recovered.applied.index,
+      (view) =>
+        view.lastIndex === recovered.lastIndex &&
+        view.lastTerm === recovered.lastTerm &&
+        view.applied === recovered.applied.index,
     );
     if (repair === null && !whole)
-      fail('disk', `${name} was damaged and holds ${recovered.lastIndex} of ${before.lastIndex} entries, but reports no need for repair`);
-    if (repair !== null && (repair.index < Math.min(before.lastIndex, more.lastIndex) || repair.term < Math.min(before.lastTerm, more.lastTerm)))
+      fail(
+        'disk',
+        `${name} was damaged and holds ${recovered.lastIndex} of ${before.lastIndex} entries, but reports no need for repair`,
+      );
+    if (
+      repair !== null &&
+      (repair.index < Math.min(before.lastIndex, more.lastIndex) ||
+        repair.term < Math.min(before.lastTerm, more.lastTerm))
+    )
       fail(
         'disk',
         `${name} was damaged and requests repair only up to entry ${repair.index} of term ${repair.term}, but it had entry ${before.lastIndex} of term ${before.lastTerm}`,
@@ -164,16 +213,19 @@ export class DiskRecord {
 
   /** Called after every durable write. */
   whole(): void {
-    if (this.lost.length > 0 && !this.damaged && (this.durable?.hardState.repair ?? null) === null) this.lost = [];
+    if (this.lost.length > 0 && !this.damaged && (this.durable?.hardState.repair ?? null) === null)
+      this.lost = [];
   }
 
   /**
-   * Checks that a reopened disk holds every acknowledged write, with or without the batch in flight. Otherwise the disk lied, and no guarantee above it can
-   * hold. `lenient` accepts the contents anyway, so that the other checkers get to detect a planted bug.
+   * Checks that a reopened disk holds every acknowledged write, with or without the batch in
+   * flight. Otherwise the disk lied, and no guarantee above it can hold. `lenient` accepts the
+   * contents anyway, so that the other checkers get to detect a planted bug.
    */
   opened(recovered: Recovered, lenient: boolean, name: string): void {
     let view = this.durable;
-    if (view === null) view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
+    if (view === null)
+      view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
     let difference = view.difference(recovered);
     if (difference !== null && this.underWay !== null) {
       const more = view.clone();
@@ -188,7 +240,9 @@ export class DiskRecord {
       if (!lenient) fail('disk', `${name} reopened with ${difference}`);
       const all = view.clone();
       if (this.underWay !== null) all.put(this.underWay);
-      const log = all.log.filter((mark) => mark.index <= recovered.lastIndex && mark.index > recovered.base.index);
+      const log = all.log.filter(
+        (mark) => mark.index <= recovered.lastIndex && mark.index > recovered.base.index,
+      );
       view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
       for (const mark of log) if (mark.index === view.lastIndex + 1) view.log.push(mark);
     }
@@ -219,9 +273,15 @@ export class TappedStorage implements Storage {
   }
 
   async write(batch: Batch): Promise<void> {
-    if (this.#record.underWay !== null) fail('storage port', 'a write was issued while another was in flight');
+    if (this.#record.underWay !== null)
+      fail('storage port', 'a write was issued while another was in flight');
     // Copy the arrays, because the caller may reuse them.
-    const kept: Batch = { orders: [...batch.orders], state: [...batch.state], applied: batch.applied, compact: batch.compact };
+    const kept: Batch = {
+      orders: [...batch.orders],
+      state: [...batch.state],
+      applied: batch.applied,
+      compact: batch.compact,
+    };
     this.#hooks.issued(kept);
     this.#record.underWay = kept;
     this.#record.issued?.put(kept);

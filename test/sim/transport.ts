@@ -6,7 +6,13 @@ import type { SnapshotReader } from '../../storage/storage.js';
 import { type Handshake, isFinal } from '../../src/manager/peers/handshake.js';
 import { type CheckContext, checkPeer } from '../../src/manager/peers/check-peer.js';
 import type { Start } from '../../src/manager/peers/starts.js';
-import type { Briefing, MachineStatus, IncomingChunks, Transport, TransportEvents } from '../../src/manager/peers/transport.js';
+import type {
+  Briefing,
+  MachineStatus,
+  IncomingChunks,
+  Transport,
+  TransportEvents,
+} from '../../src/manager/peers/transport.js';
 import { deferred } from './deferred.js';
 import { fail } from './failure.js';
 import type { Network } from './network.js';
@@ -16,7 +22,10 @@ import type { Process } from './scheduler.js';
 /** The current transport of each server. A restart replaces the previous one. */
 export type TransportTable = Map<ServerId, SimTransport>;
 
-/** The peers that a stale copy of a disk reaches: the current managers, except where another stale copy has the same server id. */
+/**
+ * The peers that a stale copy of a disk reaches: the current managers, except where another stale
+ * copy has the same server id.
+ */
 export class OldPlaces extends Map<ServerId, SimTransport> {
   readonly now: TransportTable;
 
@@ -30,7 +39,10 @@ export class OldPlaces extends Map<ServerId, SimTransport> {
   }
 }
 
-const standing = (table: TransportTable): SimTransport[] => [...table.values(), ...(table instanceof OldPlaces ? table.now.values() : [])];
+const standing = (table: TransportTable): SimTransport[] => [
+  ...table.values(),
+  ...(table instanceof OldPlaces ? table.now.values() : []),
+];
 
 /** A manager's identity, as its peers see it in the handshake. */
 export interface Identity extends CheckContext {
@@ -75,7 +87,14 @@ export class SimTransport implements Transport {
   events: TransportEvents | null = null;
   closed = false;
 
-  constructor(network: Network, process: Process, endpoint: string, identity: Identity, table: TransportTable, hooks: TransportHooks) {
+  constructor(
+    network: Network,
+    process: Process,
+    endpoint: string,
+    identity: Identity,
+    table: TransportTable,
+    hooks: TransportHooks,
+  ) {
     this.#network = network;
     this.process = process;
     this.endpoint = endpoint;
@@ -87,7 +106,8 @@ export class SimTransport implements Transport {
     this.#briefings = new SimRandom(identity.self, 'briefings');
     identity.starts.onChange(() => {
       for (const other of this.#met.values())
-        if (!this.closed && other.process.alive && !network.isCut(endpoint, other.endpoint)) other.#identity.starts.learn(identity.starts.seen);
+        if (!this.closed && other.process.alive && !network.isCut(endpoint, other.endpoint))
+          other.#identity.starts.learn(identity.starts.seen);
     });
   }
 
@@ -111,10 +131,15 @@ export class SimTransport implements Transport {
   }
 
   #reaches(target: SimTransport): boolean {
-    return target.process.alive && !target.closed && !this.#network.isCut(this.endpoint, target.endpoint);
+    return (
+      target.process.alive && !target.closed && !this.#network.isCut(this.endpoint, target.endpoint)
+    );
   }
 
-  /** A different server now listens at a known address. It checks the caller's identity before reporting the mismatch. */
+  /**
+   * A different server now listens at a known address. It checks the caller's identity before
+   * reporting the mismatch.
+   */
   #meetsAnother(peer: string | undefined): void {
     for (const other of standing(this.#table)) {
       if (other.#identity.card().at.peer !== peer || !this.#reaches(other)) continue;
@@ -142,12 +167,18 @@ export class SimTransport implements Transport {
   }
 
   /**
-   * The handshake, once per pair of processes. Each side checks the other by the production rules, and shares the peer starts it has seen. A peer that has left
-   * the address book, or whose start is not the latest, must repeat it. The handshake takes no virtual time.
+   * The handshake, once per pair of processes. Each side checks the other by the production rules,
+   * and shares the peer starts it has seen. A peer that has left the address book, or whose start
+   * is not the latest, must repeat it. The handshake takes no virtual time.
    */
   #meets(target: SimTransport): boolean {
     const [ours, theirs] = [this.#identity, target.#identity];
-    if (this.#met.get(target.#id) === target && mayStayConnected(ours, theirs) && mayStayConnected(theirs, ours)) return true;
+    if (
+      this.#met.get(target.#id) === target &&
+      mayStayConnected(ours, theirs) &&
+      mayStayConnected(theirs, ours)
+    )
+      return true;
     for (const [host, guest, hooks, endpoint] of [
       [theirs, ours, this.#hooks, target.endpoint],
       [ours, theirs, target.#hooks, this.endpoint],
@@ -155,7 +186,11 @@ export class SimTransport implements Transport {
       const refusal = checkPeer(host, guest.card());
       if (refusal !== null) {
         const [code, text] = refusal;
-        guest.log.log(`refused ${code}`, 'warn', `server ${host.self} refuses this manager: ${text}`);
+        guest.log.log(
+          `refused ${code}`,
+          'warn',
+          `server ${host.self} refuses this manager: ${text}`,
+        );
         if (isFinal(code)) guest.onRetired(code, text);
         return false;
       }
@@ -203,7 +238,9 @@ export class SimTransport implements Transport {
     for (let copy = 0; copy < copies; copy++) {
       const astray = copy > 0 || random.chance(faults.reorder);
       if (astray) network.stats.reordered++;
-      const delayMs = astray ? network.latencyMs(this.endpoint, target.endpoint) + random.real(0, 300) : network.orderedDelayMs(this.endpoint, target.endpoint);
+      const delayMs = astray
+        ? network.latencyMs(this.endpoint, target.endpoint) + random.real(0, 300)
+        : network.orderedDelayMs(this.endpoint, target.endpoint);
       target.process.at(delayMs, 'message', () => {
         if (network.isCut(this.endpoint, target.endpoint)) {
           network.stats.cut++;
@@ -221,22 +258,36 @@ export class SimTransport implements Transport {
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
-    this.#sendJson(to, 'condition', condition, (events, text) => events.machineStatus(this.#id, JSON.parse(text)));
+    this.#sendJson(to, 'condition', condition, (events, text) =>
+      events.machineStatus(this.#id, JSON.parse(text)),
+    );
   }
 
   /** Sends JSON, as over TCP, subject to the same faults as Raft messages. */
-  #sendJson(to: ServerId, label: string, what: Briefing | MachineStatus, deliver: (events: TransportEvents, text: string) => void): void {
+  #sendJson(
+    to: ServerId,
+    label: string,
+    what: Briefing | MachineStatus,
+    deliver: (events: TransportEvents, text: string) => void,
+  ): void {
     const network = this.#network;
     const random = this.#briefings;
     const target = this.#table.get(to);
-    if (this.closed || target === undefined || !target.process.alive || network.isCut(this.endpoint, target.endpoint)) return;
+    if (
+      this.closed ||
+      target === undefined ||
+      !target.process.alive ||
+      network.isCut(this.endpoint, target.endpoint)
+    )
+      return;
     if (!this.#meets(target) || random.chance(network.faults.drop)) return;
     const text = JSON.stringify(what);
     network.scheduler.note(text);
     const delayMs = 0.5 + (random.chance(network.faults.reorder) ? random.real(0, 300) : 0);
     target.process.at(delayMs, label, () => {
       if (network.isCut(this.endpoint, target.endpoint)) return;
-      // A real link sends this when it reconnects after a partition. Simulated links never reconnect.
+      // A real link sends this when it reconnects after a partition. Simulated links never
+      // reconnect.
       target.#identity.starts.learn(this.#identity.starts.seen);
       if (target.events !== null) deliver(target.events, text);
     });
@@ -255,7 +306,13 @@ export class SimTransport implements Transport {
     const network = this.#network;
     const target = this.#table.get(to);
     this.#hooks.snapshotSent();
-    if (target === undefined || !target.process.alive || target.events === null || !this.#meets(target)) return false;
+    if (
+      target === undefined ||
+      !target.process.alive ||
+      target.events === null ||
+      !this.#meets(target)
+    )
+      return false;
     const inbox = new ChunkInbox(target.process);
     const answer = deferred<boolean>();
     let waiting: ((ok: boolean) => void) | null = null;
@@ -264,15 +321,24 @@ export class SimTransport implements Transport {
       new Promise((resolve) => {
         waiting = resolve;
         const timer = this.process.at(CHUNK_TIMEOUT_MS, 'chunkTimeout', () => resolve(false));
-        if (network.isCut(this.endpoint, target.endpoint) || network.random.chance(network.faults.drop / 4)) return;
-        target.process.at(network.orderedDelayMs(this.endpoint, target.endpoint, 'snapshot') + network.random.real(0.2, 4), label, () => {
-          if (network.isCut(this.endpoint, target.endpoint)) return;
-          deliver();
-          this.process.at(network.latencyMs(target.endpoint, this.endpoint), 'chunkTaken', () => {
-            timer.cancel();
-            resolve(true);
-          });
-        });
+        if (
+          network.isCut(this.endpoint, target.endpoint) ||
+          network.random.chance(network.faults.drop / 4)
+        )
+          return;
+        target.process.at(
+          network.orderedDelayMs(this.endpoint, target.endpoint, 'snapshot') +
+            network.random.real(0.2, 4),
+          label,
+          () => {
+            if (network.isCut(this.endpoint, target.endpoint)) return;
+            deliver();
+            this.process.at(network.latencyMs(target.endpoint, this.endpoint), 'chunkTaken', () => {
+              timer.cancel();
+              resolve(true);
+            });
+          },
+        );
       });
     const forget = target.process.onEnd(() => {
       this.process.at(1, 'snapshotReset', () => {
@@ -297,9 +363,13 @@ export class SimTransport implements Transport {
             inbox.break('the receiver is done');
             if (!target.process.alive) return;
             if (ok) this.#hooks.snapshotTaken();
-            this.process.at(network.latencyMs(target.endpoint, this.endpoint), 'snapshotAnswer', () => {
-              if (!network.isCut(target.endpoint, this.endpoint)) answer.resolve(ok);
-            });
+            this.process.at(
+              network.latencyMs(target.endpoint, this.endpoint),
+              'snapshotAnswer',
+              () => {
+                if (!network.isCut(target.endpoint, this.endpoint)) answer.resolve(ok);
+              },
+            );
           });
       });
       if (!begun) return false;
@@ -320,7 +390,8 @@ export class SimTransport implements Transport {
           if (answer.settled) return await answer.promise;
           if (!(await carryChunk(chunk))) return answer.settled ? await answer.promise : false;
           if (pass === 1) continue;
-          // Send the first chunk alone. After inspecting it, the receiver may ask to resume at a later chunk.
+          // Send the first chunk alone. After inspecting it, the receiver may ask to resume at a
+          // later chunk.
           const resume = deferred<number>();
           const timer = this.process.at(CHUNK_TIMEOUT_MS, 'chunkTimeout', () => resume.resolve(0));
           inbox.onFirstTaken((at) => {
@@ -341,7 +412,9 @@ export class SimTransport implements Transport {
     } finally {
       forget();
       gone();
-      target.process.at(network.latencyMs(this.endpoint, target.endpoint), 'snapshotClosed', () => inbox.break('the sender closed the stream'));
+      target.process.at(network.latencyMs(this.endpoint, target.endpoint), 'snapshotClosed', () =>
+        inbox.break('the sender closed the stream'),
+      );
     }
   }
 }
@@ -384,7 +457,10 @@ class ChunkInbox implements IncomingChunks {
     this.#resume = next;
   }
 
-  /** Calls back once with the chunk to resume at, after the first chunk has been inspected. Passes 0 if it never will be. */
+  /**
+   * Calls back once with the chunk to resume at, after the first chunk has been inspected. Passes 0
+   * if it never will be.
+   */
   onFirstTaken(call: (next: number) => void): void {
     this.#firstTaken = call;
     this.#reportFirstTaken();
@@ -436,5 +512,6 @@ function joined(chunks: readonly Uint8Array[]): Uint8Array {
 
 /** Checks that a message carries the id of its real sender. */
 export function checkSender(message: Message, id: ServerId): void {
-  if (message.from !== id) fail('transport', `server ${id} sent a ${message.type} in the name of ${message.from}`);
+  if (message.from !== id)
+    fail('transport', `server ${id} sent a ${message.type} in the name of ${message.from}`);
 }

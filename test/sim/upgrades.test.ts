@@ -1,4 +1,7 @@
-/** Two builds in one cluster, the second supporting one more cluster version. Runs complete managers in virtual time. */
+/**
+ * Two builds in one cluster, the second supporting one more cluster version. Runs complete managers
+ * in virtual time.
+ */
 import t from 'tap';
 import type { ClusterVersion } from '../../src/cluster/words/versions.js';
 import type { ManagerBox } from './box.js';
@@ -11,67 +14,87 @@ t.setTimeout(0);
 
 const AFTER_MS = 700;
 
-t.test('managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused', async (t) => {
-  const story = new Story('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
-  const { world } = story;
-  for (const box of world.managers) box.build = THIS_BUILD;
-  const version = (): ClusterVersion => world.oracle.state.version;
-  const change = async (box: ManagerBox, build: typeof THIS_BUILD): Promise<void> => {
-    box.build = build;
-    let gone = false;
-    world.stopManager(box, () => {
-      gone = true;
+t.test(
+  'managers are upgraded one by one, rolled back and upgraded again; then the cluster version rises and the old build is refused',
+  async (t) => {
+    const story = new Story('upgrade', 1, { managers: 3, workers: 1, profile: PROFILES.upgrades });
+    const { world } = story;
+    for (const box of world.managers) box.build = THIS_BUILD;
+    const version = (): ClusterVersion => world.oracle.state.version;
+    const change = async (box: ManagerBox, build: typeof THIS_BUILD): Promise<void> => {
+      box.build = build;
+      let gone = false;
+      world.stopManager(box, () => {
+        gone = true;
+      });
+      await story.until('it stops', () => gone);
+      world.startManager(box);
+      await story.until(
+        'the manager to restart and a leader to be elected',
+        () => box.replica !== null && story.leader,
+      );
+    };
+    const news = async (id: string): Promise<string> => {
+      const body = {
+        id,
+        run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } },
+        keepLog: 1000,
+      };
+      const leader = await story.until('a leader', () => story.leader);
+      const answer = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {
+        forwarded: false,
+        signal: new AbortController().signal,
+      });
+      return (answer as Promise<unknown>).then(
+        () => 'taken',
+        (error: { code: string }) => error.code,
+      );
+    };
+    await story.run(async () => {
+      await story.until('a leader', () => story.leader);
+      const [m1, m2, m3] = world.managers as [ManagerBox, ManagerBox, ManagerBox];
+      t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
+      await change(m1, NEXT_BUILD);
+      await change(m2, NEXT_BUILD);
+      await world.scheduler.sleep(3 * AFTER_MS);
+      t.equal(version().next, null, 'one manager does not support the newer version');
+      await change(m3, NEXT_BUILD);
+      t.equal(await news('b'), 'upgradeUnfinished');
+      await story.until('all managers support the newer version', () => version().next !== null);
+      t.equal(version().number, 1);
+
+      await change(m2, THIS_BUILD);
+      await story.until('one manager has been rolled back', () => version().next === null);
+      await world.scheduler.sleep(3 * AFTER_MS);
+      t.equal(version().number, 1, 'so nothing changes');
+
+      await change(m2, NEXT_BUILD);
+      await story.until('the cluster version has risen', () => version().number === 2);
+      t.equal(await news('c'), 'taken');
+
+      t.equal(world.stats.tooOld, 0);
+      m3.build = THIS_BUILD;
+      world.crashManager(m3);
+      world.startManager(m3);
+      await story.until('it is refused', () => world.stats.tooOld === 1);
+      await story.until(
+        'its operator has started the newer build',
+        () => m3.replica?.state.version.number === 2,
+      );
     });
-    await story.until('it stops', () => gone);
-    world.startManager(box);
-    await story.until('the manager to restart and a leader to be elected', () => box.replica !== null && story.leader);
-  };
-  const news = async (id: string): Promise<string> => {
-    const body = { id, run: { type: 'handler', name: 'work', input: { ms: 1, fate: 'ok' } }, keepLog: 1000 };
-    const leader = await story.until('a leader', () => story.leader);
-    const answer = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, { forwarded: false, signal: new AbortController().signal });
-    return (answer as Promise<unknown>).then(
-      () => 'taken',
-      (error: { code: string }) => error.code,
-    );
-  };
-  await story.run(async () => {
-    await story.until('a leader', () => story.leader);
-    const [m1, m2, m3] = world.managers as [ManagerBox, ManagerBox, ManagerBox];
-    t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
-    await change(m1, NEXT_BUILD);
-    await change(m2, NEXT_BUILD);
-    await world.scheduler.sleep(3 * AFTER_MS);
-    t.equal(version().next, null, 'one manager does not support the newer version');
-    await change(m3, NEXT_BUILD);
-    t.equal(await news('b'), 'upgradeUnfinished');
-    await story.until('all managers support the newer version', () => version().next !== null);
-    t.equal(version().number, 1);
+  },
+);
 
-    await change(m2, THIS_BUILD);
-    await story.until('one manager has been rolled back', () => version().next === null);
-    await world.scheduler.sleep(3 * AFTER_MS);
-    t.equal(version().number, 1, 'so nothing changes');
-
-    await change(m2, NEXT_BUILD);
-    await story.until('the cluster version has risen', () => version().number === 2);
-    t.equal(await news('c'), 'taken');
-
-    t.equal(world.stats.tooOld, 0);
-    m3.build = THIS_BUILD;
-    world.crashManager(m3);
-    world.startManager(m3);
-    await story.until('it is refused', () => world.stats.tooOld === 1);
-    await story.until('its operator has started the newer build', () => m3.replica?.state.version.number === 2);
-  });
-});
-
-t.test('builds change during crashes and partitions: every build can read the log, and the cluster version eventually rises', async (t) => {
-  const sums = { builds: 0, news: 0, newsRefused: 0 };
-  for (let seed = 1; seed <= 8; seed += 1) {
-    const { failure, counts } = await runSeed(seed, { profile: 'upgrades', faultsMs: 1500 });
-    t.equal(failure, null, `seed ${seed}: ${failure?.message}`);
-    for (const name of Object.keys(sums) as (keyof typeof sums)[]) sums[name] += counts[name] ?? 0;
-  }
-  for (const [name, count] of Object.entries(sums)) t.ok(count > 0, `${name}: ${count}`);
-});
+t.test(
+  'builds change during crashes and partitions: every build can read the log, and the cluster version eventually rises',
+  async (t) => {
+    const sums = { builds: 0, news: 0, newsRefused: 0 };
+    for (let seed = 1; seed <= 8; seed += 1) {
+      const { failure, counts } = await runSeed(seed, { profile: 'upgrades', faultsMs: 1500 });
+      t.equal(failure, null, `seed ${seed}: ${failure?.message}`);
+      for (const name of Object.keys(sums) as (keyof typeof sums)[])
+        sums[name] += counts[name] ?? 0;
+    }
+    for (const [name, count] of Object.entries(sums)) t.ok(count > 0, `${name}: ${count}`);
+  },
+);

@@ -36,15 +36,22 @@ const complaint = (what: string, check: Check, value: unknown): string =>
   `${what} ${JSON.stringify(value)?.slice(0, 400)} does not fit: ${JSON.stringify(check.Errors(value))?.slice(0, 400)}`;
 
 /** Validates a request, as fastify does before the handlers. Returns the violation, or null. */
-export function requestViolation(name: RouteName, input: { params: unknown; query: unknown; body: unknown }): string | null {
+export function requestViolation(
+  name: RouteName,
+  input: { params: unknown; query: unknown; body: unknown },
+): string | null {
   const checks = checksOf(name);
   if (!checks.params.Check(input.params)) return complaint('params', checks.params, input.params);
   if (!checks.query.Check(input.query)) return complaint('query', checks.query, input.query);
-  if (checks.body !== null && !checks.body.Check(input.body)) return complaint('body', checks.body, input.body);
+  if (checks.body !== null && !checks.body.Check(input.body))
+    return complaint('body', checks.body, input.body);
   return null;
 }
 
-/** Validates a response. Returns the violation, or null. fastify would silently drop fields that are not in the schema. */
+/**
+ * Validates a response. Returns the violation, or null. fastify would silently drop fields that are
+ * not in the schema.
+ */
 export function responseViolation(name: RouteName, answer: unknown): string | null {
   const check = checksOf(name).answer;
   return check === null || check.Check(answer) ? null : complaint('answer', check, answer);

@@ -15,10 +15,28 @@ import type { Network } from './network.js';
 import type { Process } from './scheduler.js';
 import { responseViolation, requestViolation } from './validation.js';
 
-/** A worker's lines, with both halves in one simulated process. Each message between the halves takes a turn, as between two threads. */
-export function simLines(managers: readonly string[], dial: Dial, clock: Clock, random: Random): LinePort {
-  const client = new LineClient({ managers, clock, post: (order) => clock.soon(() => lines.take(order)) });
-  const lines = new Lines({ dial, clock, random, stillMs: () => 0, tell: (word) => clock.soon(() => client.heard(word)) });
+/**
+ * A worker's lines, with both halves in one simulated process. Each message between the halves
+ * takes a turn, as between two threads.
+ */
+export function simLines(
+  managers: readonly string[],
+  dial: Dial,
+  clock: Clock,
+  random: Random,
+): LinePort {
+  const client = new LineClient({
+    managers,
+    clock,
+    post: (order) => clock.soon(() => lines.take(order)),
+  });
+  const lines = new Lines({
+    dial,
+    clock,
+    random,
+    stillMs: () => 0,
+    tell: (word) => clock.soon(() => client.heard(word)),
+  });
   return client;
 }
 
@@ -45,7 +63,13 @@ class SimWire implements Wire {
   #downMs = 0;
   readonly #forget: (() => void)[] = [];
 
-  constructor(network: Network, worker: Process, from: string, server: Server | null, events: WireEvents) {
+  constructor(
+    network: Network,
+    worker: Process,
+    from: string,
+    server: Server | null,
+    events: WireEvents,
+  ) {
     this.#network = network;
     this.#worker = worker;
     this.#from = from;
@@ -62,7 +86,10 @@ class SimWire implements Wire {
     this.#forget.push(worker.onEnd(() => this.#hangUp()));
     this.#forget.push(
       server.process.onEnd(() => {
-        if (!network.isCut(to, from)) worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection reset by a dying manager'));
+        if (!network.isCut(to, from))
+          worker.at(network.latencyMs(to, from), 'reset', () =>
+            this.#broken('connection reset by a dying manager'),
+          );
       }),
     );
     this.#up(() => {
@@ -103,7 +130,9 @@ class SimWire implements Wire {
     const now = this.#network.scheduler.nowMs;
     if (!this.#passes(this.#from, endpoint)) return;
     if (!process.alive) {
-      this.#worker.at(this.#network.latencyMs(endpoint, this.#from), 'reset', () => this.#broken('connection reset'));
+      this.#worker.at(this.#network.latencyMs(endpoint, this.#from), 'reset', () =>
+        this.#broken('connection reset'),
+      );
       return;
     }
     this.#upMs = Math.max(this.#upMs, now + this.#network.latencyMs(this.#from, endpoint));
@@ -122,7 +151,10 @@ class SimWire implements Wire {
     });
   }
 
-  /** A partition or a lost message stalls the whole line. The manager's machine notices late, and the worker must detect it by itself. */
+  /**
+   * A partition or a lost message stalls the whole line. The manager's machine notices late, and
+   * the worker must detect it by itself.
+   */
   #passes(from: string, to: string): boolean {
     const network = this.#network;
     if (this.#stalled) return false;
@@ -131,7 +163,8 @@ class SimWire implements Wire {
       this.#worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection reset'));
       return false;
     }
-    if (!network.isCut(from, to) && !network.random.chance(network.faults.drop / RARER)) return true;
+    if (!network.isCut(from, to) && !network.random.chance(network.faults.drop / RARER))
+      return true;
     this.#stalled = true;
     this.#manager?.at(network.random.real(1000, 8000), 'stalled', () => this.#managerEnd());
     return false;
@@ -153,8 +186,12 @@ class SimWire implements Wire {
     if (server === null || process === null || !process.alive) return;
     const network = this.#network;
     const delayMs =
-      this.#stalled || network.isCut(this.#from, server.endpoint) ? network.random.real(2000, 20_000) : network.latencyMs(this.#from, server.endpoint);
-    process.at(Math.max(delayMs, this.#upMs - network.scheduler.nowMs), 'hangup', () => this.#managerEnd());
+      this.#stalled || network.isCut(this.#from, server.endpoint)
+        ? network.random.real(2000, 20_000)
+        : network.latencyMs(this.#from, server.endpoint);
+    process.at(Math.max(delayMs, this.#upMs - network.scheduler.nowMs), 'hangup', () =>
+      this.#managerEnd(),
+    );
   }
 
   #managerEnd(): void {
@@ -168,24 +205,44 @@ const RARER = 20;
 
 type AnyHandler = (input: unknown, context: unknown) => Promise<unknown>;
 
-/** Wraps handlers to validate every request and response and to report errors, as for HTTP calls. */
+/**
+ * Wraps handlers to validate every request and response and to report errors, as for HTTP calls.
+ */
 export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: CallHooks): Handlers {
   const checked =
     (name: RouteName, handle: AnyHandler): AnyHandler =>
     async (input, context) => {
       const complaint = requestViolation(name, input as CallInput<RouteName>);
-      if (complaint !== null) throw hooks.broken(new SimFailure('protocol', `a request to ${endpoint} for ${name} violates the schema: ${complaint}`));
+      if (complaint !== null)
+        throw hooks.broken(
+          new SimFailure(
+            'protocol',
+            `a request to ${endpoint} for ${name} violates the schema: ${complaint}`,
+          ),
+        );
       try {
         const answer = await handle(input, context);
         if (name === 'watchAssignments') return answer;
         const wrong = responseViolation(name, answer);
-        if (wrong !== null) throw hooks.broken(new SimFailure('protocol', `the response of ${endpoint} to ${name} violates the schema: ${wrong}`));
+        if (wrong !== null)
+          throw hooks.broken(
+            new SimFailure(
+              'protocol',
+              `the response of ${endpoint} to ${name} violates the schema: ${wrong}`,
+            ),
+          );
         return hooks.answered(endpoint, name, answer);
       } catch (error) {
         if (error instanceof QuorateError) hooks.refused(endpoint, name, error.code);
-        if (!(error instanceof QuorateError) || error.code === 'internal') hooks.unexpected(endpoint, name, error);
+        if (!(error instanceof QuorateError) || error.code === 'internal')
+          hooks.unexpected(endpoint, name, error);
         throw error;
       }
     };
-  return Object.fromEntries(Object.entries(handlers).map(([name, handle]) => [name, checked(name as RouteName, handle as AnyHandler)])) as unknown as Handlers;
+  return Object.fromEntries(
+    Object.entries(handlers).map(([name, handle]) => [
+      name,
+      checked(name as RouteName, handle as AnyHandler),
+    ]),
+  ) as unknown as Handlers;
 }

@@ -8,7 +8,10 @@ import type { Process } from './scheduler.js';
 import type { WorkInput } from './workload.js';
 import type { World } from './world.js';
 
-/** A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and report to the checkers. */
+/**
+ * A machine that serves one node: the real worker, with handlers that sleep, fail or hang, and
+ * report to the checkers.
+ */
 export class SimWorker {
   readonly nodeId: string;
   readonly #zone: string;
@@ -72,12 +75,19 @@ export class SimWorker {
       );
       worker.start().catch((error: unknown) => {
         if (process.alive && !this.stopping)
-          world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} failed to start: ${error instanceof Error ? error.stack : String(error)}`));
+          world.scheduler.breakWith(
+            new SimFailure(
+              'worker',
+              `${this.nodeId} failed to start: ${error instanceof Error ? error.stack : String(error)}`,
+            ),
+          );
       });
     });
   }
 
-  /** Simulates SIGTERM. Calls `then` after the worker exits, unless something else killed it first. */
+  /**
+   * Simulates SIGTERM. Calls `then` after the worker exits, unless something else killed it first.
+   */
   stop(how: { readonly drainMs: number; readonly graceMs: number }, then: () => void): void {
     const { process, worker } = this;
     if (process === null || worker === null || this.stopping) return;
@@ -89,12 +99,20 @@ export class SimWorker {
         () => {
           if (!process.alive) return;
           if (this.#abortableRuns.size > 0)
-            this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} has stopped, but ${this.#abortableRuns.size} handlers are still running`));
+            this.#world.scheduler.breakWith(
+              new SimFailure(
+                'worker',
+                `${this.nodeId} has stopped, but ${this.#abortableRuns.size} handlers are still running`,
+              ),
+            );
           this.#world.note(`${this.nodeId} has stopped`);
           this.#end(process);
           then();
         },
-        (error: unknown) => this.#world.scheduler.breakWith(new SimFailure('worker', `${this.nodeId} did not stop cleanly: ${String(error)}`)),
+        (error: unknown) =>
+          this.#world.scheduler.breakWith(
+            new SimFailure('worker', `${this.nodeId} did not stop cleanly: ${String(error)}`),
+          ),
       );
     });
   }
@@ -133,7 +151,8 @@ export class SimWorker {
       else context.signal.addEventListener('abort', () => resolve(), { once: true });
     });
     try {
-      if (input.ms > 500 / this.#world.plan.haste && this.#random.chance(0.5)) context.progress(0.5, `half of ${context.taskId}`);
+      if (input.ms > 500 / this.#world.plan.haste && this.#random.chance(0.5))
+        context.progress(0.5, `half of ${context.taskId}`);
       if (input.fate === 'deadly') {
         await sleep(process.clock, input.ms);
         // As systemd does.
@@ -148,7 +167,8 @@ export class SimWorker {
         runs.stats.aborts++;
         throw plainError('stopped');
       }
-      if (input.fate === 'fail' || (input.fate === 'failFirst' && context.attempt === 1)) throw plainError(`${input.fate} in attempt ${context.attempt}`);
+      if (input.fate === 'fail' || (input.fate === 'failFirst' && context.attempt === 1))
+        throw plainError(`${input.fate} in attempt ${context.attempt}`);
       const value = { taskId: context.taskId, epoch: context.epoch, draw: this.#random.uint32() };
       runs.ended(run, 'returned', value);
       return value;
@@ -164,7 +184,11 @@ export class SimWorker {
 /** The text of one log line of the attempt with this epoch. */
 export const logLine = (epoch: number, line: number): string => `${epoch} ${line}`;
 
-async function spend({ clock }: Process, { ms, lines = 0 }: WorkInput, { epoch, signal, log }: HandlerContext): Promise<void> {
+async function spend(
+  { clock }: Process,
+  { ms, lines = 0 }: WorkInput,
+  { epoch, signal, log }: HandlerContext,
+): Promise<void> {
   for (let line = 0; line < lines && !signal.aborted; line++) {
     log(logLine(epoch, line));
     await sleep(clock, ms / lines);
@@ -172,5 +196,9 @@ async function spend({ clock }: Process, { ms, lines = 0 }: WorkInput, { epoch, 
   if (lines === 0) await sleep(clock, ms);
 }
 
-/** An error without a stack trace. Its text goes into the log, so it must not depend on the build or directory. */
-const plainError = (message: string): Error => Object.assign(new Error(message), { stack: undefined });
+/**
+ * An error without a stack trace. Its text goes into the log, so it must not depend on the build or
+ * directory.
+ */
+const plainError = (message: string): Error =>
+  Object.assign(new Error(message), { stack: undefined });

@@ -1,4 +1,9 @@
-import { type QuorateClient, QuorateError, TasksRefusedError, WaitTimeoutError } from '../../src/client/index.js';
+import {
+  type QuorateClient,
+  QuorateError,
+  TasksRefusedError,
+  WaitTimeoutError,
+} from '../../src/client/index.js';
 import type { CallPort } from '../../src/protocol/call.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { dateOf } from '../../src/cluster/words/dates.js';
@@ -12,7 +17,8 @@ import type { World } from './world.js';
 export interface WorkInput {
   readonly ms: number;
   /**
-   * ok: return. fail: throw. failFirst: throw in the first attempt. hang: wait to be stopped. stubborn: ignore the abort signal and return.
+   * ok: return. fail: throw. failFirst: throw in the first attempt. hang: wait to be stopped.
+   * stubborn: ignore the abort signal and return.
    * deadly: kill the worker process silently.
    */
   readonly fate: 'ok' | 'fail' | 'failFirst' | 'hang' | 'stubborn' | 'deadly';
@@ -60,10 +66,28 @@ const WEIGHTS: Record<OperationName, number> = {
   zombie: 2,
 };
 
-/** The error codes that a client may get during faults. Other checkers verify that they are truthful. */
-const OUTAGE = new Set(['noLeader', 'outcomeUnknown', 'overloaded', 'shuttingDown', 'notFounded', 'storageNearlyFull']);
+/**
+ * The error codes that a client may get during faults. Other checkers verify that they are
+ * truthful.
+ */
+const OUTAGE = new Set([
+  'noLeader',
+  'outcomeUnknown',
+  'overloaded',
+  'shuttingDown',
+  'notFounded',
+  'storageNearlyFull',
+]);
 /** The only operations that a nearly full disk may refuse. */
-const NEEDS_DISK_SPACE = new Set(['submit', 'submitMany', 'resubmit', 'conflict', 'submitAt', 'retry', 'schedule']);
+const NEEDS_DISK_SPACE = new Set([
+  'submit',
+  'submitMany',
+  'resubmit',
+  'conflict',
+  'submitAt',
+  'retry',
+  'schedule',
+]);
 
 export interface WorkloadStats {
   operations: number;
@@ -74,7 +98,10 @@ export interface WorkloadStats {
   longestMs: number;
 }
 
-/** `disputed` means that a different task was submitted under this id, and may have taken it after the first was forgotten. */
+/**
+ * `disputed` means that a different task was submitted under this id, and may have taken it after
+ * the first was forgotten.
+ */
 interface Known {
   readonly request: TaskRequest;
   acknowledged: boolean;
@@ -103,7 +130,14 @@ export class Workload {
   #count = 0;
   #tasks = 0;
 
-  constructor(world: World, name: string, process: Process, client: QuorateClient, port: CallPort, random: SimRandom) {
+  constructor(
+    world: World,
+    name: string,
+    process: Process,
+    client: QuorateClient,
+    port: CallPort,
+    random: SimRandom,
+  ) {
     this.#world = world;
     this.name = name;
     this.process = process;
@@ -129,19 +163,30 @@ export class Workload {
     this.#run(random.weighted(WEIGHTS));
     const { plan, healthySinceMs } = this.#world;
     // The speed-up applies only during faults. A light load is enough to check a healed cluster.
-    this.process.at(random.exponential(plan.haste === 1 ? plan.thinkMs : healthySinceMs === null ? plan.thinkMs / plan.haste : 400), 'client', () =>
-      this.#next(),
+    this.process.at(
+      random.exponential(
+        plan.haste === 1 ? plan.thinkMs : healthySinceMs === null ? plan.thinkMs / plan.haste : 400,
+      ),
+      'client',
+      () => this.#next(),
     );
   }
 
-  /** In the background, submits tasks that use a feature of the next build. They are refused until the cluster is upgraded. */
+  /**
+   * In the background, submits tasks that use a feature of the next build. They are refused until
+   * the cluster is upgraded.
+   */
   #tryNewFeature(): void {
     const { plan, stats, addresses } = this.#world;
     this.process.at(this.#newFeatureRandom.exponential(500 / plan.haste), 'client', () => {
       if (this.stopped) return;
       this.#operation('submit', async (who) => {
         const input: WorkInput = { ms: 1, fate: 'ok' };
-        const request: TaskRequest = { id: `${this.name}-${this.#tasks++}`, run: { type: 'handler', name: 'work', input }, keepLog: 1000 };
+        const request: TaskRequest = {
+          id: `${this.name}-${this.#tasks++}`,
+          run: { type: 'handler', name: 'work', input },
+          keepLog: 1000,
+        };
         const said = await this.#port.call(
           this.#newFeatureRandom.pick(addresses),
           'submitTasks',
@@ -149,9 +194,17 @@ export class Workload {
           { timeoutMs: plan.clientTimeoutMs },
         );
         if (said.kind === 'ok') {
-          this.#acknowledged({ request, acknowledged: false, disputed: false }, said.answer as SubmitResult, who);
+          this.#acknowledged(
+            { request, acknowledged: false, disputed: false },
+            said.answer as SubmitResult,
+            who,
+          );
           stats.news++;
-        } else if (said.kind === 'refused' && (said.problem.code === 'upgradeUnfinished' || said.problem.code === 'invalidRequest')) stats.newsRefused++;
+        } else if (
+          said.kind === 'refused' &&
+          (said.problem.code === 'upgradeUnfinished' || said.problem.code === 'invalidRequest')
+        )
+          stats.newsRefused++;
       });
       this.#tryNewFeature();
     });
@@ -192,7 +245,10 @@ export class Workload {
     }
   };
 
-  /** Writes through the current leader, then reads from a deposed leader, which must not return stale data. */
+  /**
+   * Writes through the current leader, then reads from a deposed leader, which must not return
+   * stale data.
+   */
   probe(ms: number): void {
     for (let turn = 0; turn < ms / 20; turn++) {
       this.process.at(turn * 20, 'probe', () => {
@@ -218,24 +274,40 @@ export class Workload {
     operate(who, committed)
       .catch((error: unknown) => {
         if (error instanceof SimFailure) throw error;
-        const code = error instanceof QuorateError ? error.code : error instanceof WaitTimeoutError ? 'waitTimeout' : null;
+        const code =
+          error instanceof QuorateError
+            ? error.code
+            : error instanceof WaitTimeoutError
+              ? 'waitTimeout'
+              : null;
         if (code === null)
-          throw new SimFailure('client', `${who} got an error without a code: ${error instanceof Error ? error.stack : String(error)}`, { cause: error });
+          throw new SimFailure(
+            'client',
+            `${who} got an error without a code: ${error instanceof Error ? error.stack : String(error)}`,
+            { cause: error },
+          );
         stats.failed++;
         if (code === 'outcomeUnknown') stats.unknown++;
         if (code === 'overloaded') stats.overloaded++;
         if (code === 'waitTimeout' || code === 'nodeNotFound') return;
-        if (code === 'storageNearlyFull' && !NEEDS_DISK_SPACE.has(name)) fail('full disks end no reads', `${who}: ${(error as Error).message}`);
+        if (code === 'storageNearlyFull' && !NEEDS_DISK_SPACE.has(name))
+          fail('full disks end no reads', `${who}: ${(error as Error).message}`);
         if (OUTAGE.has(code)) {
           const since = this.#world.healthySinceMs;
-          if (since !== null && startedMs > since + this.#world.plan.graceMs && code !== 'overloaded')
+          if (
+            since !== null &&
+            startedMs > since + this.#world.plan.graceMs &&
+            code !== 'overloaded'
+          )
             fail(
               'liveness',
               `${who} got ${code} at ${scheduler.nowMs.toFixed(1)} ms, although the cluster has been healthy since ${since.toFixed(1)} ms: ${(error as Error).message}`,
             );
           return;
         }
-        throw new SimFailure('client', `${who} got ${code}: ${(error as Error).message}`, { cause: error });
+        throw new SimFailure('client', `${who} got ${code}: ${(error as Error).message}`, {
+          cause: error,
+        });
       })
       .then(() => {
         this.underWay.delete(number);
@@ -263,16 +335,26 @@ export class Workload {
         return;
       }
       case 'submitMany': {
-        const entries = Array.from({ length: random.between(2, 12) }, (): Known => ({ request: this.#newTask(), acknowledged: false, disputed: false }));
+        const entries = Array.from(
+          { length: random.between(2, 12) },
+          (): Known => ({ request: this.#newTask(), acknowledged: false, disputed: false }),
+        );
         this.#known.push(...entries);
         const results = await client
           .submitMany(entries.map((entry) => entry.request))
-          .catch((error: unknown) => (error instanceof TasksRefusedError ? error.results : Promise.reject(error)));
-        if (results.length !== entries.length) fail('client', `${who} submitted ${entries.length} tasks and got ${results.length} results`);
+          .catch((error: unknown) =>
+            error instanceof TasksRefusedError ? error.results : Promise.reject(error),
+          );
+        if (results.length !== entries.length)
+          fail(
+            'client',
+            `${who} submitted ${entries.length} tasks and got ${results.length} results`,
+          );
         results.forEach((result, at) => {
           const entry = entries[at] as Known;
           if (result.error === null) this.#acknowledged(entry, result, who);
-          else if (!mayRefuse(entry.request, result.error.code)) fail('client', `${who}: task ${at} was refused: ${result.error.code}`);
+          else if (!mayRefuse(entry.request, result.error.code))
+            fail('client', `${who}: task ${at} was refused: ${result.error.code}`);
         });
         return;
       }
@@ -281,9 +363,18 @@ export class Workload {
         try {
           this.#acknowledged(known, await client.submit(known.request), who);
         } catch (error) {
-          if (isRefusal(error, known.request) || (error instanceof QuorateError && error.code === 'taskConflict' && known.disputed)) return;
+          if (
+            isRefusal(error, known.request) ||
+            (error instanceof QuorateError && error.code === 'taskConflict' && known.disputed)
+          )
+            return;
           const state = oracle.ledger.accounts.get(id)?.state;
-          if (!(error instanceof QuorateError) || error.code !== 'taskFinished' || (state !== 'failed' && state !== 'cancelled')) throw error;
+          if (
+            !(error instanceof QuorateError) ||
+            error.code !== 'taskFinished' ||
+            (state !== 'failed' && state !== 'cancelled')
+          )
+            throw error;
         }
         return;
       case 'conflict': {
@@ -293,52 +384,103 @@ export class Workload {
           // This may succeed only if the first task was forgotten. The ledger checks that.
           await client.submit({ ...known.request, priority: (known.request.priority ?? 0) + 1 });
         } catch (error) {
-          if (!isRefusal(error, known.request) && (!(error instanceof QuorateError) || error.code !== 'taskConflict')) throw error;
+          if (
+            !isRefusal(error, known.request) &&
+            (!(error instanceof QuorateError) || error.code !== 'taskConflict')
+          )
+            throw error;
         }
         return;
       }
       case 'get':
         return this.#see(id, () => client.getTask(id), who, committed);
       case 'getWait':
-        return this.#see(id, () => client.getTask(id, { waitMs: random.between(0, 3000 / plan.haste) }), who, committed);
+        return this.#see(
+          id,
+          () => client.getTask(id, { waitMs: random.between(0, 3000 / plan.haste) }),
+          who,
+          committed,
+        );
       case 'waitFor':
-        return this.#see(id, () => client.waitFor(id, { timeoutMs: random.between(100, 8000 / plan.haste) }), who, committed);
+        return this.#see(
+          id,
+          () => client.waitFor(id, { timeoutMs: random.between(100, 8000 / plan.haste) }),
+          who,
+          committed,
+        );
       case 'missing':
-        return this.#see(`never-${this.name}-${random.between(0, 9)}`, (missing) => client.getTask(missing), who, committed);
+        return this.#see(
+          `never-${this.name}-${random.between(0, 9)}`,
+          (missing) => client.getTask(missing),
+          who,
+          committed,
+        );
       case 'getStale':
         try {
-          oracle.reads.sawStale(id, await client.getTask(id, { consistency: 'stale' }), raft.committed.length, who);
+          oracle.reads.sawStale(
+            id,
+            await client.getTask(id, { consistency: 'stale' }),
+            raft.committed.length,
+            who,
+          );
         } catch (error) {
           if (!(error instanceof QuorateError) || error.code !== 'taskNotFound') throw error;
         }
         return;
       case 'list': {
         const limit = random.pick([1, 5, 1000]);
-        const state = random.chance(0.5) ? random.pick(['pending', 'running', 'succeeded'] as const) : undefined;
+        const state = random.chance(0.5)
+          ? random.pick(['pending', 'running', 'succeeded'] as const)
+          : undefined;
         const answer = await client.listTasks({ limit, ...(state === undefined ? {} : { state }) });
         if (answer.revision > raft.committed.length)
-          fail('linearizable reads', `${who} got a list at revision ${answer.revision}, but the commit index is only ${raft.committed.length}`);
+          fail(
+            'linearizable reads',
+            `${who} got a list at revision ${answer.revision}, but the commit index is only ${raft.committed.length}`,
+          );
         for (const view of answer.tasks) oracle.reads.sawAt(view, answer.revision, who);
-        if (state === undefined && answer.cursor === null) oracle.reads.sawAll(answer.tasks, committed, raft.committed.length, who);
+        if (state === undefined && answer.cursor === null)
+          oracle.reads.sawAll(answer.tasks, committed, raft.committed.length, who);
         return;
       }
       case 'cancel':
         try {
-          oracle.reads.saw(id, await client.cancel(id, 'the client does not want it any more'), committed, raft.committed.length, who);
+          oracle.reads.saw(
+            id,
+            await client.cancel(id, 'the client does not want it any more'),
+            committed,
+            raft.committed.length,
+            who,
+          );
         } catch (error) {
-          if (!(error instanceof QuorateError) || (error.code !== 'taskFinished' && error.code !== 'taskNotFound')) throw error;
+          if (
+            !(error instanceof QuorateError) ||
+            (error.code !== 'taskFinished' && error.code !== 'taskNotFound')
+          )
+            throw error;
         }
         return;
       case 'retry': {
         // Usually pick a task that can be retried.
-        const ended = this.#known.filter(({ request }) => /^(failed|cancelled)$/.test(oracle.ledger.accounts.get(request.id as string)?.state ?? ''));
-        const chosen = ended.length > 0 && this.#optionsRandom.chance(0.8) ? this.#optionsRandom.pick(ended) : known;
+        const ended = this.#known.filter(({ request }) =>
+          /^(failed|cancelled)$/.test(
+            oracle.ledger.accounts.get(request.id as string)?.state ?? '',
+          ),
+        );
+        const chosen =
+          ended.length > 0 && this.#optionsRandom.chance(0.8)
+            ? this.#optionsRandom.pick(ended)
+            : known;
         if (chosen === null) return;
         const of = chosen.request.id as string;
         try {
           oracle.reads.saw(of, await client.retry(of), committed, raft.committed.length, who);
         } catch (error) {
-          if (!isRefusal(error, chosen.request) && (!(error instanceof QuorateError) || (error.code !== 'taskFinished' && error.code !== 'taskNotFound')))
+          if (
+            !isRefusal(error, chosen.request) &&
+            (!(error instanceof QuorateError) ||
+              (error.code !== 'taskFinished' && error.code !== 'taskNotFound'))
+          )
             throw error;
         }
         return;
@@ -357,7 +499,8 @@ export class Workload {
         await (random.chance(0.5) ? client.cluster() : client.leader());
         return;
       case 'getAt': {
-        // Call one manager directly, without the client's retries. Followers serve reads themselves.
+        // Call one manager directly, without the client's retries. Followers serve reads
+        // themselves.
         const { suspect } = this.#world;
         const asked = suspect === null ? id : (this.#newest ?? id);
         const result = await this.#port.call(
@@ -366,9 +509,14 @@ export class Workload {
           { params: { id: asked }, query: {}, body: null },
           { timeoutMs: 5000 },
         );
-        if (result.kind === 'ok') oracle.reads.saw(asked, result.answer, committed, raft.committed.length, who);
-        else if (result.kind === 'refused' && result.problem.code === 'taskNotFound') oracle.reads.saw(asked, null, committed, raft.committed.length, who);
-        else if (result.kind === 'refused' && (!OUTAGE.has(result.problem.code) || result.problem.code === 'storageNearlyFull'))
+        if (result.kind === 'ok')
+          oracle.reads.saw(asked, result.answer, committed, raft.committed.length, who);
+        else if (result.kind === 'refused' && result.problem.code === 'taskNotFound')
+          oracle.reads.saw(asked, null, committed, raft.committed.length, who);
+        else if (
+          result.kind === 'refused' &&
+          (!OUTAGE.has(result.problem.code) || result.problem.code === 'storageNearlyFull')
+        )
           fail('client', `${who} got ${result.problem.code}: ${result.problem.detail}`);
         return;
       }
@@ -383,13 +531,20 @@ export class Workload {
           { timeoutMs: 5000 },
         );
         if (result.kind === 'ok') this.#acknowledged(entry, result.answer as SubmitResult, who);
-        else if (result.kind === 'refused' && !OUTAGE.has(result.problem.code) && !mayRefuse(entry.request, result.problem.code))
+        else if (
+          result.kind === 'refused' &&
+          !OUTAGE.has(result.problem.code) &&
+          !mayRefuse(entry.request, result.problem.code)
+        )
           fail('client', `${who} got ${result.problem.code}: ${result.problem.detail}`);
         return;
       }
       case 'zombie': {
-        // Report on an attempt that has ended, using the node's session. The ledger checks that the report has no effect.
-        const over = [...oracle.ledger.accounts.values()].filter((account) => account.ends.size > 0 && account.forgottenAt === null);
+        // Report on an attempt that has ended, using the node's session. The ledger checks that the
+        // report has no effect.
+        const over = [...oracle.ledger.accounts.values()].filter(
+          (account) => account.ends.size > 0 && account.forgottenAt === null,
+        );
         if (over.length === 0) return;
         const account = random.pick(over);
         const [epoch, end] = random.pick([...account.ends]);
@@ -409,9 +564,13 @@ export class Workload {
           final: false,
         };
         // Or repeat the earlier report, like a worker that lost the response.
-        const again = end.state === 'failed' || end.state === 'cancelled' || end.state === 'timedOut' ? end.state : null;
+        const again =
+          end.state === 'failed' || end.state === 'cancelled' || end.state === 'timedOut'
+            ? end.state
+            : null;
         if (end.state === 'succeeded' && random.chance(0.5)) return;
-        const state: 'succeeded' | 'failed' | 'cancelled' | 'timedOut' = again !== null && random.chance(0.5) ? again : 'succeeded';
+        const state: 'succeeded' | 'failed' | 'cancelled' | 'timedOut' =
+          again !== null && random.chance(0.5) ? again : 'succeeded';
         const items = [{ taskId: account.id, epoch, state, result }];
         await this.#port.call(
           random.pick(this.#world.addresses),
@@ -426,7 +585,12 @@ export class Workload {
     }
   }
 
-  async #see(id: string, read: (id: string) => Promise<TaskView>, who: string, committed: number): Promise<void> {
+  async #see(
+    id: string,
+    read: (id: string) => Promise<TaskView>,
+    who: string,
+    committed: number,
+  ): Promise<void> {
     const { oracle, raft, runs } = this.#world;
     try {
       const view = await read(id);
@@ -438,21 +602,51 @@ export class Workload {
     }
   }
 
-  /** Checks that an acknowledged task is committed exactly as submitted. Other checkers ensure that it stays that way. */
+  /**
+   * Checks that an acknowledged task is committed exactly as submitted. Other checkers ensure that
+   * it stays that way.
+   */
   #acknowledged(known: Known, result: SubmitResult, who: string): void {
     const { oracle, raft, stats } = this.#world;
     const { request } = known;
     stats.workload.acknowledged++;
     const account = oracle.ledger.accounts.get(result.id);
     // Another task holds the unique key. AskedChecker verifies this.
-    if (result.id !== request.id && result.existing && typeof request.unique === 'object' && request.unique?.onConflict === 'ignore') return;
-    if (result.id !== request.id) fail('acknowledged is never lost', `${who} submitted ${request.id}, but the response is for ${result.id}`);
-    if (account === undefined) fail('acknowledged is never lost', `${who} got an acknowledgement for ${result.id}, but no committed entry contains it`);
+    if (
+      result.id !== request.id &&
+      result.existing &&
+      typeof request.unique === 'object' &&
+      request.unique?.onConflict === 'ignore'
+    )
+      return;
+    if (result.id !== request.id)
+      fail(
+        'acknowledged is never lost',
+        `${who} submitted ${request.id}, but the response is for ${result.id}`,
+      );
+    if (account === undefined)
+      fail(
+        'acknowledged is never lost',
+        `${who} got an acknowledgement for ${result.id}, but no committed entry contains it`,
+      );
     if (result.revision > raft.committed.length)
-      fail('acknowledged is never lost', `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`);
-    const spec = JSON.parse(account.spec) as { run: unknown; priority: number; attemptsMax: number };
-    if (canonical(spec.run) !== canonical(request.run) || (!known.disputed && spec.priority !== (request.priority ?? 0))) {
-      fail('acknowledged is never lost', `${who} submitted ${JSON.stringify(request)}; the log has ${account.spec}`);
+      fail(
+        'acknowledged is never lost',
+        `${who} got an acknowledgement at revision ${result.revision}, but the commit index is only ${raft.committed.length}`,
+      );
+    const spec = JSON.parse(account.spec) as {
+      run: unknown;
+      priority: number;
+      attemptsMax: number;
+    };
+    if (
+      canonical(spec.run) !== canonical(request.run) ||
+      (!known.disputed && spec.priority !== (request.priority ?? 0))
+    ) {
+      fail(
+        'acknowledged is never lost',
+        `${who} submitted ${JSON.stringify(request)}; the log has ${account.spec}`,
+      );
     }
     known.acknowledged = true;
     this.#newest = result.id;
@@ -460,12 +654,21 @@ export class Workload {
 
   #newTask(): TaskRequest {
     const random = this.#random;
-    const drawn = random.weighted<WorkInput['fate']>({ ok: 14, fail: 2, failFirst: 3, hang: 1, stubborn: 2 });
+    const drawn = random.weighted<WorkInput['fate']>({
+      ok: 14,
+      fail: 2,
+      failFirst: 3,
+      hang: 1,
+      stubborn: 2,
+    });
     const { plan, zones, healthySinceMs } = this.#world;
     // In a healed world everything has to end soon.
     const fate = healthySinceMs === null && this.#deadly.chance(0.03) ? 'deadly' : drawn;
     const { haste } = plan;
-    const input: WorkInput = { ms: random.pick([0, 5, 50, 200, 1000 / haste, random.between(1, 4000 / haste)]), fate };
+    const input: WorkInput = {
+      ms: random.pick([0, 5, 50, 200, 1000 / haste, random.between(1, 4000 / haste)]),
+      fate,
+    };
     return {
       id: `${this.name}-${this.#tasks++}`,
       run: { type: 'handler', name: 'work', input },
@@ -475,11 +678,23 @@ export class Workload {
       timeoutMs: drawn === 'hang' || random.chance(0.2) ? random.between(300, 4000 / haste) : 0,
       graceMs: random.pick([50, 500 / haste]),
       ...(random.chance(0.3) ? { priority: random.between(-3, 3) } : {}),
-      ...(random.chance(0.3) ? { resources: { cpuMillis: random.pick([100, 1000, 3000]), memoryMiB: random.pick([0, 64, 512]), slots: 1 } } : {}),
+      ...(random.chance(0.3)
+        ? {
+            resources: {
+              cpuMillis: random.pick([100, 1000, 3000]),
+              memoryMiB: random.pick([0, 64, 512]),
+              slots: 1,
+            },
+          }
+        : {}),
       // Avoid a random draw, which would shift all later draws.
       ...(this.#tasks % 5 === 0 ? { devices: { gpu: 1 + (this.#tasks % 2) } } : {}),
       ...this.#drawOptions(),
-      ...(random.chance(0.2) ? { constraints: [{ label: 'zone', operator: 'in' as const, values: [random.pick(zones)] }] } : {}),
+      ...(random.chance(0.2)
+        ? {
+            constraints: [{ label: 'zone', operator: 'in' as const, values: [random.pick(zones)] }],
+          }
+        : {}),
     };
   }
 
@@ -487,20 +702,46 @@ export class Workload {
     const random = this.#optionsRandom;
     const { oracle, plan } = this.#world;
     const { nowMs } = oracle.state;
-    const soon = (fromMs: number, toMs: number): number => Math.round(random.between(fromMs, toMs) / plan.haste);
-    const what = random.weighted({ nothing: 12, delay: 2, notBefore: 2, startBefore: 2, endBefore: 2, unique: 4 });
+    const soon = (fromMs: number, toMs: number): number =>
+      Math.round(random.between(fromMs, toMs) / plan.haste);
+    const what = random.weighted({
+      nothing: 12,
+      delay: 2,
+      notBefore: 2,
+      startBefore: 2,
+      endBefore: 2,
+      unique: 4,
+    });
     const onConflict = random.pick(['reject', 'ignore', 'replace'] as const);
-    if (what === 'unique') return { unique: { key: `key ${random.between(1, 3)}`, for: random.pick([0, 0, soon(100, 3000)]), onConflict } };
+    if (what === 'unique')
+      return {
+        unique: {
+          key: `key ${random.between(1, 3)}`,
+          for: random.pick([0, 0, soon(100, 3000)]),
+          onConflict,
+        },
+      };
     if (what === 'delay') return { delay: soon(1, 3000), backoffJitter: 0.5 };
     // `nowMs` is 0 until a block has set the cluster time.
     if (what === 'nothing' || nowMs === 0) return {};
-    return { [what]: dateOf(oracle.state.stretches, nowMs) + (what === 'notBefore' ? soon(-500, 3000) : soon(100, 8000)) };
+    return {
+      [what]:
+        dateOf(oracle.state.stretches, nowMs) +
+        (what === 'notBefore' ? soon(-500, 3000) : soon(100, 8000)),
+    };
   }
 }
 
-/** Whether a task with these options may be refused with `code`. The checkers verify that the refusal was justified. */
+/**
+ * Whether a task with these options may be refused with `code`. The checkers verify that the
+ * refusal was justified.
+ */
 function mayRefuse({ unique, startBefore, endBefore }: TaskRequest, code: string): boolean {
-  return (code === 'uniqueTaken' && unique !== undefined) || (code === 'deadlinePassed' && (startBefore !== undefined || endBefore !== undefined));
+  return (
+    (code === 'uniqueTaken' && unique !== undefined) ||
+    (code === 'deadlinePassed' && (startBefore !== undefined || endBefore !== undefined))
+  );
 }
 
-const isRefusal = (error: unknown, request: TaskRequest | null): boolean => error instanceof QuorateError && request !== null && mayRefuse(request, error.code);
+const isRefusal = (error: unknown, request: TaskRequest | null): boolean =>
+  error instanceof QuorateError && request !== null && mayRefuse(request, error.code);

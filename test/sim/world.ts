@@ -42,7 +42,13 @@ import { readEvents } from './reader.js';
 import { SimRandom } from './random.js';
 import { type Process, Scheduler } from './scheduler.js';
 import { DiskRecord, TappedStorage } from './tap.js';
-import { checkSender, type Identity, OldPlaces, SimTransport, type TransportTable } from './transport.js';
+import {
+  checkSender,
+  type Identity,
+  OldPlaces,
+  SimTransport,
+  type TransportTable,
+} from './transport.js';
 import { SimWorker } from './workers.js';
 import { Workload } from './workload.js';
 
@@ -56,7 +62,10 @@ const REPLACE_AFTER_MS = 2000;
 /** Each manager dehydrates its backlog at a different length. Responses must not depend on it. */
 const HOT_TASKS = [0, 6, Number.POSITIVE_INFINITY];
 
-/** One cluster under one seed: managers, workers and clients on one queue of events, and the checkers that watch them. */
+/**
+ * One cluster under one seed: managers, workers and clients on one queue of events, and the
+ * checkers that watch them.
+ */
 export class World {
   readonly plan: Plan;
   readonly scheduler = new Scheduler();
@@ -80,13 +89,17 @@ export class World {
   healthySinceMs: number | null = null;
   /** A manager that is being removed. Meanwhile no disk is lost. */
   leaving: ManagerBox | null = null;
-  /** The remaining manager after the majority was lost. The cluster will be recovered from its disk. */
+  /**
+   * The remaining manager after the majority was lost. The cluster will be recovered from its disk.
+   */
   survivor: ManagerBox | null = null;
   /** Stale copies of disks, running alongside the real managers. */
   readonly copies: ManagerBox[] = [];
   /** The number of operator calls in flight. */
   operatorCalls = 0;
-  /** The address of a leader that has just been cut off from the others, but not from the clients. */
+  /**
+   * The address of a leader that has just been cut off from the others, but not from the clients.
+   */
   suspect: string | null = null;
   readonly random: SimRandom;
   readonly #founded: Founded;
@@ -102,7 +115,11 @@ export class World {
   isOpen: boolean;
   #wallStartMs = 1_700_000_000_000;
 
-  constructor(plan: Plan, random: SimRandom, options: { readonly verbose?: boolean; readonly planted?: Planted } = {}) {
+  constructor(
+    plan: Plan,
+    random: SimRandom,
+    options: { readonly verbose?: boolean; readonly planted?: Planted } = {},
+  ) {
     this.plan = plan;
     this.random = random;
     this.verbose = options.verbose ?? false;
@@ -115,13 +132,21 @@ export class World {
     this.raft.onCommit = (mark) => {
       this.oracle.commit(mark.entry);
       this.isOpen ||= this.raft.voters >= 3;
-      if (!this.isOpen && this.oracle.state.tasks.size > 0) fail('founding', `a task is accepted while only ${this.raft.voters} of three managers vote`);
+      if (!this.isOpen && this.oracle.state.tasks.size > 0)
+        fail(
+          'founding',
+          `a task is accepted while only ${this.raft.voters} of three managers vote`,
+        );
     };
     this.zones = ['a', 'b', 'c'].slice(0, Math.min(3, plan.workers));
     this.callHooks = {
       unexpected: (endpoint, route, error) =>
         this.scheduler.breakWith(
-          new SimFailure('handlers', `${endpoint} threw at ${route}: ${error instanceof Error ? error.stack : String(error)}`, { cause: error }),
+          new SimFailure(
+            'handlers',
+            `${endpoint} threw at ${route}: ${error instanceof Error ? error.stack : String(error)}`,
+            { cause: error },
+          ),
         ),
       broken: (failure) => {
         this.scheduler.breakWith(failure);
@@ -132,11 +157,21 @@ export class World {
       },
       answered: (_endpoint, route, answer) => this.planted.answer?.(route, answer) ?? answer,
     };
-    this.#founded = founded(plan.managers, { witnesses: plan.witness === 0 ? [] : [plan.witness], api: (id) => `http://m${id}:7200` });
+    this.#founded = founded(plan.managers, {
+      witnesses: plan.witness === 0 ? [] : [plan.witness],
+      api: (id) => `http://m${id}:7200`,
+    });
     this.addresses = this.#founded.managers.map(({ api }) => api);
     for (const { id } of this.#founded.managers) this.#addManager(id);
     for (let number = 1; number <= plan.workers; number++) {
-      this.workers.push(new SimWorker(this, `w${number}`, this.zones[(number - 1) % this.zones.length] as string, random.fork(`w${number}`)));
+      this.workers.push(
+        new SimWorker(
+          this,
+          `w${number}`,
+          this.zones[(number - 1) % this.zones.length] as string,
+          random.fork(`w${number}`),
+        ),
+      );
     }
     for (let number = 1; number <= plan.clients; number++) {
       const process = this.newProcess(`c${number}`);
@@ -149,7 +184,16 @@ export class World {
         timeoutMs: plan.clientTimeoutMs,
         attemptMs: plan.clientTimeoutMs / 2,
       });
-      this.clients.push(new Workload(this, process.name, process, client, port, random.fork(`load ${process.name}`)));
+      this.clients.push(
+        new Workload(
+          this,
+          process.name,
+          process,
+          client,
+          port,
+          random.fork(`load ${process.name}`),
+        ),
+      );
     }
     this.scheduler.afterEvent = (owner) => this.#afterEvent(owner);
   }
@@ -159,7 +203,9 @@ export class World {
     const { unordered, profile } = this.plan;
     // Snapshots rarely coincide with a burst: without this, 2,000 short seeds damaged none.
     const damage = profile.name === 'quiet' ? 0 : 0.1;
-    return unordered ? { ...NO_FAULTS, damage, reorder: 0.05, duplicate: 0.02 } : { ...NO_FAULTS, damage };
+    return unordered
+      ? { ...NO_FAULTS, damage, reorder: 0.05, duplicate: 0.02 }
+      : { ...NO_FAULTS, damage };
   }
 
   newProcess(name: string): Process {
@@ -183,7 +229,12 @@ export class World {
 
   /** One worker's lines to the managers. */
   lines(process: Process, endpoint: string, random: SimRandom): LinePort {
-    return simLines(this.addresses, simDial(this.network, process, endpoint, this.#servers), process.clock, random);
+    return simLines(
+      this.addresses,
+      simDial(this.network, process, endpoint, this.#servers),
+      process.clock,
+      random,
+    );
   }
 
   note(text: string): void {
@@ -199,7 +250,9 @@ export class World {
       log: (level, message, more) => {
         if (level === 'debug' || !process.alive) return;
         const rest = JSON.stringify({ ...fields, ...more });
-        this.note(`${process.name} ${level}: ${message}${rest === '{}' ? '' : ` ${rest.slice(0, 300)}`}`);
+        this.note(
+          `${process.name} ${level}: ${message}${rest === '{}' ? '' : ` ${rest.slice(0, 300)}`}`,
+        );
       },
       child: (more) => make({ ...fields, ...more }),
     });
@@ -225,7 +278,10 @@ export class World {
   #addManager(id: ServerId): void {
     const { timing, logBytesKept, finishedCountMax, pendingCommandsMax } = this.plan;
     const limits = { logBytesKept, finishedCountMax, pendingCommandsMax };
-    const config = { ...configOf(this.#founded, id, { clusterId: 'sim', timing, limits }), replaceAfterMs: REPLACE_AFTER_MS };
+    const config = {
+      ...configOf(this.#founded, id, { clusterId: 'sim', timing, limits }),
+      replaceAfterMs: REPLACE_AFTER_MS,
+    };
     const bootstrap = this.plan.founds ? null : this.#founded.bootstrap;
     const box = this.#newBox(`m${id}`, config, new Beside(bootstrap?.book ?? ''), bootstrap);
     this.managers.push(box);
@@ -235,7 +291,11 @@ export class World {
   belongs(box: ManagerBox, clusterId: string): void {
     if (this.#clusterId === null) this.stats.foundings++;
     this.#clusterId ??= clusterId;
-    if (clusterId !== this.#clusterId) fail('founding', `${box.endpoint} belongs to cluster ${clusterId}, but cluster ${this.#clusterId} already exists`);
+    if (clusterId !== this.#clusterId)
+      fail(
+        'founding',
+        `${box.endpoint} belongs to cluster ${clusterId}, but cluster ${this.#clusterId} already exists`,
+      );
   }
 
   /** Replaces a lost disk with an empty one. Its manager must join the cluster by itself. */
@@ -249,10 +309,18 @@ export class World {
     return box;
   }
 
-  /** Starts a stale copy of a disk, which the managers must refuse. Copies started with the same `places` can reach each other. */
+  /**
+   * Starts a stale copy of a disk, which the managers must refuse. Copies started with the same
+   * `places` can reach each other.
+   */
   startCopy(of: ManagerBox, disk: unknown, beside: Beside, places = this.oldPlaces()): void {
     const endpoint = `${of.endpoint}-old-${this.copies.length}`;
-    const box = this.#newBox(endpoint, { ...of.config, at: { api: `http://${endpoint}:7200`, peer: `${endpoint}:7100` } }, beside.copy(), of.bootstrap);
+    const box = this.#newBox(
+      endpoint,
+      { ...of.config, at: { api: `http://${endpoint}:7200`, peer: `${endpoint}:7100` } },
+      beside.copy(),
+      of.bootstrap,
+    );
     box.disk.restore(disk);
     box.fate = 'stale';
     box.reaches = places;
@@ -263,7 +331,10 @@ export class World {
     this.#expectWorker(box);
   }
 
-  /** Managers of an old era may not reach any manager of the new one. They then learn of it from the first worker that connects. */
+  /**
+   * Managers of an old era may not reach any manager of the new one. They then learn of it from the
+   * first worker that connects.
+   */
   #expectWorker(box: ManagerBox): void {
     this.scheduler.at(WORKER_COMES_MS, null, 'a worker comes', () => {
       const { process, replica, fate } = box;
@@ -271,7 +342,10 @@ export class World {
       const now = this.leader?.replica ?? null;
       if (now !== null && process !== null && replica !== null)
         try {
-          meetWorker({ replica, over: (code, text) => this.#stopForGood(box, process, code, text) }, clusterMarkOf(now));
+          meetWorker(
+            { replica, over: (code, text) => this.#stopForGood(box, process, code, text) },
+            clusterMarkOf(now),
+          );
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
         }
@@ -283,7 +357,10 @@ export class World {
     return new OldPlaces(this.#transports);
   }
 
-  /** Simulates `quorate recover` on this disk. Resolves once the recovery is durable. Never settles if it is interrupted. */
+  /**
+   * Simulates `quorate recover` on this disk. Resolves once the recovery is durable. Never settles
+   * if it is interrupted.
+   */
   async recover(box: ManagerBox): Promise<void> {
     const process = this.newProcess(`${box.endpoint} recover`);
     box.process = process;
@@ -298,7 +375,12 @@ export class World {
     this.note(`era ${era.number} begins on the disk of ${box.endpoint}, at entry ${known.index}`);
   }
 
-  #newBox(endpoint: string, config: ManagerConfig, beside: Beside, bootstrap: Configuration | null): ManagerBox {
+  #newBox(
+    endpoint: string,
+    config: ManagerConfig,
+    beside: Beside,
+    bootstrap: Configuration | null,
+  ): ManagerBox {
     const first = this.newProcess(endpoint);
     first.end();
     const random = this.random.fork(`disk ${endpoint}`);
@@ -312,9 +394,17 @@ export class World {
     const disk = new SimDisk({
       clock,
       random,
-      writeMs: (bytes) => 0.3 + random.exponential(0.7) + bytes / 200_000 + Math.max(0, box.stalledUntilMs - this.scheduler.nowMs),
+      writeMs: (bytes) =>
+        0.3 +
+        random.exponential(0.7) +
+        bytes / 200_000 +
+        Math.max(0, box.stalledUntilMs - this.scheduler.nowMs),
     });
-    const build = this.plan.profile.name === 'upgrades' && new SimRandom(this.plan.seed, `build of ${endpoint}`).chance(0.7) ? NEXT_BUILD : THIS_BUILD;
+    const build =
+      this.plan.profile.name === 'upgrades' &&
+      new SimRandom(this.plan.seed, `build of ${endpoint}`).chance(0.7)
+        ? NEXT_BUILD
+        : THIS_BUILD;
     const box: ManagerBox = {
       endpoint,
       build,
@@ -355,11 +445,19 @@ export class World {
     process.at(0, 'boot', () => {
       this.#boot(box, process).catch((error: unknown) => {
         if (!process.alive) return;
-        if (error instanceof TooOldError || (error instanceof StorageError && error.code === 'storageWriteFailed')) return this.#fatal(box, process, error);
+        if (
+          error instanceof TooOldError ||
+          (error instanceof StorageError && error.code === 'storageWriteFailed')
+        )
+          return this.#fatal(box, process, error);
         this.scheduler.breakWith(
           error instanceof SimFailure
             ? error
-            : new SimFailure('start', `${box.endpoint} failed to start: ${error instanceof Error ? error.stack : String(error)}`, { cause: error }),
+            : new SimFailure(
+                'start',
+                `${box.endpoint} failed to start: ${error instanceof Error ? error.stack : String(error)}`,
+                { cause: error },
+              ),
         );
       });
     });
@@ -386,8 +484,10 @@ export class World {
       new KnownVersions(box.running),
     );
     // Some starts fail before they meet a peer, for example because a port is taken.
-    const failedStarts = this.plan.profile.name === 'disks' ? random.pick([0, 0, 0, 0, 1, 5, 200]) : 0;
-    for (let count = 0; count <= failedStarts; count++) beside.recordStart(id, `s${++this.#starts}`);
+    const failedStarts =
+      this.plan.profile.name === 'disks' ? random.pick([0, 0, 0, 0, 1, 5, 200]) : 0;
+    for (let count = 0; count <= failedStarts; count++)
+      beside.recordStart(id, `s${++this.#starts}`);
     const { start } = beside;
     const identity: Identity = {
       clusterId: config.clusterId,
@@ -409,7 +509,8 @@ export class World {
     };
     const transport = new SimTransport(this.network, process, box.endpoint, identity, box.reaches, {
       letIn: (by) => {
-        if (isStale && !this.copies.some(({ endpoint }) => endpoint === by)) fail('identity', `${by} admitted ${box.endpoint}, whose disk is an old copy`);
+        if (isStale && !this.copies.some(({ endpoint }) => endpoint === by))
+          fail('identity', `${by} admitted ${box.endpoint}, whose disk is an old copy`);
       },
       sent: (message) => {
         checkSender(message, id);
@@ -456,7 +557,10 @@ export class World {
       logger,
       version: 'sim',
     });
-    const own = this.plan.profile.name === 'upgrades' && box.running === THIS_BUILD ? withoutNewFields(handlers) : handlers;
+    const own =
+      this.plan.profile.name === 'upgrades' && box.running === THIS_BUILD
+        ? withoutNewFields(handlers)
+        : handlers;
     box.server.handlers = this.planted.handlers?.(own, box) ?? own;
     box.server.lines = new LineServer({
       handlers: checkedHandlers(box.server.handlers, box.endpoint, this.callHooks),
@@ -468,23 +572,45 @@ export class World {
     });
   }
 
-  /** Opens the disk with the storage engine. Attaches the checkers unless the disk is a stale copy. */
-  async #openDisk(box: ManagerBox, incarnation: string, bootstrap: Configuration): Promise<Storage> {
+  /**
+   * Opens the disk with the storage engine. Attaches the checkers unless the disk is a stale copy.
+   */
+  async #openDisk(
+    box: ManagerBox,
+    incarnation: string,
+    bootstrap: Configuration,
+  ): Promise<Storage> {
     const { clusterId, serverId: id } = box.config;
-    const opened = await box.disk.open({ clusterId, serverId: id, bootstrap, tailBytesMax: this.plan.tailBytes, randomIncarnation: () => incarnation });
+    const opened = await box.disk.open({
+      clusterId,
+      serverId: id,
+      bootstrap,
+      tailBytesMax: this.plan.tailBytes,
+      randomIncarnation: () => incarnation,
+    });
     const inner = this.planted.storage?.(opened, box, this) ?? opened;
     if (box.fate === 'stale') return inner;
     if (box.record.durable === null) this.raft.member(id, box.record);
     if (box.record.damaged) {
       const { base, lastIndex } = inner.recovered;
-      const entries = await inner.readEntries(plus(base.index, 1), plus(lastIndex, 1), Number.MAX_SAFE_INTEGER);
+      const entries = await inner.readEntries(
+        plus(base.index, 1),
+        plus(lastIndex, 1),
+        Number.MAX_SAFE_INTEGER,
+      );
       if (box.record.openedDamaged(inner.recovered, entries, box.endpoint)) this.stats.repairs++;
     } else box.record.opened(inner.recovered, this.planted.lenientDisk ?? false, box.endpoint);
     this.raft.booted(id, box.boot);
-    return new TappedStorage(inner, box.record, { issued: (batch) => this.raft.issued(id, batch), durable: () => {} });
+    return new TappedStorage(inner, box.record, {
+      issued: (batch) => this.raft.issued(id, batch),
+      durable: () => {},
+    });
   }
 
-  /** Ends a manager that its peers have rejected, and restarts it. The rejection is not stored, as after a failed write, so the peers must detect the disk again. */
+  /**
+   * Ends a manager that its peers have rejected, and restarts it. The rejection is not stored, as
+   * after a failed write, so the peers must detect the disk again.
+   */
   #stopForGood(box: ManagerBox, process: Process, code: string, text: string): void {
     if (!process.alive || (box.fate !== 'fine' && box.fate !== 'stale')) return;
     this.note(`${box.endpoint} is out (${code}): ${text}`);
@@ -492,18 +618,24 @@ export class World {
       this.#upgrade(box, process);
       return;
     }
-    if (box.fate === 'fine' && code.startsWith('disk')) fail('identity', `${box.endpoint} was rejected although its disk is the original: ${text}`);
+    if (box.fate === 'fine' && code.startsWith('disk'))
+      fail('identity', `${box.endpoint} was rejected although its disk is the original: ${text}`);
     if (this.#ending.has(process)) return;
     if (++box.rejections === MAX_REJECTIONS) box.fate = 'out';
     this.#exit(box, process, 500);
   }
 
-  /** Ends a process after its current microtasks, and restarts it whatever the reason was, as Docker and Kubernetes do. */
+  /**
+   * Ends a process after its current microtasks, and restarts it whatever the reason was, as Docker
+   * and Kubernetes do.
+   */
   #exit(box: ManagerBox, process: Process, maxDelayMs: number): void {
     this.#ending.add(process);
     process.at(0, 'exit', () => {
       this.crashManager(box);
-      this.scheduler.at(this.random.real(100, maxDelayMs) / this.plan.haste, null, 'restart', () => this.startManager(box));
+      this.scheduler.at(this.random.real(100, maxDelayMs) / this.plan.haste, null, 'restart', () =>
+        this.startManager(box),
+      );
     });
   }
 
@@ -512,14 +644,20 @@ export class World {
     const { number } = this.oracle.state.version;
     const newest = newestOf(box.running);
     if (newest >= number)
-      fail('cluster version', `${box.endpoint} was refused as too old: it supports version ${newest}, and the cluster version is ${number}`);
+      fail(
+        'cluster version',
+        `${box.endpoint} was refused as too old: it supports version ${newest}, and the cluster version is ${number}`,
+      );
     if (this.#ending.has(process)) return;
     box.build = NEXT_BUILD;
     this.stats.tooOld++;
     this.#exit(box, process, 2000);
   }
 
-  /** Handles a manager that stopped itself. This is correct after a failed write, and a failure otherwise. */
+  /**
+   * Handles a manager that stopped itself. This is correct after a failed write, and a failure
+   * otherwise.
+   */
   #fatal(box: ManagerBox, process: Process, error: Error): void {
     if (!process.alive) return;
     this.note(`${box.endpoint} stops itself: ${error.message}`);
@@ -533,7 +671,9 @@ export class World {
       return;
     }
     if (!(cause instanceof StorageError && cause.code === 'storageWriteFailed')) {
-      this.scheduler.breakWith(new SimFailure('fatal', `${box.endpoint} stopped itself: ${error.stack}`, { cause: error }));
+      this.scheduler.breakWith(
+        new SimFailure('fatal', `${box.endpoint} stopped itself: ${error.stack}`, { cause: error }),
+      );
       return;
     }
     this.stats.fatals++;
@@ -565,7 +705,12 @@ export class World {
           then();
         },
         (error: unknown) =>
-          this.scheduler.breakWith(new SimFailure('stop', `${box.endpoint} did not stop cleanly: ${error instanceof Error ? error.stack : String(error)}`)),
+          this.scheduler.breakWith(
+            new SimFailure(
+              'stop',
+              `${box.endpoint} did not stop cleanly: ${error instanceof Error ? error.stack : String(error)}`,
+            ),
+          ),
       );
     });
   }
@@ -616,10 +761,16 @@ export class World {
     for (const worker of this.workers) worker.start();
     for (const client of this.clients) client.start();
     const [first] = this.clients;
-    if (first !== undefined) readEvents(this, first.name, first.client).catch((error: unknown) => this.scheduler.breakWith(error));
+    if (first !== undefined)
+      readEvents(this, first.name, first.client).catch((error: unknown) =>
+        this.scheduler.breakWith(error),
+      );
   }
 
-  /** Stops injecting faults. Earlier faults may still take effect, so `settle` decides when the world is healthy. */
+  /**
+   * Stops injecting faults. Earlier faults may still take effect, so `settle` decides when the
+   * world is healthy.
+   */
   heal(): void {
     this.note('heal');
     this.network.heal();

@@ -10,24 +10,29 @@ import { table } from '../table.js';
 import type { Pass } from './token-file.js';
 
 export function command(): Command {
-  const authority = clusterVerb('authority', 'Show the authorities that sign the certificates of managers and workers.').action((flags: ClusterFlags) =>
-    show(flags, (client) => client.authorities()),
-  );
+  const authority = clusterVerb(
+    'authority',
+    'Show the authorities that sign the certificates of managers and workers.',
+  ).action((flags: ClusterFlags) => show(flags, (client) => client.authorities()));
   authority.addCommand(
-    clusterVerb('change', 'Create a new authority, which signs from now on. Certificates of the earlier ones stay valid.').action(
-      (_flags: ClusterFlags, self: Command) => show(merged(self), (client) => client.changeAuthority()),
+    clusterVerb(
+      'change',
+      'Create a new authority, which signs from now on. Certificates of the earlier ones stay valid.',
+    ).action((_flags: ClusterFlags, self: Command) =>
+      show(merged(self), (client) => client.changeAuthority()),
     ),
   );
   authority.addCommand(
-    clusterVerb('drop', 'Remove all authorities but the newest. Tokens that name an older one cannot be used for a first contact any more.').action(
-      (_flags: ClusterFlags, self: Command) => {
-        const flags = merged(self);
-        return show(flags, async (client) => {
-          refuseToLockOut(entryOf(flags).pass, (await client.authorities()).certificates);
-          return client.dropAuthorities();
-        });
-      },
-    ),
+    clusterVerb(
+      'drop',
+      'Remove all authorities but the newest. Tokens that name an older one cannot be used for a first contact any more.',
+    ).action((_flags: ClusterFlags, self: Command) => {
+      const flags = merged(self);
+      return show(flags, async (client) => {
+        refuseToLockOut(entryOf(flags).pass, (await client.authorities()).certificates);
+        return client.dropAuthorities();
+      });
+    }),
   );
   return authority;
 }
@@ -42,20 +47,40 @@ function refuseToLockOut({ token }: Pass, certificates: readonly string[]): void
   );
 }
 
-async function show(flags: ClusterFlags, ask: (client: Client) => Promise<{ readonly certificates: readonly string[] }>): Promise<void> {
+async function show(
+  flags: ClusterFlags,
+  ask: (client: Client) => Promise<{ readonly certificates: readonly string[] }>,
+): Promise<void> {
   await withClient(flags, async (client) => {
     const { certificates } = await ask(client);
     const rows = certificates.map((text, at) => {
       const { fingerprint256, validFrom, validTo } = new X509Certificate(text);
-      return { fingerprint: fingerprint256, since: validFrom, until: validTo, signs: at === certificates.length - 1, certificate: text };
+      return {
+        fingerprint: fingerprint256,
+        since: validFrom,
+        until: validTo,
+        signs: at === certificates.length - 1,
+        certificate: text,
+      };
     });
     if (flags.json === true) for (const row of rows) printJson(row);
-    else if (rows.length === 0) note('this cluster has no authority, because its managers do not use TLS');
+    else if (rows.length === 0)
+      note('this cluster has no authority, because its managers do not use TLS');
     else
       print(
         table(
-          [{ title: 'SIGNS' }, { title: 'SINCE' }, { title: 'UNTIL' }, { title: 'SHA-256 OF ITS CERTIFICATE' }],
-          rows.map(({ signs, since, until, fingerprint }) => [signs ? 'yes' : 'no', since, until, fingerprint]),
+          [
+            { title: 'SIGNS' },
+            { title: 'SINCE' },
+            { title: 'UNTIL' },
+            { title: 'SHA-256 OF ITS CERTIFICATE' },
+          ],
+          rows.map(({ signs, since, until, fingerprint }) => [
+            signs ? 'yes' : 'no',
+            since,
+            until,
+            fingerprint,
+          ]),
         ),
       );
   });

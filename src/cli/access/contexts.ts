@@ -18,14 +18,20 @@ export interface Contexts {
 const NONE: Contexts = { current: null, contexts: {} };
 
 /** The place follows from the XDG base directory specification. */
-export const configDirectory = (): string => join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
+export const configDirectory = (): string =>
+  join(process.env['XDG_CONFIG_HOME'] || join(homedir(), '.config'), 'quorate');
 const fileOf = (): string => join(configDirectory(), 'contexts.json');
 
-/** Returns no contexts if the file cannot be read, because every command reads it. `quorate login` then replaces it. */
+/**
+ * Returns no contexts if the file cannot be read, because every command reads it. `quorate login`
+ * then replaces it.
+ */
 export function readContexts(): Contexts {
   try {
     const { current, contexts } = JSON.parse(readFileSync(fileOf(), 'utf8')) as Partial<Contexts>;
-    return typeof contexts === 'object' && contexts !== null ? { current: current ?? null, contexts } : NONE;
+    return typeof contexts === 'object' && contexts !== null
+      ? { current: current ?? null, contexts }
+      : NONE;
   } catch {
     return NONE;
   }
@@ -39,13 +45,25 @@ export function writeContexts(contexts: Contexts): void {
   renameSync(`${file}.new`, file);
 }
 
-/** Updates the managers of the current context to the list of the cluster, because the one from the login can be down later. Ignores the list of another cluster. */
+/**
+ * Updates the managers of the current context to the list of the cluster, because the one from the
+ * login can be down later. Ignores the list of another cluster.
+ */
 export function keepManagers(listed: readonly string[]): void {
   const { current, contexts } = readContexts();
   const context = current === null ? undefined : contexts[current];
   const managers = [...new Set(listed.map((address) => new URL(address).origin))];
-  if (current === null || context === undefined || !context.managers.some((address) => managers.includes(address))) return;
-  if (managers.length === context.managers.length && managers.every((address) => context.managers.includes(address))) return;
+  if (
+    current === null ||
+    context === undefined ||
+    !context.managers.some((address) => managers.includes(address))
+  )
+    return;
+  if (
+    managers.length === context.managers.length &&
+    managers.every((address) => context.managers.includes(address))
+  )
+    return;
   try {
     writeContexts({ current, contexts: { ...contexts, [current]: { ...context, managers } } });
   } catch {

@@ -19,12 +19,25 @@ interface Flags {
 
 export const command = (): Command =>
   new Command('login')
-    .description('Store the address and token of a cluster, which commands use from now on. Without an address: list the stored clusters.')
-    .argument('[addresses]', 'one or more of its managers, separated by commas, such as 10.0.0.1:7101')
+    .description(
+      'Store the address and token of a cluster, which commands use from now on. Without an address: list the stored clusters.',
+    )
+    .argument(
+      '[addresses]',
+      'one or more of its managers, separated by commas, such as 10.0.0.1:7101',
+    )
     .addOption(tokenFileOption())
-    .option('--context <name>', 'your name for the cluster (default: the address); without an address: switch to this cluster')
+    .option(
+      '--context <name>',
+      'your name for the cluster (default: the address); without an address: switch to this cluster',
+    )
     .option('--forget <name>', 'delete this stored cluster, with its token')
-    .addOption(new Option('--within <duration>', 'give up when the cluster has not answered for this long').default('30s'))
+    .addOption(
+      new Option(
+        '--within <duration>',
+        'give up when the cluster has not answered for this long',
+      ).default('30s'),
+    )
     .addOption(jsonOption())
     .action(login);
 
@@ -36,21 +49,35 @@ async function login(addresses: string | undefined, flags: Flags): Promise<void>
   else list(before, flags.json === true);
 }
 
-async function enter(before: Contexts, addresses: string, { context, tokenFile, within, json }: Flags): Promise<void> {
+async function enter(
+  before: Contexts,
+  addresses: string,
+  { context, tokenFile, within, json }: Flags,
+): Promise<void> {
   const pass = tokenFrom(tokenFile);
   const given = managerAddresses(addresses, 'ADDRESSES', baseUrlFor(pass));
-  const name = id(context ?? new URL(given[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''), 'context');
+  const name = id(
+    context ?? new URL(given[0] as string).host.replace(/[^A-Za-z0-9._:-]/g, ''),
+    'context',
+  );
   const call = createHttpCall(pass);
   const client = new Client({ managers: given, timeoutMs: durationMs(within, '--within'), call });
   try {
     const caller = await client.whoAmI();
-    // Stores all managers, because any of them can be down later. Fails here if the token may not read, before it replaces another one.
+    // Stores all managers, because any of them can be down later. Fails here if the token may not
+    // read, before it replaces another one.
     const { managers: found } = await client.listManagers();
     const managers = [...new Set([...given, ...found.map(({ api }) => new URL(api).origin)])];
-    writeContexts({ current: name, contexts: { ...before.contexts, [name]: { managers, token: pass.token ?? null } } });
+    writeContexts({
+      current: name,
+      contexts: { ...before.contexts, [name]: { managers, token: pass.token ?? null } },
+    });
     if (json === true) printJson({ context: name, managers, ...caller });
     else {
-      const who = caller.role === null ? 'its managers require no token' : `you are ${caller.name}, with the role ${caller.role}`;
+      const who =
+        caller.role === null
+          ? 'its managers require no token'
+          : `you are ${caller.name}, with the role ${caller.role}`;
       print(`${name}: ${who}; ${counted(found.length, 'manager')} stored`);
     }
   } finally {
@@ -60,7 +87,10 @@ async function enter(before: Contexts, addresses: string, { context, tokenFile, 
 }
 
 function known({ contexts }: Contexts, name: string): void {
-  if (contexts[name] === undefined) throw new UsageError(`no context is called ${name}; there are ${Object.keys(contexts).join(', ') || 'none'}`);
+  if (contexts[name] === undefined)
+    throw new UsageError(
+      `no context is called ${name}; there are ${Object.keys(contexts).join(', ') || 'none'}`,
+    );
 }
 
 function choose(before: Contexts, name: string): void {
@@ -77,9 +107,15 @@ function forget(before: Contexts, name: string): void {
 }
 
 function list({ current, contexts }: Contexts, json: boolean): void {
-  const rows = Object.entries(contexts).map(([name, { managers, token }]) => ({ context: name, current: name === current, managers, token: token !== null }));
+  const rows = Object.entries(contexts).map(([name, { managers, token }]) => ({
+    context: name,
+    current: name === current,
+    managers,
+    token: token !== null,
+  }));
   if (json) for (const row of rows) printJson(row);
-  else if (rows.length === 0) note('no cluster is stored; add one with quorate login ADDRESS --token-file FILE');
+  else if (rows.length === 0)
+    note('no cluster is stored; add one with quorate login ADDRESS --token-file FILE');
   else
     print(
       table(

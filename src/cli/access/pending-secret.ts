@@ -6,12 +6,20 @@ import { codeOf } from '../exit.js';
 import { configDirectory } from './contexts.js';
 
 /**
- * Calls `create` with the secret for a new token. The secret stays on disk while the outcome is unknown, so that a command which timed out or was killed gets
- * the same token when it is repeated. `command` identifies the cluster and the token. Without a writable home directory, each call has a new secret.
+ * Calls `create` with the secret for a new token. The secret stays on disk while the outcome is
+ * unknown, so that a command which timed out or was killed gets the same token when it is repeated.
+ * `command` identifies the cluster and the token. Without a writable home directory, each call has
+ * a new secret.
  */
-export async function withPendingSecret(command: unknown, create: (secret: string) => Promise<void>): Promise<void> {
+export async function withPendingSecret(
+  command: unknown,
+  create: (secret: string) => Promise<void>,
+): Promise<void> {
   const { createHash } = await import('node:crypto');
-  const file = join(configDirectory(), `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`);
+  const file = join(
+    configDirectory(),
+    `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`,
+  );
   const stored = await readFile(file, 'utf8').catch(() => '');
   const isRepeated = stored.length === SECRET_LENGTH;
   const secret = isRepeated ? stored : wordOf(systemRandom, SECRET_LENGTH);

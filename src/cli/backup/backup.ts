@@ -6,7 +6,14 @@ import type { BackupHead } from '../../manager/backup/head.js';
 import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { newTokenFile } from '../access/token-file.js';
-import { type ClusterFlags, clusterVerb, entryOf, jsonOption, merged, withClient } from '../command.js';
+import {
+  type ClusterFlags,
+  clusterVerb,
+  entryOf,
+  jsonOption,
+  merged,
+  withClient,
+} from '../command.js';
 import { UsageError } from '../exit.js';
 import { notReadable } from './file-error.js';
 import { counted, note, print, printJson, time } from '../output.js';
@@ -19,8 +26,13 @@ export const command = (): Command =>
     .argument('<file>', 'the file; it appears under this name when it is complete')
     .option('--force', 'overwrite an existing file')
     .action(async (file: string, flags: ClusterFlags & { readonly force?: boolean }) => {
-      if (flags.force !== true && existsSync(file)) throw new UsageError(`${file} exists already: choose another name, or overwrite it with --force`);
-      const bytes = await withProgress('backup', async (onBytes) => saveBackup(file, await fromAnyManager(flags), onBytes));
+      if (flags.force !== true && existsSync(file))
+        throw new UsageError(
+          `${file} exists already: choose another name, or overwrite it with --force`,
+        );
+      const bytes = await withProgress('backup', async (onBytes) =>
+        saveBackup(file, await fromAnyManager(flags), onBytes),
+      );
       const { head } = await openBackup(file);
       if (flags.json === true) printJson(viewOf(file, bytes, head));
       else print(`${file}: ${size(bytes)}, ${tasksText(head)}, revision ${head.meta.index}`);
@@ -35,21 +47,31 @@ const inspect = (): Command =>
     .argument('<file>')
     .addOption(jsonOption())
     .action(async (file: string, _flags: unknown, self: Command) => {
-      const { head, bytes } = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(notReadable(file));
-      if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true) printJson(viewOf(file, bytes, head));
+      const { head, bytes } = await withProgress('checking', (onBytes) =>
+        openBackup(file, onBytes),
+      ).catch(notReadable(file));
+      if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
+        printJson(viewOf(file, bytes, head));
       else print(backupText(head, bytes));
     });
 
 const newKey = (): Command =>
-  clusterVerb('key', 'Make a new recovery key. It opens later backups. Earlier ones still need the earlier key.')
-    .addOption(recoveryKeyOption('write it into this file, which only you can read, instead of printing it'))
+  clusterVerb(
+    'key',
+    'Make a new recovery key. It opens later backups. Earlier ones still need the earlier key.',
+  )
+    .addOption(
+      recoveryKeyOption('write it into this file, which only you can read, instead of printing it'),
+    )
     .action(async ({ recoveryKeyFile }: { readonly recoveryKeyFile?: string }, self: Command) => {
       const flags = merged(self);
       const file = recoveryKeyFile === undefined ? null : newTokenFile(recoveryKeyFile);
       const { text, publicKey } = makeRecoveryKey();
       // The key must be stored before the cluster uses it, or backups could not be opened.
       file?.write(text);
-      const { revision } = await withClient(flags, (client) => client.setRecoveryKey(publicKey)).catch((error: unknown) => {
+      const { revision } = await withClient(flags, (client) =>
+        client.setRecoveryKey(publicKey),
+      ).catch((error: unknown) => {
         if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
           if (flags.json === true) printJson({ revision: null, recoveryKey: text });
           else print(text);
@@ -57,8 +79,14 @@ const newKey = (): Command =>
         }
         throw error;
       });
-      if (flags.json === true) printJson({ revision, ...(file === null ? { recoveryKey: text } : {}) });
-      else print(file === null ? text : `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`);
+      if (flags.json === true)
+        printJson({ revision, ...(file === null ? { recoveryKey: text } : {}) });
+      else
+        print(
+          file === null
+            ? text
+            : `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`,
+        );
     });
 
 const NO_KEY =
@@ -72,16 +100,28 @@ async function fromAnyManager(flags: ClusterFlags): Promise<AsyncIterable<Uint8A
   for (const address of managers) {
     const answer = await download(address, 'getBackup', silenceMs, pass);
     if (answer.kind === 'ok') return answer.bytes;
-    if (answer.kind === 'refused') refusal = new QuorateError(answer.problem.code, answer.problem.detail);
-    else refusal ??= new QuorateError(answer.lasting?.code ?? 'noLeader', `the manager at ${address} could not be reached: ${answer.reason}`);
+    if (answer.kind === 'refused')
+      refusal = new QuorateError(answer.problem.code, answer.problem.detail);
+    else
+      refusal ??= new QuorateError(
+        answer.lasting?.code ?? 'noLeader',
+        `the manager at ${address} could not be reached: ${answer.reason}`,
+      );
   }
   throw refusal ?? new QuorateError('noLeader', '--managers names none');
 }
 
 /** Shows the progress of work that reports how many bytes it has processed. */
-export async function withProgress<T>(label: string, work: (onBytes: (bytes: number) => void) => Promise<T>): Promise<T> {
+export async function withProgress<T>(
+  label: string,
+  work: (onBytes: (bytes: number) => void) => Promise<T>,
+): Promise<T> {
   let bytes = 0;
-  const bar = new ProgressBar(`${label}, MiB`, () => ({ done: Math.floor(bytes / MEBI), total: null, note: '' }));
+  const bar = new ProgressBar(`${label}, MiB`, () => ({
+    done: Math.floor(bytes / MEBI),
+    total: null,
+    note: '',
+  }));
   try {
     return await work((sum) => {
       bytes = sum;
@@ -92,12 +132,15 @@ export async function withProgress<T>(label: string, work: (onBytes: (bytes: num
 }
 
 const MEBI = 1 << 20;
-const size = (bytes: number): string => (bytes < MEBI ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MEBI).toFixed(1)} MiB`);
+const size = (bytes: number): string =>
+  bytes < MEBI ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MEBI).toFixed(1)} MiB`;
 
-const sum = ({ tasks }: BackupHead, states: readonly (keyof BackupHead['tasks'])[]): number => states.reduce((all, state) => all + tasks[state], 0);
+const sum = ({ tasks }: BackupHead, states: readonly (keyof BackupHead['tasks'])[]): number =>
+  states.reduce((all, state) => all + tasks[state], 0);
 const alive = (head: BackupHead): number => sum(head, ['pending', 'assigned', 'running']);
 const finished = (head: BackupHead): number => sum(head, ['succeeded', 'failed', 'cancelled']);
-const tasksText = (head: BackupHead): string => `${counted(alive(head), 'task')} not finished, ${counted(finished(head), 'finished one')}`;
+const tasksText = (head: BackupHead): string =>
+  `${counted(alive(head), 'task')} not finished, ${counted(finished(head), 'finished one')}`;
 
 export const backupText = (head: BackupHead, bytes: number): string =>
   [
@@ -106,7 +149,11 @@ export const backupText = (head: BackupHead, bytes: number): string =>
     `It holds ${tasksText(head)}.`,
   ].join('\n');
 
-const viewOf = (file: string, bytes: number, { clusterId, era, meta, madeAtMs, madeBy, version, tasks, tls, authorities }: BackupHead): object => ({
+const viewOf = (
+  file: string,
+  bytes: number,
+  { clusterId, era, meta, madeAtMs, madeBy, version, tasks, tls, authorities }: BackupHead,
+): object => ({
   file,
   bytes,
   clusterId,

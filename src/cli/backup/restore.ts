@@ -34,28 +34,61 @@ export const command = (): Command =>
     .argument('<file>', 'a backup')
     .requiredOption('--data <directory>', 'the empty data directory of the manager')
     .option('--name <name>', 'the name of the manager (default: the name of this machine)')
-    .option('--out <file>', 'write the new admin token into this file, which only you can read, instead of printing it')
-    .option('--take-over', 'replace the lost cluster, and keep its id, tokens and workers. Rejected while that cluster has a quorum')
-    .addOption(recoveryKeyOption('with --take-over: the file with the recovery key that quorate init has shown; with it the workers reconnect by themselves'))
+    .option(
+      '--out <file>',
+      'write the new admin token into this file, which only you can read, instead of printing it',
+    )
+    .option(
+      '--take-over',
+      'replace the lost cluster, and keep its id, tokens and workers. Rejected while that cluster has a quorum',
+    )
+    .addOption(
+      recoveryKeyOption(
+        'with --take-over: the file with the recovery key that quorate init has shown; with it the workers reconnect by themselves',
+      ),
+    )
     .option('--yes', 'do not ask for confirmation')
     .addOption(jsonOption())
     .action(run);
 
-async function run(file: string, { data, name, takeOver, out, recoveryKeyFile, yes, json }: Flags): Promise<void> {
-  if (takeOver === true && out !== undefined) throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
+async function run(
+  file: string,
+  { data, name, takeOver, out, recoveryKeyFile, yes, json }: Flags,
+): Promise<void> {
+  if (takeOver === true && out !== undefined)
+    throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
   const own = id(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
-  const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(notReadable(file));
+  const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
+    notReadable(file),
+  );
   const { head, bytes } = backup;
-  const authorities = recoveryKeyFile === undefined ? null : authoritiesOf(head, readRecoveryKey(recoveryKeyFile));
+  const authorities =
+    recoveryKeyFile === undefined ? null : authoritiesOf(head, readRecoveryKey(recoveryKeyFile));
   if (json !== true) print(backupText(head, bytes));
   const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>
-      restore(counting(backup, onBytes), { directory: data, name: own, ...mode, random: systemRandom, wallMs: systemClock.wallMs() }),
+      restore(counting(backup, onBytes), {
+        directory: data,
+        name: own,
+        ...mode,
+        random: systemRandom,
+        wallMs: systemClock.wallMs(),
+      }),
     );
-  const event = { event: 'restored', takeOver: takeOver === true, manager: own, revision: head.meta.index };
+  const event = {
+    event: 'restored',
+    takeOver: takeOver === true,
+    manager: own,
+    revision: head.meta.index,
+  };
   if (takeOver !== true) {
-    if (authorities !== null) note('The recovery key opens this backup. It is used only with --take-over.');
-    const { directory, clusterId, era, secrets, lines } = await withFirstCredentials(out, undefined, () => fill({}));
+    if (authorities !== null)
+      note('The recovery key opens this backup. It is used only with --take-over.');
+    const { directory, clusterId, era, secrets, lines } = await withFirstCredentials(
+      out,
+      undefined,
+      () => fill({}),
+    );
     announce(
       json === true,
       { ...event, cluster: clusterId, era, data: directory, ...secrets },

@@ -3,7 +3,10 @@ import { collect } from '../command.js';
 import { UsageError } from '../exit.js';
 import { type Entry, readSettings } from './file.js';
 
-/** The settings of managers and workers. The flags define them, and the names in the environment and in the file follow from the flags. */
+/**
+ * The settings of managers and workers. The flags define them, and the names in the environment and
+ * in the file follow from the flags.
+ */
 
 export interface Setting {
   readonly option: Option;
@@ -45,13 +48,29 @@ export interface Configuration<Flags> {
 /** The file that is read if it exists and --config is not given. */
 const defaultFile = (command: Command): string => `/etc/quorate/${command.name()}.yaml`;
 
-/** Makes `serve` the action of a command. Flags take precedence over the environment, and the environment over the file. Call it after the last option was added. */
-export function configurable<Flags>(command: Command, serve: (flags: Flags) => Promise<void>): Command {
+/**
+ * Makes `serve` the action of a command. Flags take precedence over the environment, and the
+ * environment over the file. Call it after the last option was added.
+ */
+export function configurable<Flags>(
+  command: Command,
+  serve: (flags: Flags) => Promise<void>,
+): Command {
   for (const { option, flag } of settingsOf(command))
     if (option.isBoolean())
-      command.addOption(new Option(flag.replace('--', '--no-'), `turn ${flag} off, even if the environment or the file turns it on`).hideHelp());
+      command.addOption(
+        new Option(
+          flag.replace('--', '--no-'),
+          `turn ${flag} off, even if the environment or the file turns it on`,
+        ).hideHelp(),
+      );
   return command
-    .addOption(new Option('--config <file>', `settings in YAML (default: ${defaultFile(command)}, if it exists)`).env('QUORATE_CONFIG'))
+    .addOption(
+      new Option(
+        '--config <file>',
+        `settings in YAML (default: ${defaultFile(command)}, if it exists)`,
+      ).env('QUORATE_CONFIG'),
+    )
     .addHelpText(
       'after',
       '\nEach flag can also be set in the environment or in the file: --log-level is QUORATE_LOG_LEVEL, and logLevel in the file. See quorate config check.',
@@ -59,7 +78,10 @@ export function configurable<Flags>(command: Command, serve: (flags: Flags) => P
     .action(async () => {
       const origins = new Map<string, Origin>();
       try {
-        const { flags } = await configurationOf<Flags>(command, { file: command.opts<{ readonly config?: string }>().config, origins });
+        const { flags } = await configurationOf<Flags>(command, {
+          file: command.opts<{ readonly config?: string }>().config,
+          origins,
+        });
         await serve(flags);
       } catch (error) {
         if (error instanceof Error) error.message = inOwnWords(error.message, origins);
@@ -76,7 +98,10 @@ interface Sources {
   readonly origins?: Map<string, Origin>;
 }
 
-/** Reads the settings of `command`, which must have parsed its flags. Errors name settings by their flags. */
+/**
+ * Reads the settings of `command`, which must have parsed its flags. Errors name settings by their
+ * flags.
+ */
 export async function configurationOf<Flags>(
   command: Command,
   { file: named, environment = process.env, origins = new Map() }: Sources,
@@ -87,7 +112,8 @@ export async function configurationOf<Flags>(
     path,
     settings.map(({ key }) => key),
   );
-  if (entries === null && named !== undefined) throw new UsageError(`--config ${path}: there is no such file`, 'invalidConfig');
+  if (entries === null && named !== undefined)
+    throw new UsageError(`--config ${path}: there is no such file`, 'invalidConfig');
   const flags: Record<string, unknown> = { ...command.opts() };
   for (const setting of settings) {
     const { flag, key } = setting;
@@ -95,7 +121,8 @@ export async function configurationOf<Flags>(
       origins.set(flag, { kind: 'flag', name: flag, place: null });
       continue;
     }
-    const given = inEnvironment(setting, environment[setting.variable]) ?? inFile(path, key, entries?.get(key));
+    const given =
+      inEnvironment(setting, environment[setting.variable]) ?? inFile(path, key, entries?.get(key));
     if (given === null) continue;
     origins.set(flag, given.origin);
     flags[key] = valueFrom(setting, given.texts);
@@ -115,18 +142,26 @@ interface Given {
 
 function inEnvironment({ option, variable }: Setting, text: string | undefined): Given | null {
   if (text === undefined) return null;
-  return { texts: option.parseArg === collect ? text.split(',') : [text], origin: { kind: 'environment', name: variable, place: null } };
+  return {
+    texts: option.parseArg === collect ? text.split(',') : [text],
+    origin: { kind: 'environment', name: variable, place: null },
+  };
 }
 
 const inFile = (path: string, key: string, entry: Entry | undefined): Given | null =>
-  entry === undefined ? null : { texts: entry.texts, origin: { kind: 'file', name: key, place: `${path}:${entry.line}` } };
+  entry === undefined
+    ? null
+    : { texts: entry.texts, origin: { kind: 'file', name: key, place: `${path}:${entry.line}` } };
 
 /** Parses the value like commander. */
 function valueFrom({ option, flag }: Setting, texts: readonly string[]): unknown {
   if (option.isBoolean()) {
     const [text = ''] = texts;
     if (texts.length !== 1 || !/^(true|false)$/i.test(text))
-      throw new UsageError(`${flag}: expected true or false, got ${JSON.stringify(text)}`, 'invalidConfig');
+      throw new UsageError(
+        `${flag}: expected true or false, got ${JSON.stringify(text)}`,
+        'invalidConfig',
+      );
     return text.toLowerCase() === 'true';
   }
   const { parseArg } = option;
@@ -139,7 +174,10 @@ function valueFrom({ option, flag }: Setting, texts: readonly string[]): unknown
   }
 }
 
-/** Replaces the flags in an error message with the names and places that the person has used: `quorate.yaml:7: leaseMs ...`. */
+/**
+ * Replaces the flags in an error message with the names and places that the person has used:
+ * `quorate.yaml:7: leaseMs ...`.
+ */
 export function inOwnWords(message: string, origins: ReadonlyMap<string, Origin>): string {
   let place: string | null = null;
   const text = message.replace(/(?<![\w-])--[a-z]+(?:-[a-z]+)*/g, (flag) => {

@@ -7,7 +7,10 @@ import { join } from 'node:path';
 import { systemClock } from '../../clock.js';
 import { packageRoot } from '../../package.js';
 
-/** Runs managers and workers as child processes, for `quorate dev`, the demo and the end-to-end tests. */
+/**
+ * Runs managers and workers as child processes, for `quorate dev`, the demo and the end-to-end
+ * tests.
+ */
 
 export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 const LINES_KEPT = 40;
@@ -17,11 +20,12 @@ export interface Exit {
   readonly signal: NodeJS.Signals | null;
 }
 
-export const exitText = ({ code, signal }: Exit): string => (signal === null ? `exit code ${code ?? '?'}` : `killed by ${signal}`);
+export const exitText = ({ code, signal }: Exit): string =>
+  signal === null ? `exit code ${code ?? '?'}` : `killed by ${signal}`;
 
 /**
- * A process of our own CLI. It has its own process group, so that Ctrl-C reaches only the parent. Its stdin is a pipe that ends with the parent, and it stops then, even
- * if the parent was killed.
+ * A process of our own CLI. It has its own process group, so that Ctrl-C reaches only the parent.
+ * Its stdin is a pipe that ends with the parent, and it stops then, even if the parent was killed.
  */
 export class Child {
   readonly name: string;
@@ -50,7 +54,10 @@ export class Child {
       // The programs of a local cluster work on the files of the user who started it.
       env: { ...environment(), QUORATE_EXEC_USER: process.getuid?.().toString(), ...options.env },
     });
-    if (this.#process.pid === undefined) throw new Error(`${name}: ${process.execPath} could not be started; is the machine out of processes?`);
+    if (this.#process.pid === undefined)
+      throw new Error(
+        `${name}: ${process.execPath} could not be started; is the machine out of processes?`,
+      );
     this.pid = this.#process.pid;
     this.#process.stdin?.on('error', () => {});
     const keep = (line: string): void => {
@@ -67,12 +74,19 @@ export class Child {
       });
     });
     this.ready = new Promise((resolve, reject) => {
-      createInterface({ input: this.#process.stdout as NodeJS.ReadableStream }).on('line', (line) => {
-        const event = parseEvent(line);
-        if (event?.['event'] === 'ready') resolve(event);
-        else if (event === null) keep(line);
-      });
-      void this.exited.then((exit) => reject(new Error(`${name} ended before it was ready: ${exitText(exit)}${this.lastLines()}`)));
+      createInterface({ input: this.#process.stdout as NodeJS.ReadableStream }).on(
+        'line',
+        (line) => {
+          const event = parseEvent(line);
+          if (event?.['event'] === 'ready') resolve(event);
+          else if (event === null) keep(line);
+        },
+      );
+      void this.exited.then((exit) =>
+        reject(
+          new Error(`${name} ended before it was ready: ${exitText(exit)}${this.lastLines()}`),
+        ),
+      );
     });
     this.ready.catch(() => {});
   }
@@ -111,14 +125,18 @@ export class Child {
 
 /** The environment without QUORATE_ variables, which could be meant for other processes. */
 function environment(): NodeJS.ProcessEnv {
-  const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_') || name === 'QUORATE_LOG_LEVEL');
+  const kept = Object.entries(process.env).filter(
+    ([name]) => !name.startsWith('QUORATE_') || name === 'QUORATE_LOG_LEVEL',
+  );
   return { ...Object.fromEntries(kept), QUORATE_CONFIG: devNull };
 }
 
 function parseEvent(line: string): Record<string, unknown> | null {
   try {
     const value: unknown = JSON.parse(line);
-    return typeof value === 'object' && value !== null && 'event' in value ? (value as Record<string, unknown>) : null;
+    return typeof value === 'object' && value !== null && 'event' in value
+      ? (value as Record<string, unknown>)
+      : null;
   } catch {
     return null;
   }
@@ -134,10 +152,22 @@ export interface ManagerPlace {
   readonly directory: string;
 }
 
-/** Returns the arguments of one manager. `portTo` returns the port at which it reaches another manager, if that is not the peer port. */
-export function managerArgs(places: readonly ManagerPlace[], serverId: number, portTo?: (to: number) => number): string[] {
+/**
+ * Returns the arguments of one manager. `portTo` returns the port at which it reaches another
+ * manager, if that is not the peer port.
+ */
+export function managerArgs(
+  places: readonly ManagerPlace[],
+  serverId: number,
+  portTo?: (to: number) => number,
+): string[] {
   const own = places.find((place) => place.serverId === serverId) as ManagerPlace;
-  const reach = portTo === undefined ? [] : places.filter((place) => place !== own).map((place) => `${place.name}=127.0.0.1:${portTo(place.serverId)}`);
+  const reach =
+    portTo === undefined
+      ? []
+      : places
+          .filter((place) => place !== own)
+          .map((place) => `${place.name}=127.0.0.1:${portTo(place.serverId)}`);
   return [
     'manager',
     '--name',
@@ -158,8 +188,15 @@ export function managerArgs(places: readonly ManagerPlace[], serverId: number, p
 /** Adds the flags with which a child reports events as JSON, and ends with its parent. */
 export const asChild = (args: readonly string[]): string[] => [...args, '--json', '--with-parent'];
 
-/** Chooses free loopback ports for managers 1 to `total`, starting with the wanted ones if they are free. */
-export async function placeManagers(total: number, directory: string, wanted: { readonly api: number; readonly peer: number } | null): Promise<ManagerPlace[]> {
+/**
+ * Chooses free loopback ports for managers 1 to `total`, starting with the wanted ones if they are
+ * free.
+ */
+export async function placeManagers(
+  total: number,
+  directory: string,
+  wanted: { readonly api: number; readonly peer: number } | null,
+): Promise<ManagerPlace[]> {
   const taken = new Set<number>();
   const places: ManagerPlace[] = [];
   for (let serverId = 1; serverId <= total; serverId += 1) {
@@ -178,8 +215,8 @@ export async function placeManagers(total: number, directory: string, wanted: { 
 }
 
 /**
- * Finds a free port that will most likely stay free. It is below the range of ports for outgoing connections, because one of those could take the port while a manager
- * restarts.
+ * Finds a free port that will most likely stay free. It is below the range of ports for outgoing
+ * connections, because one of those could take the port while a manager restarts.
  */
 export async function freePort(taken: Set<number>, wanted: number | null): Promise<number> {
   for (let round = 0; round < 200; round += 1) {
@@ -188,13 +225,17 @@ export async function freePort(taken: Set<number>, wanted: number | null): Promi
     taken.add(port);
     if (await isFree(port)) return port;
   }
-  throw new Error('no free port was found on 127.0.0.1 between 10240 and 32000: stop processes that use them');
+  throw new Error(
+    'no free port was found on 127.0.0.1 between 10240 and 32000: stop processes that use them',
+  );
 }
 
 function isFree(port: number): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once('error', () => resolve(false));
-    server.listen({ port, host: '127.0.0.1', exclusive: true }, () => server.close(() => resolve(true)));
+    server.listen({ port, host: '127.0.0.1', exclusive: true }, () =>
+      server.close(() => resolve(true)),
+    );
   });
 }

@@ -5,7 +5,16 @@ import { promisify } from 'node:util';
 import { QuorateClient } from '../../client/index.js';
 import { sleep, systemClock } from '../../clock.js';
 import type { ClusterView } from '../../protocol/schemas.js';
-import { asChild, Child, type Exit, exitText, MAIN, type ManagerPlace, managerArgs, placeManagers } from './children.js';
+import {
+  asChild,
+  Child,
+  type Exit,
+  exitText,
+  MAIN,
+  type ManagerPlace,
+  managerArgs,
+  placeManagers,
+} from './children.js';
 
 export interface LocalClusterOptions {
   readonly managers: number;
@@ -13,18 +22,29 @@ export interface LocalClusterOptions {
   readonly workers: readonly string[];
   /** An existing directory without the data of a cluster. */
   readonly directory: string;
-  /** The reason why this cluster has no TLS and no tokens. By default it has both, as a cluster in production does. */
+  /**
+   * The reason why this cluster has no TLS and no tokens. By default it has both, as a cluster in
+   * production does.
+   */
   readonly plainText?: string;
   /** The server ids of the witnesses. */
   readonly witnesses?: readonly number[];
   /** More flags for each manager. */
   readonly managerArgs?: readonly string[];
   readonly workerArgs?: readonly string[];
-  /** The command line of the build with which `manager 1` or `worker NODE` is started. Default: this one. */
+  /**
+   * The command line of the build with which `manager 1` or `worker NODE` is started. Default: this
+   * one.
+   */
   readonly mainOf?: (name: string) => string;
   readonly env?: Record<string, string>;
-  /** Called before the managers start, to put proxies between them. Resolves with a function that returns the port at which `from` reaches `to`. */
-  readonly wire?: (places: readonly ManagerPlace[]) => Promise<(from: number, to: number) => number>;
+  /**
+   * Called before the managers start, to put proxies between them. Resolves with a function that
+   * returns the port at which `from` reaches `to`.
+   */
+  readonly wire?: (
+    places: readonly ManagerPlace[],
+  ) => Promise<(from: number, to: number) => number>;
   /** Gets the lines that the processes write to stderr. */
   readonly onLog?: (name: string, line: string) => void;
 }
@@ -32,7 +52,10 @@ export interface LocalClusterOptions {
 /** The longest start of a cluster. It is long, because the machine can be busy. */
 const READY_MS = 60_000;
 
-/** A cluster of real processes on this machine, for the demo and the end-to-end tests. A program can kill and start each process. All of them end with that program. */
+/**
+ * A cluster of real processes on this machine, for the demo and the end-to-end tests. A program can
+ * kill and start each process. All of them end with that program.
+ */
 export class LocalCluster {
   readonly places: readonly ManagerPlace[];
   readonly managers = new Map<number, Child>();
@@ -47,16 +70,26 @@ export class LocalCluster {
   readonly #all: Child[] = [];
   readonly #killed = new Set<Child>();
   readonly #stopped = new Set<Child>();
-  /** Whether a process that exits by itself is started again, whatever its exit code, as Docker and Kubernetes do. Its exit is still reported. */
+  /**
+   * Whether a process that exits by itself is started again, whatever its exit code, as Docker and
+   * Kubernetes do. Its exit is still reported.
+   */
   restartOnExit = false;
   /** The last answer of each manager, for error messages. */
   #answers: string[] = [];
 
-  private constructor(options: LocalClusterOptions, places: readonly ManagerPlace[], portOf: ((from: number, to: number) => number) | null) {
+  private constructor(
+    options: LocalClusterOptions,
+    places: readonly ManagerPlace[],
+    portOf: ((from: number, to: number) => number) | null,
+  ) {
     this.#options = options;
     this.#portOf = portOf;
     this.places = places;
-    this.credentials = options.plainText === undefined ? { token: readFileSync(this.tokenFile('admin'), 'utf8').trim() } : {};
+    this.credentials =
+      options.plainText === undefined
+        ? { token: readFileSync(this.tokenFile('admin'), 'utf8').trim() }
+        : {};
     this.client = new QuorateClient({ managers: this.addresses, ...this.credentials });
   }
 
@@ -65,9 +98,23 @@ export class LocalCluster {
     const tls = options.plainText === undefined;
     let places = await placeManagers(options.managers, directory, null);
     if (tls) {
-      places = places.map((place) => ({ ...place, address: place.address.replace('http:', 'https:') }));
-      const files = ['--out', join(directory, 'admin-token'), '--recovery-key-file', join(directory, 'recovery-key')];
-      await promisify(execFile)(process.execPath, [mainOf?.('manager 1') ?? MAIN, 'init', '--data', (places[0] as ManagerPlace).directory, ...files]);
+      places = places.map((place) => ({
+        ...place,
+        address: place.address.replace('http:', 'https:'),
+      }));
+      const files = [
+        '--out',
+        join(directory, 'admin-token'),
+        '--recovery-key-file',
+        join(directory, 'recovery-key'),
+      ];
+      await promisify(execFile)(process.execPath, [
+        mainOf?.('manager 1') ?? MAIN,
+        'init',
+        '--data',
+        (places[0] as ManagerPlace).directory,
+        ...files,
+      ]);
     }
     const cluster = new LocalCluster(options, places, (await options.wire?.(places)) ?? null);
     try {
@@ -125,7 +172,12 @@ export class LocalCluster {
     const { witnesses = [], managerArgs: more = [] } = this.#options;
     const portOf = this.#portOf;
     const portTo = portOf === null ? undefined : (to: number): number => portOf(serverId, to);
-    const args = [...managerArgs(this.places, serverId, portTo), ...(witnesses.includes(serverId) ? ['--witness'] : []), ...this.tlsArgs('manager'), ...more];
+    const args = [
+      ...managerArgs(this.places, serverId, portTo),
+      ...(witnesses.includes(serverId) ? ['--witness'] : []),
+      ...this.tlsArgs('manager'),
+      ...more,
+    ];
     const child = this.#start(`manager ${serverId}`, args, main);
     this.managers.set(serverId, child);
     return this.#supervise(child, () => this.startManager(serverId, main));
@@ -206,7 +258,9 @@ export class LocalCluster {
       if (place !== undefined) return place.serverId;
       this.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
-        throw new Error(`no manager leads after ${withinMs} ms: ${this.#answers.join('; ') || 'none of them runs'}${this.lastLines()}`);
+        throw new Error(
+          `no manager leads after ${withinMs} ms: ${this.#answers.join('; ') || 'none of them runs'}${this.lastLines()}`,
+        );
       await sleep(systemClock, 20);
     }
   }
@@ -217,7 +271,8 @@ export class LocalCluster {
     for (;;) {
       await this.leader();
       const { open, managers } = await this.client.listManagers();
-      if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role))) return;
+      if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role)))
+        return;
       this.assertNobodyDied();
       if (systemClock.nowMs() > untilMs)
         throw new Error(
@@ -229,8 +284,13 @@ export class LocalCluster {
 
   /** Throws if a process ended by itself. */
   assertNobodyDied(): void {
-    const dead = this.#all.find((child) => !child.alive && !this.#killed.has(child) && !this.#stopped.has(child));
-    if (dead?.exit) throw new Error(`${dead.name} (pid ${dead.pid}) died: ${exitText(dead.exit)}${dead.lastLines()}`);
+    const dead = this.#all.find(
+      (child) => !child.alive && !this.#killed.has(child) && !this.#stopped.has(child),
+    );
+    if (dead?.exit)
+      throw new Error(
+        `${dead.name} (pid ${dead.pid}) died: ${exitText(dead.exit)}${dead.lastLines()}`,
+      );
   }
 
   lastLines(): string {
@@ -241,7 +301,10 @@ export class LocalCluster {
   }
 
   /** Stops one process with SIGTERM. */
-  async stopOne(child: Child, graceMs?: number): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
+  async stopOne(
+    child: Child,
+    graceMs?: number,
+  ): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
     this.#stopped.add(child);
     return child.stop(graceMs);
   }
@@ -252,7 +315,10 @@ export class LocalCluster {
     return child.exited;
   }
 
-  /** Stops all processes, workers first. Returns those that did not end cleanly. A process that was killed on purpose counts as clean. */
+  /**
+   * Stops all processes, workers first. Returns those that did not end cleanly. A process that was
+   * killed on purpose counts as clean.
+   */
   async stop(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
     this.restartOnExit = false;
     const unclean: { readonly name: string; readonly exit: Exit }[] = [];

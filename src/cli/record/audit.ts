@@ -19,12 +19,21 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb('audit', 'Show who did what, newest first. Without a filter: everything that people did, except submits.')
+  clusterVerb(
+    'audit',
+    'Show who did what, newest first. Without a filter: everything that people did, except submits.',
+  )
     .option('--since <duration>', 'only the last hours or days: 2h, 7d')
-    .option('--who <name>', 'only changes by this caller: the name of a token, "worker NODE", anybody, or - for the managers themselves')
+    .option(
+      '--who <name>',
+      'only changes by this caller: the name of a token, "worker NODE", anybody, or - for the managers themselves',
+    )
     .option('--task <id>', 'only changes of this task')
     .option('--node <id>', 'only changes of this node and its tasks')
-    .option('--verb <verb>', 'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...')
+    .option(
+      '--verb <verb>',
+      'only changes of this kind: submit, cancel, assign, report, setDraining, removeNode, putToken, ...',
+    )
     .option('--all', 'all changes, also those by workers and managers')
     .addOption(new Option('--limit <n>', 'the maximum number of lines; 0 for all').default('50'))
     .action(async (flags: Flags) => {
@@ -36,13 +45,21 @@ export const command = (): Command =>
         ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
       };
       const people = flags.all !== true && Object.keys(filter).length === 0;
-      const since = flags.since === undefined ? {} : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(flags.since, '--since'))) };
+      const since =
+        flags.since === undefined
+          ? {}
+          : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(flags.since, '--since'))) };
       await withClient(flags, async (client) => {
         const found: ChangeView[] = [];
         let shown = 0;
         let more = false;
         const limit = most === 0 ? 1000 : Math.min(most + 1, 1000);
-        for await (const change of client.changes({ ...filter, ...since, ...(people ? { of: 'people' } : {}), limit })) {
+        for await (const change of client.changes({
+          ...filter,
+          ...since,
+          ...(people ? { of: 'people' } : {}),
+          limit,
+        })) {
           if (most !== 0 && shown === most) {
             more = true;
             break;
@@ -52,7 +69,12 @@ export const command = (): Command =>
           else found.push(change);
         }
         if (flags.json === true) return;
-        if (found.length === 0) note(people ? 'people did nothing but submit tasks; --all shows all changes' : 'no such changes');
+        if (found.length === 0)
+          note(
+            people
+              ? 'people did nothing but submit tasks; --all shows all changes'
+              : 'no such changes',
+          );
         else print(changeTable(found));
         if (more) note(`the newest ${most}; --limit 0 for all`);
       });

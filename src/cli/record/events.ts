@@ -24,7 +24,10 @@ export const command = (): Command =>
     .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
     .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
     .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
-    .option('--type <types>', 'only events of these types, separated by commas: task, node, task.succeeded, node.lost, ...')
+    .option(
+      '--type <types>',
+      'only events of these types, separated by commas: task, node, task.succeeded, node.lost, ...',
+    )
     .option('--task <id>', 'only events of this task')
     .option('--node <id>', 'only events of this node and its tasks')
     .option('--handler <name>', 'only tasks of this handler')
@@ -34,9 +37,13 @@ export const command = (): Command =>
       await withClient(flags, async (client) => {
         const events = client.events({
           follow,
-          ...(since === undefined ? {} : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
+          ...(since === undefined
+            ? {}
+            : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
           ...(flags.after === undefined ? {} : { after: flags.after }),
-          ...(flags.type === undefined ? {} : { types: flags.type.split(',').map((type) => type.trim() as ChangeType) }),
+          ...(flags.type === undefined
+            ? {}
+            : { types: flags.type.split(',').map((type) => type.trim() as ChangeType) }),
           ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
           ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
           ...(flags.handler === undefined ? {} : { handler: flags.handler }),
@@ -49,7 +56,10 @@ export const command = (): Command =>
     });
 
 function lineOf({ atMs, kind, id: about, before, after, verb, by, node }: EventView): string {
-  const change = before === after ? plain(verb) : `${before === null ? '' : `${paintState(before)} -> `}${after === null ? 'removed' : paintState(after)}`;
+  const change =
+    before === after
+      ? plain(verb)
+      : `${before === null ? '' : `${paintState(before)} -> `}${after === null ? 'removed' : paintState(after)}`;
   const where = node === null ? '' : ` on ${node}`;
   return `${time(atMs)}  ${plain(`${kind} ${about}`)}  ${change}${where}${by === null ? '' : `  by ${plain(by)}`}`;
 }

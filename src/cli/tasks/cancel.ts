@@ -11,5 +11,6 @@ export const command = (): Command =>
     done: 'cancelled',
     example: '--state pending --handler resize',
     act: (client, taskId, { reason }) => client.cancel(taskId, reason),
-    line: (task) => `${task.id}  ${paintState(task.state)}${task.finishedAtMs === null ? ' (its worker is stopping it)' : ''}`,
+    line: (task) =>
+      `${task.id}  ${paintState(task.state)}${task.finishedAtMs === null ? ' (its worker is stopping it)' : ''}`,
   }).option('--reason <text>', 'the reason, which is stored with the task');

@@ -39,18 +39,30 @@ export const chosenVerb = <Flags extends ChosenFlags>(action: TaskAction<Flags>)
   addFilterOptions(clusterVerb(action.name, action.description), action.states)
     .argument('[id...]', 'the tasks')
     .option('--dry-run', `only list what would be ${action.done}`)
-    .addHelpText('after', `\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example} --dry-run`)
+    .addHelpText(
+      'after',
+      `\nExamples:\n  quorate ${action.name} 019...\n  quorate ${action.name} ${action.example} --dry-run`,
+    )
     .action(async (taskIds: string[], flags: Flags) => {
       const filter = filterOf(flags, dateMs());
       const chosen = Object.keys(filter).length > 0;
-      if (taskIds.length > 0 && chosen) throw new UsageError('give either task ids or flags that select tasks, not both');
+      if (taskIds.length > 0 && chosen)
+        throw new UsageError('give either task ids or flags that select tasks, not both');
       if (taskIds.length === 0 && flags.state === undefined)
-        throw new UsageError(`no task to be ${action.done}: give task ids, or select tasks with flags, such as ${action.example}`);
+        throw new UsageError(
+          `no task to be ${action.done}: give task ids, or select tasks with flags, such as ${action.example}`,
+        );
       const wanted = taskIds.map((each) => id(each, 'task'));
       await withClient(flags, async (client) => {
-        // The search ends before the first change. Otherwise a task that fails again could be found again and again.
+        // The search ends before the first change. Otherwise a task that fails again could be found
+        // again and again.
         const tasks = chosen ? await find(client, filter, flags.dryRun === true) : [];
-        if (flags.dryRun === true) return show(chosen ? tasks : await Promise.all(wanted.map((each) => client.getTask(each))), action.done, flags);
+        if (flags.dryRun === true)
+          return show(
+            chosen ? tasks : await Promise.all(wanted.map((each) => client.getTask(each))),
+            action.done,
+            flags,
+          );
         outliveOutput('changes that were made stay, and the rest continues');
         if (chosen) return doAll(client, tasks, action, flags);
         return forEach(wanted, async (taskId) => {
@@ -61,7 +73,11 @@ export const chosenVerb = <Flags extends ChosenFlags>(action: TaskAction<Flags>)
       });
     });
 
-async function find(client: Client, filter: ReturnType<typeof filterOf>, withInputs: boolean): Promise<TaskView[]> {
+async function find(
+  client: Client,
+  filter: ReturnType<typeof filterOf>,
+  withInputs: boolean,
+): Promise<TaskView[]> {
   const found: TaskView[] = [];
   // Results and inputs can be large.
   for await (const task of search(client, { ...filter, limit: 1000, order: 'oldest' }))
@@ -75,11 +91,20 @@ function show(tasks: readonly TaskView[], done: string, flags: ChosenFlags): voi
   note(`${counted(tasks.length, 'task')} would be ${done}`);
 }
 
-async function doAll<Flags extends ChosenFlags>(client: Client, tasks: readonly TaskView[], action: TaskAction<Flags>, flags: Flags): Promise<void> {
+async function doAll<Flags extends ChosenFlags>(
+  client: Client,
+  tasks: readonly TaskView[],
+  action: TaskAction<Flags>,
+  flags: Flags,
+): Promise<void> {
   let done = 0;
   let refused = 0;
   let next = 0;
-  const bar = new ProgressBar(action.done, () => ({ done, total: tasks.length, note: refused === 0 ? '' : `${count(refused)} refused` }));
+  const bar = new ProgressBar(action.done, () => ({
+    done,
+    total: tasks.length,
+    note: refused === 0 ? '' : `${count(refused)} refused`,
+  }));
   const one = async (): Promise<void> => {
     for (let task = tasks[next++]; task !== undefined; task = tasks[next++]) {
       try {

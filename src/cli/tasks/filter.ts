@@ -26,14 +26,24 @@ export function addFilterOptions(command: Command, states: readonly TaskView['st
     .option('--handler <name>', 'only tasks of this handler')
     .option('--key <key>', 'only tasks with this unique key')
     .option('--label <NAME=VALUE>', 'only tasks with this label')
-    .option('--since <time>', 'only tasks that finished since then, or were submitted since then if they are not finished: 2h, or 2026-12-24T18:00:00Z')
+    .option(
+      '--since <time>',
+      'only tasks that finished since then, or were submitted since then if they are not finished: 2h, or 2026-12-24T18:00:00Z',
+    )
     .option('--until <time>', 'the same, until then')
-    .option('--text <text>', 'only tasks with this text in their id, command, input, output or error');
+    .option(
+      '--text <text>',
+      'only tasks with this text in their id, command, input, output or error',
+    );
 }
 
-export function filterOf(flags: FilterFlags, wallMs: WallTime): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
+export function filterOf(
+  flags: FilterFlags,
+  wallMs: WallTime,
+): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
   const { state, node, handler, key, label, since, until, text } = flags;
-  if (label !== undefined && label.indexOf('=') < 1) throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
+  if (label !== undefined && label.indexOf('=') < 1)
+    throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
   return {
     ...(state === undefined ? {} : { state }),
     ...(node === undefined ? {} : { nodeId: id(node, '--node') }),
@@ -47,17 +57,25 @@ export function filterOf(flags: FilterFlags, wallMs: WallTime): Omit<TaskFilter,
 }
 
 /** `2h` means two hours ago. The manager parses a date. */
-const timeOf = (text: string, flag: string, wallMs: WallTime): number | string => (/^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag)));
+const timeOf = (text: string, flag: string, wallMs: WallTime): number | string =>
+  /^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag));
 
 /** Finds all matching tasks. Shows the progress of a long search. */
-export async function* search(client: Client, filter: Omit<TaskFilter, 'cursor'>): AsyncGenerator<TaskView, void, void> {
+export async function* search(
+  client: Client,
+  filter: Omit<TaskFilter, 'cursor'>,
+): AsyncGenerator<TaskView, void, void> {
   let found = 0;
   let reachedMs = 0;
   // Created with the first answer. Until then the client reports what it waits for.
   let bar: ProgressBar | null = null;
   const reached = (timeMs: number): void => {
     reachedMs = timeMs;
-    bar ??= new ProgressBar('found', () => ({ done: found, total: null, note: `searched up to ${time(reachedMs)}` }));
+    bar ??= new ProgressBar('found', () => ({
+      done: found,
+      total: null,
+      note: `searched up to ${time(reachedMs)}`,
+    }));
   };
   try {
     for await (const task of client.tasks(filter, reached)) {

@@ -9,13 +9,23 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb('forget', 'Delete finished tasks with their results now, before their retention ends. This frees space on the disks of the managers.')
-    .requiredOption('--older <duration>', 'only tasks that finished at least this long ago: 2d, 12h; 0 for all')
+  clusterVerb(
+    'forget',
+    'Delete finished tasks with their results now, before their retention ends. This frees space on the disks of the managers.',
+  )
+    .requiredOption(
+      '--older <duration>',
+      'only tasks that finished at least this long ago: 2d, 12h; 0 for all',
+    )
     .action(async (flags: Flags) => {
       const olderMs = durationMs(flags.older, '--older');
       await withClient(flags, async (client) => {
         let forgotten = 0;
-        const bar = new ProgressBar('deleting', () => ({ done: forgotten, total: null, note: 'tasks' }));
+        const bar = new ProgressBar('deleting', () => ({
+          done: forgotten,
+          total: null,
+          note: 'tasks',
+        }));
         try {
           for (let more = true; more; ) {
             const answer = await client.forgetTasks(olderMs);
@@ -26,6 +36,11 @@ export const command = (): Command =>
           bar.stop();
         }
         if (flags.json === true) printJson({ forgotten });
-        else print(forgotten === 0 ? 'no task finished that long ago' : `${count(forgotten)} finished ${forgotten === 1 ? 'task' : 'tasks'} deleted`);
+        else
+          print(
+            forgotten === 0
+              ? 'no task finished that long ago'
+              : `${count(forgotten)} finished ${forgotten === 1 ? 'task' : 'tasks'} deleted`,
+          );
       });
     });

@@ -13,16 +13,20 @@ interface Flags extends ClusterFlags, FilterFlags {
 }
 
 export const command = (): Command =>
-  addFilterOptions(clusterVerb('tasks', 'List tasks, unfinished ones first, then newest first. Or show one task with its attempts and output.'), [
-    'pending',
-    'assigned',
-    'running',
-    'succeeded',
-    'failed',
-    'cancelled',
-  ])
+  addFilterOptions(
+    clusterVerb(
+      'tasks',
+      'List tasks, unfinished ones first, then newest first. Or show one task with its attempts and output.',
+    ),
+    ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancelled'],
+  )
     .argument('[id]', 'show this task with all details')
-    .addOption(new Option('--order <order>', 'the order within unfinished and finished tasks').choices(['newest', 'oldest']))
+    .addOption(
+      new Option('--order <order>', 'the order within unfinished and finished tasks').choices([
+        'newest',
+        'oldest',
+      ]),
+    )
     .option('--limit <n>', 'the maximum number of tasks; 0 for all', '50')
     .action(async (taskId: string | undefined, flags: Flags) => {
       await withClient(flags, async (client) => {
@@ -38,7 +42,11 @@ export const command = (): Command =>
         const found: TaskView[] = [];
         let shown = 0;
         let more = false;
-        for await (const task of search(client, { ...filter, ...order, limit: most === 0 ? 1000 : Math.min(most + 1, 1000) })) {
+        for await (const task of search(client, {
+          ...filter,
+          ...order,
+          limit: most === 0 ? 1000 : Math.min(most + 1, 1000),
+        })) {
           if (most !== 0 && shown === most) {
             more = true;
             break;
@@ -48,7 +56,8 @@ export const command = (): Command =>
           else found.push(task);
         }
         if (flags.json === true) return;
-        if (found.length === 0) note(Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks');
+        if (found.length === 0)
+          note(Object.keys(filter).length === 0 ? 'no tasks yet' : 'no such tasks');
         else print(taskTable(found, dateMs()));
         if (more) note(`the first ${most}; --limit 0 for all`);
       });

@@ -21,9 +21,15 @@ export const pausingVerb = (name: 'pause' | 'resume', description: string): Comm
       });
     });
 
-export const command = (): Command => pausingVerb('pause', 'Stop starting tasks. Running tasks continue, and new ones wait.');
+export const command = (): Command =>
+  pausingVerb('pause', 'Stop starting tasks. Running tasks continue, and new ones wait.');
 
 function pausesText({ paused }: PausesAnswer): string {
   if (paused.length === 0) return 'nothing is paused';
-  return paused.map(({ handler, sinceMs }) => `${handler === null ? 'everything' : `handler ${handler}`} is paused since ${time(sinceMs)}`).join('\n');
+  return paused
+    .map(
+      ({ handler, sinceMs }) =>
+        `${handler === null ? 'everything' : `handler ${handler}`} is paused since ${time(sinceMs)}`,
+    )
+    .join('\n');
 }

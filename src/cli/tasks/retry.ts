@@ -5,7 +5,8 @@ import { chosenVerb } from './chosen.js';
 export const command = (): Command =>
   chosenVerb({
     name: 'retry',
-    description: 'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags.',
+    description:
+      'Run failed or cancelled tasks again, with all their attempts: the given ones, or all that match the flags.',
     states: ['failed', 'cancelled'],
     done: 'tried again',
     example: '--state failed --handler resize --since 2h',

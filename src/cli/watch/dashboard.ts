@@ -13,7 +13,10 @@ interface Flags extends ClusterFlags {
 }
 
 export const command = (): Command =>
-  clusterVerb('dashboard', 'Open the dashboard in a browser, with the token of your login. Runs until Ctrl-C.')
+  clusterVerb(
+    'dashboard',
+    'Open the dashboard in a browser, with the token of your login. Runs until Ctrl-C.',
+  )
     .option('--port <n>', 'the port on 127.0.0.1; 0 for a free one', '0')
     .option('--no-open', 'only print the address')
     .action(async (flags: Flags) => {
@@ -22,11 +25,16 @@ export const command = (): Command =>
       // A refused token is reported here, not in the browser.
       const listed = await withClient(flags, (client) => client.listManagers());
       const { managers, pass } = entryOf(flags);
-      const all = [...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)])];
+      const all = [
+        ...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)]),
+      ];
       const doorway = new Doorway(all, pass);
       await doorway.listen(port).catch((error: NodeJS.ErrnoException) => {
         throw error.code === 'EADDRINUSE'
-          ? new UsageError(`--port ${port}: another process listens there; give another port, or 0 for a free one`, 'addressInUse')
+          ? new UsageError(
+              `--port ${port}: another process listens there; give another port, or 0 for a free one`,
+              'addressInUse',
+            )
           : error;
       });
       const address = doorway.address('lasting');
@@ -37,8 +45,14 @@ export const command = (): Command =>
     });
 
 function openBrowser(address: string): void {
-  const [program, ...args] = process.platform === 'darwin' ? ['open'] : process.platform === 'win32' ? ['cmd', '/c', 'start', ''] : ['xdg-open'];
-  const failed = (): void => void process.stderr.write('No browser could be opened here: open the address above in one.\n');
+  const [program, ...args] =
+    process.platform === 'darwin'
+      ? ['open']
+      : process.platform === 'win32'
+        ? ['cmd', '/c', 'start', '']
+        : ['xdg-open'];
+  const failed = (): void =>
+    void process.stderr.write('No browser could be opened here: open the address above in one.\n');
   spawn(program as string, [...args, address], { stdio: 'ignore', detached: true })
     .on('error', failed)
     .on('exit', (code) => {

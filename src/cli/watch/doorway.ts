@@ -1,4 +1,11 @@
-import { createServer, type IncomingHttpHeaders, type IncomingMessage, type Server, type ServerResponse, request as plainRequest } from 'node:http';
+import {
+  createServer,
+  type IncomingHttpHeaders,
+  type IncomingMessage,
+  type Server,
+  type ServerResponse,
+  request as plainRequest,
+} from 'node:http';
 import { request as secureRequest } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { parseCookie, stringifySetCookie } from 'cookie';
@@ -18,8 +25,9 @@ const FORWARDED = ['accept', 'accept-encoding', 'content-type', 'if-none-match',
 const DROPPED = new Set(['connection', 'keep-alive', 'transfer-encoding', 'set-cookie', 'date']);
 
 /**
- * A proxy on loopback between a browser and the managers. It adds the token of the login, and uses TLS. If a manager fails, it uses another one. Other users and web
- * pages can reach the port, so it accepts only a browser that has opened an address with a key.
+ * A proxy on loopback between a browser and the managers. It adds the token of the login, and uses
+ * TLS. If a manager fails, it uses another one. Other users and web pages can reach the port, so it
+ * accepts only a browser that has opened an address with a key.
  */
 export class Doorway {
   readonly #managers: readonly string[];
@@ -49,7 +57,10 @@ export class Doorway {
     });
   }
 
-  /** Returns an address that a browser can open. One that is an argument of a process must work only `once`, because other users can see it. */
+  /**
+   * Returns an address that a browser can open. One that is an argument of a process must work only
+   * `once`, because other users can see it.
+   */
   address(good: 'lasting' | 'once'): string {
     const key = wordOf(systemRandom, KEY_LETTERS);
     this.#keys.set(key, good);
@@ -71,13 +82,25 @@ export class Doorway {
 
   async #serve(asked: IncomingMessage, answer: ServerResponse): Promise<void> {
     const { url = '/', headers } = asked;
-    if (headers.host !== this.#host) return refuse(answer, 'invalidRequest', `header host: this is http://${this.#host}`);
-    if (!ORIGIN_FORM.test(url)) return refuse(answer, 'invalidRequest', 'the request target must be a path, such as /v1/tasks');
+    if (headers.host !== this.#host)
+      return refuse(answer, 'invalidRequest', `header host: this is http://${this.#host}`);
+    if (!ORIGIN_FORM.test(url))
+      return refuse(
+        answer,
+        'invalidRequest',
+        'the request target must be a path, such as /v1/tasks',
+      );
     if (url.startsWith(ENTER)) return this.#enter(url.slice(ENTER.length), answer);
-    if (!this.#isAllowed(headers)) return refuse(answer, 'tokenMissing', 'open the address that quorate dashboard has printed, which contains a key');
+    if (!this.#isAllowed(headers))
+      return refuse(
+        answer,
+        'tokenMissing',
+        'open the address that quorate dashboard has printed, which contains a key',
+      );
     if (asked.method === 'DELETE' && url === '/session') return this.#logOut(answer);
     const body = await bodyOf(asked);
-    if (body === null) return refuse(answer, 'bodyTooLarge', `the body is larger than ${BODY_BYTES_MAX} bytes`);
+    if (body === null)
+      return refuse(answer, 'bodyTooLarge', `the body is larger than ${BODY_BYTES_MAX} bytes`);
     let why = '';
     for (let tries = 0; tries < this.#managers.length; tries++) {
       const manager = this.#managers[this.#at % this.#managers.length] as string;
@@ -86,7 +109,11 @@ export class Doorway {
       why = `${manager}: ${failed.reason}`;
       this.#at++;
       if (failed.sent && asked.method !== 'GET')
-        return refuse(answer, 'outcomeUnknown', `the request may have been carried out (${why}): check before you repeat it`);
+        return refuse(
+          answer,
+          'outcomeUnknown',
+          `the request may have been carried out (${why}): check before you repeat it`,
+        );
     }
     refuse(answer, 'noLeader', `no manager answers (${why})`);
   }
@@ -94,27 +121,53 @@ export class Doorway {
   #enter(key: string, answer: ServerResponse): void {
     const good = this.#keys.get(key);
     if (good === undefined) {
-      refuse(answer, 'tokenUnknown', 'this address was used already, or belongs to an earlier start: open the one that quorate dashboard has printed');
+      refuse(
+        answer,
+        'tokenUnknown',
+        'this address was used already, or belongs to an earlier start: open the one that quorate dashboard has printed',
+      );
       return;
     }
     if (good === 'once') this.#keys.delete(key);
-    const cookie = stringifySetCookie({ name: this.#cookie, value: this.#secret, path: '/', httpOnly: true, sameSite: 'strict' });
-    answer.writeHead(303, { location: '/', 'set-cookie': cookie, 'cache-control': 'no-store' }).end();
+    const cookie = stringifySetCookie({
+      name: this.#cookie,
+      value: this.#secret,
+      path: '/',
+      httpOnly: true,
+      sameSite: 'strict',
+    });
+    answer
+      .writeHead(303, { location: '/', 'set-cookie': cookie, 'cache-control': 'no-store' })
+      .end();
   }
 
   /** Invalidates the cookie, and ends the streams that were opened with it. */
   #logOut(answer: ServerResponse): void {
     this.#secret = wordOf(systemRandom, KEY_LETTERS);
-    answer.writeHead(200, { 'content-type': 'application/json', connection: 'close' }).end('{}', () => this.#server.closeAllConnections());
+    answer
+      .writeHead(200, { 'content-type': 'application/json', connection: 'close' })
+      .end('{}', () => this.#server.closeAllConnections());
   }
 
-  /** SameSite=Strict does not protect against pages on other ports of this machine, so the origin headers are checked, too. */
-  #isAllowed({ cookie = '', origin, 'sec-fetch-site': site = 'same-origin' }: IncomingHttpHeaders): boolean {
-    const own = (origin === undefined || origin === `http://${this.#host}`) && (site === 'same-origin' || site === 'none');
+  /**
+   * SameSite=Strict does not protect against pages on other ports of this machine, so the origin
+   * headers are checked, too.
+   */
+  #isAllowed({
+    cookie = '',
+    origin,
+    'sec-fetch-site': site = 'same-origin',
+  }: IncomingHttpHeaders): boolean {
+    const own =
+      (origin === undefined || origin === `http://${this.#host}`) &&
+      (site === 'same-origin' || site === 'none');
     return own && parseCookie(cookie)[this.#cookie] === this.#secret;
   }
 
-  /** Returns null if the manager has answered. Otherwise `sent` says whether it may have received the request. */
+  /**
+   * Returns null if the manager has answered. Otherwise `sent` says whether it may have received
+   * the request.
+   */
   async #forward(
     manager: string,
     asked: IncomingMessage,
@@ -124,7 +177,12 @@ export class Doorway {
     // The request supplies only the path, so it cannot choose the host that receives the token.
     const target = new URL(manager);
     const secure = target.protocol === 'https:';
-    const headers = Object.fromEntries(FORWARDED.filter((name) => asked.headers[name] !== undefined).map((name) => [name, asked.headers[name]]));
+    const headers = Object.fromEntries(
+      FORWARDED.filter((name) => asked.headers[name] !== undefined).map((name) => [
+        name,
+        asked.headers[name],
+      ]),
+    );
     if (this.#authorization !== null) headers['authorization'] = this.#authorization;
     if (body.length > 0) headers['content-length'] = String(body.length);
     let tls: object;
@@ -134,9 +192,16 @@ export class Doorway {
       return { sent: false, reason: (error as Error).message };
     }
     return new Promise((resolve) => {
-      const sent = (secure ? secureRequest : plainRequest)(target, { ...tls, method: asked.method, path: asked.url, headers });
+      const sent = (secure ? secureRequest : plainRequest)(target, {
+        ...tls,
+        method: asked.method,
+        path: asked.url,
+        headers,
+      });
       let connected = false;
-      const late = systemClock.after(HEADERS_MS, () => sent.destroy(new Error(`no answer within ${HEADERS_MS} ms`)));
+      const late = systemClock.after(HEADERS_MS, () =>
+        sent.destroy(new Error(`no answer within ${HEADERS_MS} ms`)),
+      );
       sent.on('socket', (socket) => {
         connected = !socket.connecting;
         socket.once(secure ? 'secureConnect' : 'connect', () => {
@@ -145,7 +210,12 @@ export class Doorway {
       });
       sent.on('response', (response) => {
         late.cancel();
-        answer.writeHead(response.statusCode ?? 502, Object.fromEntries(Object.entries(response.headers).filter(([name]) => !DROPPED.has(name))));
+        answer.writeHead(
+          response.statusCode ?? 502,
+          Object.fromEntries(
+            Object.entries(response.headers).filter(([name]) => !DROPPED.has(name)),
+          ),
+        );
         response.on('error', () => answer.destroy());
         response.pipe(answer);
         resolve(null);
@@ -167,7 +237,12 @@ const ORIGIN_FORM = /^\/(?![/\\])/;
 function refuse(answer: ServerResponse, code: ErrorCode, detail: string): void {
   if (answer.headersSent) return void answer.destroy();
   const body = problem(code, detail);
-  answer.writeHead(body.status, { 'content-type': 'application/problem+json', 'cache-control': 'no-store' }).end(JSON.stringify(body));
+  answer
+    .writeHead(body.status, {
+      'content-type': 'application/problem+json',
+      'cache-control': 'no-store',
+    })
+    .end(JSON.stringify(body));
 }
 
 /** Returns null if the body is too large. */

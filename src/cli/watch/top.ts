@@ -25,12 +25,16 @@ const REST_OF_LINE = '\u001b[K';
 const REST_OF_SCREEN = '\u001b[J';
 
 export const command = (): Command =>
-  clusterVerb('top', 'Show the live state of the cluster: problems, tasks, managers and nodes. q or Ctrl-C ends it.')
+  clusterVerb(
+    'top',
+    'Show the live state of the cluster: problems, tasks, managers and nodes. q or Ctrl-C ends it.',
+  )
     .option('--once', 'print the state once; the default if stdout is not a terminal')
     .action(async (flags: Flags) => {
       await withClient(flags, async (client) => {
         if (flags.json === true) return printJson(await client.overview());
-        if (flags.once === true || !isTerminal(process.stdout)) return print(topText(await client.overview(), columns(process.stdout), ROWS).join('\n'));
+        if (flags.once === true || !isTerminal(process.stdout))
+          return print(topText(await client.overview(), columns(process.stdout), ROWS).join('\n'));
         const screen = new Screen();
         try {
           let lines: string[] = [];
@@ -42,7 +46,12 @@ export const command = (): Command =>
               },
               (error: unknown) => errorLine(error),
             );
-            if (!screen.left) screen.show(failed === null ? lines : [paint(process.stdout, 'yellow', `not live: ${failed}`), ...lines.slice(1)]);
+            if (!screen.left)
+              screen.show(
+                failed === null
+                  ? lines
+                  : [paint(process.stdout, 'yellow', `not live: ${failed}`), ...lines.slice(1)],
+              );
             await Promise.race([sleep(systemClock, REFRESH_MS), screen.over]);
           }
         } finally {
@@ -73,7 +82,9 @@ class Screen {
   }
 
   show(lines: readonly string[]): void {
-    process.stdout.write(`${HOME}${lines.map((line) => line + REST_OF_LINE).join('\r\n')}${REST_OF_SCREEN}`);
+    process.stdout.write(
+      `${HOME}${lines.map((line) => line + REST_OF_LINE).join('\r\n')}${REST_OF_SCREEN}`,
+    );
   }
 
   close(): void {
@@ -87,7 +98,11 @@ class Screen {
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
 /** The lines of the screen, with as many nodes as fit, fullest first. */
-export function topText({ cluster, managers, nodes, ended, wants }: Overview, width: number, rows: number): string[] {
+export function topText(
+  { cluster, managers, nodes, ended, wants }: Overview,
+  width: number,
+  rows: number,
+): string[] {
   const wide = Math.min(width, WIDTH_MAX);
   const bold = (text: string): string => paint(process.stdout, 'bold', text);
   const leader = cluster.managers.find(({ serverId }) => serverId === cluster.leader)?.name;
@@ -100,7 +115,8 @@ export function topText({ cluster, managers, nodes, ended, wants }: Overview, wi
     ...(wants.length === 0
       ? [paint(process.stdout, 'green', 'No problems.')]
       : wants.map(
-          ({ level, text }) => `${paint(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
+          ({ level, text }) =>
+            `${paint(process.stdout, level === 'bad' ? 'red' : 'yellow', level === 'bad' ? '!!' : ' !')} ${text.slice(0, wide - 3)}`,
         )),
     '',
     `succeeded  ${sparkline(ended.succeeded, wide - 28)}  last 6 hours`,
@@ -108,20 +124,40 @@ export function topText({ cluster, managers, nodes, ended, wants }: Overview, wi
     '',
     table(
       [{ title: 'MANAGER' }, { title: 'ROLE' }, { title: 'BEHIND', align: 'right' }],
-      managers?.map(({ name, role, behind }) => [name, paintState(role), behind === null ? '-' : count(behind)]) ??
-        cluster.managers.map(({ name, role }) => [name, paintState(role), '-']),
+      managers?.map(({ name, role, behind }) => [
+        name,
+        paintState(role),
+        behind === null ? '-' : count(behind),
+      ]) ?? cluster.managers.map(({ name, role }) => [name, paintState(role), '-']),
       wide,
     ),
     '',
   ].flatMap((line) => line.split('\n'));
-  const fullest = nodes.ids.map((id, at) => ({ id, state: nodes.states[at], tasks: nodes.tasks[at] ?? 0, filled: nodes.filled[at] ?? 0 }));
+  const fullest = nodes.ids.map((id, at) => ({
+    id,
+    state: nodes.states[at],
+    tasks: nodes.tasks[at] ?? 0,
+    filled: nodes.filled[at] ?? 0,
+  }));
   fullest.sort((a, b) => b.filled - a.filled || b.tasks - a.tasks || (a.id < b.id ? -1 : 1));
   const room = Math.max(1, rows - lines.length - 2);
   const shown = fullest.slice(0, room);
   lines.push(
     ...table(
-      [{ title: 'NODE', shrinks: true }, { title: 'STATE' }, { title: 'TASKS', align: 'right' }, { title: 'FULL', align: 'right' }, { title: '' }],
-      shown.map(({ id, state, tasks: held, filled }) => [id, paintState(STATES[state as keyof typeof STATES]), count(held), `${filled}%`, bar(filled)]),
+      [
+        { title: 'NODE', shrinks: true },
+        { title: 'STATE' },
+        { title: 'TASKS', align: 'right' },
+        { title: 'FULL', align: 'right' },
+        { title: '' },
+      ],
+      shown.map(({ id, state, tasks: held, filled }) => [
+        id,
+        paintState(STATES[state as keyof typeof STATES]),
+        count(held),
+        `${filled}%`,
+        bar(filled),
+      ]),
       wide,
     ).split('\n'),
   );
@@ -134,10 +170,17 @@ const bar = (percent: number): string => '█'.repeat(Math.round(percent / 10)).
 
 const LEVELS = ' ▁▂▃▄▅▆▇█';
 
-/** Draws the counts as bars. Joins steps so that they fit into `width`. A count above 0 is always visible. */
+/**
+ * Draws the counts as bars. Joins steps so that they fit into `width`. A count above 0 is always
+ * visible.
+ */
 export function sparkline(counts: readonly number[], width: number): string {
   const join = Math.ceil(counts.length / Math.max(1, Math.min(width, 72)));
-  const bars = Array.from({ length: Math.ceil(counts.length / join) }, (_, at) => sum(counts.slice(at * join, (at + 1) * join)));
+  const bars = Array.from({ length: Math.ceil(counts.length / join) }, (_, at) =>
+    sum(counts.slice(at * join, (at + 1) * join)),
+  );
   const most = Math.max(1, ...bars);
-  return bars.map((value) => LEVELS[value === 0 ? 0 : Math.max(1, Math.round((value / most) * 8))]).join('');
+  return bars
+    .map((value) => LEVELS[value === 0 ? 0 : Math.max(1, Math.round((value / most) * 8))])
+    .join('');
 }

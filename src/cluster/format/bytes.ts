@@ -1,6 +1,7 @@
 /**
- * Log entries and state records are one version byte, then JSON in UTF-8, then the inputs of handlers as plain text. Values that every task writes are
- * arrays in a fixed order, which take a third of the bytes of objects. A reader refuses a version that it does not know.
+ * Log entries and state records are one version byte, then JSON in UTF-8, then the inputs of
+ * handlers as plain text. Values that every task writes are arrays in a fixed order, which take a
+ * third of the bytes of objects. A reader refuses a version that it does not know.
  */
 export class CodecError extends Error {
   readonly code: 'unknownVersion' | 'unknownCommand' | 'damaged' | 'unwritable';
@@ -11,7 +12,10 @@ export class CodecError extends Error {
   }
 }
 
-/** The version byte and the text, in a buffer of its own: a long-lived slice of Node's pool would keep the rest of the pool in memory. */
+/**
+ * The version byte and the text, in a buffer of its own: a long-lived slice of Node's pool would
+ * keep the rest of the pool in memory.
+ */
 export function encodeVersioned(version: number, text: string): Uint8Array {
   const bytes = Buffer.allocUnsafeSlow(1 + Buffer.byteLength(text));
   bytes[0] = version;
@@ -21,17 +25,27 @@ export function encodeVersioned(version: number, text: string): Uint8Array {
 
 const decoder = new TextDecoder();
 
-/** Parses the JSON after the version byte. Throws CodecError; `what` names the value in its message. */
+/**
+ * Parses the JSON after the version byte. Throws CodecError; `what` names the value in its message.
+ */
 export function parseVersioned(bytes: Uint8Array, version: number, what: string): unknown {
   if (bytes[0] !== version) {
-    throw new CodecError('unknownVersion', `A ${what} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`);
+    throw new CodecError(
+      'unknownVersion',
+      `A ${what} has version ${bytes[0]}, this build reads version ${version}: run the build that wrote it`,
+    );
   }
   try {
     return JSON.parse(decoder.decode(bytes.subarray(1)));
   } catch (error) {
-    throw new CodecError('damaged', `A ${what} of ${bytes.length} bytes is not JSON: the data is damaged`, { cause: error });
+    throw new CodecError(
+      'damaged',
+      `A ${what} of ${bytes.length} bytes is not JSON: the data is damaged`,
+      { cause: error },
+    );
   }
 }
 
 /** A Buffer over the same memory. */
-export const asBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+export const asBuffer = (bytes: Uint8Array): Buffer =>
+  Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);

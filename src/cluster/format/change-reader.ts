@@ -1,10 +1,21 @@
 import { asBuffer, CodecError } from './bytes.js';
-import { ACTOR, CHANGES_VERSION, KNOWN, NAMED, OTHER, POSITION, SUBMITTED, WORKER_OF_NODE } from './change-writer.js';
+import {
+  ACTOR,
+  CHANGES_VERSION,
+  KNOWN,
+  NAMED,
+  OTHER,
+  POSITION,
+  SUBMITTED,
+  WORKER_OF_NODE,
+} from './change-writer.js';
 import type { ClusterTime } from '../words/time.js';
 import { type Change, type ChangePosition, TASK_STATE_CODES, workerName } from '../words/change.js';
 import { revision } from '../words/ids.js';
 
-const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).reduce<(string | null)[]>(
+const STATES: readonly (string | null)[] = Object.entries(TASK_STATE_CODES).reduce<
+  (string | null)[]
+>(
   (names, [name, code]) => {
     names[code] = name;
     return names;
@@ -30,7 +41,10 @@ export class ChangeReader {
   #by: string | null = null;
   #verb = '';
 
-  /** Returns the next changes, at most `max`. `bytes` is the whole pack as it is now. Throws CodecError. */
+  /**
+   * Returns the next changes, at most `max`. `bytes` is the whole pack as it is now. Throws
+   * CodecError.
+   */
   read(bytes: Uint8Array, max = Number.POSITIVE_INFINITY): Change[] {
     this.#bytes = asBuffer(bytes);
     if (this.#at === 0) this.#at = beginOf(bytes).at;
@@ -69,17 +83,38 @@ export class ChangeReader {
       this.#verb = this.#word() ?? '';
     } else if (lead === OTHER) {
       const kind = this.#word() ?? '';
-      this.#add({ kind, id: this.#text(), node: null, handler: null, before: this.#word(), after: this.#word() });
+      this.#add({
+        kind,
+        id: this.#text(),
+        node: null,
+        handler: null,
+        before: this.#word(),
+        after: this.#word(),
+      });
     } else throw damaged(this.#bytes);
   }
 
   #task({ id, handler }: Submitted, node: string | null, lead: number): void {
-    this.#add({ kind: 'task', id, node, handler, before: STATES[(lead >> 3) & 7] ?? null, after: STATES[lead & 7] ?? null });
+    this.#add({
+      kind: 'task',
+      id,
+      node,
+      handler,
+      before: STATES[(lead >> 3) & 7] ?? null,
+      after: STATES[lead & 7] ?? null,
+    });
   }
 
   #add(what: Pick<Change, 'kind' | 'id' | 'node' | 'handler' | 'before' | 'after'>): void {
     const by = this.#by === WORKER_OF_NODE ? workerName(what.node ?? what.id) : this.#by;
-    this.#read.push({ revision: revision(this.#revision), place: this.#place++, atMs: this.#atMs, by, verb: this.#verb, ...what });
+    this.#read.push({
+      revision: revision(this.#revision),
+      place: this.#place++,
+      atMs: this.#atMs,
+      by,
+      verb: this.#verb,
+      ...what,
+    });
   }
 
   #word(): string | null {
@@ -108,7 +143,10 @@ export class ChangeReader {
   }
 }
 
-/** `end` is where the pack before this one ended; `revision` and `atMs` belong to the first change of this one. */
+/**
+ * `end` is where the pack before this one ended; `revision` and `atMs` belong to the first change
+ * of this one.
+ */
 export interface ChangesHead {
   readonly end: ChangePosition;
   readonly revision: number;
@@ -135,7 +173,10 @@ function beginOf(bytes: Uint8Array): { readonly end: ChangePosition; readonly at
   return { end: { revision: before.value, place: place.value }, at: place.end };
 }
 
-function numberAt(bytes: Uint8Array, from: number): { readonly value: number; readonly end: number } {
+function numberAt(
+  bytes: Uint8Array,
+  from: number,
+): { readonly value: number; readonly end: number } {
   let value = 0;
   let scale = 1;
   for (let at = from; at < bytes.length; at++) {
@@ -147,4 +188,8 @@ function numberAt(bytes: Uint8Array, from: number): { readonly value: number; re
   throw damaged(bytes);
 }
 
-const damaged = (bytes: Uint8Array): CodecError => new CodecError('damaged', `A pack of changes of ${bytes.length} bytes cannot be read: the data is damaged`);
+const damaged = (bytes: Uint8Array): CodecError =>
+  new CodecError(
+    'damaged',
+    `A pack of changes of ${bytes.length} bytes cannot be read: the data is damaged`,
+  );

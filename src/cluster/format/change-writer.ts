@@ -3,15 +3,16 @@ import type { ClusterTime } from '../words/time.js';
 import type { TaskState } from '../words/model.js';
 
 /*
- * A pack of changes is a version byte, the position at which the pack before it ended (revision, place), and a list of operations.
- * The first operation is a position. Numbers are LEB128 varints. A text that repeats is a *word*: a pack holds it once, and refers
- * to it by its number afterwards. A task that was queued within the pack is named by its ordinal among those, any other by its id.
+ * A pack of changes is a version byte, the position at which the pack before it ended (revision,
+ * place), and a list of operations. The first operation is a position. Numbers are LEB128 varints.
+ * A text that repeats is a *word*: a pack holds it once, and refers to it by its number afterwards.
+ * A task that was queued within the pack is named by its ordinal among those, any other by its id.
  *
  *   operation              lead byte                     then
  *   a task was queued      0 | before << 3 | after       id, handler
  *   a task changed         0x40 | before << 3 | after    its ordinal, node
  *   the same, by its id    0x80 | before << 3 | after    id, handler, node
- *   a position             0xc0                          revision and time since the last position, place
+ *   a position 0xc0 revision and time since the last position, place
  *   who does what          0xc1                          by, verb
  *   another thing changed  0xc2                          kind, id, before, after
  */
@@ -28,7 +29,10 @@ export const WORKER_OF_NODE = '*';
 
 const INITIAL_BYTES = 32 << 10;
 
-/** Writes one pack. PERF: each task causes four changes that are rarely read, so a usual change takes four bytes and allocates nothing. */
+/**
+ * Writes one pack. PERF: each task causes four changes that are rarely read, so a usual change
+ * takes four bytes and allocates nothing.
+ */
 export class ChangeWriter {
   #bytes = Buffer.allocUnsafeSlow(INITIAL_BYTES);
   #at = 0;
@@ -42,7 +46,10 @@ export class ChangeWriter {
   #first = 0;
   #next = 0;
 
-  /** Starts a new pack. `end` is where the pack before ended; `nextSeq` is the queuedSeq that the next submitted task gets. */
+  /**
+   * Starts a new pack. `end` is where the pack before ended; `nextSeq` is the queuedSeq that the
+   * next submitted task gets.
+   */
   begin(end: ChangePosition, nextSeq: number): void {
     this.#at = 0;
     this.#words.clear();
@@ -106,7 +113,14 @@ export class ChangeWriter {
   }
 
   /** `node` is where the task runs or last ran. */
-  task(id: string, queuedSeq: number, handler: string | null, node: string | null, before: TaskState | null, after: TaskState): void {
+  task(
+    id: string,
+    queuedSeq: number,
+    handler: string | null,
+    node: string | null,
+    before: TaskState | null,
+    after: TaskState,
+  ): void {
     this.#place++;
     const states = (before === null ? 0 : TASK_STATE_CODES[before] << 3) | TASK_STATE_CODES[after];
     this.#reserve(1 + NUMBER_BYTES);
@@ -177,7 +191,9 @@ export class ChangeWriter {
     this.#at += bytes.write(text, this.#at);
   }
 
-  /** Writes a varint; values above 2^53 - 1 are clamped. The caller must have reserved the space. */
+  /**
+   * Writes a varint; values above 2^53 - 1 are clamped. The caller must have reserved the space.
+   */
   #number(value: number): void {
     const bytes = this.#bytes;
     let rest = value <= Number.MAX_SAFE_INTEGER ? value : Number.MAX_SAFE_INTEGER;

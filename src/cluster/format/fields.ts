@@ -2,16 +2,22 @@ import { CodecError } from './bytes.js';
 import { jsonProblem, sameJson } from './json.js';
 import type { Json } from '../words/model.js';
 
-/** Generic code for the tables of fields in words/model.ts: it compares, writes and reads every field that a table has. */
+/**
+ * Generic code for the tables of fields in words/model.ts: it compares, writes and reads every
+ * field that a table has.
+ */
 
-const same = (a: unknown, b: unknown): boolean => a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
+const same = (a: unknown, b: unknown): boolean =>
+  a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
 
 type Comparison = (a: object, b: object) => boolean;
 const comparisons = new Map<object, Comparison>();
 
 /**
- * Returns a function that tells whether two objects hold the identical value in each field of the table. They usually do, because defaults are shared objects.
- * PERF: the generated function reads each field with one inline access. A loop over names costs a microsecond a task.
+ * Returns a function that tells whether two objects hold the identical value in each field of the
+ * table. They usually do, because defaults are shared objects.
+ * PERF: the generated function reads each field with one inline access. A loop over names costs a
+ * microsecond a task.
  */
 export function compileComparison(table: object): Comparison {
   const tests = Object.keys(table).map((name) => `a.${name} === b.${name}`);
@@ -34,7 +40,10 @@ export function sameFields<Table extends object>(table: Table, a: Table, b: Tabl
   return true;
 }
 
-/** The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a value that JSON cannot hold. */
+/**
+ * The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a
+ * value that JSON cannot hold.
+ */
 export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
   if (identical(table, value, table)) return 0;
   let packed: Partial<Table> | 0 = 0;
@@ -51,7 +60,8 @@ export function packFields<Table extends object>(table: Table, value: Table): Pa
 /** Throws CodecError `unwritable`; `what` names the value in its message. */
 export function assertJson(value: unknown, what: string): void {
   const flaw = jsonProblem(value);
-  if (flaw !== null) throw new CodecError('unwritable', `${what} cannot be written to the log: ${flaw}`);
+  if (flaw !== null)
+    throw new CodecError('unwritable', `${what} cannot be written to the log: ${flaw}`);
 }
 
 export type PackedFields = 0 | object;
@@ -59,20 +69,29 @@ export type PackedFields = 0 | object;
 type Some<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
 
 /** The fields of the table and no others, with defaults for those that `value` lacks. */
-export const fieldsOf = <Table extends object>(table: Table, value: Some<Table>): Table => assignFields({ ...table }, table, value);
+export const fieldsOf = <Table extends object>(table: Table, value: Some<Table>): Table =>
+  assignFields({ ...table }, table, value);
 
 /** Copies the fields that `value` has to `into`, which must have all of them already. */
-export function assignFields<Table extends object, Into extends Table>(into: Into, table: Table, value: Some<Table>): Into {
+export function assignFields<Table extends object, Into extends Table>(
+  into: Into,
+  table: Table,
+  value: Some<Table>,
+): Into {
   // PERF: loops over `value`, because most fields are missing there and V8 is slow to find that.
   for (const name in value) {
     const own = value[name];
-    if (own !== undefined && Object.hasOwn(table, name)) (into as Table)[name] = own as Table[typeof name];
+    if (own !== undefined && Object.hasOwn(table, name))
+      (into as Table)[name] = own as Table[typeof name];
   }
   return into;
 }
 
 /** The fields of the table in which `value` differs from it. */
-export function nonDefaultFields<Table extends object>(table: Table, value: { readonly [Name in keyof Table]?: Table[Name] | undefined }): Partial<Table> {
+export function nonDefaultFields<Table extends object>(
+  table: Table,
+  value: { readonly [Name in keyof Table]?: Table[Name] | undefined },
+): Partial<Table> {
   const fields: Partial<Table> = {};
   for (const name in table) {
     const own = value[name];

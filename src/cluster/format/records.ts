@@ -1,19 +1,34 @@
 import type { Authority, NodeOwner, Token } from '../words/access.js';
 import type { Stretch } from '../words/dates.js';
 import { encodeVersioned, parseVersioned } from './bytes.js';
-import { idsInUntouchedPack, isUntouchedPack, tasksInUntouchedPack, untouchedPackText } from './untouched-pack.js';
+import {
+  idsInUntouchedPack,
+  isUntouchedPack,
+  tasksInUntouchedPack,
+  untouchedPackText,
+} from './untouched-pack.js';
 import type { ChangePosition } from '../words/change.js';
 import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../words/ids.js';
 import type { ClusterTime } from '../words/time.js';
 import type { Schedule } from '../words/schedule.js';
 import { fieldsOf, sameFields } from './fields.js';
-import { ALIVE_PACK_TASKS, type KeptKey, type Node, NODE_OFFER, type Task, type TaskState } from '../words/model.js';
+import {
+  ALIVE_PACK_TASKS,
+  type KeptKey,
+  type Node,
+  NODE_OFFER,
+  type Task,
+  type TaskState,
+} from '../words/model.js';
 import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
 import { stateFromLetter } from './packing.js';
 import { taskFrom, taskLine } from './task-line.js';
 import { type ClusterSettings, DEFAULT_SETTINGS } from '../words/settings.js';
 
-/** Incremented with every change of the format. A directory of another version is refused. Never 9, 10 or 13, which separate the parts of a record. */
+/**
+ * Incremented with every change of the format. A directory of another version is refused. Never 9,
+ * 10 or 13, which separate the parts of a record.
+ */
 export const RECORD_VERSION = 11;
 
 // Keys of records. 16 hex digits sort like the numbers.
@@ -28,10 +43,17 @@ export const keptKey = (queuedSeq: number): string => `u/${seqText(queuedSeq)}`;
 export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
 export const nodeKey = (id: NodeId): string => `n/${id}`;
 export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
-/** The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one more for each large task. */
+/**
+ * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
+ * more for each large task.
+ */
 export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % ALIVE_PACK_TASKS);
-/** The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack that it would otherwise be in. */
-export const packKey = (first: number, large: boolean): string => (large ? `t/${seqText(first)}+` : `t/${seqText(first)}`);
+/**
+ * The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack
+ * that it would otherwise be in.
+ */
+export const packKey = (first: number, large: boolean): string =>
+  large ? `t/${seqText(first)}+` : `t/${seqText(first)}`;
 /** The lowest queuedSeq that the pack with this key may hold. */
 export const packFirst = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
 /** The key of a pack of finished tasks. */
@@ -61,22 +83,38 @@ export interface StateChange {
 }
 
 /*
- * A pack is the version byte, a header line, then one line for each task. JSON never contains a line feed, so a reader parses only the lines that it needs.
- * A pack of tasks that are as they were submitted has a shorter form (untouched-pack.ts).
+ * A pack is the version byte, a header line, then one line for each task. JSON never contains a
+ * line feed, so a reader parses only the lines that it needs. A pack of tasks that are as they were
+ * submitted has a shorter form (untouched-pack.ts).
  */
 const LINE_FEED = 10;
 
 /** The value of `t/`. */
 export function encodeAlivePack(tasks: readonly Task[]): Uint8Array {
-  const text = untouchedPackText(tasks) ?? [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(taskLine)].join('\n');
+  const text =
+    untouchedPackText(tasks) ??
+    [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(taskLine)].join('\n');
   return encodeVersioned(RECORD_VERSION, text);
 }
 
 /** The value of `f/`. `lines` are the encoded tasks. */
-export function encodeFinishedPack({ first, ids, states, finishedAtMs, marks }: FinishedHeader, lines: Uint8Array): Uint8Array {
+export function encodeFinishedPack(
+  { first, ids, states, finishedAtMs, marks }: FinishedHeader,
+  lines: Uint8Array,
+): Uint8Array {
   const since = finishedAtMs[0] ?? 0;
-  const header = [first, ids, states.map((state) => state[0]).join(''), since, finishedAtMs.map((timeMs) => timeMs - since)];
-  return Buffer.concat([encodeRecord(marks === null ? header : [...header, marks]), Uint8Array.of(LINE_FEED), lines]);
+  const header = [
+    first,
+    ids,
+    states.map((state) => state[0]).join(''),
+    since,
+    finishedAtMs.map((timeMs) => timeMs - since),
+  ];
+  return Buffer.concat([
+    encodeRecord(marks === null ? header : [...header, marks]),
+    Uint8Array.of(LINE_FEED),
+    lines,
+  ]);
 }
 
 /** The ids of a `t/` record. Throws CodecError, as do all readers below. */
@@ -91,16 +129,35 @@ export interface FinishedHeader {
   readonly ids: readonly TaskId[];
   readonly states: readonly TaskState[];
   readonly finishedAtMs: readonly ClusterTime[];
-  /** Hashes by which lists find the tasks (state/pack-head.ts); null in a record of an older build. */
+  /**
+   * Hashes by which lists find the tasks (state/pack-head.ts); null in a record of an older build.
+   */
   readonly marks: readonly number[] | null;
 }
 
-type PackedHeader = [first: number, ids: TaskId[], states: string, since: number, times: number[], marks?: number[]];
+type PackedHeader = [
+  first: number,
+  ids: TaskId[],
+  states: string,
+  since: number,
+  times: number[],
+  marks?: number[],
+];
 
 export function finishedHeader(value: Uint8Array): FinishedHeader {
-  const [first, ids, letters, since, times, marks] = parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of finished tasks') as PackedHeader;
+  const [first, ids, letters, since, times, marks] = parseVersioned(
+    headerBytes(value),
+    RECORD_VERSION,
+    'pack of finished tasks',
+  ) as PackedHeader;
   const states = Array.from(letters, (letter) => stateFromLetter(letter) as TaskState);
-  return { first, ids, states, finishedAtMs: times.map((timeMs) => timeMs + since), marks: marks ?? null };
+  return {
+    first,
+    ids,
+    states,
+    finishedAtMs: times.map((timeMs) => timeMs + since),
+    marks: marks ?? null,
+  };
 }
 
 /** All tasks of a `t/` or `f/` record. */
@@ -137,19 +194,32 @@ function headerBytes(value: Uint8Array): Uint8Array {
 }
 
 /** PERF: Buffer.from is five times as fast as TextEncoder for short texts (Node 20). */
-const encodeRecord = (value: unknown): Uint8Array => Buffer.from(String.fromCharCode(RECORD_VERSION) + JSON.stringify(value), 'utf8');
+const encodeRecord = (value: unknown): Uint8Array =>
+  Buffer.from(String.fromCharCode(RECORD_VERSION) + JSON.stringify(value), 'utf8');
 
 /** The value of `n/<id>`. The resources in use are not stored: they follow from the tasks. */
 export function encodeNode(node: Node): Uint8Array {
   const { id, state, draining, incarnation, session, registeredAtMs, changedAtMs, revision } = node;
-  return encodeRecord({ id, ...fieldsOf(NODE_OFFER, node), state, draining, incarnation, session, registeredAtMs, changedAtMs, revision } satisfies Node);
+  return encodeRecord({
+    id,
+    ...fieldsOf(NODE_OFFER, node),
+    state,
+    draining,
+    incarnation,
+    session,
+    registeredAtMs,
+    changedAtMs,
+    revision,
+  } satisfies Node);
 }
 
-export const decodeNode = (value: Uint8Array): Node => parseVersioned(value, RECORD_VERSION, 'node record') as Node;
+export const decodeNode = (value: Uint8Array): Node =>
+  parseVersioned(value, RECORD_VERSION, 'node record') as Node;
 
 /** The value of `o/<id>`. */
 export const encodeNodeOwner = (owner: NodeOwner): Uint8Array => encodeRecord(owner);
-export const decodeNodeOwner = (value: Uint8Array): NodeOwner => parseVersioned(value, RECORD_VERSION, 'record of a node owner') as NodeOwner;
+export const decodeNodeOwner = (value: Uint8Array): NodeOwner =>
+  parseVersioned(value, RECORD_VERSION, 'record of a node owner') as NodeOwner;
 
 /** The value of `m`: counters and other single values. */
 export interface Meta {
@@ -185,23 +255,47 @@ export function encodeMeta(meta: Meta): Uint8Array {
   } = meta;
   const changed = sameFields(DEFAULT_SETTINGS, settings, DEFAULT_SETTINGS) ? null : { settings };
   const later = version.number > FIRST_VERSION.number || version.next !== null ? { version } : null;
-  return encodeRecord({ revision, nowMs, stretches, epoch, session, queuedSeq, finishedSeq, forgottenSeq, counts, ...later, ...changed } satisfies Meta);
+  return encodeRecord({
+    revision,
+    nowMs,
+    stretches,
+    epoch,
+    session,
+    queuedSeq,
+    finishedSeq,
+    forgottenSeq,
+    counts,
+    ...later,
+    ...changed,
+  } satisfies Meta);
 }
 
-export const decodeMeta = (value: Uint8Array): Meta => parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;
+export const decodeMeta = (value: Uint8Array): Meta =>
+  parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;
 
 /** The value of `p`: names of paused handlers, and since when. */
-export const encodePaused = (paused: ReadonlyMap<string, number>): Uint8Array => encodeRecord([...paused]);
-export const decodePaused = (value: Uint8Array): [string, number][] => parseVersioned(value, RECORD_VERSION, 'record of pauses') as [string, number][];
+export const encodePaused = (paused: ReadonlyMap<string, number>): Uint8Array =>
+  encodeRecord([...paused]);
+export const decodePaused = (value: Uint8Array): [string, number][] =>
+  parseVersioned(value, RECORD_VERSION, 'record of pauses') as [string, number][];
 
 /** The value of `u/`. */
-export const encodeKept = ({ key, untilMs, taskId, queuedSeq, state, submittedRevision }: KeptKey): Uint8Array =>
+export const encodeKept = ({
+  key,
+  untilMs,
+  taskId,
+  queuedSeq,
+  state,
+  submittedRevision,
+}: KeptKey): Uint8Array =>
   encodeRecord({ key, untilMs, taskId, queuedSeq, state, submittedRevision } satisfies KeptKey);
-export const decodeKept = (value: Uint8Array): KeptKey => parseVersioned(value, RECORD_VERSION, 'record of a unique key') as KeptKey;
+export const decodeKept = (value: Uint8Array): KeptKey =>
+  parseVersioned(value, RECORD_VERSION, 'record of a unique key') as KeptKey;
 
 /** The value of `s/`. */
 export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);
-export const decodeSchedule = (value: Uint8Array): Schedule => parseVersioned(value, RECORD_VERSION, 'record of a schedule') as Schedule;
+export const decodeSchedule = (value: Uint8Array): Schedule =>
+  parseVersioned(value, RECORD_VERSION, 'record of a schedule') as Schedule;
 
 /** The value of `a`. */
 export interface AccessRecord {
@@ -215,7 +309,10 @@ export const encodeAccess = ({ tokens, authorities, recoveryKey }: AccessRecord)
 
 export const decodeAccess = (value: Uint8Array): AccessRecord => ({
   recoveryKey: null,
-  ...(parseVersioned(value, RECORD_VERSION, 'record of tokens') as Omit<AccessRecord, 'recoveryKey'>),
+  ...(parseVersioned(value, RECORD_VERSION, 'record of tokens') as Omit<
+    AccessRecord,
+    'recoveryKey'
+  >),
 });
 
 /** The value of `h`. */
@@ -239,4 +336,5 @@ export interface ChangeLogNumbers {
 
 export const encodeHistory = (history: HistoryRecord): Uint8Array => encodeRecord(history);
 
-export const decodeHistory = (value: Uint8Array): HistoryRecord => parseVersioned(value, RECORD_VERSION, 'record of numbers') as HistoryRecord;
+export const decodeHistory = (value: Uint8Array): HistoryRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of numbers') as HistoryRecord;

@@ -1,11 +1,33 @@
 import { asBuffer, CodecError } from './bytes.js';
 import type { Epoch, NodeId, Revision } from '../words/ids.js';
 import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
-import { type Attempt, BLANK_TASK, NEW_ATTEMPT, NEW_TASK, NO_ATTEMPTS, type Task, type TaskLife, type TaskSpec } from '../words/model.js';
-import { jsonWithTexts, packOptions, packResult, packRun, resultOf, SPEC_WIDTH, specAt, TAB, tabbedInput } from './packing.js';
+import {
+  type Attempt,
+  BLANK_TASK,
+  NEW_ATTEMPT,
+  NEW_TASK,
+  NO_ATTEMPTS,
+  type Task,
+  type TaskLife,
+  type TaskSpec,
+} from '../words/model.js';
+import {
+  jsonWithTexts,
+  packOptions,
+  packResult,
+  packRun,
+  resultOf,
+  SPEC_WIDTH,
+  specAt,
+  TAB,
+  tabbedInput,
+} from './packing.js';
 import type { ClusterTime } from '../words/time.js';
 
-/** The number after the spec selects the form of the rest: as submitted, succeeded at the first attempt, or any other task. */
+/**
+ * The number after the spec selects the form of the rest: as submitted, succeeded at the first
+ * attempt, or any other task.
+ */
 const UNTOUCHED = 0;
 const FIRST_TRY = 1;
 const ANY = 2;
@@ -14,14 +36,16 @@ const ANY = 2;
 export function taskLine(task: Task): string {
   const { spec } = task;
   const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
-  if (isUntouched(task)) packed.push(UNTOUCHED, task.submittedAtMs, task.submittedRevision, task.queuedSeq);
+  if (isUntouched(task))
+    packed.push(UNTOUCHED, task.submittedAtMs, task.submittedRevision, task.queuedSeq);
   else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
   else packed.push(ANY, ...packAny(task));
   return jsonWithTexts(packed, tabbedInput(spec));
 }
 
 /** Whether the task is exactly as it was submitted. */
-export const isUntouched = (task: Task): boolean => task.revision === task.submittedRevision && sameFields<TaskLife>(NEW_TASK, task, NEW_TASK);
+export const isUntouched = (task: Task): boolean =>
+  task.revision === task.submittedRevision && sameFields<TaskLife>(NEW_TASK, task, NEW_TASK);
 
 function isFirstTry(task: Task): boolean {
   const first = task.attempts[0];
@@ -41,21 +65,61 @@ function isFirstTry(task: Task): boolean {
 }
 
 /** The fields that packFirstTry leaves out, because they have their defaults. */
-const { attempt: _a, epoch: _b, nodeId: _c, assignedAtMs: _d, startedAtMs: _1, endedAtMs: _2, end: _3, ...OTHER_ATTEMPT } = NEW_ATTEMPT;
-const { state: _4, attempt: _5, epoch: _6, nodeId: _7, finishedAtMs: _8, finishedSeq: _9, attempts: _10, result: _11, ...OTHER_TASK } = NEW_TASK;
+const {
+  attempt: _a,
+  epoch: _b,
+  nodeId: _c,
+  assignedAtMs: _d,
+  startedAtMs: _1,
+  endedAtMs: _2,
+  end: _3,
+  ...OTHER_ATTEMPT
+} = NEW_ATTEMPT;
+const {
+  state: _4,
+  attempt: _5,
+  epoch: _6,
+  nodeId: _7,
+  finishedAtMs: _8,
+  finishedSeq: _9,
+  attempts: _10,
+  result: _11,
+  ...OTHER_TASK
+} = NEW_TASK;
 
 function packFirstTry(task: Task): FirstTryTask {
-  const { epoch, nodeId, submittedAtMs, submittedRevision, revision, queuedSeq, finishedSeq } = task;
+  const { epoch, nodeId, submittedAtMs, submittedRevision, revision, queuedSeq, finishedSeq } =
+    task;
   const { assignedAtMs, startedAtMs } = task.attempts[0] as Attempt;
   const assigned = assignedAtMs - submittedAtMs;
   const started = startedAtMs === null ? null : startedAtMs - submittedAtMs;
   const finished = (task.finishedAtMs as ClusterTime) - submittedAtMs;
-  return [epoch, nodeId, submittedAtMs, assigned, started, finished, submittedRevision, revision, queuedSeq, finishedSeq, packResult(task.result)];
+  return [
+    epoch,
+    nodeId,
+    submittedAtMs,
+    assigned,
+    started,
+    finished,
+    submittedRevision,
+    revision,
+    queuedSeq,
+    finishedSeq,
+    packResult(task.result),
+  ];
 }
 
 function packAny(task: Task): AnyTask {
   const attempts = task.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
-  return [task.submittedAtMs, task.submittedRevision, task.queuedSeq, task.revision, packFields(LIFE, task), attempts, packResult(task.result)];
+  return [
+    task.submittedAtMs,
+    task.submittedRevision,
+    task.queuedSeq,
+    task.revision,
+    packFields(LIFE, task),
+    attempts,
+    packResult(task.result),
+  ];
 }
 
 /** Without attempts and result, which have tables of their own. */
@@ -78,13 +142,39 @@ function taskAt(packed: readonly unknown[], inputOf: () => string): Task {
 
 /** submittedAtMs, submittedRevision, queuedSeq. */
 type UntouchedTask = readonly [number, Revision, number];
-/** epoch, nodeId, submittedAtMs; assigned, started and finished as milliseconds after it; submittedRevision, revision, queuedSeq, finishedSeq, result. */
-type FirstTryTask = readonly [Epoch, NodeId | null, number, number, number | null, number, Revision, Revision, number, number, unknown];
+/**
+ * epoch, nodeId, submittedAtMs; assigned, started and finished as milliseconds after it;
+ * submittedRevision, revision, queuedSeq, finishedSeq, result.
+ */
+type FirstTryTask = readonly [
+  Epoch,
+  NodeId | null,
+  number,
+  number,
+  number | null,
+  number,
+  Revision,
+  Revision,
+  number,
+  number,
+  unknown,
+];
 
 /** submittedAtMs, submittedRevision, queuedSeq, revision, other fields, attempts, result. */
-type AnyTask = readonly [number, Revision, number, Revision, PackedFields, readonly PackedFields[], unknown];
+type AnyTask = readonly [
+  number,
+  Revision,
+  number,
+  Revision,
+  PackedFields,
+  readonly PackedFields[],
+  unknown,
+];
 
-export const untouchedTask = (spec: TaskSpec, [submittedAtMs, submittedRevision, queuedSeq]: UntouchedTask): Task => ({
+export const untouchedTask = (
+  spec: TaskSpec,
+  [submittedAtMs, submittedRevision, queuedSeq]: UntouchedTask,
+): Task => ({
   ...BLANK_TASK,
   spec,
   submittedAtMs,
@@ -94,7 +184,19 @@ export const untouchedTask = (spec: TaskSpec, [submittedAtMs, submittedRevision,
 });
 
 function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
-  const [epoch, nodeId, submittedAtMs, assigned, started, finished, submittedRevision, revision, queuedSeq, finishedSeq, result] = packed;
+  const [
+    epoch,
+    nodeId,
+    submittedAtMs,
+    assigned,
+    started,
+    finished,
+    submittedRevision,
+    revision,
+    queuedSeq,
+    finishedSeq,
+    result,
+  ] = packed;
   const finishedAtMs = submittedAtMs + finished;
   const attempt: Attempt = {
     ...NEW_ATTEMPT,
@@ -120,12 +222,18 @@ function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
   };
 }
 
-function anyTask(spec: TaskSpec, [submittedAtMs, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask): Task {
+function anyTask(
+  spec: TaskSpec,
+  [submittedAtMs, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask,
+): Task {
   return {
     ...untouchedTask(spec, [submittedAtMs, submittedRevision, queuedSeq]),
     ...(life === 0 ? null : life),
     revision,
-    attempts: attempts.length === 0 ? NO_ATTEMPTS : attempts.map((attempt) => fieldsOf(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
+    attempts:
+      attempts.length === 0
+        ? NO_ATTEMPTS
+        : attempts.map((attempt) => fieldsOf(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
     result: result === null ? null : resultOf(result),
   };
 }
@@ -135,12 +243,20 @@ export function taskFrom(value: Uint8Array, from: number, end: number): Task {
   const line = asBuffer(value).subarray(from, end);
   const tab = line.indexOf(TAB);
   try {
-    return taskAt(JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[], () => {
-      const last = line.length - 1;
-      if (tab < 0 || tab === last || line[last] !== TAB) throw new RangeError('the input of a handler is cut off');
-      return line.toString('utf8', tab + 1, last);
-    });
+    return taskAt(
+      JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
+      () => {
+        const last = line.length - 1;
+        if (tab < 0 || tab === last || line[last] !== TAB)
+          throw new RangeError('the input of a handler is cut off');
+        return line.toString('utf8', tab + 1, last);
+      },
+    );
   } catch (error) {
-    throw new CodecError('damaged', `A task in a record of ${value.length} bytes is not JSON: the data is damaged`, { cause: error });
+    throw new CodecError(
+      'damaged',
+      `A task in a record of ${value.length} bytes is not JSON: the data is damaged`,
+      { cause: error },
+    );
   }
 }

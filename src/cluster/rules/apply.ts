@@ -8,7 +8,13 @@ import { issueCertificate } from './node-owners.js';
 import { loseNode, registerNode, removeNode, setDraining } from './nodes.js';
 import { anyPlaceable, releaseDue } from '../state/queue.js';
 import { report } from './reports.js';
-import { pauseSchedule, putSchedule, removeSchedule, resumeSchedule, runSchedule } from './schedules.js';
+import {
+  pauseSchedule,
+  putSchedule,
+  removeSchedule,
+  resumeSchedule,
+  runSchedule,
+} from './schedules.js';
 import { retryTask } from './retry.js';
 import { pause } from './paused.js';
 import { addLogin, removeLogin } from './logins.js';
@@ -21,10 +27,16 @@ import { planVersion, setVersion } from './versions.js';
 export type { Applied, ClusterEvent, FinishedLookup } from '../state/state.js';
 
 /**
- * Applies the commands of one log entry. It is pure and deterministic, and gives every command an outcome. It throws only if the state itself is broken.
- * `index` is the log index of the block and becomes the revision.
+ * Applies the commands of one log entry. It is pure and deterministic, and gives every command an
+ * outcome. It throws only if the state itself is broken. `index` is the log index of the block and
+ * becomes the revision.
  */
-export function applyBlock(state: ClusterState, block: Block, index: Revision, lookup: FinishedLookup): Applied {
+export function applyBlock(
+  state: ClusterState,
+  block: Block,
+  index: Revision,
+  lookup: FinishedLookup,
+): Applied {
   invariant(index > state.revision, 'a block is applied once, and in order', index, state.revision);
   state.tasks.compact();
   state.revision = index;

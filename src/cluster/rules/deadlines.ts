@@ -13,7 +13,10 @@ const MISSED: { readonly [Name in Deadline]: string } = {
   endBefore: 'endBefore: it had not ended by the time that its submit set',
 };
 
-/** Ends tasks whose deadline has passed at the time of the block. Those beyond the limit are not assigned meanwhile. */
+/**
+ * Ends tasks whose deadline has passed at the time of the block. Those beyond the limit are not
+ * assigned meanwhile.
+ */
 export function endOverdue(turn: Turn): void {
   const { state } = turn;
   for (let left = ENDED_PER_BLOCK_MAX; left > 0; left--) {
@@ -25,7 +28,13 @@ export function endOverdue(turn: Turn): void {
     const reason = MISSED[missed.deadline];
     if (task.state === 'pending') finishTask(turn, task, 'failed', null, reason);
     else {
-      turn.events.push({ type: 'stop', nodeId: task.nodeId as NodeId, taskId: due.id, epoch: task.epoch, reason: 'superseded' });
+      turn.events.push({
+        type: 'stop',
+        nodeId: task.nodeId as NodeId,
+        taskId: due.id,
+        epoch: task.epoch,
+        reason: 'superseded',
+      });
       endAttempt(turn, task, 'timedOut', reason, null, true);
     }
   }

@@ -10,7 +10,11 @@ export const removeLogin = (turn: Turn, tokenId: string, hash: string): Outcome 
   updateLogins(turn, tokenId, (logins) => logins.filter((login) => login.hash !== hash));
 
 /** Also deletes the token's expired logins. */
-function updateLogins({ state, index }: Turn, id: string, update: (logins: readonly Login[]) => Login[]): Outcome {
+function updateLogins(
+  { state, index }: Turn,
+  id: string,
+  update: (logins: readonly Login[]) => Login[],
+): Outcome {
   const token = state.access.tokens.get(id);
   if (token === undefined) return { code: 'tokenNotFound', id };
   const date = dateOf(state.stretches, state.nowMs);

@@ -16,24 +16,35 @@ import { checkNodeSpace } from '../state/usage.js';
 type Register = Extract<Command, { type: 'registerNode' }>;
 
 /**
- * Registers a worker for a node, with the attempts that it holds. Every registration gets a new session. Attempts that the state has on the node and
- * the worker does not hold are lost, except those still on their way to the same incarnation. A worker that starts takes over the node. A worker that
- * reconnects (`session` is set) does not take it back from a newer one, or two workers with the same node id would take it from each other for ever.
+ * Registers a worker for a node, with the attempts that it holds. Every registration gets a new
+ * session. Attempts that the state has on the node and the worker does not hold are lost, except
+ * those still on their way to the same incarnation. A worker that starts takes over the node. A
+ * worker that reconnects (`session` is set) does not take it back from a newer one, or two workers
+ * with the same node id would take it from each other for ever.
  */
 export function registerNode(turn: Turn, command: Register): Outcome {
   const { state, index } = turn;
   const known = state.nodes.get(command.nodeId);
-  if (command.session !== undefined && known !== undefined && known.incarnation !== command.incarnation)
+  if (
+    command.session !== undefined &&
+    known !== undefined &&
+    known.incarnation !== command.incarnation
+  )
     return { code: 'sessionSuperseded', nodeId: command.nodeId };
   const spec = normalizeSpec(command);
   const knownBytes = known === undefined ? 0 : nodeBytes(known);
   const applyFixedLabels = (): void => {
-    spec.labels = sortedStrings(state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels);
+    spec.labels = sortedStrings(
+      state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels,
+    );
   };
   applyFixedLabels();
   const full = checkNodeSpace(state, nodeBytes(spec) - knownBytes);
   if (full !== null) return full;
-  const rejection = command.credential === undefined ? null : admitWorker(state, command.nodeId, command.credential);
+  const rejection =
+    command.credential === undefined
+      ? null
+      : admitWorker(state, command.nodeId, command.credential);
   if (rejection !== null) return rejection;
   // The owner may have changed.
   applyFixedLabels();
@@ -54,9 +65,14 @@ export function registerNode(turn: Turn, command: Register): Outcome {
 
 function normalizeSpec(command: Register): NodeOffer {
   const node = fieldsOf(NODE_OFFER, command);
-  if (node.runs !== null) node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
+  if (node.runs !== null)
+    node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
   // Duplicates count once.
-  node.devices = sortedKeys(Object.fromEntries(Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]])));
+  node.devices = sortedKeys(
+    Object.fromEntries(
+      Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]]),
+    ),
+  );
   node.secrets = [...new Set(node.secrets)].sort();
   return node;
 }
@@ -80,8 +96,15 @@ function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): Nod
   return node;
 }
 
-/** Returns the held attempts that are still valid, and ends those on the node that the worker does not hold any more. */
-function endMissingAttempts(turn: Turn, node: NodeEntry, { incarnation, held }: Register): HeldAttempt[] {
+/**
+ * Returns the held attempts that are still valid, and ends those on the node that the worker does
+ * not hold any more.
+ */
+function endMissingAttempts(
+  turn: Turn,
+  node: NodeEntry,
+  { incarnation, held }: Register,
+): HeldAttempt[] {
   const keep: HeldAttempt[] = [];
   const kept = new Set<string>();
   for (const { taskId, epoch } of held) {
@@ -91,10 +114,17 @@ function endMissingAttempts(turn: Turn, node: NodeEntry, { incarnation, held }: 
     kept.add(taskId);
   }
   const same = node.incarnation === incarnation;
-  const lost = [...node.assigned.values()].filter((task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'));
-  const how: LossCause = workerOf(incarnation) !== null && workerOf(incarnation) === workerOf(node.incarnation) ? 'restarted' : 'replaced';
+  const lost = [...node.assigned.values()].filter(
+    (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
+  );
+  const how: LossCause =
+    workerOf(incarnation) !== null && workerOf(incarnation) === workerOf(node.incarnation)
+      ? 'restarted'
+      : 'replaced';
   if (!same) loseTasks(turn, lost, how, 'the worker was restarted');
-  else for (const task of lost) endAttempt(turn, task, 'lost', 'the worker does not have it any more', null);
+  else
+    for (const task of lost)
+      endAttempt(turn, task, 'lost', 'the worker does not have it any more', null);
   return keep;
 }
 
@@ -114,7 +144,11 @@ export function setDraining(turn: Turn, id: NodeId, draining: boolean): Outcome 
 export function loseNode(turn: Turn, id: NodeId, ofSession: Session, reason: string): Outcome {
   const node = turn.state.nodes.get(id);
   if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
-  if (node.session !== ofSession) return { code: 'stale', reason: `node ${id} registered again: session ${node.session}, not ${ofSession}` };
+  if (node.session !== ofSession)
+    return {
+      code: 'stale',
+      reason: `node ${id} registered again: session ${node.session}, not ${ofSession}`,
+    };
   if (node.state === 'lost') return { code: 'stale', reason: `node ${id} is lost already` };
   node.state = 'lost';
   loseTasks(turn, [...node.assigned.values()], 'silent', `node ${id} was lost: ${reason}`);
@@ -122,15 +156,22 @@ export function loseNode(turn: Turn, id: NodeId, ofSession: Session, reason: str
   return { code: 'ok', revision: turn.index };
 }
 
-/** Removes a node. If `lostUnder` is not null, only if the node is still lost under that session; its name then keeps its owner. */
+/**
+ * Removes a node. If `lostUnder` is not null, only if the node is still lost under that session;
+ * its name then keeps its owner.
+ */
 export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): Outcome {
   const { state } = turn;
   const node = state.nodes.get(id);
   const wasReleased = lostUnder === null && releaseName(state, id);
-  if (node === undefined) return wasReleased ? { code: 'ok', revision: turn.index } : { code: 'nodeNotFound', nodeId: id };
+  if (node === undefined)
+    return wasReleased
+      ? { code: 'ok', revision: turn.index }
+      : { code: 'nodeNotFound', nodeId: id };
   if (lostUnder !== null && (node.session !== lostUnder || node.state !== 'lost'))
     return { code: 'stale', reason: `node ${id} is not lost under session ${lostUnder} any more` };
-  for (const task of [...node.assigned.values()]) endAttempt(turn, task, 'lost', `node ${id} was removed`, null);
+  for (const task of [...node.assigned.values()])
+    endAttempt(turn, task, 'lost', `node ${id} was removed`, null);
   removeLabels(state.labels, node);
   state.nodes.delete(id);
   state.usage.nodeBytes -= nodeBytes(node);

@@ -1,4 +1,11 @@
-import { handlerMark, holdsMark, holdsState, keyMark, labelMark, type PackHead } from '../state/pack-head.js';
+import {
+  handlerMark,
+  holdsMark,
+  holdsState,
+  keyMark,
+  labelMark,
+  type PackHead,
+} from '../state/pack-head.js';
 import type { TaskId } from '../words/ids.js';
 import type { ClusterTime } from '../words/time.js';
 import { FINISHED, type Task, type TaskState } from '../words/model.js';
@@ -29,7 +36,8 @@ export const ANY_TASK: TaskFilter = {
   text: null,
 };
 
-export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): ClusterTime => finishedAtMs ?? submittedAtMs;
+export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): ClusterTime =>
+  finishedAtMs ?? submittedAtMs;
 
 export function matches(filter: TaskFilter, task: Task): boolean {
   const { state, nodeId, handler, key, label, text } = filter;
@@ -38,7 +46,8 @@ export function matches(filter: TaskFilter, task: Task): boolean {
   if (nodeId !== null && task.nodeId !== nodeId) return false;
   if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
   if (key !== null && unique?.key !== key) return false;
-  if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value)) return false;
+  if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
+    return false;
   const timeMs = timeOfTask(task);
   if (timeMs < filter.sinceMs || timeMs > filter.untilMs) return false;
   return text === null || mentions(task, text);
@@ -49,16 +58,34 @@ function mentions({ spec, attempts, result }: Task, text: string): boolean {
   const { id, run, unique, labels } = spec;
   const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
   if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
-  if (run.type === 'handler' ? has(run.name) || has(run.inputText) : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd))
+  if (
+    run.type === 'handler'
+      ? has(run.name) || has(run.inputText)
+      : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd)
+  )
     return true;
   if (run.type === 'container' && has(run.image)) return true;
   if (attempts.some(({ reason }) => has(reason))) return true;
-  return result !== null && (has(result.error) || has(result.output) || (result.value !== null && has(JSON.stringify(result.value))));
+  return (
+    result !== null &&
+    (has(result.error) ||
+      has(result.output) ||
+      (result.value !== null && has(JSON.stringify(result.value))))
+  );
 }
 
 /** Whether a pack of finished tasks may have one that matches. `marks` is marksOf(filter). */
-export function packMayMatch(head: PackHead, { state, sinceMs, untilMs }: TaskFilter, marks: readonly number[]): boolean {
-  if (head.untilMs < sinceMs || head.fromMs > untilMs || (state !== null && !holdsState(head, state))) return false;
+export function packMayMatch(
+  head: PackHead,
+  { state, sinceMs, untilMs }: TaskFilter,
+  marks: readonly number[],
+): boolean {
+  if (
+    head.untilMs < sinceMs ||
+    head.fromMs > untilMs ||
+    (state !== null && !holdsState(head, state))
+  )
+    return false;
   return marks.every((mark) => holdsMark(head, mark));
 }
 
@@ -71,18 +98,29 @@ export function marksOf({ handler, key, label }: TaskFilter): number[] {
 }
 
 /**
- * Lists alive tasks, if the filter allows to find them without a scan of the backlog: by unique key, or on nodes. Returns
- * at most `limit` tasks after queuedSeq `from`, in order of submission or, with `newestFirst`, in reverse. Returns null if
- * the filter matches other tasks, too. Those are listed from the records (src/manager/api/handlers/list-tasks.ts).
+ * Lists alive tasks, if the filter allows to find them without a scan of the backlog: by unique
+ * key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of submission
+ * or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks, too. Those
+ * are listed from the records (src/manager/api/handlers/list-tasks.ts).
  */
-export function pageOfKnown(state: ClusterState, filter: TaskFilter, from: number, limit: number, newestFirst = false): Task[] | null {
+export function pageOfKnown(
+  state: ClusterState,
+  filter: TaskFilter,
+  from: number,
+  limit: number,
+  newestFirst = false,
+): Task[] | null {
   const sign = newestFirst ? -1 : 1;
   const page: Task[] = [];
   if (limit <= 0 || (filter.state !== null && FINISHED.has(filter.state))) return page;
   const add = (task: Task): void => {
     if ((task.queuedSeq - from) * sign <= 0) return;
     const last = page[limit - 1];
-    if ((last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0) || !matches(filter, task)) return;
+    if (
+      (last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0) ||
+      !matches(filter, task)
+    )
+      return;
     insert(page, task, sign);
     if (page.length > limit) page.pop();
   };
@@ -91,13 +129,17 @@ export function pageOfKnown(state: ClusterState, filter: TaskFilter, from: numbe
     return page;
   }
   if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;
-  if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running') return null;
-  for (const node of state.nodes.values()) if (filter.nodeId === null || node.id === filter.nodeId) for (const task of node.assigned.values()) add(task);
+  if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
+    return null;
+  for (const node of state.nodes.values())
+    if (filter.nodeId === null || node.id === filter.nodeId)
+      for (const task of node.assigned.values()) add(task);
   return page;
 }
 
 function hasHandler({ queues }: ClusterState, name: string): boolean {
-  for (const { run } of queues.requirements.values()) if (run.type === 'handler' && run.name === name) return true;
+  for (const { run } of queues.requirements.values())
+    if (run.type === 'handler' && run.name === name) return true;
   return false;
 }
 

@@ -5,7 +5,9 @@ import type { Outcome } from '../words/command.js';
 /** Limited, because one record holds all pauses. */
 export const PAUSES_MAX = 1000;
 
-/** Pauses or resumes a handler; null stands for all tasks. Repeating a pause keeps its first time. */
+/**
+ * Pauses or resumes a handler; null stands for all tasks. Repeating a pause keeps its first time.
+ */
 export function pause(turn: Turn, handler: string | null, wanted: boolean): Outcome {
   const { state, index } = turn;
   const { paused } = state;

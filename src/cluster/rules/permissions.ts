@@ -4,8 +4,9 @@ import type { TaskSpec } from '../words/model.js';
 import { findTask } from './views.js';
 
 /**
- * Rejects a command that would change a program, a container, or a schedule of one. Returns null for any other command.
- * The API cannot decide this, because an earlier command in the log may still create or replace the target.
+ * Rejects a command that would change a program, a container, or a schedule of one. Returns null
+ * for any other command. The API cannot decide this, because an earlier command in the log may
+ * still create or replace the target.
  */
 export function rejectUnlessHandler({ state, lookup }: Turn, command: Command): Outcome | null {
   switch (command.type) {
@@ -23,5 +24,9 @@ export function rejectUnlessHandler({ state, lookup }: Turn, command: Command): 
   }
 }
 
-const check = (kind: 'task' | 'schedule', id: string, spec: TaskSpec | undefined): Outcome | null =>
+const check = (
+  kind: 'task' | 'schedule',
+  id: string,
+  spec: TaskSpec | undefined,
+): Outcome | null =>
   spec === undefined || spec.run.type === 'handler' ? null : { code: 'permissionDenied', kind, id };

@@ -20,7 +20,10 @@ export interface ChangeFilter {
 
 export const BY_MANAGERS = '-';
 
-export function fits(change: Change, { by, verb, task, node, handler, types }: ChangeFilter): boolean {
+export function fits(
+  change: Change,
+  { by, verb, task, node, handler, types }: ChangeFilter,
+): boolean {
   const { kind, id } = change;
   if (by !== undefined && (change.by ?? BY_MANAGERS) !== by) return false;
   if (verb !== undefined && change.verb !== verb) return false;
@@ -30,11 +33,18 @@ export function fits(change: Change, { by, verb, task, node, handler, types }: C
   return types === undefined || types.includes(kind) || types.includes(typeOf(change));
 }
 
-/** Returns false if no change in this pack can match. PERF: searches the bytes for the names, which saves decoding the pack. */
-export function packMayMatch(pack: Uint8Array, { by, verb, task, node, handler }: ChangeFilter): boolean {
+/**
+ * Returns false if no change in this pack can match. PERF: searches the bytes for the names, which
+ * saves decoding the pack.
+ */
+export function packMayMatch(
+  pack: Uint8Array,
+  { by, verb, task, node, handler }: ChangeFilter,
+): boolean {
   const bytes = asBuffer(pack);
   const person = by === undefined || by === BY_MANAGERS || by.includes(' ') ? undefined : by;
-  for (const text of [person, verb, task, node, handler]) if (text !== undefined && !bytes.includes(text)) return false;
+  for (const text of [person, verb, task, node, handler])
+    if (text !== undefined && !bytes.includes(text)) return false;
   return true;
 }
 
@@ -43,7 +53,11 @@ export const changePackAt = (log: ChangeLog, revision: number, lookup: FinishedL
   lastPackWhere(log, lookup, (head) => head.revision <= revision);
 
 /** A position before all changes since `atMs`, and after most older ones. */
-export function positionSince(log: ChangeLog, atMs: ClusterTime, lookup: FinishedLookup): ChangePosition {
+export function positionSince(
+  log: ChangeLog,
+  atMs: ClusterTime,
+  lookup: FinishedLookup,
+): ChangePosition {
   const pack = log.pack(
     lastPackWhere(log, lookup, (head) => head.atMs < atMs),
     lookup,
@@ -51,8 +65,15 @@ export function positionSince(log: ChangeLog, atMs: ClusterTime, lookup: Finishe
   return pack === null ? log.begin : headOfChanges(pack).end;
 }
 
-/** Binary search for the last pack whose head satisfies `isSo`, or else the first pack. `isSo` must hold for a prefix of the packs. */
-function lastPackWhere(log: ChangeLog, lookup: FinishedLookup, isSo: (head: ChangesHead) => boolean): number {
+/**
+ * Binary search for the last pack whose head satisfies `isSo`, or else the first pack. `isSo` must
+ * hold for a prefix of the packs.
+ */
+function lastPackWhere(
+  log: ChangeLog,
+  lookup: FinishedLookup,
+  isSo: (head: ChangesHead) => boolean,
+): number {
   let low = log.first;
   let high = log.last;
   while (low < high) {
@@ -64,9 +85,7 @@ function lastPackWhere(log: ChangeLog, lookup: FinishedLookup, isSo: (head: Chan
   return low;
 }
 
-/**
- * Reads a log of changes from a position on, and continues with changes that are added later.
- */
+/** Reads a log of changes from a position on, and continues with changes that are added later. */
 export class ChangeTail {
   readonly log: ChangeLog;
   readonly #lookup: FinishedLookup;
@@ -105,16 +124,22 @@ export class ChangeTail {
   next(max: number): Change[] {
     const { log } = this;
     // The current pack was read and has been deleted since.
-    if (this.#pack < log.first) this.#enter(changePackAt(log, this.#position.revision, this.#lookup));
+    if (this.#pack < log.first)
+      this.#enter(changePackAt(log, this.#position.revision, this.#lookup));
     const isComplete = this.#pack < log.last;
     const pack = log.pack(this.#pack, this.#lookup);
     if (pack === null) return [];
     const shared = log.shared(this.#pack)?.slice(this.#read, this.#read + max);
-    const read = shared ?? (isComplete && !packMayMatch(pack, this.#filter) ? [] : this.#reader.read(pack, max));
+    const read =
+      shared ??
+      (isComplete && !packMayMatch(pack, this.#filter) ? [] : this.#reader.read(pack, max));
     this.#read += read.length;
-    const found = read.filter((change) => !isBefore(change, this.#position) && fits(change, this.#filter));
+    const found = read.filter(
+      (change) => !isBefore(change, this.#position) && fits(change, this.#filter),
+    );
     const last = read.at(-1);
-    if (last !== undefined && !isBefore(last, this.#position)) this.#position = { revision: last.revision, place: last.place + 1 };
+    if (last !== undefined && !isBefore(last, this.#position))
+      this.#position = { revision: last.revision, place: last.place + 1 };
     if (read.length < max && isComplete) {
       this.#enter(this.#pack + 1);
       // Needed if the pack was skipped.

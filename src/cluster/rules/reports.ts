@@ -8,12 +8,19 @@ import { ATTEMPTS_KEPT, type NodeEntry, type TaskEntry, type Turn } from '../sta
 import { endAttempt, lastAttempt } from './tasks.js';
 
 /**
- * Applies a worker's reports on its attempts. Reports under an old session or from a lost node are refused: the worker must register again.
+ * Applies a worker's reports on its attempts. Reports under an old session or from a lost node are
+ * refused: the worker must register again.
  */
-export function report(turn: Turn, nodeId: NodeId, session: Session, items: readonly ReportItem[]): Outcome {
+export function report(
+  turn: Turn,
+  nodeId: NodeId,
+  session: Session,
+  items: readonly ReportItem[],
+): Outcome {
   const node = turn.state.nodes.get(nodeId);
   if (node === undefined) return { code: 'nodeNotFound', nodeId };
-  if (node.session !== session || node.state === 'lost') return { code: 'sessionSuperseded', nodeId };
+  if (node.session !== session || node.state === 'lost')
+    return { code: 'sessionSuperseded', nodeId };
   const verdicts: ReportVerdict[] = [];
   for (const item of items) verdicts.push(reportItem(turn, node, item));
   return { code: 'reported', verdicts, revision: turn.index };
@@ -25,7 +32,9 @@ function reportItem(turn: Turn, node: NodeEntry, item: ReportItem): ReportVerdic
     applyToCurrent(turn, task, item);
     return 'accepted';
   }
-  const known = turn.state.tasks.get(item.taskId) ?? findFinished(turn.state.finished, item.taskId, turn.lookup);
+  const known =
+    turn.state.tasks.get(item.taskId) ??
+    findFinished(turn.state.finished, item.taskId, turn.lookup);
   return known === null ? 'unknown' : verdictOnEnded(known, node.id, item);
 }
 
@@ -55,8 +64,19 @@ function markRunning(turn: Turn, task: TaskEntry, progress: Progress | null): vo
     state.counts.assigned--;
     state.counts.running++;
     lastAttempt(task).startedAtMs = state.nowMs;
-    events.push({ type: 'started', taskId: task.spec.id, epoch: task.epoch, timeoutMs: task.spec.timeoutMs, graceMs: task.spec.graceMs });
-  } else if (progress === null || (task.progress !== null && progress.fraction === task.progress.fraction && progress.message === task.progress.message)) {
+    events.push({
+      type: 'started',
+      taskId: task.spec.id,
+      epoch: task.epoch,
+      timeoutMs: task.spec.timeoutMs,
+      graceMs: task.spec.graceMs,
+    });
+  } else if (
+    progress === null ||
+    (task.progress !== null &&
+      progress.fraction === task.progress.fraction &&
+      progress.message === task.progress.message)
+  ) {
     return;
   }
   if (progress !== null) task.progress = { fraction: progress.fraction, message: progress.message };
@@ -71,8 +91,9 @@ function reasonOf({ error, exitCode, signal }: AttemptResult): string | null {
 }
 
 /**
- * The verdict on a report about an attempt that has ended. A worker repeats a report if it did not get the answer, so a report that
- * was accepted is accepted again, without effect. A task keeps only its last attempts; older ones have a smaller epoch than those.
+ * The verdict on a report about an attempt that has ended. A worker repeats a report if it did not
+ * get the answer, so a report that was accepted is accepted again, without effect. A task keeps
+ * only its last attempts; older ones have a smaller epoch than those.
  */
 function verdictOnEnded(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
   for (const attempt of task.attempts) {
@@ -81,5 +102,7 @@ function verdictOnEnded(task: Task, nodeId: NodeId, item: ReportItem): ReportVer
     return attempt.end === item.state ? 'accepted' : 'superseded';
   }
   const oldest = task.attempts[0];
-  return oldest !== undefined && task.attempts.length === ATTEMPTS_KEPT && item.epoch < oldest.epoch ? 'superseded' : 'unknown';
+  return oldest !== undefined && task.attempts.length === ATTEMPTS_KEPT && item.epoch < oldest.epoch
+    ? 'superseded'
+    : 'unknown';
 }

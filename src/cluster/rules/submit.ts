@@ -5,7 +5,13 @@ import { dueAtMs } from '../state/queue.js';
 import type { Turn } from '../state/state.js';
 import type { ClusterTime } from '../words/time.js';
 import type { Deadline, Outcome } from '../words/command.js';
-import { BLANK_TASK, type Task, type TaskSpec, TIME_OPTION_NAMES, TIME_OPTIONS } from '../words/model.js';
+import {
+  BLANK_TASK,
+  type Task,
+  type TaskSpec,
+  TIME_OPTION_NAMES,
+  TIME_OPTIONS,
+} from '../words/model.js';
 import { sameSpec } from './spec.js';
 import { addTask } from './tasks.js';
 import { uniqueConflict } from './uniques.js';
@@ -16,12 +22,20 @@ import { fieldsOf } from '../format/fields.js';
 export function submit(turn: Turn, spec: TaskSpec): Outcome {
   const { state, index } = turn;
   const hash = idHash(spec.id);
-  const known = state.tasks.get(spec.id, hash) ?? findFinished(state.finished, spec.id, turn.lookup);
+  const known =
+    state.tasks.get(spec.id, hash) ?? findFinished(state.finished, spec.id, turn.lookup);
   if (known !== null) {
-    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec)) return { code: 'taskConflict', taskId: spec.id };
-    return { code: 'existing', taskId: spec.id, state: known.state, revision: known.submittedRevision };
+    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec))
+      return { code: 'taskConflict', taskId: spec.id };
+    return {
+      code: 'existing',
+      taskId: spec.id,
+      state: known.state,
+      revision: known.submittedRevision,
+    };
   }
-  const missed = spec.startBefore === 0 && spec.endBefore === 0 ? null : missedDeadline(spec, state.nowMs);
+  const missed =
+    spec.startBefore === 0 && spec.endBefore === 0 ? null : missedDeadline(spec, state.nowMs);
   if (missed !== null) return { code: 'deadlinePassed', taskId: spec.id, deadline: missed };
   const full = checkSpace(state, specBytes(spec));
   // A rejected task must not cancel the one that it would replace.
@@ -33,10 +47,17 @@ export function submit(turn: Turn, spec: TaskSpec): Outcome {
   return { code: 'submitted', taskId: spec.id, state: 'pending', revision: index };
 }
 
-/** Ignores dates if the cluster's date was ever corrected, because a repeated date may then be another time of the cluster. */
+/**
+ * Ignores dates if the cluster's date was ever corrected, because a repeated date may then be
+ * another time of the cluster.
+ */
 function sameButForDates({ state }: Turn, known: TaskSpec, spec: TaskSpec): boolean {
   const alike = TIME_OPTION_NAMES.every((name) => (known[name] === 0) === (spec[name] === 0));
-  return state.stretches.length > 0 && alike && sameSpec(known, { ...spec, ...fieldsOf(TIME_OPTIONS, known) });
+  return (
+    state.stretches.length > 0 &&
+    alike &&
+    sameSpec(known, { ...spec, ...fieldsOf(TIME_OPTIONS, known) })
+  );
 }
 
 /** The deadline that a new task would miss even if it started at once, or null. */

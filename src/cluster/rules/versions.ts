@@ -7,7 +7,8 @@ import type { ClusterVersion, Versions } from '../words/versions.js';
 
 /** Sets or cancels the next version. */
 export function planVersion({ state, index }: Turn, next: ClusterVersion['next']): Outcome {
-  if (next === null || next.number > state.version.number) state.version = { ...state.version, next };
+  if (next === null || next.number > state.version.number)
+    state.version = { ...state.version, next };
   return { code: 'ok', revision: index };
 }
 
@@ -28,19 +29,35 @@ export interface Known {
 }
 
 /**
- * Returns the command that is due for the cluster version, or null. A newer version takes effect `afterMs` after all managers
- * know it, if all are connected: a disconnected one could return with the previous release. `nowMs` is the cluster time.
+ * Returns the command that is due for the cluster version, or null. A newer version takes effect
+ * `afterMs` after all managers know it, if all are connected: a disconnected one could return with
+ * the previous release. `nowMs` is the cluster time.
  */
-export function versionDue(version: ClusterVersion, managers: readonly Known[], versions: Versions, nowMs: ClusterTime, afterMs: number): Command | null {
+export function versionDue(
+  version: ClusterVersion,
+  managers: readonly Known[],
+  versions: Versions,
+  nowMs: ClusterTime,
+  afterMs: number,
+): Command | null {
   if (managers.some((manager) => manager.version === null)) return null;
   const common = Math.min(...managers.map((manager) => manager.version as number));
   const { number, next } = version;
-  if (next === null) return common > number ? { type: 'planVersion', next: { number: common, atMs: nowMs + afterMs } } : null;
+  if (next === null)
+    return common > number
+      ? { type: 'planVersion', next: { number: common, atMs: nowMs + afterMs } }
+      : null;
   if (common < next.number) return { type: 'planVersion', next: null };
-  return nowMs >= next.atMs && managers.every(({ isHere }) => isHere) ? raise(next.number, versions) : null;
+  return nowMs >= next.atMs && managers.every(({ isHere }) => isHere)
+    ? raise(next.number, versions)
+    : null;
 }
 
-export const raise = (number: number, { releases }: Versions): Command => ({ type: 'setVersion', number, release: releases[number - 1] as string });
+export const raise = (number: number, { releases }: Versions): Command => ({
+  type: 'setVersion',
+  number,
+  release: releases[number - 1] as string,
+});
 
 /** An option that the current cluster version does not allow yet, and the version that it needs. */
 export interface TooEarly {
@@ -49,18 +66,36 @@ export interface TooEarly {
 }
 
 /** Returns null if the task may be written. */
-export function tooEarly(task: { readonly [Name in keyof TaskOptions]?: unknown }, number: number, { options }: Versions): TooEarly | null {
+export function tooEarly(
+  task: { readonly [Name in keyof TaskOptions]?: unknown },
+  number: number,
+  { options }: Versions,
+): TooEarly | null {
   for (const option in options) {
     const name = option as keyof TaskOptions;
     const version = options[name] as number;
-    if (version > number && task[name] !== undefined && !sameJson(task[name] as Json, TASK_OPTIONS[name] as Json)) return { option, version };
+    if (
+      version > number &&
+      task[name] !== undefined &&
+      !sameJson(task[name] as Json, TASK_OPTIONS[name] as Json)
+    )
+      return { option, version };
   }
   return null;
 }
 
-/** Resets the fields of a newer worker's message that the cluster version does not allow yet. `since` has the version of each newer field. */
-export function allowed<Table extends object>(table: Table, value: Table, since: { readonly [Name in keyof Table]?: number }, number: number): Table {
+/**
+ * Resets the fields of a newer worker's message that the cluster version does not allow yet.
+ * `since` has the version of each newer field.
+ */
+export function allowed<Table extends object>(
+  table: Table,
+  value: Table,
+  since: { readonly [Name in keyof Table]?: number },
+  number: number,
+): Table {
   let result = value;
-  for (const name in since) if ((since[name] as number) > number) result = { ...result, [name]: table[name] };
+  for (const name in since)
+    if ((since[name] as number) > number) result = { ...result, [name]: table[name] };
   return result;
 }

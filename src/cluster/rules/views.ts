@@ -29,8 +29,9 @@ import { isLargeRun } from '../format/json.js';
 export { specFromRequest } from './spec.js';
 
 /**
- * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes of TaskView,
- * NodeView and Assignment in src/protocol, which this folder may not import; a test compares them.
+ * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
+ * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import; a test
+ * compares them.
  */
 
 /** The alive or finished task with this id, or null. Possibly a copy. */
@@ -38,7 +39,10 @@ export function findTask(state: ClusterState, id: TaskId, lookup: FinishedLookup
   return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
 }
 
-/** A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one commit can release hundreds of responses. */
+/**
+ * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
+ * commit can release hundreds of responses.
+ */
 function runView(run: StoredRun): Run {
   if (run.type !== 'handler') return run;
   const { type, name, inputText } = run;
@@ -52,7 +56,10 @@ function runView(run: StoredRun): Run {
   };
 }
 
-/** A handler's run that parses its input only when it is read. Code that forwards the input uses the text. */
+/**
+ * A handler's run that parses its input only when it is read. Code that forwards the input uses the
+ * text.
+ */
 export class LazyHandlerRun {
   readonly type = 'handler';
   readonly name: string;
@@ -109,7 +116,18 @@ export interface NodeView extends Omit<Node, 'draining'> {
 }
 
 export function nodeView(node: NodeEntry): NodeView {
-  const { id, state, used, usedDevices, assigned, incarnation, session, registeredAtMs, changedAtMs, revision } = node;
+  const {
+    id,
+    state,
+    used,
+    usedDevices,
+    assigned,
+    incarnation,
+    session,
+    registeredAtMs,
+    changedAtMs,
+    revision,
+  } = node;
   const offer = fieldsOf(NODE_OFFER, node);
   return {
     id,
@@ -139,11 +157,19 @@ export interface AssignmentView extends RunOptions {
 /** What a worker needs to run the current attempt. The task must be assigned or running. */
 export function assignmentOf(task: Task): AssignmentView {
   const { spec } = task;
-  const run = spec.run.type === 'handler' ? new LazyHandlerRun(spec.run.name, spec.run.inputText) : spec.run;
-  const assignment = { taskId: spec.id, epoch: task.epoch, attempt: task.attempt, run, ...fieldsOf<RunOptions>(RUN_OPTIONS, spec) };
+  const run =
+    spec.run.type === 'handler' ? new LazyHandlerRun(spec.run.name, spec.run.inputText) : spec.run;
+  const assignment = {
+    taskId: spec.id,
+    epoch: task.epoch,
+    attempt: task.attempt,
+    run,
+    ...fieldsOf<RunOptions>(RUN_OPTIONS, spec),
+  };
   const { resources, devices, secrets } = spec;
   // Handlers share one process, so they cannot be limited separately.
-  const limited = spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
+  const limited =
+    spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
   // PERF: most assignments have none of these fields.
   if (!limited && devices === NO_DEVICES && secrets === NO_SECRETS) return assignment;
   return {

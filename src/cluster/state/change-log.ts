@@ -12,9 +12,15 @@ export interface Retention {
   readonly bytesMax: number;
 }
 
-/** A pack ends with the revision in which it reaches this size. PERF: large, because a pack holds the id of a task only once. */
+/**
+ * A pack ends with the revision in which it reaches this size. PERF: large, because a pack holds
+ * the id of a task only once.
+ */
 const PACK_BYTES = 128 << 10;
-/** The open pack is closed at the next take if it has this size. A smaller one is written again with each take that adds to it. */
+/**
+ * The open pack is closed at the next take if it has this size. A smaller one is written again with
+ * each take that adds to it.
+ */
 const SMALL_BYTES = 4 << 10;
 
 /** The changes of a pack, decoded once for all readers. */
@@ -102,7 +108,10 @@ export class ChangeLog {
     return this.#bytes + this.writer.length;
   }
 
-  /** Sets the position of the next change. `nextSeq` is the queuedSeq that the next submitted task gets. */
+  /**
+   * Sets the position of the next change. `nextSeq` is the queuedSeq that the next submitted task
+   * gets.
+   */
   position(revision: number, atMs: ClusterTime, place: number, nextSeq: number): void {
     const { writer } = this;
     if (writer.length === 0) writer.begin(this.#end, nextSeq);
@@ -113,38 +122,53 @@ export class ChangeLog {
     writer.position(revision, atMs, place);
   }
 
-  /** The bytes of a pack, or null if it was deleted or is empty. For the open pack it is a view, valid until the next change. */
+  /**
+   * The bytes of a pack, or null if it was deleted or is empty. For the open pack it is a view,
+   * valid until the next change.
+   */
   pack(number: number, lookup: FinishedLookup): Uint8Array | null {
     if (number === this.#open) return this.writer.length === 0 ? null : this.writer.written;
     if (number < this.#first || number > this.#open) return null;
     const record = this.#unread.get(number)?.bytes ?? lookup(changesKey(this.#prefix, number));
-    invariant(record !== undefined, 'a pack of changes that is not forgotten has a record', this.#prefix, number);
+    invariant(
+      record !== undefined,
+      'a pack of changes that is not forgotten has a record',
+      this.#prefix,
+      number,
+    );
     return record;
   }
 
   /**
-   * The changes of the open pack, or of the one before it if somebody read that while it was open; else
-   * null. PERF: all readers get the same objects, so they can cache what they derive from them.
+   * The changes of the open pack, or of the one before it if somebody read that while it was open;
+   * else null. PERF: all readers get the same objects, so they can cache what they derive from
+   * them.
    */
   shared(number: number): readonly Change[] | null {
-    if (number !== this.#open) return this.#previousShared?.pack === number ? this.#previousShared.changes : null;
+    if (number !== this.#open)
+      return this.#previousShared?.pack === number ? this.#previousShared.changes : null;
     this.#openShared ??= { pack: number, reader: new ChangeReader(), changes: [] };
     this.#readNew(this.#openShared);
     return this.#openShared.changes;
   }
 
   #readNew({ reader, changes }: SharedPack): void {
-    if (this.writer.length > 0) for (const change of reader.read(this.writer.written)) changes.push(change);
+    if (this.writer.length > 0)
+      for (const change of reader.read(this.writer.written)) changes.push(change);
   }
 
-  /** Deletes the oldest packs beyond the limits. PERF: reads records only if a pack was closed since the last call. */
+  /**
+   * Deletes the oldest packs beyond the limits. PERF: reads records only if a pack was closed since
+   * the last call.
+   */
   forget(nowMs: ClusterTime, lookup: FinishedLookup): void {
     if (!this.#checkRetention) return;
     this.#checkRetention = false;
     // The oldest pack ends where the next one begins.
     while (this.#first + 1 < this.#open) {
       const next = headOfChanges(this.pack(this.#first + 1, lookup) as Uint8Array);
-      if (this.#bytes <= this.#retention.bytesMax && next.atMs + this.#retention.ageMs > nowMs) return;
+      if (this.#bytes <= this.#retention.bytesMax && next.atMs + this.#retention.ageMs > nowMs)
+        return;
       this.#bytes -= (this.pack(this.#first, lookup) as Uint8Array).length;
       this.#begin = next.end;
       this.#unread.delete(this.#first);
@@ -152,10 +176,14 @@ export class ChangeLog {
     }
   }
 
-  /** The records to write or, with a null value, to delete. `mark` identifies the take for durable(). */
+  /**
+   * The records to write or, with a null value, to delete. `mark` identifies the take for
+   * durable().
+   */
   take(mark: number): { readonly key: string; readonly value: Uint8Array | null }[] {
     const taken: { readonly key: string; readonly value: Uint8Array | null }[] = [];
-    for (const number of this.#dropped) taken.push({ key: changesKey(this.#prefix, number), value: null });
+    for (const number of this.#dropped)
+      taken.push({ key: changesKey(this.#prefix, number), value: null });
     this.#dropped = [];
     const { writer } = this;
     if (writer.length >= SMALL_BYTES) this.#close();
@@ -164,7 +192,11 @@ export class ChangeLog {
       pack.mark = mark;
       taken.push({ key: changesKey(this.#prefix, number), value: pack.bytes });
     }
-    if (writer.length > this.#takenBytes) taken.push({ key: changesKey(this.#prefix, this.#open), value: new Uint8Array(writer.written) });
+    if (writer.length > this.#takenBytes)
+      taken.push({
+        key: changesKey(this.#prefix, this.#open),
+        value: new Uint8Array(writer.written),
+      });
     this.#takenBytes = writer.length;
     return taken;
   }
@@ -172,7 +204,13 @@ export class ChangeLog {
   /** The bounds as of the last take. */
   get numbers(): ChangeLogNumbers {
     const next = this.#takenBytes > 0 ? this.#open + 1 : this.#open;
-    return { first: this.#first, next, bytes: this.#bytes + this.#takenBytes, begin: this.#begin, end: this.end };
+    return {
+      first: this.#first,
+      next,
+      bytes: this.#bytes + this.#takenBytes,
+      begin: this.#begin,
+      end: this.end,
+    };
   }
 
   /** Called when the take with this mark and all before it can be read on disk. */

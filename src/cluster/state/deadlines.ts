@@ -11,9 +11,13 @@ interface Due {
   index: number;
 }
 
-const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs || (a.atMs === b.atMs && a.queuedSeq < b.queuedSeq);
+const soonerFirst = (a: Due, b: Due): boolean =>
+  a.atMs < b.atMs || (a.atMs === b.atMs && a.queuedSeq < b.queuedSeq);
 
-/** Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks, because TaskStore may replace the objects. */
+/**
+ * Alive tasks that must begin or end by a time, the soonest first. Holds ids rather than tasks,
+ * because TaskStore may replace the objects.
+ */
 export class Deadlines {
   readonly #heap = new Heap<Due>(soonerFirst, (due, index) => {
     due.index = index;
@@ -32,7 +36,10 @@ export class Deadlines {
     return this.#byId.get(id)?.atMs ?? null;
   }
 
-  /** Updates the deadline after each change of an alive task's state. PERF: most tasks have none and take two comparisons. */
+  /**
+   * Updates the deadline after each change of an alive task's state. PERF: most tasks have none and
+   * take two comparisons.
+   */
   follow(task: Task): void {
     if (task.spec.startBefore === 0 && task.spec.endBefore === 0) return;
     const { spec, queuedSeq } = task;
@@ -60,14 +67,22 @@ export class Deadlines {
 }
 
 /** The next deadline of a task in its current state, or null. */
-export function nextDeadline(task: Task): { readonly atMs: ClusterTime; readonly deadline: Deadline } | null {
+export function nextDeadline(
+  task: Task,
+): { readonly atMs: ClusterTime; readonly deadline: Deadline } | null {
   const { startBefore, endBefore } = task.spec;
   const mustBegin = startBefore !== 0 && task.state === 'pending' && !task.attempts.some(hasBegun);
-  if (mustBegin && (endBefore === 0 || startBefore <= endBefore)) return { atMs: startBefore, deadline: 'startBefore' };
+  if (mustBegin && (endBefore === 0 || startBefore <= endBefore))
+    return { atMs: startBefore, deadline: 'startBefore' };
   return endBefore === 0 ? null : { atMs: endBefore, deadline: 'endBefore' };
 }
 
-/** Without startedAtMs an attempt may still have begun: the worker of a short one reports only its end. */
-const hasBegun = ({ startedAtMs, end }: Attempt): boolean => startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned');
+/**
+ * Without startedAtMs an attempt may still have begun: the worker of a short one reports only its
+ * end.
+ */
+const hasBegun = ({ startedAtMs, end }: Attempt): boolean =>
+  startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned');
 
-export const isOverdue = (task: Task, nowMs: ClusterTime): boolean => (nextDeadline(task)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;
+export const isOverdue = (task: Task, nowMs: ClusterTime): boolean =>
+  (nextDeadline(task)?.atMs ?? Number.POSITIVE_INFINITY) <= nowMs;

@@ -33,7 +33,10 @@ export interface Loader {
 
 const onlyKey = (key: string): KeyRange => ({ gte: key, lt: `${key}/` });
 
-/** Everything that is stored, in the order in which it is restored. A new kind of entity needs only a row here. */
+/**
+ * Everything that is stored, in the order in which it is restored. A new kind of entity needs only
+ * a row here.
+ */
 export const ENTITY_KINDS: readonly EntityKind[] = [
   singleton(codec.ACCESS_KEY, 'access', {
     encode: ({ access }) =>
@@ -59,7 +62,12 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
       state.changes.takenRevision = state.revision;
       return this.records(state);
     },
-    records: (state) => [{ key: codec.META_KEY, value: codec.encodeMeta({ ...state, forgottenSeq: state.finished.forgottenSeq }) }],
+    records: (state) => [
+      {
+        key: codec.META_KEY,
+        value: codec.encodeMeta({ ...state, forgottenSeq: state.finished.forgottenSeq }),
+      },
+    ],
     loader: (state) => ({
       add(value) {
         const { forgottenSeq, ...fields } = codec.decodeMeta(value);
@@ -67,7 +75,8 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
         state.finished.forgottenSeq = forgottenSeq;
         state.changes.takenRevision = state.revision;
         // No event was recorded yet.
-        if (state.history.all.last === 1) state.history.all.beginAt({ revision: state.revision + 1, place: 0 });
+        if (state.history.all.last === 1)
+          state.history.all.beginAt({ revision: state.revision + 1, place: 0 });
       },
     }),
   },
@@ -98,18 +107,29 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
   }),
   collection({ gte: 's/', lt: 's0' }, codec.scheduleKey, codec.encodeSchedule, {
     dirty: ({ schedules }) => schedules.changes,
-    entries: ({ schedules }) => Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
+    entries: ({ schedules }) =>
+      Array.from(schedules.values(), (schedule) => [schedule.id, schedule]),
     load: ({ schedules }, value) => schedules.put(completeSchedule(codec.decodeSchedule(value))),
   }),
-  { range: codec.ALIVE_RANGE, takeDirty: ({ tasks }) => tasks.takeDirty(), records: ({ tasks }) => tasks.records(), loader: taskLoader },
+  {
+    range: codec.ALIVE_RANGE,
+    takeDirty: ({ tasks }) => tasks.takeDirty(),
+    records: ({ tasks }) => tasks.records(),
+    loader: taskLoader,
+  },
   {
     range: codec.FINISHED_RANGE,
     takeDirty: ({ changes, finished }) => [
       ...changes.dropped.splice(0).map((first) => ({ key: codec.finishedKey(first), value: null })),
-      ...takeFinished(finished, changes.mark).map((pack) => ({ key: codec.finishedKey(pack.first), value: pack.encode() })),
+      ...takeFinished(finished, changes.mark).map((pack) => ({
+        key: codec.finishedKey(pack.first),
+        value: pack.encode(),
+      })),
     ],
     records: () => [],
-    loader: ({ finished }) => ({ add: (value) => restoreFinished(finished, codec.finishedHeader(value)) }),
+    loader: ({ finished }) => ({
+      add: (value) => restoreFinished(finished, codec.finishedHeader(value)),
+    }),
   },
   collection({ gte: 'u/', lt: 'u0' }, codec.keptKey, codec.encodeKept, {
     dirty: ({ uniques }) => uniques.changes,
@@ -120,8 +140,15 @@ export const ENTITY_KINDS: readonly EntityKind[] = [
 
 type Load = (state: ClusterState, value: Uint8Array) => void;
 
-/** A kind with one record, which is written when its flag in `state.changes` is set. `encode` returns null if there is nothing to store. */
-function singleton(key: string, flag: 'access' | 'paused', { encode, load }: { encode(state: ClusterState): Uint8Array | null; load: Load }): EntityKind {
+/**
+ * A kind with one record, which is written when its flag in `state.changes` is set. `encode`
+ * returns null if there is nothing to store.
+ */
+function singleton(
+  key: string,
+  flag: 'access' | 'paused',
+  { encode, load }: { encode(state: ClusterState): Uint8Array | null; load: Load },
+): EntityKind {
   return {
     range: onlyKey(key),
     takeDirty(state) {
@@ -142,8 +169,16 @@ interface Collection<Id, Entity> {
 }
 
 /** A kind with one record for each entity. */
-function collection<Id, Entity>(range: KeyRange, keyOf: (id: Id) => string, encode: (entity: Entity) => Uint8Array, kind: Collection<Id, Entity>): EntityKind {
-  const toRecord = ([id, entity]: [Id, Entity | null]): StateChange => ({ key: keyOf(id), value: entity === null ? null : encode(entity) });
+function collection<Id, Entity>(
+  range: KeyRange,
+  keyOf: (id: Id) => string,
+  encode: (entity: Entity) => Uint8Array,
+  kind: Collection<Id, Entity>,
+): EntityKind {
+  const toRecord = ([id, entity]: [Id, Entity | null]): StateChange => ({
+    key: keyOf(id),
+    value: entity === null ? null : encode(entity),
+  });
   return {
     range,
     takeDirty(state) {
@@ -152,18 +187,25 @@ function collection<Id, Entity>(range: KeyRange, keyOf: (id: Id) => string, enco
       return records;
     },
     records: (state) => Array.from(kind.entries(state), toRecord),
-    loader: (state) => ({ add: (value) => kind.load(state, value), finish: () => kind.dirty(state).clear() }),
+    loader: (state) => ({
+      add: (value) => kind.load(state, value),
+      finish: () => kind.dirty(state).clear(),
+    }),
   };
 }
 
-/** Reads one group of packs at a time, because tasks are enqueued in order of submission, and on disk the large tasks of a group come last. */
+/**
+ * Reads one group of packs at a time, because tasks are enqueued in order of submission, and on
+ * disk the large tasks of a group come last.
+ */
 function taskLoader(state: ClusterState): Loader {
   let group = 0;
   const packs: { tasks: TaskEntry[]; record: Uint8Array }[] = [];
   const pending: TaskEntry[] = [];
   const placed: TaskEntry[] = [];
   const finishGroup = (): void => {
-    for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq)) enqueueUnlessBlocked(state, task);
+    for (const task of pending.splice(0).sort((a, b) => a.queuedSeq - b.queuedSeq))
+      enqueueUnlessBlocked(state, task);
     for (const { tasks, record } of packs.splice(0)) state.tasks.restored(tasks, record);
   };
   return {
@@ -196,7 +238,12 @@ function loadTask(state: ClusterState, stored: Task): TaskEntry {
 
 function place(state: ClusterState, task: TaskEntry): void {
   const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
-  invariant(node !== undefined, 'the node of an assigned task has a record', task.spec.id, task.nodeId);
+  invariant(
+    node !== undefined,
+    'the node of an assigned task has a record',
+    task.spec.id,
+    task.nodeId,
+  );
   task.nodeId = node.id;
   node.assigned.set(task.spec.id, task);
   addUsage(node, task.requirement, 1);

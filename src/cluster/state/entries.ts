@@ -16,12 +16,18 @@ import {
 import { idHash } from './id-hash.js';
 import { assignFields, compileComparison } from '../format/fields.js';
 
-/** A task with its links into the structures of the state. Never stringify it: `next` and `previous` lead through the whole queue (see rules/views.ts). */
+/**
+ * A task with its links into the structures of the state. Never stringify it: `next` and `previous`
+ * lead through the whole queue (see rules/views.ts).
+ */
 export interface TaskEntry extends Task {
   /** The hash of its id (id-hash.ts). */
   readonly idHash: number;
   readonly requirement: Requirement;
-  /** The structure that holds it while it is pending: the list or the heap of its level, or a heap of Queues. blocked: none, see uniques.ts. */
+  /**
+   * The structure that holds it while it is pending: the list or the heap of its level, or a heap
+   * of Queues. blocked: none, see uniques.ts.
+   */
   queued: 'no' | 'listed' | 'returned' | 'delayed' | 'alone' | 'blocked';
   previous: Queued | null;
   next: Queued | null;
@@ -33,7 +39,10 @@ export interface TaskEntry extends Task {
 }
 
 export interface NodeEntry extends Node {
-  /** Resources of its assigned and running tasks. May exceed the capacity after a registration with less. */
+  /**
+   * Resources of its assigned and running tasks. May exceed the capacity after a registration with
+   * less.
+   */
   readonly used: { -readonly [Name in keyof Resources]: number };
   /** How many devices of each kind those tasks use, without zeros. May exceed the offer, too. */
   readonly usedDevices: Map<string, number>;
@@ -47,9 +56,11 @@ export interface NodeEntry extends Node {
 export type LabelIndex = Map<string, Map<string, Set<NodeEntry>>>;
 
 /**
- * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same needs share a Requirement, so whether a node fits is checked
- * once for all of them. A requirement has a Level for each priority. A level holds its tasks in order of queuedSeq: a linked list, and a heap for tasks
- * that return after the list has grown beyond them. Delayed tasks are in one heap for the whole cluster, and so are tasks that must run alone.
+ * Pending tasks, arranged so that a backlog of a million needs no scan. Tasks with the same needs
+ * share a Requirement, so whether a node fits is checked once for all of them. A requirement has a
+ * Level for each priority. A level holds its tasks in order of queuedSeq: a linked list, and a heap
+ * for tasks that return after the list has grown beyond them. Delayed tasks are in one heap for the
+ * whole cluster, and so are tasks that must run alone.
  */
 export interface Queues {
   readonly requirements: Map<string, Requirement>;
@@ -61,12 +72,18 @@ export interface Queues {
   readonly delayed: TaskHeap;
   /** Whether some delayed tasks are already due, because one block moves only a limited number. */
   behind: boolean;
-  /** Tasks that may be placed now, but only on a node without other tasks, because their worker died (rules/suspects.ts). */
+  /**
+   * Tasks that may be placed now, but only on a node without other tasks, because their worker died
+   * (rules/suspects.ts).
+   */
   readonly alone: TaskHeap;
 }
 
 /** The part of a task's `run` that matters for placement. */
-export type RunKind = { readonly type: 'exec' } | { readonly type: 'container' } | { readonly type: 'handler'; readonly name: string };
+export type RunKind =
+  | { readonly type: 'exec' }
+  | { readonly type: 'container' }
+  | { readonly type: 'handler'; readonly name: string };
 
 /** What a task needs of its node. */
 export interface Needs extends PlacementOptions {
@@ -113,21 +130,53 @@ const sharePlacementOptions = compileComparison(PLACEMENT_OPTIONS);
 
 /** The spec with the requirement's own objects as its placement options, to save memory. */
 export const withShared = (spec: TaskSpec, requirement: Requirement): TaskSpec =>
-  sharePlacementOptions(spec, requirement) ? spec : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, requirement);
+  sharePlacementOptions(spec, requirement)
+    ? spec
+    : assignFields<PlacementOptions, TaskSpec>({ ...spec }, PLACEMENT_OPTIONS, requirement);
 
-export function newTask(spec: TaskSpec, idHash: number, requirement: Requirement, queuedSeq: number, atMs: ClusterTime, index: Revision): TaskEntry {
-  return { ...BLANK_ENTRY, spec, submittedAtMs: atMs, submittedRevision: index, revision: index, queuedSeq, idHash, requirement };
+export function newTask(
+  spec: TaskSpec,
+  idHash: number,
+  requirement: Requirement,
+  queuedSeq: number,
+  atMs: ClusterTime,
+  index: Revision,
+): TaskEntry {
+  return {
+    ...BLANK_ENTRY,
+    spec,
+    submittedAtMs: atMs,
+    submittedRevision: index,
+    revision: index,
+    queuedSeq,
+    idHash,
+    requirement,
+  };
 }
 
 /** Makes an entry from a stored task, as it was submitted. It is in no queue or store yet. */
 export function entryOf(stored: Task, requirement: Requirement): TaskEntry {
   const spec = withShared(stored.spec, requirement);
-  const task = newTask(spec, idHash(spec.id), requirement, stored.queuedSeq, stored.submittedAtMs, stored.submittedRevision);
+  const task = newTask(
+    spec,
+    idHash(spec.id),
+    requirement,
+    stored.queuedSeq,
+    stored.submittedAtMs,
+    stored.submittedRevision,
+  );
   task.noted = stored.state;
   return task;
 }
 
-const NO_REQUIREMENT: Requirement = { key: '', ...PLACEMENT_OPTIONS, run: { type: 'exec' }, tasks: 0, placeable: 0, levels: [] };
+const NO_REQUIREMENT: Requirement = {
+  key: '',
+  ...PLACEMENT_OPTIONS,
+  run: { type: 'exec' },
+  tasks: 0,
+  placeable: 0,
+  levels: [],
+};
 const BLANK_ENTRY: TaskEntry = {
   ...BLANK_TASK,
   idHash: 0,

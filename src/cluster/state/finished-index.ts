@@ -6,8 +6,10 @@ const SLOTS_MIN = 16;
 const LOAD_MAX = 0.6;
 
 /**
- * Maps the hash of a finished task's id to the first finishedSeq of its pack. Ids may share a hash, so the caller must check the pack itself.
- * PERF: open addressing in typed arrays. A million tasks take 25 MB, which the garbage collector does not have to scan.
+ * Maps the hash of a finished task's id to the first finishedSeq of its pack. Ids may share a hash,
+ * so the caller must check the pack itself.
+ * PERF: open addressing in typed arrays. A million tasks take 25 MB, which the garbage collector
+ * does not have to scan.
  */
 export class FinishedIndex {
   readonly #parts: Part[] = Array.from({ length: PARTS }, () => new Part());
@@ -36,7 +38,10 @@ export class FinishedIndex {
     return this.find(id, (first) => first) ?? 0;
   }
 
-  /** Calls `holds` with the packs that may hold the task, the newest first, until it returns a result. Returns that result or null. */
+  /**
+   * Calls `holds` with the packs that may hold the task, the newest first, until it returns a
+   * result. Returns that result or null.
+   */
   find<Found>(id: TaskId, holds: (first: number) => Found | null): Found | null {
     const hash = hashOf(id);
     return this.#partOf(hash).find(hash, holds);
@@ -112,6 +117,7 @@ class Part {
     const firsts = this.#firsts;
     this.#hashes = new Uint32Array(hashes.length * 2);
     this.#firsts = new Float64Array(hashes.length * 2);
-    for (let at = 0; at < hashes.length; at++) if (firsts[at] !== 0) this.#insert(hashes[at] as number, firsts[at] as number);
+    for (let at = 0; at < hashes.length; at++)
+      if (firsts[at] !== 0) this.#insert(hashes[at] as number, firsts[at] as number);
   }
 }

@@ -8,8 +8,9 @@ import { invariant } from '../words/invariant.js';
 import type { Task, TaskState } from '../words/model.js';
 
 /**
- * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index. They are forgotten in the same order.
- * A task that was retried is stored each time that it finishes, and the newest one counts.
+ * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.
+ * They are forgotten in the same order. A task that was retried is stored each time that it
+ * finishes, and the newest one counts.
  */
 export interface Finished {
   readonly index: FinishedIndex;
@@ -67,7 +68,12 @@ export function findFinished(finished: Finished, id: TaskId, lookup: FinishedLoo
 }
 
 /** Whether the task at `place` of a pack is the newest one with its id. */
-export function isNewest(finished: Finished, { first, ids }: FinishedHeader, place: number, lookup: FinishedLookup): boolean {
+export function isNewest(
+  finished: Finished,
+  { first, ids }: FinishedHeader,
+  place: number,
+  lookup: FinishedLookup,
+): boolean {
   const id = ids[place] as TaskId;
   // PERF: this is nearly always the case, and saves reading the pack.
   if (finished.index.newest(id) === first) return ids.lastIndexOf(id) === place;
@@ -88,7 +94,11 @@ export function packAt({ heads, forgottenHeads }: Finished, finishedSeq: number)
 
 function recordAt(first: number, lookup: FinishedLookup): Uint8Array {
   const record = lookup(finishedKey(first));
-  invariant(record !== undefined, 'a pack of finished tasks has a record: its first finishedSeq', first);
+  invariant(
+    record !== undefined,
+    'a pack of finished tasks has a record: its first finishedSeq',
+    first,
+  );
   return record;
 }
 
@@ -117,7 +127,12 @@ export function finishedDurable({ taken, unread }: Finished, mark: number): void
  * Forgets all tasks up to finishedSeq `upTo`, and calls `each` for every one after it
  * was removed. Returns the first finishedSeq of each pack whose record must be deleted.
  */
-export function forgetFinished(finished: Finished, upTo: number, lookup: FinishedLookup, each: (id: TaskId, state: TaskState) => void): number[] {
+export function forgetFinished(
+  finished: Finished,
+  upTo: number,
+  lookup: FinishedLookup,
+  each: (id: TaskId, state: TaskState) => void,
+): number[] {
   const { index, heads, forgottenSeq } = finished;
   const dropped: number[] = [];
   let at = finished.forgottenHeads;
@@ -127,7 +142,12 @@ export function forgetFinished(finished: Finished, upTo: number, lookup: Finishe
       const seq = first + place;
       if (seq <= forgottenSeq || seq > upTo) continue;
       const id = ids[place] as TaskId;
-      invariant(index.remove(id, first), 'a finished task that is not forgotten is in the index', id, seq);
+      invariant(
+        index.remove(id, first),
+        'a finished task that is not forgotten is in the index',
+        id,
+        seq,
+      );
       each(id, states[place] as TaskState);
     }
     if (first + ids.length - 1 > upTo) break;
@@ -149,17 +169,26 @@ export function forgetFinished(finished: Finished, upTo: number, lookup: Finishe
 }
 
 /** The header of a pack that is not completely forgotten. */
-export const headerOf = (finished: Finished, first: number, lookup: FinishedLookup): FinishedHeader =>
-  finished.unread.get(first) ?? finishedHeader(recordAt(first, lookup));
+export const headerOf = (
+  finished: Finished,
+  first: number,
+  lookup: FinishedLookup,
+): FinishedHeader => finished.unread.get(first) ?? finishedHeader(recordAt(first, lookup));
 
 /** Adds a stored pack at a restart. Packs must come in order, after forgottenSeq was set. */
 export function restoreFinished(finished: Finished, header: FinishedHeader): void {
   const { forgottenSeq } = finished;
   const { first, ids } = header;
   // Deletes are written in the same batch as forgottenSeq.
-  invariant(first + ids.length - 1 > forgottenSeq, 'a pack that is forgotten has no record: first, forgotten', first, forgottenSeq);
+  invariant(
+    first + ids.length - 1 > forgottenSeq,
+    'a pack that is forgotten has no record: first, forgotten',
+    first,
+    forgottenSeq,
+  );
   const head = headOf(header);
   finished.heads.push(head);
   finished.headBytes += headBytes(head);
-  for (let place = 0; place < ids.length; place++) if (first + place > forgottenSeq) finished.index.add(ids[place] as TaskId, first);
+  for (let place = 0; place < ids.length; place++)
+    if (first + place > forgottenSeq) finished.index.add(ids[place] as TaskId, first);
 }

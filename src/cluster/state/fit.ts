@@ -1,9 +1,19 @@
 import type { RunKind, Needs, NodeEntry, TaskEntry } from './entries.js';
 import type { ClusterTime } from '../words/time.js';
-import { type Constraint, type DeviceCounts, NO_DEVICES, NO_SECRETS, type Resources, type Task } from '../words/model.js';
+import {
+  type Constraint,
+  type DeviceCounts,
+  NO_DEVICES,
+  NO_SECRETS,
+  type Resources,
+  type Task,
+} from '../words/model.js';
 
 /** Whether labels satisfy a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
-export function satisfies(labels: { readonly [label: string]: string }, { label, operator, values }: Constraint): boolean {
+export function satisfies(
+  labels: { readonly [label: string]: string },
+  { label, operator, values }: Constraint,
+): boolean {
   // A label may be called `constructor`.
   const has = Object.hasOwn(labels, label);
   switch (operator) {
@@ -18,12 +28,17 @@ export function satisfies(labels: { readonly [label: string]: string }, { label,
   }
 }
 
-export function satisfiesAll(labels: { readonly [label: string]: string }, constraints: readonly Constraint[]): boolean {
+export function satisfiesAll(
+  labels: { readonly [label: string]: string },
+  constraints: readonly Constraint[],
+): boolean {
   for (const constraint of constraints) if (!satisfies(labels, constraint)) return false;
   return true;
 }
 
-/** Whether the node has enough free resources. A need of 0 fits even if the node is overcommitted. */
+/**
+ * Whether the node has enough free resources. A need of 0 fits even if the node is overcommitted.
+ */
 export function hasRoom({ capacity, used }: NodeEntry, needed: Resources): boolean {
   return (
     (needed.cpuMillis === 0 || needed.cpuMillis <= capacity.cpuMillis - used.cpuMillis) &&
@@ -39,7 +54,9 @@ export const devicesOf = ({ devices }: Pick<NodeEntry, 'devices'>, kind: string)
 /** Whether the node has enough free devices. PERF: most tasks need none. */
 export function hasDevices(node: NodeEntry, needed: DeviceCounts): boolean {
   if (needed === NO_DEVICES) return true;
-  for (const kind in needed) if ((needed[kind] as number) > devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0)) return false;
+  for (const kind in needed)
+    if ((needed[kind] as number) > devicesOf(node, kind) - (node.usedDevices.get(kind) ?? 0))
+      return false;
   return true;
 }
 
@@ -50,7 +67,11 @@ export function hasSecrets({ secrets }: NodeEntry, needed: readonly string[]): b
 }
 
 /** Adds the needs of a task to the node's usage, or subtracts them. */
-export function addUsage({ used, usedDevices }: NodeEntry, { resources, devices }: Needs, times: 1 | -1): void {
+export function addUsage(
+  { used, usedDevices }: NodeEntry,
+  { resources, devices }: Needs,
+  times: 1 | -1,
+): void {
   used.cpuMillis += times * resources.cpuMillis;
   used.memoryMiB += times * resources.memoryMiB;
   used.slots += times * resources.slots;
@@ -58,7 +79,11 @@ export function addUsage({ used, usedDevices }: NodeEntry, { resources, devices 
 }
 
 /** Deletes kinds whose count becomes 0. */
-export function addDevices(counts: Map<string, number>, devices: DeviceCounts, times: 1 | -1): void {
+export function addDevices(
+  counts: Map<string, number>,
+  devices: DeviceCounts,
+  times: 1 | -1,
+): void {
   for (const kind in devices) {
     const count = (counts.get(kind) ?? 0) + times * (devices[kind] as number);
     if (count === 0) counts.delete(kind);
@@ -66,7 +91,10 @@ export function addDevices(counts: Map<string, number>, devices: DeviceCounts, t
   }
 }
 
-/** Whether the node's worker can run this. A worker that did not declare its abilities is assumed to run everything. */
+/**
+ * Whether the node's worker can run this. A worker that did not declare its abilities is assumed to
+ * run everything.
+ */
 export function canRun({ runs }: NodeEntry, run: RunKind): boolean {
   if (runs === null) return true;
   switch (run.type) {
@@ -83,9 +111,17 @@ export function canRun({ runs }: NodeEntry, run: RunKind): boolean {
 export const isSuitable = (node: NodeEntry, { constraints, run, secrets }: Needs): boolean =>
   satisfiesAll(node.labels, constraints) && canRun(node, run) && hasSecrets(node, secrets);
 
-/** The whole condition except mayJoin. The plan has checked it, but on an older state, so `assign` checks it again. */
+/**
+ * The whole condition except mayJoin. The plan has checked it, but on an older state, so `assign`
+ * checks it again.
+ */
 export function mayRun(node: NodeEntry, needs: Needs): boolean {
-  return node.state === 'ready' && hasRoom(node, needs.resources) && hasDevices(node, needs.devices) && isSuitable(node, needs);
+  return (
+    node.state === 'ready' &&
+    hasRoom(node, needs.resources) &&
+    hasDevices(node, needs.devices) &&
+    isSuitable(node, needs)
+  );
 }
 
 /** The task that must run alone on the node at this time of the cluster, or null. */

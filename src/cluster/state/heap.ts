@@ -5,8 +5,14 @@ export class Heap<Item> {
   /** The children of item n are items 2n + 1 and 2n + 2. Read only. */
   readonly items: Item[] = [];
 
-  /** `moved` is called with the new index of an item, or -1 if it was removed. Callers that remove items from the middle need it. */
-  constructor(before: (a: Item, b: Item) => boolean, moved: ((item: Item, index: number) => void) | null = null) {
+  /**
+   * `moved` is called with the new index of an item, or -1 if it was removed. Callers that remove
+   * items from the middle need it.
+   */
+  constructor(
+    before: (a: Item, b: Item) => boolean,
+    moved: ((item: Item, index: number) => void) | null = null,
+  ) {
     this.before = before;
     this.#moved = moved;
   }
@@ -54,7 +60,8 @@ export class Heap<Item> {
     const { items, before } = this;
     let index = from;
     for (let child = 2 * index + 1; child < items.length; child = 2 * index + 1) {
-      if (child + 1 < items.length && before(items[child + 1] as Item, items[child] as Item)) child++;
+      if (child + 1 < items.length && before(items[child + 1] as Item, items[child] as Item))
+        child++;
       const below = items[child] as Item;
       if (!before(below, item)) break;
       this.#put(below, index);

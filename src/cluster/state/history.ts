@@ -1,5 +1,11 @@
 import { WORKER_OF_NODE } from '../format/change-writer.js';
-import { encodeHistory, HISTORY_KEY, type HistoryRecord, PEOPLE_PREFIX, RECORD_PREFIX } from '../format/records.js';
+import {
+  encodeHistory,
+  HISTORY_KEY,
+  type HistoryRecord,
+  PEOPLE_PREFIX,
+  RECORD_PREFIX,
+} from '../format/records.js';
 import { ANYBODY_NAME, isPerson } from '../words/change.js';
 import type { Command } from '../words/command.js';
 import type { ClusterTime } from '../words/time.js';
@@ -14,8 +20,9 @@ export const CHANGES_KEPT: Retention = { ageMs: 7 * 86_400_000, bytesMax: 1 << 3
 const PEOPLE_RETENTION: Retention = { ageMs: 400 * 86_400_000, bytesMax: 64 << 20 };
 
 /**
- * The record of changes: who did what to which task, node or other thing. changes.ts reports everything that it marks
- * as changed, so new commands need no code here. The record is stored with the state, but no outcome depends on it.
+ * The record of changes: who did what to which task, node or other thing. changes.ts reports
+ * everything that it marks as changed, so new commands need no code here. The record is stored with
+ * the state, but no outcome depends on it.
  */
 export class History {
   readonly all: ChangeLog;
@@ -37,7 +44,10 @@ export class History {
 
   constructor(kept: Retention = CHANGES_KEPT) {
     this.all = new ChangeLog(RECORD_PREFIX, kept);
-    this.people = new ChangeLog(PEOPLE_PREFIX, { ageMs: Math.max(kept.ageMs, PEOPLE_RETENTION.ageMs), bytesMax: PEOPLE_RETENTION.bytesMax });
+    this.people = new ChangeLog(PEOPLE_PREFIX, {
+      ageMs: Math.max(kept.ageMs, PEOPLE_RETENTION.ageMs),
+      bytesMax: PEOPLE_RETENTION.bytesMax,
+    });
   }
 
   /** Called before a block is applied. */
@@ -56,7 +66,9 @@ export class History {
     this.#command = command;
   }
 
-  /** Called after a command. Records it if a person sent it and it changed nothing that has a state. */
+  /**
+   * Called after a command. Records it if a person sent it and it changed nothing that has a state.
+   */
   done(command: Command): void {
     if (command.by === undefined || this.#lastCommand === command) return;
     const { kind, id } = subjectOf(command);
@@ -72,7 +84,8 @@ export class History {
     const handler = requirement.run.type === 'handler' ? requirement.run.name : null;
     const node = nodeOf(task, before);
     this.all.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
-    if (this.#byPerson) this.people.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
+    if (this.#byPerson)
+      this.people.writer.task(spec.id, task.queuedSeq, handler, node, before, state);
   }
 
   node(node: NodeEntry): void {
@@ -92,7 +105,14 @@ export class History {
   take(mark: number): { readonly key: string; readonly value: Uint8Array | null }[] {
     const taken = [...this.all.take(mark), ...this.people.take(mark)];
     if (taken.length > 0)
-      taken.push({ key: HISTORY_KEY, value: encodeHistory({ all: this.all.numbers, people: this.people.numbers, eraBegan: this.eraBegan }) });
+      taken.push({
+        key: HISTORY_KEY,
+        value: encodeHistory({
+          all: this.all.numbers,
+          people: this.people.numbers,
+          eraBegan: this.eraBegan,
+        }),
+      });
     return taken;
   }
 
@@ -113,7 +133,8 @@ export class History {
     if (command !== this.#lastCommand) {
       this.#lastCommand = command;
       this.#by = command === null ? null : byOf(command);
-      this.#verb = command === null ? DEADLINE : command.type === 'note' ? command.verb : command.type;
+      this.#verb =
+        command === null ? DEADLINE : command.type === 'note' ? command.verb : command.type;
       this.#byPerson = command?.by !== undefined && isPerson(command.by);
     }
     const place = this.#place++;
@@ -132,7 +153,9 @@ const DEADLINE = 'deadline';
 
 /** The node of the current attempt, or of the one that has just ended. */
 function nodeOf({ state, attempts }: TaskEntry, before: TaskState | null): string | null {
-  return state === 'assigned' || before === 'assigned' || before === 'running' ? (attempts[attempts.length - 1]?.nodeId ?? null) : null;
+  return state === 'assigned' || before === 'assigned' || before === 'running'
+    ? (attempts[attempts.length - 1]?.nodeId ?? null)
+    : null;
 }
 
 function byOf(command: Command): string | null {
@@ -148,9 +171,14 @@ function byOf(command: Command): string | null {
   }
 }
 
-/** Derives the thing from the fields of a command and its type: `pauseSchedule` with an id changes that schedule. */
+/**
+ * Derives the thing from the fields of a command and its type: `pauseSchedule` with an id changes
+ * that schedule.
+ */
 function subjectOf(command: Command): { readonly kind: string; readonly id: string } {
-  const { type, taskId, nodeId, id, name } = command as { readonly type: string } & { readonly [name: string]: unknown };
+  const { type, taskId, nodeId, id, name } = command as { readonly type: string } & {
+    readonly [name: string]: unknown;
+  };
   if (typeof taskId === 'string') return { kind: 'task', id: taskId };
   if (typeof nodeId === 'string') return { kind: 'node', id: nodeId };
   const kind = type.replace(/^[a-z]+/, '') || 'cluster';

@@ -9,7 +9,10 @@ export function hashOf(id: string): number {
 /** The same bits as a signed integer, which V8 stores without allocating. */
 export const idHash = (id: string): number => hashOf(id) | 0;
 
-/** Tables of ids are split into parts that grow separately, because doubling a table of a million ids would take 0.1 s. */
+/**
+ * Tables of ids are split into parts that grow separately, because doubling a table of a million
+ * ids would take 0.1 s.
+ */
 export const PARTS = 64;
 
 /** The part is selected by the highest six bits; the lowest bits select the slot. */

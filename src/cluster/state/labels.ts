@@ -1,7 +1,10 @@
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
 import type { Constraint } from '../words/model.js';
 
-/** Adds a node to the index of labels, which finds the candidates for a task with constraints without a scan of all nodes. */
+/**
+ * Adds a node to the index of labels, which finds the candidates for a task with constraints
+ * without a scan of all nodes.
+ */
 export function addLabels(index: LabelIndex, node: NodeEntry): void {
   for (const [label, value] of indexedPairs(node)) add(index, label, value, node);
 }
@@ -29,7 +32,10 @@ export function indexedPairs({ labels, runs }: NodeEntry): [label: string, value
 }
 
 /** Nodes that have the handler, or did not declare their handlers. */
-function nodesWithHandler(index: LabelIndex, name: string): { sets: ReadonlySet<NodeEntry>[]; size: number } {
+function nodesWithHandler(
+  index: LabelIndex,
+  name: string,
+): { sets: ReadonlySet<NodeEntry>[]; size: number } {
   const sets: ReadonlySet<NodeEntry>[] = [];
   let size = 0;
   for (const value of [name, ANY_HANDLER]) {
@@ -54,7 +60,10 @@ function remove(index: LabelIndex, label: string, value: string, node: NodeEntry
   if (values?.size === 0) index.delete(label);
 }
 
-/** The smallest known selection of nodes that contains all candidates for a task, and its size; null if every node is a candidate. */
+/**
+ * The smallest known selection of nodes that contains all candidates for a task, and its size; null
+ * if every node is a candidate.
+ */
 export function smallestCandidates(
   index: LabelIndex,
   constraints: readonly Constraint[],

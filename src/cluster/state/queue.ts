@@ -1,13 +1,24 @@
-import type { RunKind, Level, Needs, Queued, Queues, Requirement, TaskEntry, TaskHeap } from './entries.js';
+import type {
+  RunKind,
+  Level,
+  Needs,
+  Queued,
+  Queues,
+  Requirement,
+  TaskEntry,
+  TaskHeap,
+} from './entries.js';
 import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../words/model.js';
 import type { ClusterTime } from '../words/time.js';
 import { Heap } from './heap.js';
 import { nonDefaultFields, sameFields } from '../format/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
-const dueFirst = (a: TaskEntry, b: TaskEntry): boolean => dueAtMs(a) < dueAtMs(b) || (dueAtMs(a) === dueAtMs(b) && a.queuedSeq < b.queuedSeq);
+const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
+  dueAtMs(a) < dueAtMs(b) || (dueAtMs(a) === dueAtMs(b) && a.queuedSeq < b.queuedSeq);
 
-const trustedFirst = (a: TaskEntry, b: TaskEntry): boolean => a.aloneUntilMs < b.aloneUntilMs || (a.aloneUntilMs === b.aloneUntilMs && olderFirst(a, b));
+const trustedFirst = (a: TaskEntry, b: TaskEntry): boolean =>
+  a.aloneUntilMs < b.aloneUntilMs || (a.aloneUntilMs === b.aloneUntilMs && olderFirst(a, b));
 
 /** The time of the cluster before which a pending task is not placed. */
 export const dueAtMs = ({ spec, submittedAtMs, backoffUntilMs }: Task): ClusterTime =>
@@ -15,7 +26,12 @@ export const dueAtMs = ({ spec, submittedAtMs, backoffUntilMs }: Task): ClusterT
 
 /** Since when a pending task has been waiting for a node. */
 export const waitsSinceMs = (task: Task): ClusterTime =>
-  Math.max(dueAtMs(task), task.submittedAtMs, task.retriedAtMs, task.attempts[task.attempts.length - 1]?.endedAtMs ?? 0);
+  Math.max(
+    dueAtMs(task),
+    task.submittedAtMs,
+    task.retriedAtMs,
+    task.attempts[task.attempts.length - 1]?.endedAtMs ?? 0,
+  );
 
 /** A heap that keeps the heapIndex of its tasks. A task is in at most one heap. */
 const newTaskHeap = (before: TaskHeap['before']): TaskHeap =>
@@ -33,18 +49,26 @@ export const newQueues = (): Queues => ({
 });
 
 /** Whether any task waits for a node. */
-export const anyPlaceable = ({ active, alone }: Queues): boolean => active.size > 0 || alone.first !== undefined;
+export const anyPlaceable = ({ active, alone }: Queues): boolean =>
+  active.size > 0 || alone.first !== undefined;
 
 const KINDS = { exec: { type: 'exec' }, container: { type: 'container' } } as const;
 const PREFIXES = { exec: '', container: '#' } as const;
-const kindText = (run: RunKind): string => (run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type]);
-export const sameKind = (a: RunKind, b: RunKind): boolean => a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
+const kindText = (run: RunKind): string =>
+  run.type === 'handler' ? `@${run.name}` : PREFIXES[run.type];
+export const sameKind = (a: RunKind, b: RunKind): boolean =>
+  a.type === b.type && (a.type !== 'handler' || a.name === (b as typeof a).name);
 
-/** A key that is equal if and only if the needs are equal. Relies on specFromRequest for the order of keys within an option. */
-export const needsKey = (needs: Needs): string => JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, needs)) + kindText(needs.run);
+/**
+ * A key that is equal if and only if the needs are equal. Relies on specFromRequest for the order
+ * of keys within an option.
+ */
+export const needsKey = (needs: Needs): string =>
+  JSON.stringify(nonDefaultFields(PLACEMENT_OPTIONS, needs)) + kindText(needs.run);
 
 /** PERF: cheaper than comparing keys. */
-export const sameNeeds = (a: Needs, b: Needs): boolean => sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
+export const sameNeeds = (a: Needs, b: Needs): boolean =>
+  sameKind(a.run, b.run) && sameFields<PlacementOptions>(PLACEMENT_OPTIONS, a, b);
 
 /** Returns the requirement for these needs, and counts one more task in it. */
 export function joinRequirement(queues: Queues, needs: Needs): Requirement {
@@ -80,7 +104,10 @@ export function leaveRequirement(queues: Queues, requirement: Requirement): void
   if (requirement.tasks === 0) queues.requirements.delete(requirement.key);
 }
 
-/** Adds a pending task to the delayed ones or to those that may be placed. Returns whether it may be placed now. */
+/**
+ * Adds a pending task to the delayed ones or to those that may be placed. Returns whether it may be
+ * placed now.
+ */
 export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): boolean {
   if (dueAtMs(task) > nowMs) {
     task.queued = 'delayed';
@@ -124,26 +151,42 @@ export function dequeue(queues: Queues, task: TaskEntry): void {
     if (task.queued === 'returned') level.returned.remove(task.heapIndex);
     else unlink(level, task);
     if (--requirement.placeable === 0) queues.active.delete(requirement);
-    if (level.first === null && level.returned.items.length === 0 && requirement.levels.length > 1) requirement.levels.splice(index, 1);
+    if (level.first === null && level.returned.items.length === 0 && requirement.levels.length > 1)
+      requirement.levels.splice(index, 1);
   }
   task.queued = 'no';
 }
 
-/** How many delayed tasks one block releases. A million tasks due at midnight would otherwise block every manager, and its heartbeats, for seconds. */
+/**
+ * How many delayed tasks one block releases. A million tasks due at midnight would otherwise block
+ * every manager, and its heartbeats, for seconds.
+ */
 export const RELEASED_PER_BLOCK_MAX = 10_000;
 
-/** Enqueues tasks whose delay has ended, and suspects that need no longer run alone. Returns whether there were any. */
+/**
+ * Enqueues tasks whose delay has ended, and suspects that need no longer run alone. Returns whether
+ * there were any.
+ */
 export function releaseDue(queues: Queues, nowMs: ClusterTime): boolean {
   let any = false;
-  const isDue = (task: TaskEntry | undefined): task is TaskEntry => task !== undefined && dueAtMs(task) <= nowMs;
+  const isDue = (task: TaskEntry | undefined): task is TaskEntry =>
+    task !== undefined && dueAtMs(task) <= nowMs;
   let left = RELEASED_PER_BLOCK_MAX;
-  for (let task = queues.delayed.first; left > 0 && isDue(task); task = queues.delayed.first, left--) {
+  for (
+    let task = queues.delayed.first;
+    left > 0 && isDue(task);
+    task = queues.delayed.first, left--
+  ) {
     queues.delayed.remove(task.heapIndex);
     enqueue(queues, task, nowMs);
     any = true;
   }
   queues.behind = isDue(queues.delayed.first);
-  for (let task = queues.alone.first; task !== undefined && task.aloneUntilMs <= nowMs; task = queues.alone.first) {
+  for (
+    let task = queues.alone.first;
+    task !== undefined && task.aloneUntilMs <= nowMs;
+    task = queues.alone.first
+  ) {
     queues.alone.remove(task.heapIndex);
     enqueue(queues, task, nowMs);
     any = true;

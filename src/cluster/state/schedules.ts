@@ -14,7 +14,8 @@ interface Entry {
 /** A schedule that will never be due again is kept for a day, so that people can look at it. */
 const OVER_KEPT_MS = 86_400_000;
 
-const soonerFirst = (a: Entry, b: Entry): boolean => a.wakeMs < b.wakeMs || (a.wakeMs === b.wakeMs && a.schedule.id < b.schedule.id);
+const soonerFirst = (a: Entry, b: Entry): boolean =>
+  a.wakeMs < b.wakeMs || (a.wakeMs === b.wakeMs && a.schedule.id < b.schedule.id);
 
 /** When the leader must next act on a schedule. */
 const wakeMsOf = ({ paused, dueAtMs, overAtMs }: Schedule): number => {
@@ -65,7 +66,10 @@ export class Schedules {
     this.changes.set(id, null);
   }
 
-  /** Schedules that wake by this time or date, in no particular order. PERF: visits only these and their children in the heaps. */
+  /**
+   * Schedules that wake by this time or date, in no particular order. PERF: visits only these and
+   * their children in the heaps.
+   */
   *due(atMs: ClusterTime, dateMs: WallTime): Generator<Schedule, void, undefined> {
     yield* dueIn(this.#byTime, atMs);
     yield* dueIn(this.#byDate, dateMs);

@@ -2,8 +2,9 @@ import type { Attempt, KeptKey, NodeOffer, StoredRun, Task, TaskSpec } from '../
 import type { ScheduleSpec } from '../words/schedule.js';
 
 /*
- * What each thing counts towards the limit of the state: its encoded texts, plus fixed amounts for the objects that hold them. A size depends on
- * values alone, so it is the same on all replicas and after a restart. Outcomes depend on it: a change needs a new cluster version.
+ * What each thing counts towards the limit of the state: its encoded texts, plus fixed amounts for
+ * the objects that hold them. A size depends on values alone, so it is the same on all replicas and
+ * after a restart. Outcomes depend on it: a change needs a new cluster version.
  */
 
 export const TASK_BYTES = 704;
@@ -15,7 +16,10 @@ const ENTRY_BYTES = 320;
 const PROPERTY_BYTES = 160;
 const ELEMENT_BYTES = 32;
 
-/** The length in UTF-8. Text beyond ASCII counts at least two bytes per character, because V8 may store all of it as UTF-16. */
+/**
+ * The length in UTF-8. Text beyond ASCII counts at least two bytes per character, because V8 may
+ * store all of it as UTF-16.
+ */
 function textBytes(text: string): number {
   const bytes = Buffer.byteLength(text);
   return bytes === text.length ? bytes : Math.max(bytes, 2 * text.length);
@@ -27,18 +31,31 @@ function valueBytes(value: unknown): number {
   if (typeof value !== 'object' || value === null) return 0;
   let bytes = 0;
   if (Array.isArray(value)) for (const item of value) bytes += ELEMENT_BYTES + valueBytes(item);
-  else for (const key in value) bytes += PROPERTY_BYTES + textBytes(key) + valueBytes((value as Record<string, unknown>)[key]);
+  else
+    for (const key in value)
+      bytes +=
+        PROPERTY_BYTES + textBytes(key) + valueBytes((value as Record<string, unknown>)[key]);
   return bytes;
 }
 
 function runBytes(run: StoredRun): number {
   if (run.type === 'handler') return run.name.length + textBytes(run.inputText);
-  return valueBytes(run.type === 'exec' ? [run.argv, run.env, run.cwd] : [run.image, run.command, run.env, run.cwd, run.mounts, run.user, run.network]);
+  return valueBytes(
+    run.type === 'exec'
+      ? [run.argv, run.env, run.cwd]
+      : [run.image, run.command, run.env, run.cwd, run.mounts, run.user, run.network],
+  );
 }
 
 /** The size of a new task. */
 export function specBytes(spec: TaskSpec): number {
-  let bytes = TASK_BYTES + spec.id.length + spec.submittedBy.length + runBytes(spec.run) + valueBytes(spec.labels) + valueBytes(spec.finalExitCodes);
+  let bytes =
+    TASK_BYTES +
+    spec.id.length +
+    spec.submittedBy.length +
+    runBytes(spec.run) +
+    valueBytes(spec.labels) +
+    valueBytes(spec.finalExitCodes);
   // The key of its scheduling class repeats these.
   bytes += 2 * (valueBytes(spec.constraints) + valueBytes(spec.devices) + valueBytes(spec.secrets));
   if (spec.unique !== null) bytes += ENTRY_BYTES + textBytes(spec.unique.key);
@@ -48,7 +65,8 @@ export function specBytes(spec: TaskSpec): number {
 }
 
 /** An attempt counts from its end. */
-export const attemptBytes = ({ end, nodeId, reason }: Attempt): number => (end === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason));
+export const attemptBytes = ({ end, nodeId, reason }: Attempt): number =>
+  end === null ? 0 : ENTRY_BYTES + nodeId.length + valueBytes(reason);
 
 export function taskBytes({ spec, attempts }: Task): number {
   let bytes = specBytes(spec);
@@ -57,11 +75,17 @@ export function taskBytes({ spec, attempts }: Task): number {
 }
 
 /** Less than the task that held the key, so finishing a task always frees space. */
-export const keptKeyBytes = ({ key, taskId }: KeptKey): number => 2 * ENTRY_BYTES + taskId.length + textBytes(key);
+export const keptKeyBytes = ({ key, taskId }: KeptKey): number =>
+  2 * ENTRY_BYTES + taskId.length + textBytes(key);
 
-export const scheduleBytes = ({ id, timetable, task }: ScheduleSpec): number => SCHEDULE_BYTES + id.length + valueBytes(timetable) + specBytes(task);
+export const scheduleBytes = ({ id, timetable, task }: ScheduleSpec): number =>
+  SCHEDULE_BYTES + id.length + valueBytes(timetable) + specBytes(task);
 
 export function nodeBytes({ labels, runs, devices, secrets, metrics }: NodeOffer): number {
   const indexed = Object.keys(labels).length + (runs?.handlers.length ?? 0);
-  return NODE_BYTES + indexed * ENTRY_BYTES + valueBytes([labels, runs?.handlers, devices, secrets, metrics]);
+  return (
+    NODE_BYTES +
+    indexed * ENTRY_BYTES +
+    valueBytes([labels, runs?.handlers, devices, secrets, metrics])
+  );
 }

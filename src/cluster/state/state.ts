@@ -6,7 +6,16 @@ import type { Stretch } from '../words/dates.js';
 import type { LabelIndex, NodeEntry, Queues } from './entries.js';
 import { type Finished, type FinishedLookup, newFinished } from './finished.js';
 import type { ClusterTime } from '../words/time.js';
-import { epoch, type Epoch, type NodeId, type Revision, revision, type Session, session, type TaskId } from '../words/ids.js';
+import {
+  epoch,
+  type Epoch,
+  type NodeId,
+  type Revision,
+  revision,
+  type Session,
+  session,
+  type TaskId,
+} from '../words/ids.js';
 import type { TaskState } from '../words/model.js';
 import { History } from './history.js';
 import { newQueues } from './queue.js';
@@ -20,8 +29,8 @@ export type { NodeEntry, TaskEntry } from './entries.js';
 export type { FinishedLookup } from './finished.js';
 
 /**
- * The replicated state. Finished tasks are on disk; memory has their counts, an index, and those that are not written yet.
- * Only apply and restore change its content.
+ * The replicated state. Finished tasks are on disk; memory has their counts, an index, and those
+ * that are not written yet. Only apply and restore change its content.
  */
 export interface ClusterState {
   revision: Revision;
@@ -61,9 +70,15 @@ export interface Access {
   readonly tokens: Map<string, Token>;
   /** A worker's certificate is valid only while its key is here. */
   readonly nodeOwners: Map<NodeId, NodeOwner>;
-  /** Authorities whose certificates are trusted. The last one signs new certificates. Empty if the cluster does not manage its own TLS. */
+  /**
+   * Authorities whose certificates are trusted. The last one signs new certificates. Empty if the
+   * cluster does not manage its own TLS.
+   */
   readonly authorities: Authority[];
-  /** The public key with which backups encrypt the certificate authorities (src/manager/keys/recovery-key.ts), or null if backups omit them. */
+  /**
+   * The public key with which backups encrypt the certificate authorities
+   * (src/manager/keys/recovery-key.ts), or null if backups omit them.
+   */
   recoveryKey: string | null;
 }
 
@@ -83,14 +98,38 @@ export interface Changes {
   takenRevision: Revision;
 }
 
-/** Wakes code that waits for a change. Nobody may depend on an event: a missed one is made up by looking at the state. */
+/**
+ * Wakes code that waits for a change. Nobody may depend on an event: a missed one is made up by
+ * looking at the state.
+ */
 export type ClusterEvent =
   /** A task may be placed, or a node has free resources. At most one for each block. */
   | { readonly type: 'placeable' }
-  | { readonly type: 'assigned'; readonly nodeId: NodeId; readonly taskId: TaskId; readonly epoch: Epoch; readonly waitedMs: number }
-  | { readonly type: 'stop'; readonly nodeId: NodeId; readonly taskId: TaskId; readonly epoch: Epoch; readonly reason: 'cancelled' | 'superseded' }
-  | { readonly type: 'started'; readonly taskId: TaskId; readonly epoch: Epoch; readonly timeoutMs: number; readonly graceMs: number }
-  /** `handler` is null for a program. `ranMs` is how long the last attempt ran, or null if the task was cancelled while it waited. */
+  | {
+      readonly type: 'assigned';
+      readonly nodeId: NodeId;
+      readonly taskId: TaskId;
+      readonly epoch: Epoch;
+      readonly waitedMs: number;
+    }
+  | {
+      readonly type: 'stop';
+      readonly nodeId: NodeId;
+      readonly taskId: TaskId;
+      readonly epoch: Epoch;
+      readonly reason: 'cancelled' | 'superseded';
+    }
+  | {
+      readonly type: 'started';
+      readonly taskId: TaskId;
+      readonly epoch: Epoch;
+      readonly timeoutMs: number;
+      readonly graceMs: number;
+    }
+  /**
+   * `handler` is null for a program. `ranMs` is how long the last attempt ran, or null if the task
+   * was cancelled while it waited.
+   */
   | {
       readonly type: 'finished';
       readonly taskId: TaskId;
@@ -142,7 +181,15 @@ export function newState(hotTasks?: number, kept?: Retention): ClusterState {
     schedules: new Schedules(),
     paused: new Map(),
     finished: newFinished(),
-    changes: { nodes: new Map(), nodeOwners: new Map(), access: false, paused: false, dropped: [], mark: 0, takenRevision: revision(0) },
+    changes: {
+      nodes: new Map(),
+      nodeOwners: new Map(),
+      access: false,
+      paused: false,
+      dropped: [],
+      mark: 0,
+      takenRevision: revision(0),
+    },
     history: new History(kept),
   };
   return state;

@@ -1,19 +1,37 @@
 import { isLargeRun } from '../format/json.js';
-import { aliveIds, encodeAlivePack, groupOf, packKey, type StateChange, tasksInPack } from '../format/records.js';
+import {
+  aliveIds,
+  encodeAlivePack,
+  groupOf,
+  packKey,
+  type StateChange,
+  tasksInPack,
+} from '../format/records.js';
 import { isUntouched } from '../format/task-line.js';
 import type { TaskId } from '../words/ids.js';
 import { ALIVE_PACK_TASKS, type Task } from '../words/model.js';
-import { entryOf, type Level, type Queued, type Requirement, type TaskEntry, type TaskRange } from './entries.js';
+import {
+  entryOf,
+  type Level,
+  type Queued,
+  type Requirement,
+  type TaskEntry,
+  type TaskRange,
+} from './entries.js';
 import { levelIndex, linkBefore, unlink } from './queue.js';
 import { TaskTable } from './task-table.js';
 
-/** A small cluster starts this many tasks in half a second, so tasks behind them are not placed soon. */
+/**
+ * A small cluster starts this many tasks in half a second, so tasks behind them are not placed
+ * soon.
+ */
 const HOT_TASKS = 10_000;
 
 /**
- * Unfinished tasks that share one record on disk, because a record for each would cost more than the task itself takes in memory.
- * The queuedSeq determines the pack, so every replica has the same packs. A change of one task writes the whole pack again.
- * That costs little, because tasks that were submitted together usually run together. A large task has a pack of its own.
+ * Unfinished tasks that share one record on disk, because a record for each would cost more than
+ * the task itself takes in memory. The queuedSeq determines the pack, so every replica has the same
+ * packs. A change of one task writes the whole pack again. That costs little, because tasks that
+ * were submitted together usually run together. A large task has a pack of its own.
  */
 export interface TaskPack {
   /** The lowest queuedSeq it may hold. */
@@ -48,8 +66,10 @@ export interface QueuePosition {
 }
 
 /**
- * The unfinished tasks. To save memory, a pack far back in a long backlog is *dehydrated*: its record replaces the objects of its tasks until one of
- * them must change (docs/decisions/0009-dehydrated-packs.md). That changes no outcome, record or plan, and replicas may differ in it.
+ * The unfinished tasks. To save memory, a pack far back in a long backlog is *dehydrated*: its
+ * record replaces the objects of its tasks until one of them must change
+ * (docs/decisions/0009-dehydrated-packs.md). That changes no outcome, record or plan, and replicas
+ * may differ in it.
  */
 export class TaskStore {
   /** An upper bound on the tasks that the next `takeDirty` encodes. */
@@ -64,7 +84,10 @@ export class TaskStore {
   readonly #lastSeq: () => number;
   readonly #hotTasks: number;
 
-  /** `lastSeq` returns the highest queuedSeq in use. Tasks are dehydrated only while more than `hotTasks` with the same requirements are waiting. */
+  /**
+   * `lastSeq` returns the highest queuedSeq in use. Tasks are dehydrated only while more than
+   * `hotTasks` with the same requirements are waiting.
+   */
   constructor(lastSeq: () => number, hotTasks = HOT_TASKS) {
     this.#lastSeq = lastSeq;
     this.#hotTasks = hotTasks;
@@ -78,10 +101,15 @@ export class TaskStore {
     return this.#table.get(id) !== undefined;
   }
 
-  /** The task, possibly as a copy. The caller must not change it. `hash` is idHash(id), if the caller knows it. */
+  /**
+   * The task, possibly as a copy. The caller must not change it. `hash` is idHash(id), if the
+   * caller knows it.
+   */
   get(id: TaskId, hash?: number): Task | undefined {
     const held = this.#table.get(id, hash);
-    return held !== undefined && isPack(held) ? decode(held).find(({ spec }) => spec.id === id) : held;
+    return held !== undefined && isPack(held)
+      ? decode(held).find(({ spec }) => spec.id === id)
+      : held;
   }
 
   /** The task as the object in the state. */
@@ -92,19 +120,28 @@ export class TaskStore {
     return this.#table.get(id) as TaskEntry;
   }
 
-  /** All tasks in no particular order, possibly as copies. The store must not change during the iteration. */
+  /**
+   * All tasks in no particular order, possibly as copies. The store must not change during the
+   * iteration.
+   */
   *values(): Generator<Task, void, undefined> {
-    for (const pack of this.#usedPacks()) yield* pack.dehydrated === null ? pack.tasks : decode(pack);
+    for (const pack of this.#usedPacks())
+      yield* pack.dehydrated === null ? pack.tasks : decode(pack);
   }
 
   /** Counts the tasks ahead up to about `max`. */
   positionOf(id: TaskId, max: number): QueuePosition | undefined {
     const held = this.#table.get(id);
     if (held === undefined) return undefined;
-    if (!isPack(held)) return { requirement: held.requirement, queued: held.queued, ahead: countAhead(held, max) };
+    if (!isPack(held))
+      return { requirement: held.requirement, queued: held.queued, ahead: countAhead(held, max) };
     const isWanted = ({ spec }: Task): boolean => spec.id === id;
     const range = rangeAt(held, decode(held).findIndex(isWanted));
-    return { requirement: range.requirement, queued: 'listed', ahead: range.tasks().findIndex(isWanted) + countAhead(range, max) };
+    return {
+      requirement: range.requirement,
+      queued: 'listed',
+      ahead: range.tasks().findIndex(isWanted) + countAhead(range, max),
+    };
   }
 
   /** Adds a task with a new id and the highest queuedSeq. */
@@ -119,7 +156,10 @@ export class TaskStore {
     if (group !== undefined) this.#closed.push(group);
   }
 
-  /** Adds a task without marking it dirty. The tasks of a record must be added in order, and then be passed to `restored`. */
+  /**
+   * Adds a task without marking it dirty. The tasks of a record must be added in order, and then be
+   * passed to `restored`.
+   */
   restore(task: TaskEntry): void {
     const large = isLargeRun(task.spec.run);
     const first = large ? task.queuedSeq : groupOf(task.queuedSeq);
@@ -133,13 +173,20 @@ export class TaskStore {
     this.#table.add(task, task.idHash);
   }
 
-  /** Called when the tasks that were read from `record` are in their queues. PERF: a backlog is dehydrated while it is read. */
+  /**
+   * Called when the tasks that were read from `record` are in their queues. PERF: a backlog is
+   * dehydrated while it is read.
+   */
   restored([task]: readonly TaskEntry[], record: Uint8Array): void {
     if (task === undefined) return;
     const pack = packOf(task);
     pack.stored = true;
     // A small part of a larger buffer is copied, or the whole buffer would stay in memory.
-    if (this.#isCold(pack)) this.#dehydrate(pack, record.byteLength * 2 > record.buffer.byteLength ? record : new Uint8Array(record));
+    if (this.#isCold(pack))
+      this.#dehydrate(
+        pack,
+        record.byteLength * 2 > record.buffer.byteLength ? record : new Uint8Array(record),
+      );
   }
 
   markDirty(task: TaskEntry): void {
@@ -163,7 +210,10 @@ export class TaskStore {
     return this.#closed.length > 0;
   }
 
-  /** Frees the memory of new tasks that will not run soon. Call it between log entries only: it invalidates results of `getForUpdate`. */
+  /**
+   * Frees the memory of new tasks that will not run soon. Call it between log entries only: it
+   * invalidates results of `getForUpdate`.
+   */
   compact(): void {
     if (!this.needsCompaction) return;
     for (const pack of this.#closed) if (this.#isCold(pack)) this.#dehydrate(pack, encode(pack));
@@ -175,7 +225,8 @@ export class TaskStore {
     const changes: StateChange[] = [];
     for (const pack of this.#dirty) {
       const value = pack.dehydrated === null && pack.tasks.length === 0 ? null : encode(pack);
-      if (value !== null || pack.stored) changes.push({ key: packKey(pack.first, pack.large), value });
+      if (value !== null || pack.stored)
+        changes.push({ key: packKey(pack.first, pack.large), value });
       if (value === null && !pack.large) this.#packs.delete(pack.first);
       if (value !== null && this.#isCold(pack)) this.#dehydrate(pack, value);
       pack.stored = value !== null;
@@ -187,7 +238,10 @@ export class TaskStore {
   }
 
   records(): StateChange[] {
-    return Array.from(this.#usedPacks(), (pack) => ({ key: packKey(pack.first, pack.large), value: encode(pack) }));
+    return Array.from(this.#usedPacks(), (pack) => ({
+      key: packKey(pack.first, pack.large),
+      value: encode(pack),
+    }));
   }
 
   /** The internal structures, for checking invariants. */
@@ -201,11 +255,20 @@ export class TaskStore {
     return packs;
   }
 
-  /** Whether no task will join the pack, all its tasks are as they were submitted, and each is in a long queue. */
+  /**
+   * Whether no task will join the pack, all its tasks are as they were submitted, and each is in a
+   * long queue.
+   */
   #isCold({ first, large, tasks }: TaskPack): boolean {
     const isOpen = !large && this.#lastSeq() < first + ALIVE_PACK_TASKS - 1;
     if (isOpen || tasks.length === 0) return false;
-    for (const task of tasks) if (task.queued !== 'listed' || task.requirement.placeable <= this.#hotTasks || !isUntouched(task)) return false;
+    for (const task of tasks)
+      if (
+        task.queued !== 'listed' ||
+        task.requirement.placeable <= this.#hotTasks ||
+        !isUntouched(task)
+      )
+        return false;
     return true;
   }
 
@@ -218,7 +281,18 @@ export class TaskStore {
       let range = previous?.queued === 'range' && previous.pack === pack ? previous : null;
       if (range === null) {
         const level = requirement.levels[levelIndex(requirement.levels, spec.priority)] as Level;
-        range = { queued: 'range', pack, requirement, level, members: 0, count: 0, queuedSeq, previous: null, next: null, tasks: tasksInRange };
+        range = {
+          queued: 'range',
+          pack,
+          requirement,
+          level,
+          members: 0,
+          count: 0,
+          queuedSeq,
+          previous: null,
+          next: null,
+          tasks: tasksInRange,
+        };
         linkBefore(level, task, range);
         ranges.push(range);
       }
@@ -228,7 +302,8 @@ export class TaskStore {
       unlink(range.level, task);
       this.#table.replace(task, pack, task.idHash);
     });
-    // PERF: the array is emptied, not replaced. V8 allocates these arrays among old objects, where an unused one would keep its tasks alive for long.
+    // PERF: the array is emptied, not replaced. V8 allocates these arrays among old objects, where
+    // an unused one would keep its tasks alive for long.
     pack.tasks.length = 0;
     pack.dehydrated = { record, ranges };
   }
@@ -250,12 +325,19 @@ export class TaskStore {
 }
 
 const packOf = (task: TaskEntry): TaskPack => task.pack as TaskPack;
-const isPack = (held: TaskEntry | TaskPack): held is TaskPack => (held as TaskPack).first !== undefined;
-const hasId = (held: TaskEntry | TaskPack, id: TaskId): boolean => (isPack(held) ? aliveIds(encode(held)).includes(id) : held.spec.id === id);
-const encode = (pack: TaskPack): Uint8Array => pack.dehydrated?.record ?? encodeAlivePack(pack.tasks);
-const rangeAt = (pack: TaskPack, index: number): PackRange => pack.dehydrated?.ranges.find(({ members }) => (members & (1 << index)) !== 0) as PackRange;
+const isPack = (held: TaskEntry | TaskPack): held is TaskPack =>
+  (held as TaskPack).first !== undefined;
+const hasId = (held: TaskEntry | TaskPack, id: TaskId): boolean =>
+  isPack(held) ? aliveIds(encode(held)).includes(id) : held.spec.id === id;
+const encode = (pack: TaskPack): Uint8Array =>
+  pack.dehydrated?.record ?? encodeAlivePack(pack.tasks);
+const rangeAt = (pack: TaskPack, index: number): PackRange =>
+  pack.dehydrated?.ranges.find(({ members }) => (members & (1 << index)) !== 0) as PackRange;
 
-/** Copies of the tasks in a dehydrated pack. PERF: caches the last pack, because callers often read its tasks one after the other. */
+/**
+ * Copies of the tasks in a dehydrated pack. PERF: caches the last pack, because callers often read
+ * its tasks one after the other.
+ */
 function decode(pack: TaskPack): readonly Task[] {
   const { record } = pack.dehydrated as Dehydrated;
   if (record !== cached?.record) cached = { record, tasks: tasksInPack(record) };
@@ -269,6 +351,7 @@ function tasksInRange(this: PackRange): Task[] {
 
 function countAhead({ previous }: Queued, max: number): number {
   let ahead = 0;
-  for (let other = previous; other !== null && ahead < max; other = other.previous) ahead += other.queued === 'range' ? other.count : 1;
+  for (let other = previous; other !== null && ahead < max; other = other.previous)
+    ahead += other.queued === 'range' ? other.count : 1;
   return ahead;
 }

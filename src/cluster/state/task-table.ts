@@ -8,8 +8,9 @@ const SLOTS_MIN = 16;
 type HasId<Value> = (value: Value, id: TaskId) => boolean;
 
 /**
- * A map from task ids that does not store the ids. PERF: adding an id to a table of a million takes one cache miss, where a Map of
- * strings takes four or five. Growing reads no task, and the garbage collector does not scan the slots.
+ * A map from task ids that does not store the ids. PERF: adding an id to a table of a million takes
+ * one cache miss, where a Map of strings takes four or five. Growing reads no task, and the garbage
+ * collector does not scan the slots.
  */
 export class TaskTable<Value> {
   readonly #parts = Array.from({ length: PARTS }, () => new Part<Value>());
@@ -47,7 +48,9 @@ export class TaskTable<Value> {
     return true;
   }
 
-  /** One value for each id, in no particular order. The table must not change during the iteration. */
+  /**
+   * One value for each id, in no particular order. The table must not change during the iteration.
+   */
   *values(): Generator<Value, void, undefined> {
     for (const { held } of this.#parts) for (const one of held) if (one !== null) yield one;
   }
@@ -57,7 +60,10 @@ export class TaskTable<Value> {
   }
 }
 
-/** A hash table with open addressing. A slot is two numbers: a hash, and the index in `held` plus 1, or 0 if the slot is empty. */
+/**
+ * A hash table with open addressing. A slot is two numbers: a hash, and the index in `held` plus 1,
+ * or 0 if the slot is empty.
+ */
 class Part<Value> {
   #slots = new Int32Array(2 * SLOTS_MIN);
   held: (Value | null)[] = [];
@@ -76,7 +82,8 @@ class Part<Value> {
     for (let at = (hash << 1) & mask; ; at = (at + 2) & mask) {
       const place = slots[at + 1] as number;
       invariant(place !== 0, 'what is replaced is in the table');
-      // PERF: ids are not compared. If two ids share a value and a hash, their entries are interchangeable.
+      // PERF: ids are not compared. If two ids share a value and a hash, their entries are
+      // interchangeable.
       if (slots[at] !== hash || this.held[place - 1] !== was) continue;
       this.held[place - 1] = now;
       return;
@@ -119,7 +126,8 @@ class Part<Value> {
   #grow(): void {
     const old = this.#slots;
     this.#slots = new Int32Array(old.length * 2);
-    for (let at = 0; at < old.length; at += 2) if (old[at + 1] !== 0) insert(this.#slots, old[at] as number, old[at + 1] as number);
+    for (let at = 0; at < old.length; at += 2)
+      if (old[at + 1] !== 0) insert(this.#slots, old[at] as number, old[at + 1] as number);
   }
 
   /** Frees memory after most tasks have left. */
@@ -129,7 +137,8 @@ class Part<Value> {
     this.#slots = new Int32Array(old.length / 4);
     for (let at = 0; at < old.length; at += 2) {
       const place = old[at + 1] as number;
-      if (place !== 0) insert(this.#slots, old[at] as number, held.push(this.held[place - 1] as Value));
+      if (place !== 0)
+        insert(this.#slots, old[at] as number, held.push(this.held[place - 1] as Value));
     }
     this.held = held;
     this.#free = [];

@@ -20,11 +20,19 @@ interface Kept extends KeptKey {
   index: number;
 }
 
-const soonerFirst = (a: KeptKey, b: KeptKey): boolean => a.untilMs < b.untilMs || (a.untilMs === b.untilMs && a.queuedSeq < b.queuedSeq);
+const soonerFirst = (a: KeptKey, b: KeptKey): boolean =>
+  a.untilMs < b.untilMs || (a.untilMs === b.untilMs && a.queuedSeq < b.queuedSeq);
 
-/** Enqueues a pending task, unless another one with its key must end first. Returns whether it may be placed now. */
+/**
+ * Enqueues a pending task, unless another one with its key must end first. Returns whether it may
+ * be placed now.
+ */
 export function enqueueUnlessBlocked(
-  { queues, uniques, nowMs }: { readonly queues: Queues; readonly uniques: Uniques; readonly nowMs: ClusterTime },
+  {
+    queues,
+    uniques,
+    nowMs,
+  }: { readonly queues: Queues; readonly uniques: Uniques; readonly nowMs: ClusterTime },
   task: TaskEntry,
 ): boolean {
   if (uniques.blockerOf(task) === null) return enqueue(queues, task, nowMs);
@@ -52,9 +60,14 @@ export class Uniques {
   }
 
   /** The task that has the key at this time, or null. */
-  holderOf(key: string, nowMs: ClusterTime): { readonly taskId: TaskId; readonly kept: KeptKey | null } | null {
+  holderOf(
+    key: string,
+    nowMs: ClusterTime,
+  ): { readonly taskId: TaskId; readonly kept: KeptKey | null } | null {
     const holder = this.#holders.get(key);
-    return holder === undefined || (holder.kept !== null && holder.kept.untilMs <= nowMs) ? null : holder;
+    return holder === undefined || (holder.kept !== null && holder.kept.untilMs <= nowMs)
+      ? null
+      : holder;
   }
 
   /** The task that must end before this one may run, or null. */
@@ -90,16 +103,29 @@ export class Uniques {
     invariant(holder.next === null, 'one task at most waits for a unique key', key, spec.id);
     // A restart may add the two tasks in either order.
     if (holder.queuedSeq < queuedSeq) this.#holders.set(key, { ...holder, next: me });
-    else this.#holders.set(key, { ...me, kept: null, next: { taskId: holder.taskId, queuedSeq: holder.queuedSeq } });
+    else
+      this.#holders.set(key, {
+        ...me,
+        kept: null,
+        next: { taskId: holder.taskId, queuedSeq: holder.queuedSeq },
+      });
   }
 
   /** Called when a task has ended. Returns the task that has waited for its key, or null. */
-  leave({ spec, submittedAtMs, state, submittedRevision, queuedSeq }: Task, nowMs: ClusterTime): TaskId | null {
+  leave(
+    { spec, submittedAtMs, state, submittedRevision, queuedSeq }: Task,
+    nowMs: ClusterTime,
+  ): TaskId | null {
     const { unique, id } = spec;
     if (unique === null) return null;
     const { key } = unique;
     const holder = this.#holders.get(key);
-    invariant(holder !== undefined && FINISHED.has(state), 'an alive task has its unique key, or waits for it', id, key);
+    invariant(
+      holder !== undefined && FINISHED.has(state),
+      'an alive task has its unique key, or waits for it',
+      id,
+      key,
+    );
     if (holder.taskId !== id) {
       this.#holders.set(key, { ...holder, next: null });
       return null;
@@ -110,14 +136,20 @@ export class Uniques {
       return next.taskId;
     }
     const untilMs = submittedAtMs + unique.for;
-    if (untilMs > nowMs) this.keep({ key, untilMs, taskId: id, queuedSeq, state, submittedRevision });
+    if (untilMs > nowMs)
+      this.keep({ key, untilMs, taskId: id, queuedSeq, state, submittedRevision });
     else this.#holders.delete(key);
     return null;
   }
 
   keep(kept: KeptKey): void {
     const item: Kept = { ...kept, index: -1 };
-    this.#holders.set(kept.key, { taskId: kept.taskId, queuedSeq: kept.queuedSeq, kept: item, next: null });
+    this.#holders.set(kept.key, {
+      taskId: kept.taskId,
+      queuedSeq: kept.queuedSeq,
+      kept: item,
+      next: null,
+    });
     this.#kept.push(item);
     this.keptBytes += keptKeyBytes(kept);
     this.changes.set(kept.queuedSeq, kept);
@@ -125,7 +157,11 @@ export class Uniques {
 
   /** Deletes up to `most` kept keys that have expired. */
   forgetOver(nowMs: ClusterTime, most: number): void {
-    for (let left = most, first = this.#kept.first; left > 0 && first !== undefined && first.untilMs <= nowMs; left--, first = this.#kept.first) {
+    for (
+      let left = most, first = this.#kept.first;
+      left > 0 && first !== undefined && first.untilMs <= nowMs;
+      left--, first = this.#kept.first
+    ) {
       this.#free(first.key, this.#holders.get(first.key) as Holder);
       this.#holders.delete(first.key);
     }

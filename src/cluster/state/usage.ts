@@ -12,22 +12,39 @@ const RUN_ID_BYTES = 256;
 
 /** The size of the unfinished tasks, the schedules and the unique keys of finished tasks. */
 export const stateBytes = ({ usage, queues, schedules, uniques }: ClusterState): number =>
-  usage.taskBytes + queues.requirements.size * SCHEDULING_CLASS_BYTES + schedules.bytes + uniques.keptBytes;
+  usage.taskBytes +
+  queues.requirements.size * SCHEDULING_CLASS_BYTES +
+  schedules.bytes +
+  uniques.keptBytes;
 
-/** Roughly the bytes that are written to disk if all unfinished tasks finish, without their results. */
-export const backlogBytes = ({ usage, tasks }: ClusterState): number => usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
+/**
+ * Roughly the bytes that are written to disk if all unfinished tasks finish, without their results.
+ */
+export const backlogBytes = ({ usage, tasks }: ClusterState): number =>
+  usage.taskBytes - (tasks.size * TASK_BYTES * 3) / 4;
 
 /** Nodes have a limit of their own, so that workers can join a full cluster to drain it. */
-export const nodeLimitOf = ({ settings }: ClusterState): number => Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(stateLimitOf(settings) / 4));
+export const nodeLimitOf = ({ settings }: ClusterState): number =>
+  Math.max(MIN_NODE_LIMIT_BYTES, Math.floor(stateLimitOf(settings) / 4));
 
-const check = (of: StateFull['of'], usedBytes: number, neededBytes: number, limitBytes: number): StateFull | null =>
-  neededBytes > 0 && usedBytes + neededBytes > limitBytes ? { code: 'stateFull', of, usedBytes, neededBytes, limitBytes } : null;
+const check = (
+  of: StateFull['of'],
+  usedBytes: number,
+  neededBytes: number,
+  limitBytes: number,
+): StateFull | null =>
+  neededBytes > 0 && usedBytes + neededBytes > limitBytes
+    ? { code: 'stateFull', of, usedBytes, neededBytes, limitBytes }
+    : null;
 
 /** Returns null if the state may grow by `bytes`. */
-export const checkSpace = (state: ClusterState, bytes: number): StateFull | null => check('tasks', stateBytes(state), bytes, stateLimitOf(state.settings));
+export const checkSpace = (state: ClusterState, bytes: number): StateFull | null =>
+  check('tasks', stateBytes(state), bytes, stateLimitOf(state.settings));
 
 /** Returns null if the next task of the schedule fits. */
-export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null => checkSpace(state, specBytes(task) + RUN_ID_BYTES);
+export const checkRunSpace = (state: ClusterState, { task }: ScheduleSpec): StateFull | null =>
+  checkSpace(state, specBytes(task) + RUN_ID_BYTES);
 
 /** Returns null if the nodes may grow by `bytes`. */
-export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null => check('nodes', state.usage.nodeBytes, bytes, nodeLimitOf(state));
+export const checkNodeSpace = (state: ClusterState, bytes: number): StateFull | null =>
+  check('nodes', state.usage.nodeBytes, bytes, nodeLimitOf(state));

@@ -35,18 +35,26 @@ export function* placeableTasks({ levels }: Requirement): Generator<Task, void, 
  * Since when the task that has waited longest for a node is waiting; null if none waits. Paused
  * tasks do not count. PERF: reads only the next tasks of each requirement and priority.
  */
-export function longestWaitSinceMs({ active, alone }: Queues, paused: ReadonlyMap<string, number>): ClusterTime | null {
+export function longestWaitSinceMs(
+  { active, alone }: Queues,
+  paused: ReadonlyMap<string, number>,
+): ClusterTime | null {
   let since = Number.POSITIVE_INFINITY;
-  for (const requirement of active) if (!isPaused(paused, requirement.run)) since = Math.min(since, waitingSinceMs(requirement));
-  for (const task of alone.items) if (!isPaused(paused, task.requirement.run)) since = Math.min(since, waitsSinceMs(task));
+  for (const requirement of active)
+    if (!isPaused(paused, requirement.run)) since = Math.min(since, waitingSinceMs(requirement));
+  for (const task of alone.items)
+    if (!isPaused(paused, task.requirement.run)) since = Math.min(since, waitsSinceMs(task));
   return since === Number.POSITIVE_INFINITY ? null : since;
 }
 
-/** The same for the placeable tasks of one requirement, paused or not; Infinity if there are none. */
+/**
+ * The same for the placeable tasks of one requirement, paused or not; Infinity if there are none.
+ */
 export function waitingSinceMs({ levels }: Requirement): ClusterTime {
   let since = Number.POSITIVE_INFINITY;
   for (const { first, returned } of levels)
-    for (const task of [returned.first, tasksInList(first).next().value]) if (task != null) since = Math.min(since, waitsSinceMs(task));
+    for (const task of [returned.first, tasksInList(first).next().value])
+      if (task != null) since = Math.min(since, waitsSinceMs(task));
   return since;
 }
 
@@ -72,12 +80,14 @@ export function* byAge(items: readonly TaskEntry[]): Generator<TaskEntry, void, 
   next.push(0);
   for (let at = next.remove(); at !== undefined; at = next.remove()) {
     yield items[at] as TaskEntry;
-    for (let child = 2 * at + 1; child <= 2 * at + 2 && child < items.length; child++) next.push(child);
+    for (let child = 2 * at + 1; child <= 2 * at + 2 && child < items.length; child++)
+      next.push(child);
   }
 }
 
 /**
- * How many placeable tasks of a requirement come before this priority and queuedSeq. PERF: one step for each range, so up to 15 too few.
+ * How many placeable tasks of a requirement come before this priority and queuedSeq. PERF: one step
+ * for each range, so up to 15 too few.
  */
 export function countBefore({ levels }: Requirement, priority: number, queuedSeq: number): number {
   let before = 0;
@@ -85,7 +95,11 @@ export function countBefore({ levels }: Requirement, priority: number, queuedSeq
     if (theirs < priority) break;
     const all = theirs > priority;
     for (const task of returned.items) if (all || task.queuedSeq < queuedSeq) before++;
-    for (let queued = first; queued !== null && (all || queued.queuedSeq < queuedSeq); queued = queued.next)
+    for (
+      let queued = first;
+      queued !== null && (all || queued.queuedSeq < queuedSeq);
+      queued = queued.next
+    )
       before += queued.queued === 'range' ? queued.count : 1;
   }
   return before;

@@ -1,8 +1,20 @@
 import type { NodeId } from './ids.js';
 import type { WallTime } from './time.js';
 
-/** Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only allow a machine to join. */
-export const ROLES = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin', 'worker', 'manager'] as const;
+/**
+ * Roles of tokens. Each one up to `admin` includes those before it. `worker` and `manager` only
+ * allow a machine to join.
+ */
+export const ROLES = [
+  'metrics',
+  'read',
+  'submit',
+  'execute',
+  'operate',
+  'admin',
+  'worker',
+  'manager',
+] as const;
 export type Role = (typeof ROLES)[number];
 
 /** A token as the cluster stores it, with a hash instead of the secret. */
@@ -39,7 +51,10 @@ export const TOKENS_MAX = 1000;
 /** The authority that signs the certificates of a cluster. Texts are PEM. */
 export interface Authority {
   readonly certificate: string;
-  /** The same certificate signed by the authority before it, for machines that trust only that one; null if there is none. */
+  /**
+   * The same certificate signed by the authority before it, for machines that trust only that one;
+   * null if there is none.
+   */
   readonly crossed: string | null;
   /** The private key. With it one can impersonate every machine of the cluster. */
   readonly key: string;
@@ -55,7 +70,10 @@ export interface WorkerCredential {
   readonly key: string | null;
 }
 
-/** The owner of a node's name. It outlives the node, so that a stopped worker can return with its certificate. */
+/**
+ * The owner of a node's name. It outlives the node, so that a stopped worker can return with its
+ * certificate.
+ */
 export interface NodeOwner {
   readonly nodeId: NodeId;
   readonly key: WorkerCredential['key'];

@@ -3,7 +3,10 @@ import { TASK_STATE_CODES } from './change.js';
 import type { Command } from './command.js';
 import type { TaskState } from './model.js';
 
-/** The states that each kind of thing can change to in the record of changes. `changed` means that its state stayed the same. Filters accept only these. */
+/**
+ * The states that each kind of thing can change to in the record of changes. `changed` means that
+ * its state stayed the same. Filters accept only these.
+ */
 const STATES = {
   task: [...(Object.keys(TASK_STATE_CODES) as TaskState[]), 'changed'],
   node: ['ready', 'draining', 'lost', 'changed', 'removed'],
@@ -22,15 +25,28 @@ const STATES = {
 } as const;
 
 export type ChangeKind = keyof typeof STATES;
-export type ChangeType = { [Kind in ChangeKind]: `${Kind}.${(typeof STATES)[Kind][number]}` }[ChangeKind];
+export type ChangeType = {
+  [Kind in ChangeKind]: `${Kind}.${(typeof STATES)[Kind][number]}`;
+}[ChangeKind];
 
 /** All kinds (`task`) and types (`task.succeeded`). */
-export const CHANGE_TYPES: readonly string[] = Object.entries(STATES).flatMap(([kind, states]) => [kind, ...states.map((state) => `${kind}.${state}`)]);
+export const CHANGE_TYPES: readonly string[] = Object.entries(STATES).flatMap(([kind, states]) => [
+  kind,
+  ...states.map((state) => `${kind}.${state}`),
+]);
 
 /** Changes of managers, which are recorded by a `note`. */
-export type ManagerVerb = 'removeManager' | 'promoteManager' | 'demoteManager' | 'moveManager' | 'transferLeadership';
+export type ManagerVerb =
+  | 'removeManager'
+  | 'promoteManager'
+  | 'demoteManager'
+  | 'moveManager'
+  | 'transferLeadership';
 /** The type of a command that can change something, a ManagerVerb, or `deadline`. */
-export type ChangeVerb = Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'tick'> | ManagerVerb | 'deadline';
+export type ChangeVerb =
+  | Exclude<Command['type'], 'note' | 'setClock' | 'planVersion' | 'tick'>
+  | ManagerVerb
+  | 'deadline';
 
 const VERBS: Readonly<Record<ChangeVerb, true>> = {
   submit: true,

@@ -2,14 +2,20 @@ import type { Revision } from './ids.js';
 import type { ClusterTime } from './time.js';
 import type { TaskState } from './model.js';
 
-/** An entry of the record of changes: who did what to which thing. It never holds inputs, outputs or values of `env`. */
+/**
+ * An entry of the record of changes: who did what to which thing. It never holds inputs, outputs or
+ * values of `env`.
+ */
 export interface Change {
   readonly revision: Revision;
   /** Its number among the changes of its revision, from 0. */
   readonly place: number;
   /** The cluster's time. */
   readonly atMs: ClusterTime;
-  /** The name of a token, `worker NODE`, `manager NAME`, or `anybody` in a cluster without tokens; null if the managers decided it. */
+  /**
+   * The name of a token, `worker NODE`, `manager NAME`, or `anybody` in a cluster without tokens;
+   * null if the managers decided it.
+   */
   readonly by: string | null;
   /** The type of the command that caused it, or `deadline`. */
   readonly verb: string;
@@ -20,7 +26,10 @@ export interface Change {
   readonly node: string | null;
   /** The handler that the task runs; null for a program, and for other things. */
   readonly handler: string | null;
-  /** States of the thing. null before it exists and after it was removed. Both are null if it has no states, or if the request changed nothing. */
+  /**
+   * States of the thing. null before it exists and after it was removed. Both are null if it has no
+   * states, or if the request changed nothing.
+   */
   readonly before: string | null;
   readonly after: string | null;
 }
@@ -31,7 +40,8 @@ export interface ChangePosition {
   readonly place: number;
 }
 
-export const isBefore = (a: ChangePosition, b: ChangePosition): boolean => a.revision < b.revision || (a.revision === b.revision && a.place < b.place);
+export const isBefore = (a: ChangePosition, b: ChangePosition): boolean =>
+  a.revision < b.revision || (a.revision === b.revision && a.place < b.place);
 
 /** The name of all callers in a cluster without tokens. */
 export const ANYBODY_NAME = 'anybody';
@@ -41,9 +51,19 @@ export const workerName = (node: string): string => `worker ${node}`;
 export const isPerson = (by: string): boolean => !by.includes(' ');
 
 /** Codes of task states in a packed change. 0 means none. */
-export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = { pending: 1, assigned: 2, running: 3, succeeded: 4, failed: 5, cancelled: 6 };
+export const TASK_STATE_CODES: Readonly<Record<TaskState, number>> = {
+  pending: 1,
+  assigned: 2,
+  running: 3,
+  succeeded: 4,
+  failed: 5,
+  cancelled: 6,
+};
 
-/** The type of a change: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state stayed the same, as when a running task is cancelled. */
+/**
+ * The type of a change: `task.succeeded`, `node.lost`, `token.removed`; `task.changed` if the state
+ * stayed the same, as when a running task is cancelled.
+ */
 export function typeOf({ kind, before, after }: Pick<Change, 'kind' | 'before' | 'after'>): string {
   return `${kind}.${before === after ? 'changed' : (after ?? 'removed')}`;
 }

@@ -1,8 +1,9 @@
 import type { ClusterTime, WallTime } from './time.js';
 
 /**
- * All times in the state are the cluster's time, which never decreases. A date is the cluster's time plus `aheadMs`. It
- * follows the managers' clocks and may be corrected in either direction (docs/decisions/0002-cluster-time.md).
+ * All times in the state are the cluster's time, which never decreases. A date is the cluster's
+ * time plus `aheadMs`. It follows the managers' clocks and may be corrected in either direction
+ * (docs/decisions/0002-cluster-time.md).
  */
 
 /** The cluster's time from one start of the whole cluster to the next. */
@@ -16,16 +17,23 @@ export interface Stretch {
 const FIRST: Stretch = { fromMs: 0, offMs: 0, aheadMs: 0 };
 
 /** The current stretch. The list is empty if the date was never corrected. */
-export const lastStretch = (stretches: readonly Stretch[]): Stretch => stretches[stretches.length - 1] ?? FIRST;
+export const lastStretch = (stretches: readonly Stretch[]): Stretch =>
+  stretches[stretches.length - 1] ?? FIRST;
 
 /** Converts a time of the cluster to a date, in milliseconds since 1970. */
 export function dateOf(stretches: readonly Stretch[], timeMs: ClusterTime): WallTime {
-  return (timeMs as number) + (stretches.findLast(({ fromMs }) => fromMs <= timeMs) ?? stretches[0] ?? FIRST).aheadMs;
+  return (
+    (timeMs as number) +
+    (stretches.findLast(({ fromMs }) => fromMs <= timeMs) ?? stretches[0] ?? FIRST).aheadMs
+  );
 }
 
 /** Converts a date to a time of the cluster. */
 export function timeOf(stretches: readonly Stretch[], dateMs: WallTime): ClusterTime {
-  const at = stretches.findLast(({ fromMs, aheadMs }) => (dateMs as number) - aheadMs >= fromMs) ?? stretches[0] ?? FIRST;
+  const at =
+    stretches.findLast(({ fromMs, aheadMs }) => (dateMs as number) - aheadMs >= fromMs) ??
+    stretches[0] ??
+    FIRST;
   return (dateMs as number) - at.aheadMs;
 }
 

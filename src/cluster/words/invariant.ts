@@ -7,8 +7,15 @@ export class InvariantError extends Error {
   }
 }
 
-/** Throws InvariantError if the condition is false. `rule` says what must hold; `facts` are the values that broke it. */
-export function invariant(condition: boolean, rule: string, ...facts: readonly unknown[]): asserts condition {
+/**
+ * Throws InvariantError if the condition is false. `rule` says what must hold; `facts` are the
+ * values that broke it.
+ */
+export function invariant(
+  condition: boolean,
+  rule: string,
+  ...facts: readonly unknown[]
+): asserts condition {
   if (!condition) throw new InvariantError(rule, facts);
 }
 

@@ -1,7 +1,13 @@
 import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
 import type { ClusterTime } from './time.js';
 
-export type Json = null | boolean | number | string | readonly Json[] | { readonly [key: string]: Json };
+export type Json =
+  | null
+  | boolean
+  | number
+  | string
+  | readonly Json[]
+  | { readonly [key: string]: Json };
 
 /** The deepest nesting of a task's input or result. */
 export const JSON_DEPTH_MAX = 64;
@@ -13,11 +19,26 @@ export interface Resources {
   readonly slots: number;
 }
 
-/** What a task runs, as clients and workers see it: a program (without a shell), a container, or a function that the worker has under this name. */
-export type Run = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string; readonly input: Json };
-/** What a task runs, as the cluster stores it. The input stays JSON text, because no manager reads it. */
-export type StoredRun = ExecRun | ContainerRun | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
-/** Defaults for programs. A stored run omits values that equal the default, so a released default must never change. */
+/**
+ * What a task runs, as clients and workers see it: a program (without a shell), a container, or a
+ * function that the worker has under this name.
+ */
+export type Run =
+  | ExecRun
+  | ContainerRun
+  | { readonly type: 'handler'; readonly name: string; readonly input: Json };
+/**
+ * What a task runs, as the cluster stores it. The input stays JSON text, because no manager reads
+ * it.
+ */
+export type StoredRun =
+  | ExecRun
+  | ContainerRun
+  | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
+/**
+ * Defaults for programs. A stored run omits values that equal the default, so a released default
+ * must never change.
+ */
 export const PROGRAM_OPTIONS = {
   /** The signal that asks its processes to end. */
   stopSignal: 'SIGTERM',
@@ -40,7 +61,10 @@ export interface Mount {
   readonly target: string;
   readonly readOnly: boolean;
 }
-/** Defaults for containers. A stored run omits values that equal the default, so a released default must never change. */
+/**
+ * Defaults for containers. A stored run omits values that equal the default, so a released default
+ * must never change.
+ */
 export const CONTAINER_OPTIONS = {
   /** Replaces the image's command, but not its entry point, unless it is empty. */
   command: [] as readonly string[],
@@ -58,7 +82,10 @@ export const CONTAINER_OPTIONS = {
   stopSignal: null as string | null,
 };
 export type ContainerOptions = Readonly<typeof CONTAINER_OPTIONS>;
-export type ContainerRun = Partial<ContainerOptions> & { readonly type: 'container'; readonly image: string };
+export type ContainerRun = Partial<ContainerOptions> & {
+  readonly type: 'container';
+  readonly image: string;
+};
 
 /** `values` is for `in` and `notIn`. A missing label is in no set. */
 export interface Constraint {
@@ -68,15 +95,20 @@ export interface Constraint {
 }
 
 /*
- * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log, records on disk and views follow from these tables;
- * src/cluster/README.md says how to add a field. Records omit values that equal the default, so a released default must never change.
- * PERF: a new task is a copy of BLANK_TASK with other values. Adding a field to a copy, as in `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
+ * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,
+ * records on disk and views follow from these tables; src/cluster/README.md says how to add a
+ * field. Records omit values that equal the default, so a released default must never change.
+ * PERF: a new task is a copy of BLANK_TASK with other values. Adding a field to a copy, as in
+ * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
  */
 
 /** At most one alive task in the cluster may have this key, whatever it runs. */
 export interface Unique {
   readonly key: string;
-  /** The key stays taken until the task ends, and for at least this many milliseconds after the submit. */
+  /**
+   * The key stays taken until the task ends, and for at least this many milliseconds after the
+   * submit.
+   */
   readonly for: number;
   /**
    * What happens to a submit while the key is taken. reject: it is refused. ignore:
@@ -100,7 +132,10 @@ export const RUN_OPTIONS = {
   graceMs: 5000,
   /** 1 .. 1000 attempts in all. */
   attemptsMax: 3,
-  /** How many milliseconds the node keeps the whole output after an attempt has ended. With 0 only the last 64 KiB stay, in the result. */
+  /**
+   * How many milliseconds the node keeps the whole output after an attempt has ended. With 0 only
+   * the last 64 KiB stay, in the result.
+   */
   keepLog: 0,
 };
 
@@ -109,9 +144,14 @@ export const PLACEMENT_OPTIONS = {
   resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
   /** All must hold. */
   constraints: [] as readonly Constraint[],
-  /** Devices of the node that only this task may use. The worker picks them (docs/decisions/0023). */
+  /**
+   * Devices of the node that only this task may use. The worker picks them (docs/decisions/0023).
+   */
   devices: NO_DEVICES,
-  /** Names of secrets that the worker gives to the task, sorted and unique. Managers never see the values. */
+  /**
+   * Names of secrets that the worker gives to the task, sorted and unique. Managers never see the
+   * values.
+   */
   secrets: NO_SECRETS,
 };
 export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
@@ -128,14 +168,20 @@ export const TIME_OPTIONS = {
 export type TimeOption = keyof typeof TIME_OPTIONS;
 export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
 export const omitTimeOptions = <Options extends object>(options: Options) =>
-  Object.fromEntries(Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS))) as Omit<Options, TimeOption>;
+  Object.fromEntries(Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS))) as Omit<
+    Options,
+    TimeOption
+  >;
 
 /** Options of a task. They never change after the submit. */
 export const TASK_OPTIONS = {
   /** -1000 .. 1000, higher first. Equal priorities run in order of submission. */
   priority: 0,
   ...PLACEMENT_OPTIONS,
-  /** The delay before attempt n + 1 is backoffMs x 2^(n-1), limited to backoffMaxMs but never less than backoffMs. */
+  /**
+   * The delay before attempt n + 1 is backoffMs x 2^(n-1), limited to backoffMaxMs but never less
+   * than backoffMs.
+   */
   backoffMs: 1000,
   backoffMaxMs: 60_000,
   /** A program that ends with one of these codes is not retried. */
@@ -160,12 +206,19 @@ export interface TaskSpec extends TaskOptions {
   readonly id: TaskId;
   readonly run: StoredRun;
 }
-export const BLANK_SPEC: TaskSpec = { id: '' as TaskId, run: { type: 'handler', name: '', inputText: 'null' }, ...TASK_OPTIONS };
+export const BLANK_SPEC: TaskSpec = {
+  id: '' as TaskId,
+  run: { type: 'handler', name: '', inputText: 'null' },
+  ...TASK_OPTIONS,
+};
 
 export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
 export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
 
-/** How an attempt ended. lost: its node was lost or removed, or came back without it. returned: its worker was shut down and returned it. */
+/**
+ * How an attempt ended. lost: its node was lost or removed, or came back without it. returned: its
+ * worker was shut down and returned it.
+ */
 export type AttemptEnd = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned' | 'lost';
 
 /** An error as programs see it. */
@@ -184,13 +237,19 @@ export const NO_RESULT = {
   outputTruncated: false,
   /** How many bytes were written before those of `output`, and were dropped. */
   outputFrom: 0,
-  /** Lengths of the alternating parts of the output, in bytes: stdout, stderr, stdout ... Empty if all of it is stdout. */
+  /**
+   * Lengths of the alternating parts of the output, in bytes: stdout, stderr, stdout ... Empty if
+   * all of it is stdout.
+   */
   outputTurns: [] as readonly number[],
   /** The exact bytes of the output in base64, if they are not UTF-8. */
   outputBase64: null as string | null,
   /** What a handler returned. */
   value: null as Json,
-  /** What went wrong, for people, with the stack if there is one. Always set if the task failed or was cancelled. */
+  /**
+   * What went wrong, for people, with the stack if there is one. Always set if the task failed or
+   * was cancelled.
+   */
   error: null as string | null,
   /** The error that a handler threw, followed by its chain of causes. */
   thrown: [] as readonly Thrown[],
@@ -206,7 +265,10 @@ export const ATTEMPT_TIMES = {
   endedAtMs: null as ClusterTime | null,
 };
 
-/** One attempt of a task. `attempt` is its number; an attempt after a `returned` one has the same number. Times are the cluster's. */
+/**
+ * One attempt of a task. `attempt` is its number; an attempt after a `returned` one has the same
+ * number. Times are the cluster's.
+ */
 export const NEW_ATTEMPT = {
   attempt: 1,
   epoch: 0 as Epoch,
@@ -230,9 +292,15 @@ export const NO_ATTEMPTS: Attempt[] = [];
 export const TASK_TIMES = {
   /** When the backoff of a pending task ends; 0 if it is in none. */
   backoffUntilMs: 0 as ClusterTime,
-  /** Until this time it runs only on a node without other tasks, because it may have killed its worker (rules/suspects.ts). 0 if it is no suspect. */
+  /**
+   * Until this time it runs only on a node without other tasks, because it may have killed its
+   * worker (rules/suspects.ts). 0 if it is no suspect.
+   */
   aloneUntilMs: 0 as ClusterTime,
-  /** When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts are counted from then on. */
+  /**
+   * When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts
+   * are counted from then on.
+   */
   retriedAtMs: 0 as ClusterTime,
   finishedAtMs: null as ClusterTime | null,
 };
@@ -263,10 +331,20 @@ export interface Task extends TaskLife {
   readonly submittedAtMs: ClusterTime;
   readonly submittedRevision: Revision;
   revision: Revision;
-  /** Its number in the order of submission. Tasks of equal priority are placed in this order, also after a failed attempt. */
+  /**
+   * Its number in the order of submission. Tasks of equal priority are placed in this order, also
+   * after a failed attempt.
+   */
   readonly queuedSeq: number;
 }
-export const BLANK_TASK: Task = { ...NEW_TASK, spec: BLANK_SPEC, submittedAtMs: 0, submittedRevision: 0 as Revision, revision: 0 as Revision, queuedSeq: 0 };
+export const BLANK_TASK: Task = {
+  ...NEW_TASK,
+  spec: BLANK_SPEC,
+  submittedAtMs: 0,
+  submittedRevision: 0 as Revision,
+  revision: 0 as Revision,
+  queuedSeq: 0,
+};
 
 /** A unique key that stays taken after its task has ended. */
 export interface KeptKey {
@@ -281,7 +359,10 @@ export interface KeptKey {
 /** lost: the leader did not hear from the worker for a lease. */
 export type NodeState = 'ready' | 'draining' | 'lost';
 
-/** How many alive tasks share a record. PERF: 16 take about 5 KiB, which a single change has to write. */
+/**
+ * How many alive tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
+ * write.
+ */
 export const ALIVE_PACK_TASKS = 16;
 
 /** What a worker can run. */

@@ -11,7 +11,10 @@ export type Timetable =
   | { readonly type: 'every'; readonly everyMs: number }
   | { readonly type: 'once'; readonly atMs: WallTime };
 
-/** What happens at a due time while the last task is still alive. skip: nothing. replace: that task is cancelled, and the new one runs when it has ended. */
+/**
+ * What happens at a due time while the last task is still alive. skip: nothing. replace: that task
+ * is cancelled, and the new one runs when it has ended.
+ */
 export type Overlap = 'allow' | 'skip' | 'replace';
 
 /** A schedule as it was requested. */
@@ -19,7 +22,10 @@ export interface ScheduleSpec {
   readonly id: ScheduleId;
   readonly timetable: Timetable;
   readonly overlap: Overlap;
-  /** Which due times are made up for if no manager led at the time. one: the newest of the last hour. all: the oldest 100. */
+  /**
+   * Which due times are made up for if no manager led at the time. one: the newest of the last
+   * hour. all: the oldest 100.
+   */
   readonly missed: 'one' | 'all';
   /** The template of its tasks. Its id is empty. */
   readonly task: TaskSpec;
@@ -50,7 +56,10 @@ export interface Schedule extends ScheduleSpec, Readonly<typeof NEW_SCHEDULE> {
 }
 
 /** Adds options that an older build did not write. */
-export const completeSchedule = <Given extends ScheduleSpec>(given: Given): Given => ({ ...given, task: { ...BLANK_SPEC, ...given.task } });
+export const completeSchedule = <Given extends ScheduleSpec>(given: Given): Given => ({
+  ...given,
+  task: { ...BLANK_SPEC, ...given.task },
+});
 
 /** A due time, and the id of its task. */
 export interface ScheduledRun {
@@ -59,5 +68,8 @@ export interface ScheduledRun {
 }
 
 /** The clock by which a schedule is due: intervals use the cluster's time, all others the date. */
-export const dueTime = ({ type }: Timetable, stretches: readonly Stretch[], timeMs: ClusterTime): number =>
-  type === 'every' ? (timeMs as number) : dateOf(stretches, timeMs);
+export const dueTime = (
+  { type }: Timetable,
+  stretches: readonly Stretch[],
+  timeMs: ClusterTime,
+): number => (type === 'every' ? (timeMs as number) : dateOf(stretches, timeMs));

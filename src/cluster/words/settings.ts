@@ -2,11 +2,18 @@
 export interface ClusterSettings {
   /** The operator's limit for the size of the state (state/usage.ts). */
   readonly maxStateBytes: number;
-  /** The size of state that the smallest heap among the managers holds, or null if all hold both `maxStateBytes` and its default. Set by the leader. */
+  /**
+   * The size of state that the smallest heap among the managers holds, or null if all hold both
+   * `maxStateBytes` and its default. Set by the leader.
+   */
   readonly heapCapacityBytes: number | null;
 }
 
-export const DEFAULT_SETTINGS: ClusterSettings = { maxStateBytes: 2 ** 30, heapCapacityBytes: null };
+export const DEFAULT_SETTINGS: ClusterSettings = {
+  maxStateBytes: 2 ** 30,
+  heapCapacityBytes: null,
+};
 
 /** The limit in effect. */
-export const stateLimitOf = ({ maxStateBytes, heapCapacityBytes }: ClusterSettings): number => Math.min(maxStateBytes, heapCapacityBytes ?? maxStateBytes);
+export const stateLimitOf = ({ maxStateBytes, heapCapacityBytes }: ClusterSettings): number =>
+  Math.min(maxStateBytes, heapCapacityBytes ?? maxStateBytes);

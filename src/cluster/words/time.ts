@@ -1,8 +1,9 @@
 declare const clock: unique symbol;
 
 /**
- * A point in time on one clock, in milliseconds. A time of one clock cannot be assigned to another, while a plain number can, so that `time + duration`
- * needs no cast. TypeScript does not check the operands of `-` and `<`; test/clocks.test.ts does (docs/decisions/0002-cluster-time.md).
+ * A point in time on one clock, in milliseconds. A time of one clock cannot be assigned to another,
+ * while a plain number can, so that `time + duration` needs no cast. TypeScript does not check the
+ * operands of `-` and `<`; test/clocks.test.ts does (docs/decisions/0002-cluster-time.md).
  */
 type Time<Clock extends string> = number & { readonly [clock]?: Clock };
 
@@ -14,4 +15,6 @@ export type MonotonicTime = Time<'monotonic'>;
 export type ClusterTime = Time<'cluster'>;
 
 /** The names of the fields that hold a point in time. */
-export type TimeField<Table> = { [Name in keyof Table]-?: typeof clock extends keyof NonNullable<Table[Name]> ? Name : never }[keyof Table];
+export type TimeField<Table> = {
+  [Name in keyof Table]-?: typeof clock extends keyof NonNullable<Table[Name]> ? Name : never;
+}[keyof Table];

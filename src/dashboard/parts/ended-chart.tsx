@@ -8,13 +8,19 @@ const HEIGHT = 72;
 const FAILED_HEIGHT = 28;
 const STEP = 10;
 
-/** Sums up the counts of each bar. The first `skip` are left out, so that bars begin at multiples of five minutes. */
+/**
+ * Sums up the counts of each bar. The first `skip` are left out, so that bars begin at multiples of
+ * five minutes.
+ */
 const joined = (counts: readonly number[], skip: number): number[] =>
   Array.from({ length: Math.ceil((counts.length - skip) / JOIN) }, (_, at) =>
     counts.slice(skip + at * JOIN, skip + (at + 1) * JOIN).reduce((sum, each) => sum + each, 0),
   );
 
-/** Shows ended tasks in bars of five minutes. Failures have their own scale below, so that three among ten thousand are visible. */
+/**
+ * Shows ended tasks in bars of five minutes. Failures have their own scale below, so that three
+ * among ten thousand are visible.
+ */
 export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
   const [chosen, setChosen] = useState<number | null>(null);
   const skip = (JOIN - (Math.round(ended.fromMs / ended.stepMs) % JOIN)) % JOIN;
@@ -24,7 +30,8 @@ export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
   const mostFailed = Math.max(1, ...failed);
   const bars = failed.length;
   const at = (bar: number): number => ended.fromMs + (skip + bar * JOIN) * ended.stepMs;
-  const move = (by: number): void => setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
+  const move = (by: number): void =>
+    setChosen(Math.min(bars - 1, Math.max(0, (chosen ?? bars) + by)));
   const bar = (counts: readonly number[], max: number, height: number, top: number, name: string) =>
     counts.map((value, index) => {
       const tall = value === 0 ? 0 : Math.max(2, (value / max) * height);
@@ -39,7 +46,9 @@ export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
         />
       );
     });
-  const hours = Array.from({ length: bars }, (_, index) => index).filter((index) => new Date(at(index)).getMinutes() < JOIN);
+  const hours = Array.from({ length: bars }, (_, index) => index).filter(
+    (index) => new Date(at(index)).getMinutes() < JOIN,
+  );
   return (
     <figure class="ended">
       <svg
@@ -51,7 +60,9 @@ export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
         aria-label={`Tasks that ended in the last hours: ${count(succeeded.reduce((a, b) => a + b, 0))} succeeded, ${count(failed.reduce((a, b) => a + b, 0))} failed. Use the arrow keys to read it.`}
         onPointerMove={(event) => {
           const { left, width } = event.currentTarget.getBoundingClientRect();
-          setChosen(Math.min(bars - 1, Math.max(0, Math.floor(((event.clientX - left) / width) * bars))));
+          setChosen(
+            Math.min(bars - 1, Math.max(0, Math.floor(((event.clientX - left) / width) * bars))),
+          );
         }}
         onPointerLeave={() => setChosen(null)}
         onBlur={() => setChosen(null)}
@@ -63,7 +74,13 @@ export function EndedChart({ ended }: { readonly ended: Overview['ended'] }) {
         }}
       >
         {hours.map((index) => (
-          <line key={index} x1={index * STEP} x2={index * STEP} y1="0" y2={HEIGHT + FAILED_HEIGHT + 10} />
+          <line
+            key={index}
+            x1={index * STEP}
+            x2={index * STEP}
+            y1="0"
+            y2={HEIGHT + FAILED_HEIGHT + 10}
+          />
         ))}
         {bar(succeeded, most, HEIGHT, 0, 'succeeded')}
         {bar(failed, mostFailed, FAILED_HEIGHT, HEIGHT + 10, 'failed')}

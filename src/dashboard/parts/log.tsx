@@ -20,7 +20,8 @@ export function Log({ id }: { readonly id: string }) {
   const atEnd = useRef(true);
   useEffect(() => {
     const over = new AbortController();
-    const add = (more: string): void => setText((before) => (before + more.replace(COLOURS, '')).slice(-LETTERS_MAX));
+    const add = (more: string): void =>
+      setText((before) => (before + more.replace(COLOURS, '')).slice(-LETTERS_MAX));
     void read(id, over.signal, add, setMissing);
     return () => over.abort();
   }, [id]);
@@ -48,12 +49,20 @@ export function Log({ id }: { readonly id: string }) {
   );
 }
 
-async function read(id: string, signal: AbortSignal, add: (text: string) => void, miss: (why: string | null) => void): Promise<void> {
+async function read(
+  id: string,
+  signal: AbortSignal,
+  add: (text: string) => void,
+  miss: (why: string | null) => void,
+): Promise<void> {
   let place: LogPlace = { epoch: 0, from: 0 };
   let last = 0;
   while (!signal.aborted) {
     await untilSeen();
-    const page: LogPage | null = await ask('getLog', { params: { id }, query: { ...place, waitMs: WAIT_MS } }).catch(() => null);
+    const page: LogPage | null = await ask('getLog', {
+      params: { id },
+      query: { ...place, waitMs: WAIT_MS },
+    }).catch(() => null);
     if (signal.aborted) return;
     if (page !== null) {
       const { attempt, epoch, nodeId, from, output, missing, next } = page;

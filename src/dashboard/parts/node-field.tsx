@@ -15,7 +15,8 @@ const NAMED_MAX = 60;
 const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
 const byName = new Intl.Collator('en', { numeric: true });
 
-const text = ({ id, state, tasks, filled }: Tile): string => `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${filled}% full`;
+const text = ({ id, state, tasks, filled }: Tile): string =>
+  `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${filled}% full`;
 
 /** Shows each node as a tile, filled by its load. */
 export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
@@ -57,15 +58,19 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
   useEffect(() => {
     const element = canvas.current?.parentElement;
     if (element == null) return;
-    const observer = new ResizeObserver(([entry]) => setWidth(Math.floor(entry?.contentRect.width ?? 0)));
+    const observer = new ResizeObserver(([entry]) =>
+      setWidth(Math.floor(entry?.contentRect.width ?? 0)),
+    );
     observer.observe(element);
     return () => observer.disconnect();
   }, []);
   useEffect(() => {
-    if (canvas.current !== null && width > 0) draw(canvas.current, tiles, side, across, width, chosen);
+    if (canvas.current !== null && width > 0)
+      draw(canvas.current, tiles, side, across, width, chosen);
   });
   const tile = chosen === null ? undefined : tiles[chosen];
-  const move = (by: number): void => setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
+  const move = (by: number): void =>
+    setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
   const busy = tiles.filter(({ filled }) => filled >= 90).length;
   return (
     <div class="field">
@@ -75,20 +80,32 @@ function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
         tabIndex={0}
         aria-label={`${counted(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
         onPointerMove={({ offsetX, offsetY }) => {
-          const at = Math.floor(offsetY / (side + GAP)) * across + Math.min(across - 1, Math.floor(offsetX / (side + GAP)));
+          const at =
+            Math.floor(offsetY / (side + GAP)) * across +
+            Math.min(across - 1, Math.floor(offsetX / (side + GAP)));
           setChosen(at < tiles.length ? at : null);
         }}
         onPointerLeave={() => setChosen(null)}
-        onClick={() => tile !== undefined && location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))}
+        onClick={() =>
+          tile !== undefined &&
+          location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
+        }
         onKeyDown={(event) => {
-          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -across, ArrowDown: across }[event.key];
+          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -across, ArrowDown: across }[
+            event.key
+          ];
           if (by !== undefined) move(by);
-          else if (event.key === 'Enter' && tile !== undefined) location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
+          else if (event.key === 'Enter' && tile !== undefined)
+            location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
           else return;
           event.preventDefault();
         }}
       />
-      <p aria-live="polite">{tile === undefined ? `${busy} of ${counted(tiles.length, 'node')} are at least 90% full.` : text(tile)}</p>
+      <p aria-live="polite">
+        {tile === undefined
+          ? `${busy} of ${counted(tiles.length, 'node')} are at least 90% full.`
+          : text(tile)}
+      </p>
     </div>
   );
 }
@@ -102,7 +119,14 @@ function layout(count: number, width: number): { readonly side: number; readonly
   return { side: 3, across: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
 }
 
-function draw(canvas: HTMLCanvasElement, tiles: readonly Tile[], side: number, across: number, width: number, chosen: number | null): void {
+function draw(
+  canvas: HTMLCanvasElement,
+  tiles: readonly Tile[],
+  side: number,
+  across: number,
+  width: number,
+  chosen: number | null,
+): void {
   const context = canvas.getContext('2d');
   if (context === null) return;
   const scale = devicePixelRatio;
@@ -115,7 +139,13 @@ function draw(canvas: HTMLCanvasElement, tiles: readonly Tile[], side: number, a
   }
   const style = getComputedStyle(canvas);
   const colour = (name: string): string => style.getPropertyValue(name);
-  const [empty, full, lost, draining, text] = [colour('--empty'), colour('--full'), colour('--bad'), colour('--warn'), colour('--text')];
+  const [empty, full, lost, draining, text] = [
+    colour('--empty'),
+    colour('--full'),
+    colour('--bad'),
+    colour('--warn'),
+    colour('--text'),
+  ];
   context.setTransform(scale, 0, 0, scale, 0, 0);
   context.clearRect(0, 0, width, height);
   for (const [at, { state, filled }] of tiles.entries()) {

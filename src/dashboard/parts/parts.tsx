@@ -24,7 +24,15 @@ export const TaskLink = ({ id }: { readonly id: string }) => (
 );
 
 /** A button for what cannot be undone: it must be clicked twice. */
-export function Twice({ text, disabled = false, act }: { readonly text: string; readonly disabled?: boolean; readonly act: () => void }) {
+export function Twice({
+  text,
+  disabled = false,
+  act,
+}: {
+  readonly text: string;
+  readonly disabled?: boolean;
+  readonly act: () => void;
+}) {
   const [asked, setAsked] = useState(false);
   useEffect(() => {
     if (!asked) return;
@@ -46,7 +54,15 @@ export function Twice({ text, disabled = false, act }: { readonly text: string; 
   );
 }
 
-export const Section = ({ title, aside, children }: { readonly title: string; readonly aside?: ComponentChildren; readonly children: ComponentChildren }) => (
+export const Section = ({
+  title,
+  aside,
+  children,
+}: {
+  readonly title: string;
+  readonly aside?: ComponentChildren;
+  readonly children: ComponentChildren;
+}) => (
   <section aria-label={title}>
     <h2>
       {title} {aside !== undefined && <small>{aside}</small>}
@@ -55,7 +71,11 @@ export const Section = ({ title, aside, children }: { readonly title: string; re
   </section>
 );
 
-export const Failed = ({ error }: { readonly error: { readonly message: string } | string | null }) =>
+export const Failed = ({
+  error,
+}: {
+  readonly error: { readonly message: string } | string | null;
+}) =>
   error === null ? null : (
     <p role="alert" class="error">
       {typeof error === 'string' ? error : error.message}

@@ -21,7 +21,10 @@ export function Week() {
     days.set(day, hours);
   }
   return (
-    <Section title="The next seven days" aside={known < schedules ? `${known} of ${schedules} schedules` : 'runs in each hour'}>
+    <Section
+      title="The next seven days"
+      aside={known < schedules ? `${known} of ${schedules} schedules` : 'runs in each hour'}
+    >
       <p>{gapText(answer)}</p>
       <table class="week">
         <thead>
@@ -41,7 +44,11 @@ export function Week() {
               {hours.map((due, hour) => (
                 <td
                   key={HOURS[hour]}
-                  class={due === undefined ? 'out' : `l${due === 0 ? 0 : Math.ceil((due / most) * LEVELS)}`}
+                  class={
+                    due === undefined
+                      ? 'out'
+                      : `l${due === 0 ? 0 : Math.ceil((due / most) * LEVELS)}`
+                  }
                   title={due === undefined ? '' : `${day}, ${hour}:00: ${counted(due, 'run')}`}
                 >
                   <span class="hidden">{due}</span>

@@ -11,7 +11,12 @@ const LOOK_MS = 10_000;
 /** Only the newest failures are read. */
 const FAILURES_MAX = 20_000;
 const SPANS = { '1h': 3_600_000, '6h': 21_600_000, '1d': 86_400_000, '7d': 604_800_000 } as const;
-const SPAN_TEXT = { '1h': 'last hour', '6h': 'last 6 hours', '1d': 'last day', '7d': 'last 7 days' } as const;
+const SPAN_TEXT = {
+  '1h': 'last hour',
+  '6h': 'last 6 hours',
+  '1d': 'last day',
+  '7d': 'last 7 days',
+} as const;
 
 /** Adds a page to the families: one family can be on several pages. */
 function joined(families: Map<string, FailureFamily>, page: readonly FailureFamily[]): void {
@@ -33,10 +38,20 @@ function joined(families: Map<string, FailureFamily>, page: readonly FailureFami
   }
 }
 
-export function Failures({ role, query }: Seen & { readonly query: { readonly [name: string]: string } }) {
-  const span = query['since'] !== undefined && query['since'] in SPANS ? (query['since'] as keyof typeof SPANS) : '1d';
+export function Failures({
+  role,
+  query,
+}: Seen & { readonly query: { readonly [name: string]: string } }) {
+  const span =
+    query['since'] !== undefined && query['since'] in SPANS
+      ? (query['since'] as keyof typeof SPANS)
+      : '1d';
   const { handler } = query;
-  const [state, setState] = useState<{ readonly families: readonly FailureFamily[]; readonly whole: boolean; readonly error: Refused | null } | null>(null);
+  const [state, setState] = useState<{
+    readonly families: readonly FailureFamily[];
+    readonly whole: boolean;
+    readonly error: Refused | null;
+  } | null>(null);
   const turn = useRef(0);
   const look = useCallback(async (): Promise<void> => {
     const ours = ++turn.current;
@@ -47,16 +62,28 @@ export function Failures({ role, query }: Seen & { readonly query: { readonly [n
     try {
       do {
         const page: Awaited<ReturnType<typeof ask<'listFailures'>>> = await ask('listFailures', {
-          query: { since, ...(handler === undefined ? {} : { handler }), ...(cursor === null ? {} : { cursor }) },
+          query: {
+            since,
+            ...(handler === undefined ? {} : { handler }),
+            ...(cursor === null ? {} : { cursor }),
+          },
         });
         if (ours !== turn.current) return;
         joined(families, page.families);
         seen += page.families.reduce((sum, each) => sum + each.count, 0);
         cursor = page.cursor;
       } while (cursor !== null && seen < FAILURES_MAX);
-      setState({ families: [...families.values()].sort((a, b) => b.count - a.count), whole: cursor === null, error: null });
+      setState({
+        families: [...families.values()].sort((a, b) => b.count - a.count),
+        whole: cursor === null,
+        error: null,
+      });
     } catch (error) {
-      setState((before) => ({ families: before?.families ?? [], whole: before?.whole ?? true, error: error as Refused }));
+      setState((before) => ({
+        families: before?.families ?? [],
+        whole: before?.whole ?? true,
+        error: error as Refused,
+      }));
     }
   }, [span, handler]);
   useRepeated(look, LOOK_MS);
@@ -66,7 +93,11 @@ export function Failures({ role, query }: Seen & { readonly query: { readonly [n
       <h1>Failures</h1>
       <nav class="spans" aria-label="Since">
         {(Object.keys(SPANS) as (keyof typeof SPANS)[]).map((each) => (
-          <a key={each} href={linkTo(['failures'], { since: each, handler })} aria-current={each === span ? 'true' : undefined}>
+          <a
+            key={each}
+            href={linkTo(['failures'], { since: each, handler })}
+            aria-current={each === span ? 'true' : undefined}
+          >
             {SPAN_TEXT[each]}
           </a>
         ))}
@@ -84,7 +115,12 @@ export function Failures({ role, query }: Seen & { readonly query: { readonly [n
             {state.whole ? '.' : '. There are older ones.'}
           </p>
           {state.families.map((family) => (
-            <Family key={`${family.what}\n${family.error}`} family={family} may={mayDo(role, 'submit')} again={look} />
+            <Family
+              key={`${family.what}\n${family.error}`}
+              family={family}
+              may={mayDo(role, 'submit')}
+              again={look}
+            />
           ))}
         </>
       )}
@@ -95,7 +131,15 @@ export function Failures({ role, query }: Seen & { readonly query: { readonly [n
 const AT_ONCE = 6;
 const SHOWN = 5;
 
-function Family({ family, may, again }: { readonly family: FailureFamily; readonly may: boolean; readonly again: () => Promise<void> }) {
+function Family({
+  family,
+  may,
+  again,
+}: {
+  readonly family: FailureFamily;
+  readonly may: boolean;
+  readonly again: () => Promise<void>;
+}) {
   const [latest, setRetried] = useState<{
     readonly done: number;
     readonly refused: number;
@@ -147,16 +191,24 @@ function Family({ family, may, again }: { readonly family: FailureFamily; readon
                 <TaskLink id={id} />
               </li>
             ))}
-            {family.ids.length > SHOWN && <li>and {counted(family.ids.length - SHOWN, 'other')}</li>}
+            {family.ids.length > SHOWN && (
+              <li>and {counted(family.ids.length - SHOWN, 'other')}</li>
+            )}
           </ul>
         </details>
         {retried !== null && (
           <p role="status">
-            {count(retried.done)} of {count(retried.of)} wait for another try.{retried.refused > 0 && ` ${count(retried.refused)} were refused: ${retried.why}`}
+            {count(retried.done)} of {count(retried.of)} wait for another try.
+            {retried.refused > 0 && ` ${count(retried.refused)} were refused: ${retried.why}`}
           </p>
         )}
       </div>
-      {may && retried === null && <Twice text={family.count === 1 ? 'Try again' : `Try all ${count(family.count)} again`} act={() => void retry()} />}
+      {may && retried === null && (
+        <Twice
+          text={family.count === 1 ? 'Try again' : `Try all ${count(family.count)} again`}
+          act={() => void retry()}
+        />
+      )}
     </article>
   );
 }

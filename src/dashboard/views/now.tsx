@@ -8,7 +8,8 @@ import { Section, State, TaskLink } from '../parts/parts.js';
 import { clockTime, count, counted, didText } from '../text.js';
 
 const HOUR_STEPS = 60;
-const lastHour = (counts: readonly number[]): number => counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
+const lastHour = (counts: readonly number[]): number =>
+  counts.slice(-HOUR_STEPS).reduce((sum, each) => sum + each, 0);
 
 export function Now({ overview, events }: Seen) {
   const { cluster, nodes, ended, wants } = overview;
@@ -19,7 +20,8 @@ export function Now({ overview, events }: Seen) {
       <Section title="Needs attention">
         {wants.length === 0 ? (
           <p class="well">
-            Nothing. {counted(cluster.managers.length, 'manager')} and {counted(cluster.nodes.ready, 'node')} are healthy.
+            Nothing. {counted(cluster.managers.length, 'manager')} and{' '}
+            {counted(cluster.nodes.ready, 'node')} are healthy.
           </p>
         ) : (
           <ul class="wanting">
@@ -32,10 +34,26 @@ export function Now({ overview, events }: Seen) {
         )}
       </Section>
       <dl class="figures">
-        <Figure name="Running" value={tasks.running + tasks.assigned} link={linkTo(['tasks'], { state: 'running' })} />
-        <Figure name="Waiting" value={tasks.pending} link={linkTo(['tasks'], { state: 'pending' })} />
-        <Figure name="Succeeded in the last hour" value={lastHour(ended.succeeded)} link={linkTo(['tasks'], { state: 'succeeded' })} />
-        <Figure name="Failed in the last hour" value={lastHour(ended.failed)} link={linkTo(['failures'])} />
+        <Figure
+          name="Running"
+          value={tasks.running + tasks.assigned}
+          link={linkTo(['tasks'], { state: 'running' })}
+        />
+        <Figure
+          name="Waiting"
+          value={tasks.pending}
+          link={linkTo(['tasks'], { state: 'pending' })}
+        />
+        <Figure
+          name="Succeeded in the last hour"
+          value={lastHour(ended.succeeded)}
+          link={linkTo(['tasks'], { state: 'succeeded' })}
+        />
+        <Figure
+          name="Failed in the last hour"
+          value={lastHour(ended.failed)}
+          link={linkTo(['failures'])}
+        />
       </dl>
       <Section title="Ended tasks" aside="the last six hours">
         <EndedChart ended={ended} />
@@ -53,13 +71,23 @@ export function Now({ overview, events }: Seen) {
         <Section title="Managers">
           <Managers overview={overview} />
         </Section>
-        <Section title="Recent events">{events.length === 0 ? <p class="quiet">None.</p> : <News events={events.slice(0, 10)} />}</Section>
+        <Section title="Recent events">
+          {events.length === 0 ? <p class="quiet">None.</p> : <News events={events.slice(0, 10)} />}
+        </Section>
       </div>
     </>
   );
 }
 
-const Figure = ({ name, value, link }: { readonly name: string; readonly value: number; readonly link: string }) => (
+const Figure = ({
+  name,
+  value,
+  link,
+}: {
+  readonly name: string;
+  readonly value: number;
+  readonly link: string;
+}) => (
   <div>
     <dt>{name}</dt>
     <dd>
@@ -69,12 +97,21 @@ const Figure = ({ name, value, link }: { readonly name: string; readonly value: 
 );
 
 const nodeText = ({ ready, draining, lost }: Overview['cluster']['nodes']): string =>
-  [`${count(ready)} ready`, draining > 0 && `${count(draining)} draining`, lost > 0 && `${count(lost)} lost`].filter(Boolean).join(', ');
+  [
+    `${count(ready)} ready`,
+    draining > 0 && `${count(draining)} draining`,
+    lost > 0 && `${count(lost)} lost`,
+  ]
+    .filter(Boolean)
+    .join(', ');
 
 function Managers({ overview: { managers, cluster } }: { readonly overview: Overview }) {
   const rows =
-    managers?.map(({ name, role, behind, silentMs }) => ({ name, role: silentMs > 0 && role !== 'leader' ? 'silent' : role, behind })) ??
-    cluster.managers.map(({ name, role }) => ({ name, role, behind: null }));
+    managers?.map(({ name, role, behind, silentMs }) => ({
+      name,
+      role: silentMs > 0 && role !== 'leader' ? 'silent' : role,
+      behind,
+    })) ?? cluster.managers.map(({ name, role }) => ({ name, role, behind: null }));
   return (
     <table>
       <thead>
@@ -114,7 +151,10 @@ const News = ({ events }: { readonly events: readonly EventView[] }) => (
           )}{' '}
           {didText(event)}
           {event.kind === 'task' && event.node !== null && ` on ${event.node}`}
-          {event.by !== null && event.kind !== 'task' && !event.by.startsWith('worker ') && event.by !== 'anybody' && <small> by {event.by}</small>}
+          {event.by !== null &&
+            event.kind !== 'task' &&
+            !event.by.startsWith('worker ') &&
+            event.by !== 'anybody' && <small> by {event.by}</small>}
         </span>
       </li>
     ))}

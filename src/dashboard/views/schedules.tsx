@@ -11,7 +11,9 @@ const LIMIT = 500;
 export function Schedules({ role }: Seen) {
   const { answer, error, again } = useAnswer('listSchedules', { query: { limit: LIMIT } }, 5000);
   const act = useAction(again);
-  const schedules = [...(answer?.schedules ?? [])].sort((a, b) => (a.next[0] ?? Number.POSITIVE_INFINITY) - (b.next[0] ?? Number.POSITIVE_INFINITY));
+  const schedules = [...(answer?.schedules ?? [])].sort(
+    (a, b) => (a.next[0] ?? Number.POSITIVE_INFINITY) - (b.next[0] ?? Number.POSITIVE_INFINITY),
+  );
   return (
     <>
       <h1>Schedules</h1>
@@ -44,19 +46,34 @@ export function Schedules({ role }: Seen) {
                 <tr key={id}>
                   <th scope="row">{id}</th>
                   <td>
-                    {paused ? <State of="paused" /> : next[0] === undefined ? 'over' : <time title={fullTime(next[0])}>in {duration(next[0] - dateMs())}</time>}
+                    {paused ? (
+                      <State of="paused" />
+                    ) : next[0] === undefined ? (
+                      'over'
+                    ) : (
+                      <time title={fullTime(next[0])}>in {duration(next[0] - dateMs())}</time>
+                    )}
                   </td>
                   <td class="wide">{whenText(schedule)}</td>
                   <td class="wide run">
                     <code>{runText(task.run)}</code>
                   </td>
                   <td class="wide">
-                    {lastTaskId === null ? '–' : <TaskLink id={lastTaskId} />} {lastDueMs !== null && <Ago atMs={lastDueMs} />}
+                    {lastTaskId === null ? '–' : <TaskLink id={lastTaskId} />}{' '}
+                    {lastDueMs !== null && <Ago atMs={lastDueMs} />}
                   </td>
                   <td class="number wide">{count(submitted)}</td>
                   <td class="number">
                     {mayDo(role, 'submit') && (
-                      <button type="button" disabled={act.busy} onClick={() => act.run(() => ask(paused ? 'resumeSchedule' : 'pauseSchedule', { params }))}>
+                      <button
+                        type="button"
+                        disabled={act.busy}
+                        onClick={() =>
+                          act.run(() =>
+                            ask(paused ? 'resumeSchedule' : 'pauseSchedule', { params }),
+                          )
+                        }
+                      >
                         {paused ? 'Resume' : 'Pause'}
                       </button>
                     )}
@@ -68,7 +85,9 @@ export function Schedules({ role }: Seen) {
         </table>
       )}
       {schedules.length > 0 && <Week />}
-      {answer?.cursor != null && <p class="quiet">Only the first {LIMIT} are shown: quorate schedules lists all.</p>}
+      {answer?.cursor != null && (
+        <p class="quiet">Only the first {LIMIT} are shown: quorate schedules lists all.</p>
+      )}
     </>
   );
 }

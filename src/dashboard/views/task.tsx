@@ -15,14 +15,19 @@ const SECONDS_BELOW_MS = 600_000;
 const ENDED: ReadonlySet<string> = new Set(['succeeded', 'failed', 'cancelled']);
 
 export function Task({ id, role }: Seen & { readonly id: string }) {
-  const { answer: task, error, again } = useAnswer('getTask', { params: { id }, query: {} }, LOOK_MS);
+  const {
+    answer: task,
+    error,
+    again,
+  } = useAnswer('getTask', { params: { id }, query: {} }, LOOK_MS);
   const act = useAction(again);
   useEffect(() => {
     const over = new AbortController();
     void follow({ task: id }, { told: again, live: () => {} }, over.signal);
     return () => over.abort();
   }, [id]);
-  if (task === null) return error === null ? <p role="status">Loading…</p> : <Failed error={error} />;
+  if (task === null)
+    return error === null ? <p role="status">Loading…</p> : <Failed error={error} />;
   const may = mayDo(role, 'submit');
   const params = { id };
   return (
@@ -34,11 +39,20 @@ export function Task({ id, role }: Seen & { readonly id: string }) {
           <Twice
             text="Cancel"
             disabled={act.busy || task.cancelRequested}
-            act={() => act.run(() => ask('cancelTask', { params, body: { reason: 'cancelled in the dashboard' } }))}
+            act={() =>
+              act.run(() =>
+                ask('cancelTask', { params, body: { reason: 'cancelled in the dashboard' } }),
+              )
+            }
           />
         )}
         {may && (task.state === 'failed' || task.state === 'cancelled') && (
-          <button type="button" class="first" disabled={act.busy} onClick={() => act.run(() => ask('retryTask', { params }))}>
+          <button
+            type="button"
+            class="first"
+            disabled={act.busy}
+            onClick={() => act.run(() => ask('retryTask', { params }))}
+          >
             Try again
           </button>
         )}
@@ -61,7 +75,11 @@ export function Task({ id, role }: Seen & { readonly id: string }) {
 }
 
 /** Shows the attempts over time, with a line for each node. */
-function Attempts({ task: { attempts, submittedAtMs, finishedAtMs } }: { readonly task: TaskView }) {
+function Attempts({
+  task: { attempts, submittedAtMs, finishedAtMs },
+}: {
+  readonly task: TaskView;
+}) {
   const untilMs = finishedAtMs ?? dateMs();
   // Most of a long wait is left out, otherwise the attempts would be too thin to see.
   const firstMs = attempts[0]?.assignedAtMs ?? submittedAtMs;
@@ -82,7 +100,10 @@ function Attempts({ task: { attempts, submittedAtMs, finishedAtMs } }: { readonl
                   <i
                     key={epoch}
                     class={end ?? 'running'}
-                    style={{ left: percent(assignedAtMs - fromMs), width: percent((endedAtMs ?? untilMs) - assignedAtMs) }}
+                    style={{
+                      left: percent(assignedAtMs - fromMs),
+                      width: percent((endedAtMs ?? untilMs) - assignedAtMs),
+                    }}
                   />
                 ))}
             </div>
@@ -90,7 +111,9 @@ function Attempts({ task: { attempts, submittedAtMs, finishedAtMs } }: { readonl
         ))}
         <p>
           <span>{clockTime(fromMs, spanMs < SECONDS_BELOW_MS)}</span>
-          <span>{finishedAtMs === null ? 'now' : clockTime(untilMs, spanMs < SECONDS_BELOW_MS)}</span>
+          <span>
+            {finishedAtMs === null ? 'now' : clockTime(untilMs, spanMs < SECONDS_BELOW_MS)}
+          </span>
         </p>
       </div>
       <table class="attempts">
@@ -104,17 +127,19 @@ function Attempts({ task: { attempts, submittedAtMs, finishedAtMs } }: { readonl
           </tr>
         </thead>
         <tbody>
-          {attempts.map(({ attempt, epoch, nodeId, end, startedAtMs, assignedAtMs, endedAtMs, reason }) => (
-            <tr key={epoch}>
-              <td class="number">{attempt}</td>
-              <td>{nodeId}</td>
-              <td>
-                <State of={end ?? (startedAtMs === null ? 'assigned' : 'running')} />
-              </td>
-              <td class="number">{duration((endedAtMs ?? dateMs()) - assignedAtMs)}</td>
-              <td class="wide">{reason}</td>
-            </tr>
-          ))}
+          {attempts.map(
+            ({ attempt, epoch, nodeId, end, startedAtMs, assignedAtMs, endedAtMs, reason }) => (
+              <tr key={epoch}>
+                <td class="number">{attempt}</td>
+                <td>{nodeId}</td>
+                <td>
+                  <State of={end ?? (startedAtMs === null ? 'assigned' : 'running')} />
+                </td>
+                <td class="number">{duration((endedAtMs ?? dateMs()) - assignedAtMs)}</td>
+                <td class="wide">{reason}</td>
+              </tr>
+            ),
+          )}
         </tbody>
       </table>
     </>
@@ -132,18 +157,33 @@ function Result({ task: { result, progress, finishedAtMs } }: { readonly task: T
           </p>
         </Section>
       )}
-      {result !== null && (result.error !== null || (result.value !== null && result.value !== undefined)) && (
-        <Section title="Result">
-          {result.error !== null && <pre class="error">{result.error}</pre>}
-          {result.value !== null && result.value !== undefined && <pre>{JSON.stringify(result.value, null, 2)}</pre>}
-        </Section>
-      )}
+      {result !== null &&
+        (result.error !== null || (result.value !== null && result.value !== undefined)) && (
+          <Section title="Result">
+            {result.error !== null && <pre class="error">{result.error}</pre>}
+            {result.value !== null && result.value !== undefined && (
+              <pre>{JSON.stringify(result.value, null, 2)}</pre>
+            )}
+          </Section>
+        )}
     </>
   );
 }
 
 function Facts({ task }: { readonly task: TaskView }) {
-  const { resources, submittedAtMs, submittedBy, finishedAtMs, priority, timeoutMs, labels, unique, result, devices, secrets } = task;
+  const {
+    resources,
+    submittedAtMs,
+    submittedBy,
+    finishedAtMs,
+    priority,
+    timeoutMs,
+    labels,
+    unique,
+    result,
+    devices,
+    secrets,
+  } = task;
   const rows: [string, unknown][] = [
     [
       'Submitted',
@@ -153,16 +193,25 @@ function Facts({ task }: { readonly task: TaskView }) {
       </>,
     ],
   ];
-  if (finishedAtMs !== null) rows.push(['Ended', `${fullTime(finishedAtMs)}, after ${duration(finishedAtMs - submittedAtMs)}`]);
-  if (result !== null && (result.exitCode !== null || result.signal !== null)) rows.push(['Ended with', result.signal ?? `exit code ${result.exitCode}`]);
-  rows.push(['Takes', `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${counted(resources.slots, 'slot')}`]);
+  if (finishedAtMs !== null)
+    rows.push([
+      'Ended',
+      `${fullTime(finishedAtMs)}, after ${duration(finishedAtMs - submittedAtMs)}`,
+    ]);
+  if (result !== null && (result.exitCode !== null || result.signal !== null))
+    rows.push(['Ended with', result.signal ?? `exit code ${result.exitCode}`]);
+  rows.push([
+    'Takes',
+    `${resources.cpuMillis / 1000} cores, ${memory(resources.memoryMiB)}, ${counted(resources.slots, 'slot')}`,
+  ]);
   const wanted = Object.entries(devices).map(([kind, many]) => `${many} ${kind}`);
   if (wanted.length > 0) rows.push(['Devices', wanted.join(', ')]);
   if (secrets.length > 0) rows.push(['Secrets', secrets.join(', ')]);
   if (priority !== 0) rows.push(['Priority', priority]);
   if (timeoutMs > 0) rows.push(['Time limit', duration(timeoutMs)]);
   if (unique !== null) rows.push(['Unique key', unique.key]);
-  for (const [name, value] of Object.entries(labels)) rows.push([name, name === 'schedule' ? <a href={linkTo(['schedules'])}>{value}</a> : value]);
+  for (const [name, value] of Object.entries(labels))
+    rows.push([name, name === 'schedule' ? <a href={linkTo(['schedules'])}>{value}</a> : value]);
   return (
     <dl class="facts">
       {rows.map(([name, value]) => (

@@ -13,7 +13,10 @@ const STATES = ['pending', 'assigned', 'running', 'succeeded', 'failed', 'cancel
 
 type Query = QueryOf<'listTasks'>;
 
-export function Tasks({ overview, query }: Seen & { readonly query: { readonly [name: string]: string } }) {
+export function Tasks({
+  overview,
+  query,
+}: Seen & { readonly query: { readonly [name: string]: string } }) {
   const { state, handler, nodeId, text } = query;
   const wanted = {
     ...(state === undefined ? {} : { state }),
@@ -32,12 +35,26 @@ export function Tasks({ overview, query }: Seen & { readonly query: { readonly [
         key={JSON.stringify(wanted)}
         onSubmit={(event) => {
           event.preventDefault();
-          location.assign(linkTo(['tasks'], Object.fromEntries([...new FormData(event.currentTarget)].map(([name, value]) => [name, String(value).trim()]))));
+          location.assign(
+            linkTo(
+              ['tasks'],
+              Object.fromEntries(
+                [...new FormData(event.currentTarget)].map(([name, value]) => [
+                  name,
+                  String(value).trim(),
+                ]),
+              ),
+            ),
+          );
         }}
       >
         <label>
           State
-          <select name="state" value={state ?? ''} onChange={({ currentTarget }) => currentTarget.form?.requestSubmit()}>
+          <select
+            name="state"
+            value={state ?? ''}
+            onChange={({ currentTarget }) => currentTarget.form?.requestSubmit()}
+          >
             <option value="">all</option>
             {STATES.map((each) => (
               <option key={each} value={each}>
@@ -56,26 +73,55 @@ export function Tasks({ overview, query }: Seen & { readonly query: { readonly [
         </label>
         <label>
           Text
-          <input name="text" type="search" value={text ?? ''} placeholder="id, command, output, error" />
+          <input
+            name="text"
+            type="search"
+            value={text ?? ''}
+            placeholder="id, command, output, error"
+          />
         </label>
         <button type="submit">Show</button>
       </form>
       <Failed error={error} />
-      {answer !== null && <More key={JSON.stringify(wanted)} first={answer.tasks} cursor={answer.cursor} query={chosen} />}
+      {answer !== null && (
+        <More
+          key={JSON.stringify(wanted)}
+          first={answer.tasks}
+          cursor={answer.cursor}
+          query={chosen}
+        />
+      )}
     </>
   );
 }
 
 /** Shows pages of tasks. Only the first is kept up to date. */
-function More({ first, cursor, query }: { readonly first: readonly TaskView[]; readonly cursor: string | null; readonly query: Query }) {
-  const [later, setLater] = useState<{ readonly tasks: readonly TaskView[]; readonly cursor: string | null } | null>(null);
+function More({
+  first,
+  cursor,
+  query,
+}: {
+  readonly first: readonly TaskView[];
+  readonly cursor: string | null;
+  readonly query: Query;
+}) {
+  const [later, setLater] = useState<{
+    readonly tasks: readonly TaskView[];
+    readonly cursor: string | null;
+  } | null>(null);
   const more = useAction(() => {});
   const next = later === null ? cursor : later.cursor;
   const shown = new Set(first.map(({ id }) => id));
   const tasks = [...first, ...(later?.tasks ?? []).filter(({ id }) => !shown.has(id))];
   return (
     <>
-      {tasks.length === 0 && <p class="quiet">{next === null ? 'No such tasks.' : 'None among the newest tasks. Older ones have not been searched yet.'}</p>}
+      {tasks.length === 0 && (
+        <p class="quiet">
+          {next === null
+            ? 'No such tasks.'
+            : 'None among the newest tasks. Older ones have not been searched yet.'}
+        </p>
+      )}
       {tasks.length > 0 && <TaskTable tasks={tasks} />}
       {next !== null && (
         <button
@@ -129,7 +175,9 @@ const TaskTable = ({ tasks }: { readonly tasks: readonly TaskView[] }) => (
               <code>{runText(run)}</code>
             </td>
             <td class="wide">{nodeId ?? '–'}</td>
-            <td class="number wide">{last?.endedAtMs == null ? '–' : duration(last.endedAtMs - last.assignedAtMs)}</td>
+            <td class="number wide">
+              {last?.endedAtMs == null ? '–' : duration(last.endedAtMs - last.assignedAtMs)}
+            </td>
             <td class="number">
               <Ago atMs={submittedAtMs} />
             </td>

@@ -34,13 +34,19 @@ export function Waiting({ id }: { readonly id: string }) {
             {nodes.slice(0, SHOWN).map(({ nodeId, fits, reasons }) => (
               <tr key={nodeId}>
                 <th scope="row">{nodeId}</th>
-                <td>{fits ? 'nothing: it can run here now' : reasons.map(({ detail }) => detail).join('; ')}</td>
+                <td>
+                  {fits
+                    ? 'nothing: it can run here now'
+                    : reasons.map(({ detail }) => detail).join('; ')}
+                </td>
               </tr>
             ))}
           </tbody>
         </table>
       )}
-      {nodes.length > SHOWN && <p class="quiet">Only the {SHOWN} nodes that miss least are shown.</p>}
+      {nodes.length > SHOWN && (
+        <p class="quiet">Only the {SHOWN} nodes that miss least are shown.</p>
+      )}
     </Section>
   );
 }

@@ -13,14 +13,35 @@ export interface CallContext {
   readonly caller?: Caller | null;
 }
 
-/** The API without HTTP: a function for each route. The input is validated, and a refusal is a thrown QuorateError. The simulation calls the same functions. */
+/**
+ * The API without HTTP: a function for each route. The input is validated, and a refusal is a
+ * thrown QuorateError. The simulation calls the same functions.
+ */
 export type Handlers = {
-  readonly [Name in AnsweringRoute]: (input: CallInput<Name>, context: CallContext) => Promise<AnswerOf<Name>>;
+  readonly [Name in AnsweringRoute]: (
+    input: CallInput<Name>,
+    context: CallContext,
+  ) => Promise<AnswerOf<Name>>;
 } & {
-  /** Each item has one or more lines. The stream ends when `context.signal` aborts, or after a line with the reason. Rejects if it is refused before the first line. */
-  readonly watchEvents: (input: CallInput<'watchEvents'>, context: CallContext) => Promise<AsyncIterable<readonly EventLine[]>>;
-  /** The stream ends when `context.signal` aborts, the leader changes, or the session is superseded. Rejects if it is refused before the first line. */
-  readonly watchAssignments: (input: CallInput<'watchAssignments'>, context: CallContext) => Promise<AsyncIterable<AssignmentLine>>;
+  /**
+   * Each item has one or more lines. The stream ends when `context.signal` aborts, or after a line
+   * with the reason. Rejects if it is refused before the first line.
+   */
+  readonly watchEvents: (
+    input: CallInput<'watchEvents'>,
+    context: CallContext,
+  ) => Promise<AsyncIterable<readonly EventLine[]>>;
+  /**
+   * The stream ends when `context.signal` aborts, the leader changes, or the session is superseded.
+   * Rejects if it is refused before the first line.
+   */
+  readonly watchAssignments: (
+    input: CallInput<'watchAssignments'>,
+    context: CallContext,
+  ) => Promise<AsyncIterable<AssignmentLine>>;
   /** The bytes of a backup file. The backup ends when the reader stops. */
-  readonly getBackup: (input: CallInput<'getBackup'>, context: CallContext) => Promise<AsyncIterable<Uint8Array>>;
+  readonly getBackup: (
+    input: CallInput<'getBackup'>,
+    context: CallContext,
+  ) => Promise<AsyncIterable<Uint8Array>>;
 };

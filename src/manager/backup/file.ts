@@ -10,7 +10,8 @@ import { SEAL_BYTES, SealCheck, Sealer } from './seal.js';
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
  *
  *   a line of JSON            the head (head.ts)
- *   length(4) chunk, repeated the state, in the same chunks as managers stream it to each other (storage/snapshots.ts)
+ *   length(4) chunk, repeated the state, in the same chunks as managers stream it to each other
+ *     (storage/snapshots.ts)
  *   sha256 DIGEST             of all bytes before it, in a gzip member of its own (seal.ts)
  */
 
@@ -19,8 +20,14 @@ const GZIP_LEVEL = 1;
 const LENGTH_BYTES = 4;
 const LINE_FEED = 10;
 
-/** Yields the bytes of the file. A reader that stops early also ends `chunks`. PERF: compresses on a thread of Node's pool. */
-export async function* packBackup(head: BackupHead, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+/**
+ * Yields the bytes of the file. A reader that stops early also ends `chunks`. PERF: compresses on a
+ * thread of Node's pool.
+ */
+export async function* packBackup(
+  head: BackupHead,
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
   const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: 64 << 10 });
   // An error of the source destroys gzip with that error, which the loop below throws.
   pipeline(Readable.from(frames(head, chunks), { highWaterMark: 1 }), gzip, () => {});
@@ -32,7 +39,10 @@ export async function* packBackup(head: BackupHead, chunks: AsyncIterable<Uint8A
   yield sealer.seal();
 }
 
-async function* frames(head: BackupHead, chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* frames(
+  head: BackupHead,
+  chunks: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
   yield Buffer.from(`${JSON.stringify(head)}\n`);
   for await (const chunk of chunks) {
     const length = Buffer.alloc(LENGTH_BYTES);
@@ -43,10 +53,15 @@ async function* frames(head: BackupHead, chunks: AsyncIterable<Uint8Array>): Asy
 }
 
 /**
- * Writes a backup under a temporary name, checks and syncs it, and renames it: a file with the final name is complete. `onProgress` gets the bytes written so far.
- * Rejects with a BackupError if the backup is incomplete, or with the error of the source or the disk; then no file is left.
+ * Writes a backup under a temporary name, checks and syncs it, and renames it: a file with the
+ * final name is complete. `onProgress` gets the bytes written so far. Rejects with a BackupError if
+ * the backup is incomplete, or with the error of the source or the disk; then no file is left.
  */
-export async function saveBackup(path: string, bytes: AsyncIterable<Uint8Array>, onProgress: (bytes: number) => void = () => {}): Promise<number> {
+export async function saveBackup(
+  path: string,
+  bytes: AsyncIterable<Uint8Array>,
+  onProgress: (bytes: number) => void = () => {},
+): Promise<number> {
   const part = `${path}${PART_SUFFIX}`;
   const check = new SealCheck();
   let size = 0;
@@ -60,7 +75,11 @@ export async function saveBackup(path: string, bytes: AsyncIterable<Uint8Array>,
         size += some.byteLength;
         onProgress(size);
       }
-      if (!check.holds()) throw new BackupError('backupDamaged', `${path} was not written: the backup arrived incomplete. Make it again`);
+      if (!check.holds())
+        throw new BackupError(
+          'backupDamaged',
+          `${path} was not written: the backup arrived incomplete. Make it again`,
+        );
       await file.sync();
     } finally {
       await file.close();
@@ -85,11 +104,19 @@ export interface Backup {
   chunks(): AsyncIterable<Uint8Array>;
 }
 
-/** Reads the whole file and checks it, before any of it is used. Rejects with a BackupError, or with the error of the disk. */
-export async function openBackup(path: string, onProgress: (bytes: number) => void = () => {}): Promise<Backup> {
+/**
+ * Reads the whole file and checks it, before any of it is used. Rejects with a BackupError, or with
+ * the error of the disk.
+ */
+export async function openBackup(
+  path: string,
+  onProgress: (bytes: number) => void = () => {},
+): Promise<Backup> {
   const check = new SealCheck();
   let bytes = 0;
-  for await (const some of createReadStream(path, { highWaterMark: 1 << 20 }) as AsyncIterable<Buffer>) {
+  for await (const some of createReadStream(path, {
+    highWaterMark: 1 << 20,
+  }) as AsyncIterable<Buffer>) {
     check.add(some);
     bytes += some.length;
     onProgress(bytes);
@@ -114,7 +141,11 @@ export async function openBackup(path: string, onProgress: (bytes: number) => vo
       const all = content();
       try {
         await all.line();
-        for (let length = await all.take(LENGTH_BYTES); length !== null; length = await all.take(LENGTH_BYTES)) {
+        for (
+          let length = await all.take(LENGTH_BYTES);
+          length !== null;
+          length = await all.take(LENGTH_BYTES)
+        ) {
           const chunk = await all.take(length.readUInt32BE());
           if (chunk === null)
             throw new BackupError(

@@ -26,7 +26,10 @@ export interface BackupHead {
   readonly tasks: { readonly [State in TaskState]: number };
   /** Whether the cluster has its own certificate authority. */
   readonly tls: boolean;
-  /** The certificate authorities, sealed for the recovery key. Null if there are none, or if the cluster has no recovery key. */
+  /**
+   * The certificate authorities, sealed for the recovery key. Null if there are none, or if the
+   * cluster has no recovery key.
+   */
   readonly authorities: Sealed | null;
 }
 

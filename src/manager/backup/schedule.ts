@@ -29,10 +29,14 @@ export interface BackupSchedule {
 }
 
 /**
- * Makes backups while this manager leads, so that managers with the same settings make each backup once. The names of the existing files say when the next one is
- * due, also after a restart and under a new leader.
+ * Makes backups while this manager leads, so that managers with the same settings make each backup
+ * once. The names of the existing files say when the next one is due, also after a restart and
+ * under a new leader.
  */
-export function scheduleBackups(source: BackupSource & { readonly logger: Logger }, plan: BackupPlan): BackupSchedule {
+export function scheduleBackups(
+  source: BackupSource & { readonly logger: Logger },
+  plan: BackupPlan,
+): BackupSchedule {
   const { replica, clock, logger } = source;
   const stats: BackupStats = { made: 0, failed: 0, newestMs: null };
   const begin = `${replica.config.clusterId}-`;
@@ -43,7 +47,10 @@ export function scheduleBackups(source: BackupSource & { readonly logger: Logger
     if (replica.leadership === null) return;
     await createDirectory(plan.directory);
     const nowMs = clock.wallMs();
-    stats.newestMs = (await listBackups(plan.directory, begin)).map(({ atMs }) => atMs).findLast((atMs) => atMs <= nowMs + CLOCK_SKEW_MS) ?? null;
+    stats.newestMs =
+      (await listBackups(plan.directory, begin))
+        .map(({ atMs }) => atMs)
+        .findLast((atMs) => atMs <= nowMs + CLOCK_SKEW_MS) ?? null;
     if (stats.newestMs !== null && nowMs - stats.newestMs < plan.everyMs) return;
     const path = join(plan.directory, `${begin}${nameOf(nowMs)}${SUFFIX}`);
     const startedMs = clock.nowMs();
@@ -53,15 +60,25 @@ export function scheduleBackups(source: BackupSource & { readonly logger: Logger
     );
     stats.made += 1;
     stats.newestMs = nowMs;
-    logger.log('info', 'a backup was made', { path, bytes, ms: Math.round(clock.nowMs() - startedMs) });
+    logger.log('info', 'a backup was made', {
+      path,
+      bytes,
+      ms: Math.round(clock.nowMs() - startedMs),
+    });
     await removeOld(nowMs);
   };
   const removeOld = async (nowMs: WallTime): Promise<void> => {
     // Backups from before the clock was set back sort last, and must not displace newer ones.
-    const old = (await listBackups(plan.directory, begin)).filter(({ atMs }) => atMs <= nowMs + CLOCK_SKEW_MS).slice(0, -plan.keep);
-    // Unfinished backups of managers that died. Younger ones may still be written by another manager.
-    const left = (await listBackups(plan.directory, begin, PART_SUFFIX)).filter(({ atMs }) => atMs < nowMs - 2 * HELD_MS_MAX);
-    for (const { name } of [...old, ...left]) await fsp.rm(join(plan.directory, name), { force: true });
+    const old = (await listBackups(plan.directory, begin))
+      .filter(({ atMs }) => atMs <= nowMs + CLOCK_SKEW_MS)
+      .slice(0, -plan.keep);
+    // Unfinished backups of managers that died. Younger ones may still be written by another
+    // manager.
+    const left = (await listBackups(plan.directory, begin, PART_SUFFIX)).filter(
+      ({ atMs }) => atMs < nowMs - 2 * HELD_MS_MAX,
+    );
+    for (const { name } of [...old, ...left])
+      await fsp.rm(join(plan.directory, name), { force: true });
   };
   const run = async (): Promise<void> => {
     let againMs = Math.min(CHECK_MS, plan.everyMs);
@@ -71,7 +88,11 @@ export function scheduleBackups(source: BackupSource & { readonly logger: Logger
       if (!stopping) {
         stats.failed += 1;
         againMs = Math.min(RETRY_MS, plan.everyMs);
-        logger.log('error', `the backup failed, and will be tried again: ${(error as Error).message}`, { directory: plan.directory, againMs });
+        logger.log(
+          'error',
+          `the backup failed, and will be tried again: ${(error as Error).message}`,
+          { directory: plan.directory, againMs },
+        );
       }
     }
     if (!stopping) timer = clock.after(againMs, next);
@@ -99,18 +120,29 @@ const nameOf = (wallMs: WallTime): string =>
     .replace(/\.\d+Z$/, 'Z')
     .replaceAll(':', '-');
 
-/** The backups of this cluster, the oldest first. With PART_SUFFIX as `more`, only unfinished ones. */
-async function listBackups(directory: string, begin: string, more = ''): Promise<{ readonly name: string; readonly atMs: WallTime }[]> {
+/**
+ * The backups of this cluster, the oldest first. With PART_SUFFIX as `more`, only unfinished ones.
+ */
+async function listBackups(
+  directory: string,
+  begin: string,
+  more = '',
+): Promise<{ readonly name: string; readonly atMs: WallTime }[]> {
   const all: { readonly name: string; readonly atMs: WallTime }[] = [];
   for (const name of (await fsp.readdir(directory)).sort()) {
     if (!name.startsWith(begin) || !name.endsWith(`${SUFFIX}${more}`)) continue;
-    const [, day, hours, minutes, seconds] = /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(begin.length)) ?? [];
-    if (day !== undefined) all.push({ name, atMs: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
+    const [, day, hours, minutes, seconds] =
+      /^(\d{4}-\d\d-\d\d)T(\d\d)-(\d\d)-(\d\d)Z\./.exec(name.slice(begin.length)) ?? [];
+    if (day !== undefined)
+      all.push({ name, atMs: Date.parse(`${day}T${hours}:${minutes}:${seconds}Z`) });
   }
   return all;
 }
 
-async function* abortable(bytes: AsyncIterable<Uint8Array>, stopping: () => boolean): AsyncGenerator<Uint8Array> {
+async function* abortable(
+  bytes: AsyncIterable<Uint8Array>,
+  stopping: () => boolean,
+): AsyncGenerator<Uint8Array> {
   for await (const some of bytes) {
     if (stopping()) throw new Error('the manager is stopping');
     yield some;

@@ -2,18 +2,22 @@ import { createHash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 
 /**
- * The end of a backup file: a gzip member (RFC 1952) with the SHA-256 of all bytes before it, as text. The digest determines every byte of the seal, so a flipped
- * bit is found anywhere in the file, even where gzip does not check.
+ * The end of a backup file: a gzip member (RFC 1952) with the SHA-256 of all bytes before it, as
+ * text. The digest determines every byte of the seal, so a flipped bit is found anywhere in the
+ * file, even where gzip does not check.
  */
 
 const GZIP_HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
 const TEXT_BYTES = 72;
 export const SEAL_BYTES = GZIP_HEADER.length + 5 + TEXT_BYTES + 8;
 
-/** `digest` is hex. Stored, not compressed, so that the bytes do not depend on the version of zlib. */
+/**
+ * `digest` is hex. Stored, not compressed, so that the bytes do not depend on the version of zlib.
+ */
 function sealOf(digest: string): Buffer {
   const text = Buffer.from(`sha256 ${digest}\n`);
-  // RFC 1951, section 3.2.4: the final block, stored, with its length and the complement of the length.
+  // RFC 1951, section 3.2.4: the final block, stored, with its length and the complement of the
+  // length.
   const block = Buffer.from([1, 0, 0, 0, 0]);
   block.writeUInt16LE(text.length, 1);
   block.writeUInt16LE(~text.length & 0xffff, 3);

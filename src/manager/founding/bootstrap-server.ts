@@ -6,11 +6,16 @@ import type { Endpoint } from '../shared/config.js';
 import type { Bootstrapper } from './bootstrapper.js';
 
 /**
- * Serves the API port while this manager belongs to no cluster. It reports the manager's identity and what it is waiting for, and refuses everything else.
- * Rejects with the socket's error. The returned function closes the port.
+ * Serves the API port while this manager belongs to no cluster. It reports the manager's identity
+ * and what it is waiting for, and refuses everything else. Rejects with the socket's error. The
+ * returned function closes the port.
  */
-export async function serveBootstrap(bootstrapper: Bootstrapper, listen: Endpoint): Promise<() => Promise<void>> {
-  const reject = (reply: FastifyReply): void => sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.refusal);
+export async function serveBootstrap(
+  bootstrapper: Bootstrapper,
+  listen: Endpoint,
+): Promise<() => Promise<void>> {
+  const reject = (reply: FastifyReply): void =>
+    sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.refusal);
   const app = fastify({
     requestTimeout: 10_000,
     http: { headersTimeout: 5000 },
@@ -23,7 +28,8 @@ export async function serveBootstrap(bootstrapper: Bootstrapper, listen: Endpoin
     const [path, query] = request.url.split('?');
     // Clients and workers that know a cluster name it when they look for its leader.
     const clusterId = new URLSearchParams(query).get('cluster');
-    if ((path === routes.getLeader.path || path === LINE_PATH) && clusterId) bootstrapper.clusterRequested(clusterId.slice(0, 128));
+    if ((path === routes.getLeader.path || path === LINE_PATH) && clusterId)
+      bootstrapper.clusterRequested(clusterId.slice(0, 128));
     // The real server takes over this port soon.
     reply.header('connection', 'close');
     if (request.is404) reject(reply);

@@ -15,15 +15,24 @@ import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import { type Answer, decide } from './decide.js';
 
-/** Which cluster a data directory is meant for, until it has its place there. Stored in the file `joining`. */
+/**
+ * Which cluster a data directory is meant for, until it has its place there. Stored in the file
+ * `joining`.
+ */
 export interface Intent {
-  /** A secret. Its hash identifies this disk in requests to join, so that a repeated request gets the same server id. The secret obtains that server's certificate. */
+  /**
+   * A secret. Its hash identifies this disk in requests to join, so that a repeated request gets
+   * the same server id. The secret obtains that server's certificate.
+   */
   readonly key: string;
   /** The id of the cluster that this manager founds alone (`quorate init`). */
   readonly founds: string | null;
   /** The cluster to join, and the API addresses of its managers (`quorate join`). */
   readonly joins: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
-  /** The name of the manager that founds the cluster. Once this is set, this manager never founds one itself. */
+  /**
+   * The name of the manager that founds the cluster. Once this is set, this manager never founds
+   * one itself.
+   */
   readonly follows: string | null;
   /** A witness votes and acknowledges, but holds no tasks. */
   readonly witness: boolean;
@@ -40,7 +49,10 @@ export interface Place {
 
 export interface BootstrapperOptions {
   readonly settings: ManagerSettings;
-  /** The managers in --expect, which found the cluster together. This one is among them. May be empty. */
+  /**
+   * The managers in --expect, which found the cluster together. This one is among them. May be
+   * empty.
+   */
   readonly expected: readonly { readonly name: string; readonly api: string }[];
   /** Null for an empty directory. */
   readonly intent: Intent | null;
@@ -57,7 +69,10 @@ const ASK_MS = 300;
 const ASK_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
 
-/** Finds, founds or joins the cluster of a blank disk. This can take as long as the other managers need to start. */
+/**
+ * Finds, founds or joins the cluster of a blank disk. This can take as long as the other managers
+ * need to start.
+ */
 export class Bootstrapper {
   readonly #options: BootstrapperOptions;
   readonly #log: LimitedLog;
@@ -70,7 +85,13 @@ export class Bootstrapper {
     const { intent, random, save } = options;
     this.#options = options;
     this.#log = new LimitedLog(options.logger, options.clock);
-    this.#intent = intent ?? { key: wordOf(random, 24), founds: null, joins: null, follows: null, witness: options.settings.witness };
+    this.#intent = intent ?? {
+      key: wordOf(random, 24),
+      founds: null,
+      joins: null,
+      follows: null,
+      witness: options.settings.witness,
+    };
     if (intent === null) save(this.#intent);
   }
 
@@ -92,10 +113,17 @@ export class Bootstrapper {
 
   /** The answer to every other request meanwhile. */
   get refusal(): Problem {
-    return problem('notFounded', `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`, 1000);
+    return problem(
+      'notFounded',
+      `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`,
+      1000,
+    );
   }
 
-  /** Notes that a worker or client asked this manager for its cluster: the cluster exists, so none may be founded here. */
+  /**
+   * Notes that a worker or client asked this manager for its cluster: the cluster exists, so none
+   * may be founded here.
+   */
   clusterRequested(clusterId: string): void {
     this.#requestedCluster = clusterId;
   }
@@ -119,17 +147,32 @@ export class Bootstrapper {
     const { founds, joins } = this.#intent;
     const { settings, expected, random } = this.#options;
     if (joins !== null) return this.#joinCluster(joins.addresses, joins.clusterId);
-    // With TLS, managers have no certificates before the cluster exists, so they cannot ask each other: `quorate init` founds it alone.
-    if (founds !== null && (expected.length === 0 || settings.tls === true)) return this.#foundCluster(founds, []);
+    // With TLS, managers have no certificates before the cluster exists, so they cannot ask each
+    // other: `quorate init` founds it alone.
+    if (founds !== null && (expected.length === 0 || settings.tls === true))
+      return this.#foundCluster(founds, []);
     const others = expected.filter(({ name }) => name !== settings.name);
     const identities = await Promise.all(others.map(({ api }) => this.#identityAt(api)));
-    const answers = new Map(others.map(({ name }, at) => [name, answerOf(name, identities[at] ?? null)]));
+    const answers = new Map(
+      others.map(({ name }, at) => [name, answerOf(name, identities[at] ?? null)]),
+    );
     const expects = expected.map(({ name }) => name);
-    const decision = decide({ name: settings.name, expects, follows: this.#intent.follows, requestedCluster: this.#requestedCluster }, answers);
+    const decision = decide(
+      {
+        name: settings.name,
+        expects,
+        follows: this.#intent.follows,
+        requestedCluster: this.#requestedCluster,
+      },
+      answers,
+    );
     switch (decision.do) {
       case 'join': {
         const through = others.findIndex(({ name }) => name === decision.through);
-        return this.#joinCluster([others[through]?.api as string, ...others.map(({ api }) => api)], identities[through]?.clusterId as string);
+        return this.#joinCluster(
+          [others[through]?.api as string, ...others.map(({ api }) => api)],
+          identities[through]?.clusterId as string,
+        );
       }
       case 'follow':
         this.#save({ ...this.#intent, follows: decision.founder });
@@ -146,28 +189,54 @@ export class Bootstrapper {
   #foundCluster(clusterId: string, others: readonly ManagerIdentity[]): Place {
     const { settings, random, logger } = this.#options;
     this.#save({ ...this.#intent, founds: clusterId });
-    const everybody = others.length === 0 ? [] : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) => (a.name < b.name ? -1 : 1));
+    const everybody =
+      others.length === 0
+        ? []
+        : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) =>
+            a.name < b.name ? -1 : 1,
+          );
     const book = initialBook({ number: 1, word: wordOf(random, 8) }, this.#request(), everybody);
-    logger.log('info', 'this manager founds a cluster', { cluster: clusterId, expected: everybody.map(({ name }) => name) });
+    logger.log('info', 'this manager founds a cluster', {
+      cluster: clusterId,
+      expected: everybody.map(({ name }) => name),
+    });
     const text = bookText(book);
     const self = serverId(1);
-    return { clusterId, serverId: self, bootstrap: { ...plainConfiguration([self]), book: text }, known: { index: 0 as KnownBook['index'], text } };
+    return {
+      clusterId,
+      serverId: self,
+      bootstrap: { ...plainConfiguration([self]), book: text },
+      known: { index: 0 as KnownBook['index'], text },
+    };
   }
 
   async #joinCluster(addresses: readonly string[], clusterId: string): Promise<Place | null> {
     const { call } = this.#options;
-    // An answer from a member of the cluster matters more than managers that wait too, or are unreachable.
+    // An answer from a member of the cluster matters more than managers that wait too, or are
+    // unreachable.
     let refusal: Problem | null = null;
     const others: string[] = [];
     for (const address of new Set(addresses)) {
       const body = { ...this.#request(), clusterId };
-      const result = await call.call(address, 'joinCluster', { params: {}, query: {}, body }, { timeoutMs: JOIN_TIMEOUT_MS });
+      const result = await call.call(
+        address,
+        'joinCluster',
+        { params: {}, query: {}, body },
+        { timeoutMs: JOIN_TIMEOUT_MS },
+      );
       if (result.kind === 'ok') {
         const { serverId: id, book } = result.answer;
-        return { clusterId, serverId: serverId(id), bootstrap: UNKNOWN_CLUSTER, known: book as KnownBook };
+        return {
+          clusterId,
+          serverId: serverId(id),
+          bootstrap: UNKNOWN_CLUSTER,
+          known: book as KnownBook,
+        };
       }
-      if (result.kind === 'unreachable') others.push(`${address} does not answer (${result.reason})`);
-      else if (result.problem.code === 'notFounded') others.push(`${address} has not joined it yet either`);
+      if (result.kind === 'unreachable')
+        others.push(`${address} does not answer (${result.reason})`);
+      else if (result.problem.code === 'notFounded')
+        others.push(`${address} has not joined it yet either`);
       else refusal = result.problem;
     }
     if (refusal?.code === 'noLeader') {
@@ -177,7 +246,10 @@ export class Bootstrapper {
       return null;
     }
     const permanent = refusal !== null && refusal.retryAfterMs === undefined ? refusal.code : null;
-    this.#reportWait(`cluster ${clusterId} has not accepted it: ${refusal?.detail ?? others.join('; ')}`, permanent);
+    this.#reportWait(
+      `cluster ${clusterId} has not accepted it: ${refusal?.detail ?? others.join('; ')}`,
+      permanent,
+    );
     return null;
   }
 
@@ -188,15 +260,26 @@ export class Bootstrapper {
   }
 
   async #identityAt(address: string): Promise<ManagerIdentity | null> {
-    const result = await this.#options.call.call(address, 'getManager', { params: {}, query: {}, body: null }, { timeoutMs: ASK_TIMEOUT_MS });
+    const result = await this.#options.call.call(
+      address,
+      'getManager',
+      { params: {}, query: {}, body: null },
+      { timeoutMs: ASK_TIMEOUT_MS },
+    );
     return result.kind === 'ok' ? result.answer : null;
   }
 
   /** `refusal` is the error code if waiting does not help and a person must act, else null. */
   #reportWait(text: string, refusal: string | null = null): void {
     this.#waitsFor = text;
-    const [level, fields] = refusal === null ? (['info', {}] as const) : (['warn', { code: refusal }] as const);
-    this.#log.log(`founding:${refusal}`, level, `this manager belongs to no cluster yet: ${text}`, fields);
+    const [level, fields] =
+      refusal === null ? (['info', {}] as const) : (['warn', { code: refusal }] as const);
+    this.#log.log(
+      `founding:${refusal}`,
+      level,
+      `this manager belongs to no cluster yet: ${text}`,
+      fields,
+    );
   }
 
   #save(intent: Intent): void {
@@ -207,7 +290,8 @@ export class Bootstrapper {
 
 function answerOf(name: string, identity: ManagerIdentity | null): Answer {
   if (identity === null) return { state: 'silent', why: 'no answer' };
-  if (identity.name !== name) return { state: 'silent', why: `${identity.name} answers at its address` };
+  if (identity.name !== name)
+    return { state: 'silent', why: `${identity.name} answers at its address` };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
   return { state: 'blank', follows: identity.follows, expects: identity.expects };
 }

@@ -1,10 +1,19 @@
-/** How managers that start together agree which of them founds the cluster (docs/decisions/0011-who-a-manager-is.md). Pure. */
+/**
+ * How managers that start together agree which of them founds the cluster
+ * (docs/decisions/0011-who-a-manager-is.md). Pure.
+ */
 
 /** What another manager said when it was asked for its identity. */
 export type Answer =
   | { readonly state: 'member'; readonly clusterId: string }
-  /** It belongs to no cluster yet. `follows`: the manager that it has accepted as founder, for good. */
-  | { readonly state: 'blank'; readonly follows: string | null; readonly expects: readonly string[] }
+  /**
+   * It belongs to no cluster yet. `follows`: the manager that it has accepted as founder, for good.
+   */
+  | {
+      readonly state: 'blank';
+      readonly follows: string | null;
+      readonly expects: readonly string[];
+    }
   | { readonly state: 'silent'; readonly why: string };
 
 export interface Own {
@@ -40,8 +49,13 @@ export function decide(own: Own, answers: ReadonlyMap<string, Answer>): Decision
     );
   if (through !== null) return { do: 'join', through };
 
-  const silent = [...answers].filter(([, answer]) => answer.state === 'silent').map(([name]) => name);
-  if (silent.length > 0) return wait(`${silent.join(' and ')} must answer first, because the cluster may already exist there`);
+  const silent = [...answers]
+    .filter(([, answer]) => answer.state === 'silent')
+    .map(([name]) => name);
+  if (silent.length > 0)
+    return wait(
+      `${silent.join(' and ')} must answer first, because the cluster may already exist there`,
+    );
   if (own.requestedCluster !== null)
     return wait(
       `a worker or client asked this manager for cluster ${own.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or found a new one (quorate init)`,
@@ -53,10 +67,18 @@ export function decide(own: Own, answers: ReadonlyMap<string, Answer>): Decision
       );
 
   const founder = [...own.expects].sort()[0] as string;
-  if (own.name !== founder) return own.follows === founder ? wait(`${founder} will found the cluster`) : { do: 'follow', founder };
-  const undecided = [...answers].filter(([, answer]) => answer.state === 'blank' && answer.follows !== founder).map(([name]) => name);
-  return undecided.length === 0 ? { do: 'found' } : wait(`${undecided.join(' and ')} must first record that this manager founds the cluster`);
+  if (own.name !== founder)
+    return own.follows === founder
+      ? wait(`${founder} will found the cluster`)
+      : { do: 'follow', founder };
+  const undecided = [...answers]
+    .filter(([, answer]) => answer.state === 'blank' && answer.follows !== founder)
+    .map(([name]) => name);
+  return undecided.length === 0
+    ? { do: 'found' }
+    : wait(`${undecided.join(' and ')} must first record that this manager founds the cluster`);
 }
 
 const wait = (text: string): Decision => ({ do: 'wait', text });
-const sameNames = (a: readonly string[], b: readonly string[]): boolean => a.length === b.length && a.every((name) => b.includes(name));
+const sameNames = (a: readonly string[], b: readonly string[]): boolean =>
+  a.length === b.length && a.every((name) => b.includes(name));

@@ -26,16 +26,22 @@ export interface Entered {
   readonly first: Place | null;
 }
 
-type DiskOptions = Pick<BootstrapperOptions, 'expected'> & { readonly token: () => string | undefined };
+type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
+  readonly token: () => string | undefined;
+};
 
 /**
- * Reads from the data directory whether it has its place in a cluster: then `config` is complete, else `intent` says which cluster it is meant for. Changes
- * nothing and uses no network. Rejects with ConfigError or StorageError if the manager could not start.
+ * Reads from the data directory whether it has its place in a cluster: then `config` is complete,
+ * else `intent` says which cluster it is meant for. Changes nothing and uses no network. Rejects
+ * with ConfigError or StorageError if the manager could not start.
  */
 export async function inspectDirectory(
   settings: ManagerSettings,
   { expected, token }: DiskOptions,
-): Promise<{ readonly config: ManagerConfig } | { readonly config: null; readonly intent: Intent | null; readonly token: string | undefined }> {
+): Promise<
+  | { readonly config: ManagerConfig }
+  | { readonly config: null; readonly intent: Intent | null; readonly token: string | undefined }
+> {
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
   if (identity !== null) {
@@ -47,16 +53,19 @@ export async function inspectDirectory(
   refuseDowngrade(settings, intent?.joins?.addresses[0]);
   if (intent === null && expected.length === 0) throw new ConfigError(unprepared(directory));
   const given = intent?.founds == null ? (token() ?? readJoinToken(directory)) : undefined;
-  if (tls === true && namesNoCluster(intent) && given === undefined) throw new ConfigError(tokenRequired(directory));
+  if (tls === true && namesNoCluster(intent) && given === undefined)
+    throw new ConfigError(tokenRequired(directory));
   if (tls === true) requireKeyring(directory, () => given);
   return { config: null, intent, token: given };
 }
 
-const namesNoCluster = (intent: Intent | null): boolean => intent === null || (intent.founds === null && intent.joins === null);
+const namesNoCluster = (intent: Intent | null): boolean =>
+  intent === null || (intent.founds === null && intent.joins === null);
 
 /**
- * Returns the manager's configuration with its place in a cluster. A blank disk first gets a place, which can take as long as the other managers need to
- * start. Resolves with null if `stop` settles before. Rejects with ConfigError, StorageError, or the error of the listening socket.
+ * Returns the manager's configuration with its place in a cluster. A blank disk first gets a place,
+ * which can take as long as the other managers need to start. Resolves with null if `stop` settles
+ * before. Rejects with ConfigError, StorageError, or the error of the listening socket.
  */
 export async function enterCluster(
   settings: ManagerSettings,
@@ -71,7 +80,11 @@ export async function enterCluster(
   if (found.config !== null) {
     const { config } = found;
     if (config.name !== settings.name)
-      options.logger.log('warn', `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`, { name: settings.name });
+      options.logger.log(
+        'warn',
+        `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
+        { name: settings.name },
+      );
     return { config, first: null };
   }
 
@@ -82,7 +95,8 @@ export async function enterCluster(
   });
   options.onWait?.();
   const call = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
-  // With TLS, blank managers cannot authenticate each other, so they do not found a cluster together: they join one.
+  // With TLS, blank managers cannot authenticate each other, so they do not found a cluster
+  // together: they join one.
   if (namesNoCluster(intent) && settings.tls === true) {
     intent = await findCluster(call, settings, options);
     if (intent === null) return null;
@@ -116,7 +130,10 @@ export async function enterCluster(
 }
 
 /** A forgotten flag must not open a cluster that uses TLS to everybody. Throws ConfigError. */
-function refuseDowngrade({ tls, insecure, directory, listen }: ManagerSettings, api: string | undefined): void {
+function refuseDowngrade(
+  { tls, insecure, directory, listen }: ManagerSettings,
+  api: string | undefined,
+): void {
   if (tls === true || insecure === true || api?.startsWith('https:') !== true) return;
   throw new ConfigError(
     `${directory} belongs to a cluster that requires TLS and tokens (${api}), but on ${listen.api.host}:${listen.api.port} this manager would require neither. ` +
@@ -125,17 +142,36 @@ function refuseDowngrade({ tls, insecure, directory, listen }: ManagerSettings, 
 }
 
 /** The name and the role of a witness come from the address book, not from the flags. */
-function configWithPlace(settings: ManagerSettings, { clusterId, serverId, known }: Pick<Place, 'clusterId' | 'serverId' | 'known'>): ManagerConfig {
+function configWithPlace(
+  settings: ManagerSettings,
+  { clusterId, serverId, known }: Pick<Place, 'clusterId' | 'serverId' | 'known'>,
+): ManagerConfig {
   const own = entryOf(bookOf({ book: known.text }), serverId);
   refuseDowngrade(settings, own?.api);
-  return { ...settings, name: own?.name ?? settings.name, witness: own?.witness ?? settings.witness, clusterId, serverId };
+  return {
+    ...settings,
+    name: own?.name ?? settings.name,
+    witness: own?.witness ?? settings.witness,
+    clusterId,
+    serverId,
+  };
 }
 
-/** Asks the managers in --expect until one answers with its cluster. Resolves with null if it is stopped before. */
+/**
+ * Asks the managers in --expect until one answers with its cluster. Resolves with null if it is
+ * stopped before.
+ */
 async function findCluster(
   call: CallPort,
   { name, directory, witness }: ManagerSettings,
-  { expected, logger, stop }: Pick<BootstrapperOptions, 'expected'> & { readonly logger: Logger; readonly stop: Promise<unknown> },
+  {
+    expected,
+    logger,
+    stop,
+  }: Pick<BootstrapperOptions, 'expected'> & {
+    readonly logger: Logger;
+    readonly stop: Promise<unknown>;
+  },
 ): Promise<Intent | null> {
   let stopped = false;
   void stop.then(() => {
@@ -178,15 +214,20 @@ export function removeIntent(directory: string): void {
 
 const JOIN_TOKEN = 'join-token';
 /** Keeps the token of `quorate join` for the manager's first start. */
-export const writeJoinToken = (directory: string, token: string): void => writeSecret(directory, JOIN_TOKEN, token);
-export const readJoinToken = (directory: string): string | undefined => (readSecret(directory, JOIN_TOKEN) as string | null | undefined) ?? undefined;
+export const writeJoinToken = (directory: string, token: string): void =>
+  writeSecret(directory, JOIN_TOKEN, token);
+export const readJoinToken = (directory: string): string | undefined =>
+  (readSecret(directory, JOIN_TOKEN) as string | null | undefined) ?? undefined;
 
 /** Returns null if there is none. */
 export function readIntent(directory: string): Intent | null {
   const path = join(directory, JOINING);
   const found = readSealed(path);
   if (found === null)
-    throw new StorageError('storageDamaged', `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`);
+    throw new StorageError(
+      'storageDamaged',
+      `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`,
+    );
   return (found as Intent | undefined) ?? null;
 }
 

@@ -13,20 +13,32 @@ const RETRY_MS = 100;
 /** An upper bound on the size of the commands. */
 const COMMAND_BYTES = 512;
 
-/** Makes the first admin token of a cluster that is not founded yet. Returns its text; the directory keeps only its hash. */
+/**
+ * Makes the first admin token of a cluster that is not founded yet. Returns its text; the directory
+ * keeps only its hash.
+ */
 export function makeFirstToken(
   random: Random,
   directory: string,
   cluster: { readonly clusterId: string; readonly authority: string | null },
   nowMs: WallTime,
 ): string {
-  const { text, token } = newToken(random, cluster, { role: 'admin', name: 'first', madeAtMs: nowMs, endsAtMs: null });
+  const { text, token } = newToken(random, cluster, {
+    role: 'admin',
+    name: 'first',
+    madeAtMs: nowMs,
+    endsAtMs: null,
+  });
   writeSecret(directory, FIRST_TOKEN, token);
   return text;
 }
 
-/** Keeps the public recovery key for the cluster that this directory founds: backups seal the certificate authority for it. */
-export const keepFirstRecoveryKey = (directory: string, publicKey: string): void => writeSecret(directory, FIRST_RECOVERY_KEY, publicKey);
+/**
+ * Keeps the public recovery key for the cluster that this directory founds: backups seal the
+ * certificate authority for it.
+ */
+export const keepFirstRecoveryKey = (directory: string, publicKey: string): void =>
+  writeSecret(directory, FIRST_RECOVERY_KEY, publicKey);
 
 export interface InitialAccess {
   /** Whether the token with this id is the first token, and not committed yet. */
@@ -35,11 +47,19 @@ export interface InitialAccess {
   close(): void;
 }
 
-/** Commits the first token and the recovery key that `quorate init` left in the directory, as soon as this manager leads. */
-export function commitInitialAccess(replica: Replica, directory: string, clock: Clock): InitialAccess {
+/**
+ * Commits the first token and the recovery key that `quorate init` left in the directory, as soon
+ * as this manager leads.
+ */
+export function commitInitialAccess(
+  replica: Replica,
+  directory: string,
+  clock: Clock,
+): InitialAccess {
   let timer: Timer | null = null;
   let token = (readSecret(directory, FIRST_TOKEN) as Token | null | undefined) ?? null;
-  const publicKey = (readSecret(directory, FIRST_RECOVERY_KEY) as string | null | undefined) ?? null;
+  const publicKey =
+    (readSecret(directory, FIRST_RECOVERY_KEY) as string | null | undefined) ?? null;
   const commands: Command[] = [];
   if (token !== null) commands.push({ type: 'putToken', token });
   if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });

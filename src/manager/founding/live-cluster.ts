@@ -9,7 +9,13 @@ import { parseEndpoint } from '../../endpoint.js';
 import type { Logger } from '../../logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { bookOf } from '../members/book.js';
-import { ConfigError, type Endpoint, endpointText, isAnyHost, type ManagerSettings } from '../shared/config.js';
+import {
+  ConfigError,
+  type Endpoint,
+  endpointText,
+  isAnyHost,
+  type ManagerSettings,
+} from '../shared/config.js';
 import { ListenError } from '../shared/listen-error.js';
 
 const QUORUM_TIMEOUT_MS = 5000;
@@ -22,19 +28,40 @@ export class ClusterRunningError extends Error {
   readonly code = 'clusterRunning';
 }
 
-/** Returns null if no manager responds there. It is not authenticated, so its response may only be a reason to do nothing. */
-async function probe(address: string, timeoutMs: number): Promise<{ readonly clusterId: string; readonly hasLeader: boolean } | null> {
+/**
+ * Returns null if no manager responds there. It is not authenticated, so its response may only be a
+ * reason to do nothing.
+ */
+async function probe(
+  address: string,
+  timeoutMs: number,
+): Promise<{ readonly clusterId: string; readonly hasLeader: boolean } | null> {
   const result = await callUnverified(address, 'getLeader', { timeoutMs });
   if (result.kind !== 'ok' || typeof result.answer?.cluster?.id !== 'string') return null;
   return { clusterId: result.answer.cluster.id, hasLeader: result.answer.leader != null };
 }
 
-/** Rejects with ClusterRunningError if one of these managers knows a leader, or if enough of them respond to elect one. */
-export async function requireNoQuorum(clusterId: string, configuration: Configuration): Promise<void> {
+/**
+ * Rejects with ClusterRunningError if one of these managers knows a leader, or if enough of them
+ * respond to elect one.
+ */
+export async function requireNoQuorum(
+  clusterId: string,
+  configuration: Configuration,
+): Promise<void> {
   const { voters } = configuration;
-  const all = await Promise.all(bookOf(configuration).managers.map(async (entry) => ({ ...entry, ...(await probe(entry.api, QUORUM_TIMEOUT_MS)) })));
+  const all = await Promise.all(
+    bookOf(configuration).managers.map(async (entry) => ({
+      ...entry,
+      ...(await probe(entry.api, QUORUM_TIMEOUT_MS)),
+    })),
+  );
   const running = all.filter((manager) => manager.clusterId === clusterId);
-  if (!running.some(({ hasLeader }) => hasLeader) && running.filter(({ id }) => voters.includes(id)).length < majority(voters.length)) return;
+  if (
+    !running.some(({ hasLeader }) => hasLeader) &&
+    running.filter(({ id }) => voters.includes(id)).length < majority(voters.length)
+  )
+    return;
   throw new ClusterRunningError(
     `cluster ${clusterId} still has a quorum, and responds at ${running.map(({ name, api }) => `${name} (${api})`).join(', ')}. Nothing was changed. ` +
       'To replace it, stop its managers first. For a drill, use quorate restore without --take-over',
@@ -55,8 +82,10 @@ export function writeOrigin(directory: string, origin: Origin | null): void {
 }
 
 /**
- * Adapts the flags of a live manager to the directory of an independent restore: replaces live addresses by those it listens on, removes them from `hints`,
- * and moves its backups out of the live series. Changes nothing for other directories. Rejects with ConfigError if no address is left to advertise.
+ * Adapts the flags of a live manager to the directory of an independent restore: replaces live
+ * addresses by those it listens on, removes them from `hints`, and moves its backups out of the
+ * live series. Changes nothing for other directories. Rejects with ConfigError if no address is
+ * left to advertise.
  */
 export async function isolateFromOrigin(
   settings: ManagerSettings,
@@ -65,26 +94,45 @@ export async function isolateFromOrigin(
 ): Promise<{ readonly settings: ManagerSettings; readonly hints: readonly string[] }> {
   const origin = readSecret(settings.directory, ORIGIN_FILE) as Origin | null | undefined;
   if (origin == null) return { settings, hints };
-  const isLive = (address: string): boolean => origin.addresses.map(withoutScheme).includes(withoutScheme(address));
+  const isLive = (address: string): boolean =>
+    origin.addresses.map(withoutScheme).includes(withoutScheme(address));
   const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {
     const [address, listen] = [settings.at[port], settings.listen[port]];
     if (!isLive(address) || (await listensOn(address, listen))) return address;
     const reason = `${address} belongs to cluster ${origin.clusterId}, from whose backup this one was restored`;
-    if (isAnyHost(listen)) throw new ConfigError(`${reason}: give ${flag} with an address of this manager`);
+    if (isAnyHost(listen))
+      throw new ConfigError(`${reason}: give ${flag} with an address of this manager`);
     logger.log('warn', `${reason}: this manager advertises ${endpointText(listen)} instead`);
     return address.replace(withoutScheme(address), endpointText(listen));
   };
-  let isolated: ManagerSettings = { ...settings, at: { api: await ownAddress('api', '--advertise'), peer: await ownAddress('peer', '--advertise-peer') } };
+  let isolated: ManagerSettings = {
+    ...settings,
+    at: {
+      api: await ownAddress('api', '--advertise'),
+      peer: await ownAddress('peer', '--advertise-peer'),
+    },
+  };
   const { backups } = settings;
-  if (backups !== undefined && (await readdir(backups.directory).catch(() => [])).some((name) => name.startsWith(`${origin.clusterId}-`))) {
+  if (
+    backups !== undefined &&
+    (await readdir(backups.directory).catch(() => [])).some((name) =>
+      name.startsWith(`${origin.clusterId}-`),
+    )
+  ) {
     const directory = join(backups.directory, origin.restoredClusterId);
-    logger.log('warn', `${backups.directory} holds the backups of cluster ${origin.clusterId}: this manager writes to ${directory} instead`);
+    logger.log(
+      'warn',
+      `${backups.directory} holds the backups of cluster ${origin.clusterId}: this manager writes to ${directory} instead`,
+    );
     isolated = { ...isolated, backups: { ...backups, directory } };
   }
   return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
 }
 
-/** Must be called before this manager listens. Rejects with ListenError if it would send its callers to another manager. */
+/**
+ * Must be called before this manager listens. Rejects with ListenError if it would send its callers
+ * to another manager.
+ */
 export async function requireOwnAddress({ at, listen }: ManagerSettings): Promise<void> {
   if (await listensOn(at.api, listen.api)) return;
   const other = await probe(at.api, ADVERTISE_TIMEOUT_MS);

@@ -1,7 +1,15 @@
 import { existsSync } from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
-import { isIgnored, createDirectory, KEYS, openFailed, PEERS, RETIRED, START } from '../../../storage/directory.js';
+import {
+  isIgnored,
+  createDirectory,
+  KEYS,
+  openFailed,
+  PEERS,
+  RETIRED,
+  START,
+} from '../../../storage/directory.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
 import { StorageError } from '../../../storage/storage.js';
@@ -11,19 +19,34 @@ import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
 import type { Intent } from './bootstrapper.js';
 
-/** `quorate init` and `quorate join` record in an empty data directory which cluster it is for, before its manager starts. */
+/**
+ * `quorate init` and `quorate join` record in an empty data directory which cluster it is for,
+ * before its manager starts.
+ */
 
 /** The intent of a disk to found a new cluster alone. */
-export const intentToFound = (random: Random): Intent => ({ key: wordOf(random, 24), founds: wordOf(random, 20), joins: null, follows: null, witness: false });
+export const intentToFound = (random: Random): Intent => ({
+  key: wordOf(random, 24),
+  founds: wordOf(random, 20),
+  joins: null,
+  follows: null,
+  witness: false,
+});
 
-/** Creates the directory if it is missing, and writes the intent into it. Rejects with ConfigError or StorageError, having changed nothing. */
+/**
+ * Creates the directory if it is missing, and writes the intent into it. Rejects with ConfigError
+ * or StorageError, having changed nothing.
+ */
 export async function prepare(given: string, intent: Intent): Promise<string> {
   const directory = await emptyDirectory(given);
   writeIntent(directory, intent);
   return directory;
 }
 
-/** Creates the directory if it is missing, and returns its absolute path. Rejects with ConfigError or StorageError if a manager's data or intent is in it. */
+/**
+ * Creates the directory if it is missing, and returns its absolute path. Rejects with ConfigError
+ * or StorageError if a manager's data or intent is in it.
+ */
 export async function emptyDirectory(given: string): Promise<string> {
   const directory = resolve(given);
   const identity = await readIdentity(directory);
@@ -32,14 +55,19 @@ export async function emptyDirectory(given: string): Promise<string> {
       `${directory} belongs to a manager of cluster ${identity.clusterId}: start that manager. If it was removed, \`quorate join ADDRESS --again\` moves its data aside`,
     );
   if (existsSync(directory) && readIntent(directory) !== null)
-    throw new ConfigError(`${directory} was prepared before: start its manager, or remove the directory to start over`);
+    throw new ConfigError(
+      `${directory} was prepared before: start its manager, or remove the directory to start over`,
+    );
   await createDirectory(directory).catch((error: unknown) => {
     throw openFailed(directory, error);
   });
   return directory;
 }
 
-/** Moves the data and keys of a removed server into a subfolder, and returns the subfolder's path, or null if there was no data. */
+/**
+ * Moves the data and keys of a removed server into a subfolder, and returns the subfolder's path,
+ * or null if there was no data.
+ */
 export async function retire(given: string): Promise<string | null> {
   const directory = resolve(given);
   const identity = await readIdentity(directory);
@@ -47,14 +75,21 @@ export async function retire(given: string): Promise<string | null> {
   await refuseWhileInUse(directory, identity);
   const aside = join(directory, `${RETIRED}${identity.serverId}`);
   await fsp.mkdir(aside);
-  const names = (await fsp.readdir(directory)).filter((name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name));
-  // The position file last, so that after an interrupted move the directory still says whose data it holds.
-  for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position'))) await fsp.rename(join(directory, name), join(aside, name));
+  const names = (await fsp.readdir(directory)).filter(
+    (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
+  );
+  // The position file last, so that after an interrupted move the directory still says whose data
+  // it holds.
+  for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
+    await fsp.rename(join(directory, name), join(aside, name));
   return aside;
 }
 
 /** Rejects with storageLocked while a manager runs on this directory. */
-async function refuseWhileInUse(directory: string, identity: { readonly clusterId: string; readonly serverId: number }): Promise<void> {
+async function refuseWhileInUse(
+  directory: string,
+  identity: { readonly clusterId: string; readonly serverId: number },
+): Promise<void> {
   try {
     const storage = await openLevelStorage({
       directory,

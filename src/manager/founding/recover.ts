@@ -14,7 +14,10 @@ import { ConfigError } from '../shared/config.js';
 import { beginEra, recoverableFrom } from './era.js';
 import { requireNoQuorum } from './live-cluster.js';
 
-/** What a surviving manager's disk holds, for the person who decides whether to recover the cluster from it. */
+/**
+ * What a surviving manager's disk holds, for the person who decides whether to recover the cluster
+ * from it.
+ */
 export interface Survivor {
   readonly clusterId: string;
   readonly name: string;
@@ -27,7 +30,10 @@ export interface Survivor {
   readonly tasks: number;
   readonly finished: number;
   readonly nodes: number;
-  /** The other managers, which must not be started on their old disks: together they could still be a quorum of the old era. */
+  /**
+   * The other managers, which must not be started on their old disks: together they could still be
+   * a quorum of the old era.
+   */
   readonly others: readonly ManagerEntry[];
 }
 
@@ -43,10 +49,16 @@ export class Recovery {
     this.survivor = survivor;
   }
 
-  /** Rejects with ClusterRunningError, ConfigError or StorageError (storageLocked while its manager runs). Changes nothing. */
+  /**
+   * Rejects with ClusterRunningError, ConfigError or StorageError (storageLocked while its manager
+   * runs). Changes nothing.
+   */
   static async open(directory: string): Promise<Recovery> {
     const identity = await readIdentity(directory);
-    if (identity === null) throw new ConfigError(`${directory} belongs to no cluster: give the data directory of a surviving manager`);
+    if (identity === null)
+      throw new ConfigError(
+        `${directory} belongs to no cluster: give the data directory of a surviving manager`,
+      );
     const { clusterId, serverId } = identity;
     const storage = await openLevelStorage({
       directory,
@@ -58,7 +70,10 @@ export class Recovery {
     });
     try {
       const found = recoverableFrom(storage);
-      if ('unfit' in found) throw new ConfigError(`${directory} ${found.unfit}: recover from another manager if there is one`);
+      if ('unfit' in found)
+        throw new ConfigError(
+          `${directory} ${found.unfit}: recover from another manager if there is one`,
+        );
       const { configuration, book, self } = found;
       await requireNoQuorum(clusterId, configuration);
       const { tasks, nodes, counts } = await restoreState(storage, newState());

@@ -30,14 +30,25 @@ import {
   Validity,
   Version,
 } from '@peculiar/asn1-x509';
-import { createHash, createPrivateKey, createPublicKey, generateKeyPairSync, type KeyObject, sign, X509Certificate } from 'node:crypto';
+import {
+  createHash,
+  createPrivateKey,
+  createPublicKey,
+  generateKeyPairSync,
+  type KeyObject,
+  sign,
+  X509Certificate,
+} from 'node:crypto';
 import { isIP } from 'node:net';
 import type { Authority } from '../../cluster/words/access.js';
 import type { WallTime } from '../../cluster/words/time.js';
 import { type CertifiedAs, nameInCertificate } from '../../protocol/certified.js';
 import type { Random } from '../../random.js';
 
-/** Certificates (RFC 5280) of the cluster's own authority: ECDSA on P-256. Keys and certificates are passed as PEM. */
+/**
+ * Certificates (RFC 5280) of the cluster's own authority: ECDSA on P-256. Keys and certificates are
+ * passed as PEM.
+ */
 
 const DAY_MS = 86_400_000;
 /** Certificates are valid from a day ago, so that machines whose clocks are behind accept them. */
@@ -47,16 +58,39 @@ export const CERTIFICATE_MS = 90 * DAY_MS;
 const ECDSA_WITH_SHA256 = '1.2.840.10045.4.3.2';
 const COMMON_NAME = '2.5.4.3';
 
-/** Makes a new authority. The current one, `before`, cross-signs it, so that peers that know only the old authority trust certificates of the new one. */
-export function makeAuthority(random: Random, clusterId: string, nowMs: WallTime, before: Authority | null): Authority {
+/**
+ * Makes a new authority. The current one, `before`, cross-signs it, so that peers that know only
+ * the old authority trust certificates of the new one.
+ */
+export function makeAuthority(
+  random: Random,
+  clusterId: string,
+  nowMs: WallTime,
+  before: Authority | null,
+): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   // All authorities of a cluster have the same name: key identifiers tell them apart.
   const name = `Quorate ${clusterId}`;
   const signedBy = (signer: KeyObject): string =>
-    issued(random, { subject: name, issuer: name, publicKey, signer, fromMs: nowMs - EARLIER_MS, toMs: nowMs + AUTHORITY_MS }, [
-      extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), true),
-      extension(id_ce_keyUsage, new KeyUsage(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign), true),
-    ]);
+    issued(
+      random,
+      {
+        subject: name,
+        issuer: name,
+        publicKey,
+        signer,
+        fromMs: nowMs - EARLIER_MS,
+        toMs: nowMs + AUTHORITY_MS,
+      },
+      [
+        extension(id_ce_basicConstraints, new BasicConstraints({ cA: true }), true),
+        extension(
+          id_ce_keyUsage,
+          new KeyUsage(KeyUsageFlags.keyCertSign | KeyUsageFlags.cRLSign),
+          true,
+        ),
+      ],
+    );
   return {
     certificate: signedBy(privateKey),
     crossed: before === null ? null : signedBy(createPrivateKey(before.key)),
@@ -64,7 +98,10 @@ export function makeAuthority(random: Random, clusterId: string, nowMs: WallTime
   };
 }
 
-/** Issues a certificate for `publicKey`. `hosts` are the names and addresses at which its holder serves; a worker has none. Throws if the key is invalid. */
+/**
+ * Issues a certificate for `publicKey`. `hosts` are the names and addresses at which its holder
+ * serves; a worker has none. Throws if the key is invalid.
+ */
 export function certify(
   random: Random,
   authority: Authority,
@@ -73,23 +110,45 @@ export function certify(
     publicKey,
     hosts,
     nowMs,
-  }: { readonly holder: CertifiedAs; readonly publicKey: string; readonly hosts: readonly string[]; readonly nowMs: WallTime },
+  }: {
+    readonly holder: CertifiedAs;
+    readonly publicKey: string;
+    readonly hosts: readonly string[];
+    readonly nowMs: WallTime;
+  },
 ): string {
   const key = parsePublicKey(publicKey);
   const serves = holder.kind === 'manager';
   const names = [
     new GeneralName({ uniformResourceIdentifier: nameInCertificate(holder) }),
-    ...hosts.map((host) => new GeneralName(isIP(host) === 0 ? { dNSName: host } : { iPAddress: isIP(host) === 6 ? hexadecimal(host) : host })),
+    ...hosts.map(
+      (host) =>
+        new GeneralName(
+          isIP(host) === 0
+            ? { dNSName: host }
+            : { iPAddress: isIP(host) === 6 ? hexadecimal(host) : host },
+        ),
+    ),
   ];
   const issuer = `Quorate ${holder.clusterId}`;
   const signer = createPrivateKey(authority.key);
   return issued(
     random,
-    { subject: `${holder.kind} ${holder.name}`.slice(0, 64), issuer, publicKey: key, signer, fromMs: nowMs - EARLIER_MS, toMs: nowMs + CERTIFICATE_MS },
+    {
+      subject: `${holder.kind} ${holder.name}`.slice(0, 64),
+      issuer,
+      publicKey: key,
+      signer,
+      fromMs: nowMs - EARLIER_MS,
+      toMs: nowMs + CERTIFICATE_MS,
+    },
     [
       extension(id_ce_basicConstraints, new BasicConstraints({}), true),
       extension(id_ce_keyUsage, new KeyUsage(KeyUsageFlags.digitalSignature), true),
-      extension(id_ce_extKeyUsage, new ExtendedKeyUsage(serves ? [id_kp_serverAuth, id_kp_clientAuth] : [id_kp_clientAuth])),
+      extension(
+        id_ce_extKeyUsage,
+        new ExtendedKeyUsage(serves ? [id_kp_serverAuth, id_kp_clientAuth] : [id_kp_clientAuth]),
+      ),
       extension(id_ce_subjectAltName, new SubjectAlternativeName(names)),
     ],
   );
@@ -122,7 +181,11 @@ interface Issue {
   readonly toMs: number;
 }
 
-function issued(random: Random, { subject, issuer, publicKey, signer, fromMs, toMs }: Issue, extensions: Extension[]): string {
+function issued(
+  random: Random,
+  { subject, issuer, publicKey, signer, fromMs, toMs }: Issue,
+  extensions: Extension[],
+): string {
   const holder = publicKeyInfo(publicKey);
   const algorithm = new AlgorithmIdentifier({ algorithm: ECDSA_WITH_SHA256 });
   const body = new TBSCertificate({
@@ -135,27 +198,47 @@ function issued(random: Random, { subject, issuer, publicKey, signer, fromMs, to
     subjectPublicKeyInfo: holder,
     extensions: new Extensions([
       ...extensions,
-      // Without key identifiers, OpenSSL tries only the first of several authorities with the same name.
+      // Without key identifiers, OpenSSL tries only the first of several authorities with the same
+      // name.
       extension(id_ce_subjectKeyIdentifier, new SubjectKeyIdentifier(keyId(holder))),
-      extension(id_ce_authorityKeyIdentifier, new AuthorityKeyIdentifier({ keyIdentifier: new KeyIdentifier(keyId(publicKeyInfo(createPublicKey(signer)))) })),
+      extension(
+        id_ce_authorityKeyIdentifier,
+        new AuthorityKeyIdentifier({
+          keyIdentifier: new KeyIdentifier(keyId(publicKeyInfo(createPublicKey(signer)))),
+        }),
+      ),
     ]),
   });
   const signatureValue = exact(sign('sha256', Buffer.from(AsnConvert.serialize(body)), signer));
-  const certificate = new Certificate({ tbsCertificate: body, signatureAlgorithm: algorithm, signatureValue });
+  const certificate = new Certificate({
+    tbsCertificate: body,
+    signatureAlgorithm: algorithm,
+    signatureValue,
+  });
   return new X509Certificate(Buffer.from(AsnConvert.serialize(certificate))).toString();
 }
 
 const publicKeyInfo = (key: KeyObject): SubjectPublicKeyInfo =>
   AsnConvert.parse(
-    createPublicKey(key.type === 'public' ? key.export({ type: 'spki', format: 'pem' }) : key).export({ type: 'spki', format: 'der' }),
+    createPublicKey(
+      key.type === 'public' ? key.export({ type: 'spki', format: 'pem' }) : key,
+    ).export({ type: 'spki', format: 'der' }),
     SubjectPublicKeyInfo,
   );
 /** RFC 5280, section 4.2.1.2, method 1. */
-const keyId = ({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer => exact(createHash('sha1').update(Buffer.from(subjectPublicKey)).digest());
+const keyId = ({ subjectPublicKey }: SubjectPublicKeyInfo): ArrayBuffer =>
+  exact(createHash('sha1').update(Buffer.from(subjectPublicKey)).digest());
 const extension = (extnID: string, value: unknown, critical = false): Extension =>
   new Extension({ extnID, critical, extnValue: new OctetString(AsnConvert.serialize(value)) });
 const commonName = (text: string): Name =>
-  new Name([new RelativeDistinguishedName([new AttributeTypeAndValue({ type: COMMON_NAME, value: new AttributeValue({ utf8String: text }) })])]);
+  new Name([
+    new RelativeDistinguishedName([
+      new AttributeTypeAndValue({
+        type: COMMON_NAME,
+        value: new AttributeValue({ utf8String: text }),
+      }),
+    ]),
+  ]);
 
 /** A random positive number that always has 16 bytes (RFC 5280, section 4.1.2.2). */
 function serial(random: Random): ArrayBuffer {
@@ -165,8 +248,12 @@ function serial(random: Random): ArrayBuffer {
   return exact(bytes);
 }
 
-/** Returns an IPv6 address without dots and zone, because @peculiar/asn1-x509 encodes `::ffff:10.0.0.1` as another address. */
-const hexadecimal = (ipv6: string): string => new URL(`http://[${ipv6.replace(/%.*/, '')}]`).hostname.slice(1, -1);
+/**
+ * Returns an IPv6 address without dots and zone, because @peculiar/asn1-x509 encodes
+ * `::ffff:10.0.0.1` as another address.
+ */
+const hexadecimal = (ipv6: string): string =>
+  new URL(`http://[${ipv6.replace(/%.*/, '')}]`).hostname.slice(1, -1);
 
 /** Copies the bytes, because Node's small buffers are views of a larger one. */
 const exact = (bytes: Uint8Array): ArrayBuffer => new Uint8Array(bytes).buffer as ArrayBuffer;

@@ -12,11 +12,21 @@ import { readSecret, writeSecret } from './secrets.js';
 
 /** The contents of the file `ring`. */
 export interface StoredKeyring {
-  /** The trusted certificate authorities, the newest last. A witness, and a manager that has just joined, do not have their private keys. */
+  /**
+   * The trusted certificate authorities, the newest last. A witness, and a manager that has just
+   * joined, do not have their private keys.
+   */
   readonly authorities: readonly Authority[];
   /** This manager's own certificate, PEM; null if it has none yet. */
-  readonly own: { readonly key: string; readonly certificate: string; readonly chain: readonly string[] } | null;
-  /** Serial numbers of certificates that this manager issued to itself, and that are not in the audit log yet. */
+  readonly own: {
+    readonly key: string;
+    readonly certificate: string;
+    readonly chain: readonly string[];
+  } | null;
+  /**
+   * Serial numbers of certificates that this manager issued to itself, and that are not in the
+   * audit log yet.
+   */
   readonly unaudited?: readonly string[];
 }
 
@@ -28,7 +38,9 @@ export interface KeyringOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Asks another manager to sign a certificate. Called if the authority's private key is not here. */
+  /**
+   * Asks another manager to sign a certificate. Called if the authority's private key is not here.
+   */
   readonly requestCertificate: (ring: Keyring, publicKey: string) => Promise<CertifyAnswer>;
 }
 
@@ -36,10 +48,14 @@ const FILE = 'ring';
 /** Short, because a corrected clock can make the certificate invalid at any moment. */
 const CHECK_MS = 10_000;
 
-export const writeKeyring = (directory: string, kept: StoredKeyring): void => writeSecret(directory, FILE, kept);
-export const readKeyring = (directory: string): StoredKeyring | null => (readSecret(directory, FILE) as StoredKeyring | null | undefined) ?? null;
+export const writeKeyring = (directory: string, kept: StoredKeyring): void =>
+  writeSecret(directory, FILE, kept);
+export const readKeyring = (directory: string): StoredKeyring | null =>
+  (readSecret(directory, FILE) as StoredKeyring | null | undefined) ?? null;
 
-/** This manager's certificate and the authorities that it trusts. Renews the certificate in time. */
+/**
+ * This manager's certificate and the authorities that it trusts. Renews the certificate in time.
+ */
 export class Keyring {
   private readonly options: KeyringOptions;
   private readonly listeners: (() => void)[] = [];
@@ -49,9 +65,14 @@ export class Keyring {
 
   constructor(options: KeyringOptions, kept: StoredKeyring) {
     this.options = options;
-    // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its certificate.
-    const holder = kept.own === null ? null : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
-    this.stored = holder?.name === options.holder.name ? kept : { authorities: kept.authorities, own: null };
+    // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its
+    // certificate.
+    const holder =
+      kept.own === null
+        ? null
+        : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
+    this.stored =
+      holder?.name === options.holder.name ? kept : { authorities: kept.authorities, own: null };
   }
 
   get authorities(): readonly Authority[] {
@@ -61,11 +82,19 @@ export class Keyring {
   /** TLS options for both servers and clients. */
   get tls(): { readonly ca: string[]; readonly cert: string; readonly key: string } {
     const { own, authorities } = this.stored;
-    return { ca: authorities.map(({ certificate }) => certificate), cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'), key: own?.key ?? '' };
+    return {
+      ca: authorities.map(({ certificate }) => certificate),
+      cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'),
+      key: own?.key ?? '',
+    };
   }
 
   /** TLS options for calls to the API of another manager. */
-  readonly trust = async (): Promise<TlsOptions> => ({ ...this.tls, servername: CLUSTER_NAME, checkServerIdentity: isManager });
+  readonly trust = async (): Promise<TlsOptions> => ({
+    ...this.tls,
+    servername: CLUSTER_NAME,
+    checkServerIdentity: isManager,
+  });
 
   onChange(listener: () => void): void {
     this.listeners.push(listener);
@@ -75,7 +104,10 @@ export class Keyring {
     return this.stored.own !== null;
   }
 
-  /** Resolves when there is a certificate, even an expired one: that is renewed in the background if another manager must sign it. */
+  /**
+   * Resolves when there is a certificate, even an expired one: that is renewed in the background if
+   * another manager must sign it.
+   */
   async start(): Promise<void> {
     const canSign = (this.stored.authorities.at(-1)?.key ?? '') !== '';
     if (this.needsRenewal && (canSign || !this.isCertified)) await this.renew();
@@ -87,20 +119,33 @@ export class Keyring {
     this.timer?.cancel();
   }
 
-  /** Takes the authorities from the cluster's state, and renews the certificate if there is a new one. */
+  /**
+   * Takes the authorities from the cluster's state, and renews the certificate if there is a new
+   * one.
+   */
   async learnAuthorities(authorities: readonly Authority[]): Promise<void> {
-    if (authorities.length === 0 || JSON.stringify(authorities) === JSON.stringify(this.stored.authorities)) return;
+    if (
+      authorities.length === 0 ||
+      JSON.stringify(authorities) === JSON.stringify(this.stored.authorities)
+    )
+      return;
     // Copied, because the state changes its list in place.
     this.save({ ...this.stored, authorities: [...authorities] });
     if (this.needsRenewal) await this.renew();
   }
 
-  /** Calls `record` for each certificate that this manager issued to itself, which it must be able to do without a leader. Rejects if `record` does. */
+  /**
+   * Calls `record` for each certificate that this manager issued to itself, which it must be able
+   * to do without a leader. Rejects if `record` does.
+   */
   async audit(record: (serial: string) => Promise<unknown>): Promise<void> {
     for (const serial of this.stored.unaudited ?? []) {
       await record(serial);
       if (this.closed) return;
-      this.stored = { ...this.stored, unaudited: this.stored.unaudited?.filter((each) => each !== serial) ?? [] };
+      this.stored = {
+        ...this.stored,
+        unaudited: this.stored.unaudited?.filter((each) => each !== serial) ?? [],
+      };
       writeKeyring(this.options.directory, this.stored);
     }
   }
@@ -110,10 +155,17 @@ export class Keyring {
     if (own === null) return true;
     const certificate = new X509Certificate(own.certificate);
     const newest = authorities.at(-1);
-    if (newest === undefined || !certificate.verify(new X509Certificate(newest.certificate).publicKey)) return true;
+    if (
+      newest === undefined ||
+      !certificate.verify(new X509Certificate(newest.certificate).publicKey)
+    )
+      return true;
     if (!this.options.hosts.every((host) => isValidFor(certificate, host))) return true;
     const nowMs = this.options.clock.wallMs();
-    return nowMs < Date.parse(certificate.validFrom) || Date.parse(certificate.validTo) - nowMs < CERTIFICATE_MS / 3;
+    return (
+      nowMs < Date.parse(certificate.validFrom) ||
+      Date.parse(certificate.validTo) - nowMs < CERTIFICATE_MS / 3
+    );
   }
 
   private async renew(): Promise<void> {
@@ -125,14 +177,31 @@ export class Keyring {
     });
     const authority = this.stored.authorities.at(-1);
     if (authority !== undefined && authority.key !== '') {
-      const certificate = certify(random, authority, { holder, publicKey: pair.publicKey, hosts, nowMs: clock.wallMs() });
-      const unaudited = [...(this.stored.unaudited ?? []), new X509Certificate(certificate).serialNumber];
-      this.save({ ...this.stored, unaudited, own: { key: pair.privateKey, certificate, chain: chainOf(this.stored.authorities) } });
+      const certificate = certify(random, authority, {
+        holder,
+        publicKey: pair.publicKey,
+        hosts,
+        nowMs: clock.wallMs(),
+      });
+      const unaudited = [
+        ...(this.stored.unaudited ?? []),
+        new X509Certificate(certificate).serialNumber,
+      ];
+      this.save({
+        ...this.stored,
+        unaudited,
+        own: { key: pair.privateKey, certificate, chain: chainOf(this.stored.authorities) },
+      });
     } else {
       const { certificate, chain, authorities } = await requestCertificate(this, pair.publicKey);
-      this.save({ authorities: authorities.map(withoutKey), own: { key: pair.privateKey, certificate, chain } });
+      this.save({
+        authorities: authorities.map(withoutKey),
+        own: { key: pair.privateKey, certificate, chain },
+      });
     }
-    logger.log('info', 'the certificate of this manager was renewed', { until: new X509Certificate(this.stored.own?.certificate ?? '').validTo });
+    logger.log('info', 'the certificate of this manager was renewed', {
+      until: new X509Certificate(this.stored.own?.certificate ?? '').validTo,
+    });
   }
 
   private save(kept: StoredKeyring): void {
@@ -148,7 +217,10 @@ export class Keyring {
       renewed.then(
         () => this.scheduleCheck(CHECK_MS),
         (error: Error) => {
-          this.options.logger.log('warn', `the certificate of this manager could not be renewed, and will be tried again: ${error.message}`);
+          this.options.logger.log(
+            'warn',
+            `the certificate of this manager could not be renewed, and will be tried again: ${error.message}`,
+          );
           this.scheduleCheck(CHECK_MS);
         },
       );
@@ -156,10 +228,15 @@ export class Keyring {
   }
 }
 
-export const withoutKey = (certificate: string): Authority => ({ certificate, key: '', crossed: null });
+export const withoutKey = (certificate: string): Authority => ({
+  certificate,
+  key: '',
+  crossed: null,
+});
 
 /** The cross-signed certificates of the authorities, for peers that know only an older one. */
-export const chainOf = (authorities: readonly Authority[]): string[] => authorities.flatMap(({ crossed }) => crossed ?? []).reverse();
+export const chainOf = (authorities: readonly Authority[]): string[] =>
+  authorities.flatMap(({ crossed }) => crossed ?? []).reverse();
 
 const isValidFor = (certificate: X509Certificate, host: string): boolean =>
   (isIP(host) === 0 ? certificate.checkHost(host) : certificate.checkIP(host)) !== undefined;

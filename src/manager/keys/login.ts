@@ -3,7 +3,10 @@ import { hashOf } from './token.js';
 import { SECRET_LENGTH } from '../../protocol/token.js';
 
 /** `credential` is `TOKEN_ID.SECRET`, for the browser's cookie. The cluster stores only `hash`. */
-export function newLogin(random: Random, tokenId: string): { readonly credential: string; readonly hash: string } {
+export function newLogin(
+  random: Random,
+  tokenId: string,
+): { readonly credential: string; readonly hash: string } {
   const secret = wordOf(random, SECRET_LENGTH);
   return { credential: `${tokenId}.${secret}`, hash: hashOf(secret) };
 }
@@ -12,7 +15,9 @@ export function newLogin(random: Random, tokenId: string): { readonly credential
 export const loginHeader = (credential: string): string => `Login ${credential}`;
 
 /** Returns null if the `authorization` header does not carry a login. */
-export function parseLogin(authorization: string): { readonly tokenId: string; readonly hash: string } | null {
+export function parseLogin(
+  authorization: string,
+): { readonly tokenId: string; readonly hash: string } | null {
   const [, tokenId, secret] = /^Login ([a-z0-9]+)\.([a-z0-9]+)$/.exec(authorization) ?? [];
   return tokenId === undefined || secret === undefined ? null : { tokenId, hash: hashOf(secret) };
 }

@@ -1,8 +1,18 @@
-import { createCipheriv, createDecipheriv, createPrivateKey, createPublicKey, diffieHellman, generateKeyPairSync, hkdfSync, type KeyObject } from 'node:crypto';
+import {
+  createCipheriv,
+  createDecipheriv,
+  createPrivateKey,
+  createPublicKey,
+  diffieHellman,
+  generateKeyPairSync,
+  hkdfSync,
+  type KeyObject,
+} from 'node:crypto';
 
 /**
- * Backups contain the certificate authority sealed for the cluster's recovery key. People keep the private key; the cluster knows only the public key. Each seal
- * uses an ephemeral X25519 key (RFC 7748), HKDF with SHA-256 (RFC 5869), and AES-256-GCM.
+ * Backups contain the certificate authority sealed for the cluster's recovery key. People keep the
+ * private key; the cluster knows only the public key. Each seal uses an ephemeral X25519 key (RFC
+ * 7748), HKDF with SHA-256 (RFC 5869), and AES-256-GCM.
  */
 export interface Sealed {
   /** The public ephemeral key: SPKI, base64. */
@@ -21,13 +31,20 @@ const TAG_BYTES = 16;
 /** `text` is the private key, for people to keep. `publicKey` is SPKI, base64. */
 export function makeRecoveryKey(): { readonly text: string; readonly publicKey: string } {
   const { privateKey, publicKey } = generateKeyPairSync('x25519');
-  return { text: `${PREFIX}${privateKey.export({ type: 'pkcs8', format: 'der' }).toString('base64url')}`, publicKey: textOf(publicKey) };
+  return {
+    text: `${PREFIX}${privateKey.export({ type: 'pkcs8', format: 'der' }).toString('base64url')}`,
+    publicKey: textOf(publicKey),
+  };
 }
 
 export function sealFor(publicKey: string, plain: string): Sealed {
   const recipient = publicKeyOf(publicKey);
   const { privateKey, publicKey: ephemeral } = generateKeyPairSync('x25519');
-  const { key, nonce } = secretsOf(diffieHellman({ privateKey, publicKey: recipient }), ephemeral, recipient);
+  const { key, nonce } = secretsOf(
+    diffieHellman({ privateKey, publicKey: recipient }),
+    ephemeral,
+    recipient,
+  );
   const cipher = createCipheriv(CIPHER, key, nonce);
   const box = Buffer.concat([cipher.update(plain, 'utf8'), cipher.final(), cipher.getAuthTag()]);
   return { ephemeral: textOf(ephemeral), box: box.toString('base64') };
@@ -37,13 +54,24 @@ export function sealFor(publicKey: string, plain: string): Sealed {
 export function unseal(text: string, { ephemeral, box }: Sealed): string | null {
   if (!text.startsWith(PREFIX)) return null;
   try {
-    const privateKey = createPrivateKey({ key: Buffer.from(text.slice(PREFIX.length), 'base64url'), type: 'pkcs8', format: 'der' });
+    const privateKey = createPrivateKey({
+      key: Buffer.from(text.slice(PREFIX.length), 'base64url'),
+      type: 'pkcs8',
+      format: 'der',
+    });
     const sender = publicKeyOf(ephemeral);
-    const { key, nonce } = secretsOf(diffieHellman({ privateKey, publicKey: sender }), sender, createPublicKey(privateKey));
+    const { key, nonce } = secretsOf(
+      diffieHellman({ privateKey, publicKey: sender }),
+      sender,
+      createPublicKey(privateKey),
+    );
     const bytes = Buffer.from(box, 'base64');
     const decipher = createDecipheriv(CIPHER, key, nonce, { authTagLength: TAG_BYTES });
     decipher.setAuthTag(bytes.subarray(-TAG_BYTES));
-    return Buffer.concat([decipher.update(bytes.subarray(0, -TAG_BYTES)), decipher.final()]).toString();
+    return Buffer.concat([
+      decipher.update(bytes.subarray(0, -TAG_BYTES)),
+      decipher.final(),
+    ]).toString();
   } catch {
     return null;
   }
@@ -58,11 +86,28 @@ export function isPublicKey(text: string): boolean {
   }
 }
 
-const textOf = (key: KeyObject): string => key.export({ type: 'spki', format: 'der' }).toString('base64');
-const publicKeyOf = (text: string): KeyObject => createPublicKey({ key: Buffer.from(text, 'base64'), type: 'spki', format: 'der' });
+const textOf = (key: KeyObject): string =>
+  key.export({ type: 'spki', format: 'der' }).toString('base64');
+const publicKeyOf = (text: string): KeyObject =>
+  createPublicKey({ key: Buffer.from(text, 'base64'), type: 'spki', format: 'der' });
 
-/** Derives the AES key and nonce. Both public keys are part of the input, which binds the result to this pair. */
-function secretsOf(shared: Buffer, ephemeral: KeyObject, recipient: KeyObject): { readonly key: Buffer; readonly nonce: Buffer } {
-  const bytes = Buffer.from(hkdfSync('sha256', shared, `${textOf(ephemeral)} ${textOf(recipient)}`, INFO, KEY_BYTES + NONCE_BYTES));
+/**
+ * Derives the AES key and nonce. Both public keys are part of the input, which binds the result to
+ * this pair.
+ */
+function secretsOf(
+  shared: Buffer,
+  ephemeral: KeyObject,
+  recipient: KeyObject,
+): { readonly key: Buffer; readonly nonce: Buffer } {
+  const bytes = Buffer.from(
+    hkdfSync(
+      'sha256',
+      shared,
+      `${textOf(ephemeral)} ${textOf(recipient)}`,
+      INFO,
+      KEY_BYTES + NONCE_BYTES,
+    ),
+  );
   return { key: bytes.subarray(0, KEY_BYTES), nonce: bytes.subarray(KEY_BYTES) };
 }

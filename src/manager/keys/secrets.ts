@@ -3,7 +3,10 @@ import { join } from 'node:path';
 import { KEYS } from '../../../storage/directory.js';
 import { readSealed, removeSealed, writeSealed } from '../../../storage/sealed-file.js';
 
-/** Files in the folder `keys` of a data directory are readable only for the user that runs the manager. */
+/**
+ * Files in the folder `keys` of a data directory are readable only for the user that runs the
+ * manager.
+ */
 const OWNER_ONLY = 0o600;
 
 function keysFolder(directory: string): string {
@@ -12,9 +15,11 @@ function keysFolder(directory: string): string {
   return folder;
 }
 
-export const writeSecret = (directory: string, name: string, value: unknown): void => writeSealed(join(keysFolder(directory), name), value, OWNER_ONLY);
+export const writeSecret = (directory: string, name: string, value: unknown): void =>
+  writeSealed(join(keysFolder(directory), name), value, OWNER_ONLY);
 /** Returns undefined if the secret does not exist, and null if its file is damaged. */
-export const readSecret = (directory: string, name: string): unknown => readSealed(join(directory, KEYS, name));
+export const readSecret = (directory: string, name: string): unknown =>
+  readSealed(join(directory, KEYS, name));
 /** Durable when it returns, so that a used secret does not come back after a power cut. */
 export function removeSecret(directory: string, name: string): void {
   const path = join(directory, KEYS, name);

@@ -21,14 +21,22 @@ export function newToken(
   // A repeated request gets the same id, and so finds its token.
   const digest = createHash('sha256').update(`${token.name} ${token.role} ${secret}`).digest();
   const id = digest.readUIntBE(0, 5).toString(32).padStart(ID_LENGTH, '0');
-  return { text: tokenText({ role: token.role, cluster: clusterDigest(clusterId), id, secret, authority }), token: { ...token, id, hash: hashOf(secret) } };
+  return {
+    text: tokenText({ role: token.role, cluster: clusterDigest(clusterId), id, secret, authority }),
+    token: { ...token, id, hash: hashOf(secret) },
+  };
 }
 
 /** A plain hash is enough, because the secret is random and too long to guess. */
-export const hashOf = (secret: string): string => createHash('sha256').update(secret).digest('base64url');
+export const hashOf = (secret: string): string =>
+  createHash('sha256').update(secret).digest('base64url');
 
-/** The key of a disk in the address book. Every holder of a manager token can read that, so it must not reveal the disk's secret. */
-export const joinKeyOf = (secret: string): string => createHash('sha256').update(secret).digest('hex').slice(0, 32);
+/**
+ * The key of a disk in the address book. Every holder of a manager token can read that, so it must
+ * not reveal the disk's secret.
+ */
+export const joinKeyOf = (secret: string): string =>
+  createHash('sha256').update(secret).digest('hex').slice(0, 32);
 
 /** Compares in constant time. */
 export function hasSecret({ hash }: Token, { secret }: TokenText): boolean {
@@ -38,4 +46,5 @@ export function hasSecret({ hash }: Token, { secret }: TokenText): boolean {
 }
 
 /** Marks the cluster of a token without revealing the cluster's id. */
-export const clusterDigest = (clusterId: string): string => createHash('sha256').update(clusterId).digest('hex').slice(0, 8);
+export const clusterDigest = (clusterId: string): string =>
+  createHash('sha256').update(clusterId).digest('hex').slice(0, 8);

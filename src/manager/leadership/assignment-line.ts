@@ -3,7 +3,10 @@ import { JSON_DEPTH_MAX } from '../../protocol/schemas.js';
 import type { Assignment, AssignmentLine } from '../../protocol/worker-schemas.js';
 import { measureJson } from '../shared/json-size.js';
 
-/** The JSON of a line, without a line feed. PERF: copies the text of an input from the state, instead of parsing and serialising it. */
+/**
+ * The JSON of a line, without a line feed. PERF: copies the text of an input from the state,
+ * instead of parsing and serialising it.
+ */
 export function lineText(line: AssignmentLine): string {
   switch (line.type) {
     case 'set':
@@ -19,7 +22,10 @@ export function lineText(line: AssignmentLine): string {
 
 /** The approximate size of an assignment as JSON. */
 export function assignmentBytes({ run }: Assignment): number {
-  return AROUND_BYTES + (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, JSON_DEPTH_MAX));
+  return (
+    AROUND_BYTES +
+    (run instanceof LazyHandlerRun ? run.inputText.length : measureJson(run, JSON_DEPTH_MAX))
+  );
 }
 
 const AROUND_BYTES = 200;

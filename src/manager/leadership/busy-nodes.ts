@@ -6,7 +6,10 @@ interface Busy {
   readonly sinceMs: MonotonicTime;
 }
 
-/** Nodes whose worker is alive, but whose main loop is blocked by a handler. Times are milliseconds on the leader's monotonic clock. */
+/**
+ * Nodes whose worker is alive, but whose main loop is blocked by a handler. Times are milliseconds
+ * on the leader's monotonic clock.
+ */
 export class BusyNodes {
   private readonly nodes = new Map<NodeId, Busy>();
 

@@ -4,14 +4,18 @@ import type { ClusterTime, MonotonicTime, WallTime } from '../../cluster/words/t
 import type { Stretch } from '../../cluster/words/dates.js';
 import { AGREE_MS } from './wall-clocks.js';
 
-/** How much faster or slower than the monotonic clock the cluster's time may run, to approach the date: 3.6 s in an hour. */
+/**
+ * How much faster or slower than the monotonic clock the cluster's time may run, to approach the
+ * date: 3.6 s in an hour.
+ */
 const SLEW = 0.001;
 
 export type SetClock = Command & { readonly type: 'setClock' };
 
 /**
- * The cluster's time during one leadership (docs/decisions/0002-cluster-time.md). It follows the monotonic clock, so it never runs backwards. A small difference from
- * the date that the managers agree on is slewed. A large one changes the offset between time and date, not the time.
+ * The cluster's time during one leadership (docs/decisions/0002-cluster-time.md). It follows the
+ * monotonic clock, so it never runs backwards. A small difference from the date that the managers
+ * agree on is slewed. A large one changes the offset between time and date, not the time.
  */
 export class ClusterClock {
   private readonly clock: Clock;
@@ -23,8 +27,9 @@ export class ClusterClock {
   private waking: boolean;
 
   /**
-   * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock. `inheritedMs` is the current time by the last leader's briefings,
-   * or null if this manager has got none since it started.
+   * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
+   * `inheritedMs` is the current time by the last leader's briefings, or null if this manager has
+   * got none since it started.
    */
   constructor(clock: Clock, stateMs: ClusterTime, inheritedMs: ClusterTime | null) {
     this.clock = clock;
@@ -39,7 +44,10 @@ export class ClusterClock {
     return Math.floor(this.timeMs);
   }
 
-  /** Compares the time with the date that the managers agree on. Returns a command that corrects the offset in the log, or null if the difference is small. */
+  /**
+   * Compares the time with the date that the managers agree on. Returns a command that corrects the
+   * offset in the log, or null if the difference is small.
+   */
   follow(dateMs: WallTime, { aheadMs }: Stretch): SetClock | null {
     this.read();
     const errorMs = (dateMs as number) - aheadMs - this.timeMs;
@@ -50,7 +58,8 @@ export class ClusterClock {
       this.leftMs = errorMs;
       return null;
     }
-    if (!waking || errorMs < 0) return { type: 'setClock', offMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
+    if (!waking || errorMs < 0)
+      return { type: 'setClock', offMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
     this.timeMs += errorMs;
     return { type: 'setClock', offMs: Math.round(errorMs), aheadMs };
   }

@@ -28,19 +28,31 @@ export class HandlersSeen {
     for (const name of had) if (!has.includes(name)) this.left(name, nodeId, nowMs);
   }
 
-  /** How many workers had the handler, and when the last of them left. Returns null if none is remembered. */
-  last(name: string, nowMs: ClusterTime): { readonly workers: number; readonly untilMs: ClusterTime } | null {
+  /**
+   * How many workers had the handler, and when the last of them left. Returns null if none is
+   * remembered.
+   */
+  last(
+    name: string,
+    nowMs: ClusterTime,
+  ): { readonly workers: number; readonly untilMs: ClusterTime } | null {
     const gone = this.gone.get(name);
-    return gone === undefined || nowMs - gone.untilMs > REMEMBERED_MS ? null : { workers: gone.nodes.size, untilMs: gone.untilMs };
+    return gone === undefined || nowMs - gone.untilMs > REMEMBERED_MS
+      ? null
+      : { workers: gone.nodes.size, untilMs: gone.untilMs };
   }
 
   private left(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
     const known = this.gone.get(name);
-    const gone = known === undefined || nowMs - known.untilMs > REMEMBERED_MS ? { nodes: new Set<NodeId>(), untilMs: nowMs } : known;
+    const gone =
+      known === undefined || nowMs - known.untilMs > REMEMBERED_MS
+        ? { nodes: new Set<NodeId>(), untilMs: nowMs }
+        : known;
     gone.untilMs = nowMs;
     if (gone.nodes.size < NODES_MAX) gone.nodes.add(nodeId);
     this.gone.delete(name);
     this.gone.set(name, gone);
-    if (this.gone.size > NAMES_MAX) for (const oldest of [...this.gone.keys()].slice(0, 1)) this.gone.delete(oldest);
+    if (this.gone.size > NAMES_MAX)
+      for (const oldest of [...this.gone.keys()].slice(0, 1)) this.gone.delete(oldest);
   }
 }

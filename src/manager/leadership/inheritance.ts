@@ -5,8 +5,8 @@ import type { Briefing } from '../peers/transport.js';
 const NONE: ReadonlySet<Session> = new Set();
 
 /**
- * The last leader's briefing, which may be this manager's own, for when this manager leads next. Times are milliseconds on this manager's monotonic clock, unless
- * stated otherwise.
+ * The last leader's briefing, which may be this manager's own, for when this manager leads next.
+ * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
  */
 export class Inheritance {
   private last: Briefing | null = null;
@@ -19,13 +19,18 @@ export class Inheritance {
     this.receivedMs = nowMs;
   }
 
-  /** The cluster's time now, in milliseconds since 1970; null if this manager has got no briefing since it started. */
+  /**
+   * The cluster's time now, in milliseconds since 1970; null if this manager has got no briefing
+   * since it started.
+   */
   clusterMs(nowMs: MonotonicTime): ClusterTime | null {
     return this.last === null ? null : this.last.atMs + (nowMs - this.receivedMs);
   }
 
   /** The sessions that were silent in the last briefing; none if it is older than `withinMs`. */
   silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
-    return this.last === null || nowMs - this.receivedMs > withinMs ? NONE : new Set(this.last.silent);
+    return this.last === null || nowMs - this.receivedMs > withinMs
+      ? NONE
+      : new Set(this.last.silent);
   }
 }

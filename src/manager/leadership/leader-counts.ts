@@ -2,8 +2,9 @@ import { EndCounts } from '../../metrics/counts.js';
 import { createHistogram, TASK_BUCKETS } from '../../metrics/page.js';
 
 /**
- * Counts over all leaderships of this process. A finished task is counted by the manager that led when that was committed, so the sum over all managers is right,
- * and no counter jumps when a manager catches up.
+ * Counts over all leaderships of this process. A finished task is counted by the manager that led
+ * when that was committed, so the sum over all managers is right, and no counter jumps when a
+ * manager catches up.
  */
 export class LeaderCounts {
   readonly ends = new EndCounts({ succeeded: 0, failed: 0, cancelled: 0 });
@@ -12,7 +13,11 @@ export class LeaderCounts {
     'Time from when a task could run until it was assigned to a node, for each attempt',
     TASK_BUCKETS,
   );
-  readonly runSeconds = createHistogram('task_run_duration_seconds', 'How long attempts ran that finished their task', TASK_BUCKETS);
+  readonly runSeconds = createHistogram(
+    'task_run_duration_seconds',
+    'How long attempts ran that finished their task',
+    TASK_BUCKETS,
+  );
   nodesLost = 0;
 
   assigned(waitedMs: number): void {
@@ -20,7 +25,11 @@ export class LeaderCounts {
   }
 
   /** Called once for each task. */
-  finished(outcome: 'succeeded' | 'failed' | 'cancelled', handler: string | null, ranMs: number | null): void {
+  finished(
+    outcome: 'succeeded' | 'failed' | 'cancelled',
+    handler: string | null,
+    ranMs: number | null,
+  ): void {
     this.ends.count(outcome, handler);
     if (ranMs !== null) this.runSeconds.observe(ranMs / 1000);
   }

@@ -43,8 +43,9 @@ const CONTROLLERS = [
 ];
 
 /**
- * The work of a leader. Created when the first entry of its own term is applied, so that the state has everything committed before, and dropped when leadership is
- * lost. All decisions follow from the whole state; events only say when to decide again.
+ * The work of a leader. Created when the first entry of its own term is applied, so that the state
+ * has everything committed before, and dropped when leadership is lost. All decisions follow from
+ * the whole state; events only say when to decide again.
  */
 export class Leadership implements ControllerContext {
   readonly term: Term;
@@ -99,7 +100,11 @@ export class Leadership implements ControllerContext {
         this.watches.assigned(event.nodeId, event.taskId, event.epoch);
         return;
       case 'stop':
-        this.watches.stop(event.nodeId, { taskId: event.taskId, epoch: event.epoch, reason: event.reason });
+        this.watches.stop(event.nodeId, {
+          taskId: event.taskId,
+          epoch: event.epoch,
+          reason: event.reason,
+        });
         return;
       case 'finished':
         this.host.counts.finished(event.outcome, event.handler, event.ranMs);
@@ -128,7 +133,10 @@ export class Leadership implements ControllerContext {
       this.busy.dismiss(nodeId);
     } else this.liveness.admit(nodeId, node.session, nowMs);
     const watch = this.watches.get(nodeId);
-    if (watch !== undefined && (watch.session !== session || node === undefined || node.state === 'lost')) {
+    if (
+      watch !== undefined &&
+      (watch.session !== session || node === undefined || node.state === 'lost')
+    ) {
       watch.end({ type: 'end', reason: 'sessionSuperseded', leader: null });
     }
   }
@@ -160,8 +168,9 @@ export class Leadership implements ControllerContext {
   }
 
   /**
-   * Returns attempts that were never sent to the node's worker, so that they do not count as a try of their tasks. Must be proposed before the node loses its
-   * attempts. Those that an earlier leader assigned count as sent.
+   * Returns attempts that were never sent to the node's worker, so that they do not count as a try
+   * of their tasks. Must be proposed before the node loses its attempts. Those that an earlier
+   * leader assigned count as sent.
    */
   returnUnsent(nodeId: NodeId): Command[] {
     const node = this.host.state.nodes.get(nodeId);
@@ -169,7 +178,8 @@ export class Leadership implements ControllerContext {
     const items: ReportItem[] = [];
     for (const [epoch, taskId] of this.watches.unconfirmedOf(nodeId)) {
       const task = node.assigned.get(taskId);
-      if (task?.epoch === epoch && task.state === 'assigned') items.push({ taskId, epoch, state: 'returned', result: NEVER_SENT });
+      if (task?.epoch === epoch && task.state === 'assigned')
+        items.push({ taskId, epoch, state: 'returned', result: NEVER_SENT });
     }
     return items.length === 0 ? [] : [{ type: 'report', nodeId, session: node.session, items }];
   }

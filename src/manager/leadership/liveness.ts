@@ -32,25 +32,34 @@ const BRAKE_NODES_MIN = 3;
 const BRAKE_MS_MAX = 15_000;
 /** The share of its lease after which a node counts as silent for the brake. */
 const BRAKE_SILENCE = 1 / 2;
-/** The share of its lease after which a node is called silent in briefings. The default lease is four heartbeats, so it has missed one. */
+/**
+ * The share of its lease after which a node is called silent in briefings. The default lease is
+ * four heartbeats, so it has missed one.
+ */
 const BRIEFED_SILENCE = 1 / 3;
 /** The share of a lease that a silent node has left under a new leader. */
 const LEASE_LEFT = 1 / 2;
 
 /** The brake may last as long as a lease, but at most 15 s. */
-export const livenessOptions = (leaseMs: number): LivenessOptions => ({ leaseMs, brakeMs: Math.min(leaseMs, BRAKE_MS_MAX) });
+export const livenessOptions = (leaseMs: number): LivenessOptions => ({
+  leaseMs,
+  brakeMs: Math.min(leaseMs, BRAKE_MS_MAX),
+});
 
 /**
- * Decides which nodes are lost, from the heartbeats that the leader gets. Pure: time is a parameter.
+ * Decides which nodes are lost, from the heartbeats that the leader gets. Pure: time is a
+ * parameter.
  *
- * Leases run in *hearing time*, which stops while the leader is stalled, so that a pause of its own process does not count against the nodes. All leases are
- * equally long, so the map is ordered by the last heartbeat and by expiry. PERF: while all nodes are well, only the first is checked.
+ * Leases run in *hearing time*, which stops while the leader is stalled, so that a pause of its own
+ * process does not count against the nodes. All leases are equally long, so the map is ordered by
+ * the last heartbeat and by expiry. PERF: while all nodes are well, only the first is checked.
  *
- * Under a new leader every node has a full lease, because it must find the leader first. Nodes that were silent under the last leader have half a lease left
- * (docs/decisions/0013).
+ * Under a new leader every node has a full lease, because it must find the leader first. Nodes that
+ * were silent under the last leader have half a lease left (docs/decisions/0013).
  *
- * The brake: if a lease expires while more than half of all nodes (and at least 3) have been silent for half a lease, the cause is probably the network near this
- * leader. Then no node is declared lost for up to `brakeMs`, and nodes that are heard again keep their tasks.
+ * The brake: if a lease expires while more than half of all nodes (and at least 3) have been silent
+ * for half a lease, the cause is probably the network near this leader. Then no node is declared
+ * lost for up to `brakeMs`, and nodes that are heard again keep their tasks.
  */
 export class Liveness {
   private readonly options: LivenessOptions;
@@ -71,11 +80,23 @@ export class Liveness {
     return this.leases.size;
   }
 
-  /** Starts with the nodes of a new leadership. `silent` are the sessions that were silent under the last leader. */
-  begin(nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>, silent: ReadonlySet<Session>, nowMs: MonotonicTime): void {
+  /**
+   * Starts with the nodes of a new leadership. `silent` are the sessions that were silent under the
+   * last leader.
+   */
+  begin(
+    nodes: Iterable<{ readonly id: NodeId; readonly session: Session }>,
+    silent: ReadonlySet<Session>,
+    nowMs: MonotonicTime,
+  ): void {
     const others: [NodeId, Lease][] = [];
     for (const { id, session } of nodes) {
-      if (silent.has(session)) this.leases.set(id, { session, heardMs: nowMs - this.options.leaseMs * (1 - LEASE_LEFT), heardHere: true });
+      if (silent.has(session))
+        this.leases.set(id, {
+          session,
+          heardMs: nowMs - this.options.leaseMs * (1 - LEASE_LEFT),
+          heardHere: true,
+        });
       else others.push([id, { session, heardMs: nowMs, heardHere: false }]);
     }
     for (const [id, lease] of others) this.leases.set(id, lease);
@@ -111,8 +132,9 @@ export class Liveness {
   }
 
   /**
-   * The node must wait until this new leader can hear it, because thousands register first: its lease begins only now. Nodes that were silent under the last leader
-   * keep the rest of their lease.
+   * The node must wait until this new leader can hear it, because thousands register first: its
+   * lease begins only now. Nodes that were silent under the last leader keep the rest of their
+   * lease.
    */
   waits(nodeId: NodeId, nowMs: MonotonicTime): void {
     const lease = this.leases.get(nodeId);
@@ -126,19 +148,29 @@ export class Liveness {
   stalled(ms: number, nowMs: MonotonicTime): void {
     if (ms <= 0) return;
     this.stalledMs += ms;
-    // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in the future.
+    // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in
+    // the future.
     const hearingMs = nowMs - this.stalledMs;
-    for (const lease of this.leases.values()) if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;
+    for (const lease of this.leases.values())
+      if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;
   }
 
-  /** Returns the nodes to declare lost now. Returns each only once, until `declarationFailed` or `admit`. */
+  /**
+   * Returns the nodes to declare lost now. Returns each only once, until `declarationFailed` or
+   * `admit`.
+   */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
     const hearingMs = nowMs - this.stalledMs;
     const lost = this.newlyLost(hearingMs);
-    for (const [nodeId, declaration] of this.declared) if (declaration.retryAtMs <= hearingMs) lost.push({ nodeId, session: declaration.session });
+    for (const [nodeId, declaration] of this.declared)
+      if (declaration.retryAtMs <= hearingMs) lost.push({ nodeId, session: declaration.session });
     for (const { nodeId, session } of lost) {
       this.leases.delete(nodeId);
-      this.declared.set(nodeId, { session, heardSince: false, retryAtMs: Number.POSITIVE_INFINITY });
+      this.declared.set(nodeId, {
+        session,
+        heardSince: false,
+        retryAtMs: Number.POSITIVE_INFINITY,
+      });
     }
     return lost;
   }
@@ -161,7 +193,10 @@ export class Liveness {
     return lost;
   }
 
-  /** A declaration could not be committed. `due` returns the node again later, unless it was heard meanwhile. */
+  /**
+   * A declaration could not be committed. `due` returns the node again later, unless it was heard
+   * meanwhile.
+   */
   declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const declaration = this.declared.get(nodeId);
     if (declaration?.session !== session) return;
@@ -170,8 +205,9 @@ export class Liveness {
   }
 
   /**
-   * Returns the sessions that this leader has heard before, and not for a third of a lease or more. Returns none while so many are silent that the cause is
-   * probably near this manager. PERF: iterates over silent nodes only.
+   * Returns the sessions that this leader has heard before, and not for a third of a lease or more.
+   * Returns none while so many are silent that the cause is probably near this manager. PERF:
+   * iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
     const hearingMs = nowMs - this.stalledMs;
@@ -182,7 +218,8 @@ export class Liveness {
       if (lease.heardMs > silentSinceMs) break;
       if (lease.heardHere) sessions.push(lease.session);
     }
-    for (const declaration of this.declared.values()) if (!declaration.heardSince) sessions.push(declaration.session);
+    for (const declaration of this.declared.values())
+      if (!declaration.heardSince) sessions.push(declaration.session);
     return sessions;
   }
 

@@ -1,7 +1,13 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MachineStatus } from '../peers/transport.js';
 import type { MonotonicTime } from '../../cluster/words/time.js';
-import { type DiskLevel, type DiskRoom, levelOf, majorityLevel, safeWriteRate } from '../shared/disk-room.js';
+import {
+  type DiskLevel,
+  type DiskRoom,
+  levelOf,
+  majorityLevel,
+  safeWriteRate,
+} from '../shared/disk-room.js';
 import { WallClocks } from './wall-clocks.js';
 
 /** A disk that was not reported for this long counts as having enough space. */
@@ -13,10 +19,17 @@ export class Machines {
   /** The size of state that each manager's heap holds, as last reported. */
   readonly heapCapacities = new Map<ServerId, number>();
   readonly #readyIndexes = new Map<ServerId, number>();
-  private readonly disks = new Map<ServerId, { readonly room: DiskRoom; readonly heardMs: MonotonicTime }>();
+  private readonly disks = new Map<
+    ServerId,
+    { readonly room: DiskRoom; readonly heardMs: MonotonicTime }
+  >();
 
   /** `nowMs` is this manager's monotonic clock. */
-  record(server: ServerId, { wallMs, disk, readyIndex, heapCapacityBytes }: MachineStatus, nowMs: MonotonicTime): void {
+  record(
+    server: ServerId,
+    { wallMs, disk, readyIndex, heapCapacityBytes }: MachineStatus,
+    nowMs: MonotonicTime,
+  ): void {
     this.#readyIndexes.set(server, readyIndex);
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
@@ -33,11 +46,20 @@ export class Machines {
     return disk === undefined || nowMs - disk.heardMs > KNOWN_MS ? null : disk.room;
   }
 
-  /** The bytes per second that the disks of most of these managers can take without filling up unnoticed. */
+  /**
+   * The bytes per second that the disks of most of these managers can take without filling up
+   * unnoticed.
+   */
   writeRate(voters: readonly ServerId[], nowMs: MonotonicTime): number {
-    const rates = voters.map((server) => safeWriteRate(this.diskOf(server, nowMs))).sort((a, b) => a - b);
-    // One full disk must not slow down the cluster. If most are filling up, the fullest sets the pace.
-    return rates[this.diskLevel(voters, nowMs) === 'ample' ? Math.floor((rates.length - 1) / 2) : 0] ?? safeWriteRate(null);
+    const rates = voters
+      .map((server) => safeWriteRate(this.diskOf(server, nowMs)))
+      .sort((a, b) => a - b);
+    // One full disk must not slow down the cluster. If most are filling up, the fullest sets the
+    // pace.
+    return (
+      rates[this.diskLevel(voters, nowMs) === 'ample' ? Math.floor((rates.length - 1) / 2) : 0] ??
+      safeWriteRate(null)
+    );
   }
 
   /** The level that the disks of most of these managers have reached. */

@@ -1,9 +1,14 @@
 import { Cron } from 'croner';
 import { Temporal } from 'temporal-polyfill';
 
-/** The time between two clock changes of a time zone. Times are milliseconds since 1970. The zone's clock shows the time plus `offsetMs`. */
+/**
+ * The time between two clock changes of a time zone. Times are milliseconds since 1970. The zone's
+ * clock shows the time plus `offsetMs`.
+ */
 interface Period {
-  /** The clock change at which this period begins, and the offset before it. Null if there was none. */
+  /**
+   * The clock change at which this period begins, and the offset before it. Null if there was none.
+   */
   readonly since: { readonly atMs: number; readonly offsetMs: number } | null;
   /** Infinity if the clock will not be changed again. */
   readonly untilMs: number;
@@ -20,7 +25,10 @@ export class TimetableError extends Error {
   }
 }
 
-/** PERF: parsing a pattern takes 0.1 ms, finding a clock change 10 ms. Cleared when it is full, because a cluster has few of each. */
+/**
+ * PERF: parsing a pattern takes 0.1 ms, finding a clock change 10 ms. Cleared when it is full,
+ * because a cluster has few of each.
+ */
 class Memory<Value> {
   readonly #values = new Map<string, Value>();
 
@@ -41,22 +49,28 @@ const zones = new Memory<Period[]>();
 const answers = new Memory<{ readonly nextMs: number | null }>();
 
 /**
- * The first run of a cron pattern with five fields after `afterMs`, or null if there is none. Throws TimetableError.
+ * The first run of a cron pattern with five fields after `afterMs`, or null if there is none.
+ * Throws TimetableError.
  *
- * Clock changes are handled as in Debian's cron, but each moment runs only once. A fixed time that the clock skips runs at the first moment after the change. A fixed
- * time that comes twice runs the first time. Patterns with `*` in the minute or hour follow the clock.
+ * Clock changes are handled as in Debian's cron, but each moment runs only once. A fixed time that
+ * the clock skips runs at the first moment after the change. A fixed time that comes twice runs the
+ * first time. Patterns with `*` in the minute or hour follow the clock.
  */
 export function nextRun(pattern: string, timeZone: string, afterMs: number): number | null {
-  return answers.get(`${pattern} ${timeZone} ${afterMs}`, () => ({ nextMs: find(pattern, timeZone, afterMs) })).nextMs;
+  return answers.get(`${pattern} ${timeZone} ${afterMs}`, () => ({
+    nextMs: find(pattern, timeZone, afterMs),
+  })).nextMs;
 }
 
 function find(pattern: string, timeZone: string, afterMs: number): number | null {
   const { fixed, wallClock } = patterns.get(pattern, () => read(pattern));
   let here = periodAt(timeZone, afterMs);
-  // croner computes wall-clock times as if they were UTC. Within a period, the actual time is that minus the zone's offset.
+  // croner computes wall-clock times as if they were UTC. Within a period, the actual time is that
+  // minus the zone's offset.
   let from = afterMs + here.offsetMs;
   // Times that come a second time, because the clock was set back, have already run.
-  if (fixed && here.since !== null) from = Math.max(from, here.since.atMs + here.since.offsetMs - 1);
+  if (fixed && here.since !== null)
+    from = Math.max(from, here.since.atMs + here.since.offsetMs - 1);
   for (;;) {
     const wall = wallClock.nextRun(new Date(from))?.getTime();
     if (wall === undefined) return null;
@@ -80,17 +94,26 @@ function read(pattern: string): { readonly fixed: boolean; readonly wallClock: C
       `${JSON.stringify(pattern)} has ${fields.length} fields; expected five: minute, hour, day of the month, month, day of the week`,
     );
   const [minute, hour, day, , weekday] = fields as [string, string, string, string, string];
-  const starred = (...some: readonly string[]): boolean => some.some((field) => field.startsWith('*'));
+  const starred = (...some: readonly string[]): boolean =>
+    some.some((field) => field.startsWith('*'));
   try {
-    return { fixed: !starred(minute, hour), wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow: starred(day, weekday) }) };
+    return {
+      fixed: !starred(minute, hour),
+      wallClock: new Cron(fields.join(' '), { timezone: 'UTC', domAndDow: starred(day, weekday) }),
+    };
   } catch (error) {
-    throw new TimetableError('cron', `${JSON.stringify(pattern)} is not a cron pattern: ${(error as Error).message.replace(/^CronPattern: /, '')}`);
+    throw new TimetableError(
+      'cron',
+      `${JSON.stringify(pattern)} is not a cron pattern: ${(error as Error).message.replace(/^CronPattern: /, '')}`,
+    );
   }
 }
 
 function periodAt(timeZone: string, atMs: number): Period {
   const known = zones.get(timeZone, () => []);
-  let found = known.find(({ since, untilMs }) => (since === null || since.atMs <= atMs) && atMs < untilMs);
+  let found = known.find(
+    ({ since, untilMs }) => (since === null || since.atMs <= atMs) && atMs < untilMs,
+  );
   if (found === undefined) {
     found = readPeriod(timeZone, atMs);
     known.push(found);
@@ -106,13 +129,22 @@ function readPeriod(timeZone: string, atMs: number): Period {
   try {
     here = Temporal.Instant.fromEpochMilliseconds(atMs).toZonedDateTimeISO(timeZone);
   } catch {
-    throw new TimetableError('timeZone', `${JSON.stringify(timeZone)} is not a time zone that this manager knows; use a name such as Europe/Berlin or UTC`);
+    throw new TimetableError(
+      'timeZone',
+      `${JSON.stringify(timeZone)} is not a time zone that this manager knows; use a name such as Europe/Berlin or UTC`,
+    );
   }
   const offsetAt = (at: Temporal.ZonedDateTime): number => at.offsetNanoseconds / 1e6;
   const since = here.add({ milliseconds: 1 }).getTimeZoneTransition('previous');
   const until = here.getTimeZoneTransition('next');
   return {
-    since: since === null ? null : { atMs: since.epochMilliseconds, offsetMs: offsetAt(since.subtract({ milliseconds: 1 })) },
+    since:
+      since === null
+        ? null
+        : {
+            atMs: since.epochMilliseconds,
+            offsetMs: offsetAt(since.subtract({ milliseconds: 1 })),
+          },
     untilMs: until?.epochMilliseconds ?? Number.POSITIVE_INFINITY,
     offsetMs: offsetAt(here),
   };

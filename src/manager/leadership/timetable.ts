@@ -8,7 +8,10 @@ export const RUNS_MAX = 100;
 /** Skipped runs are counted only up to this number, because each takes 0.1 ms. */
 const COUNTED_MAX = 1000;
 
-/** The first due time after `afterMs`, or null if there is none. `lastMs` is any due time, from which intervals are counted. Throws TimetableError. */
+/**
+ * The first due time after `afterMs`, or null if there is none. `lastMs` is any due time, from
+ * which intervals are counted. Throws TimetableError.
+ */
 export function nextDue(timetable: Timetable, afterMs: number, lastMs: number): number | null {
   switch (timetable.type) {
     case 'cron':
@@ -31,7 +34,10 @@ export interface Dues {
 }
 
 /** The runs of a schedule that are due at `atMs`. Throws TimetableError. */
-export function duesOf({ timetable, missed, dueAtMs }: Pick<Schedule, 'timetable' | 'missed' | 'dueAtMs'>, atMs: number): Dues {
+export function duesOf(
+  { timetable, missed, dueAtMs }: Pick<Schedule, 'timetable' | 'missed' | 'dueAtMs'>,
+  atMs: number,
+): Dues {
   if (dueAtMs === null || dueAtMs > atMs) return { runs: [], leftOut: 0, nextMs: dueAtMs };
   // Its only run is never skipped, however late it is.
   if (timetable.type === 'once') return { runs: [dueAtMs], leftOut: 0, nextMs: null };
@@ -40,12 +46,16 @@ export function duesOf({ timetable, missed, dueAtMs }: Pick<Schedule, 'timetable
 
 function newest(timetable: Timetable, dueAtMs: number, atMs: number): Dues {
   const sinceMs = atMs - MISSED_MS;
-  let nextMs: number | null = dueAtMs >= sinceMs ? dueAtMs : nextDue(timetable, sinceMs - 1, dueAtMs);
+  let nextMs: number | null =
+    dueAtMs >= sinceMs ? dueAtMs : nextDue(timetable, sinceMs - 1, dueAtMs);
   let run: number | null = null;
   while (nextMs !== null && nextMs <= atMs) {
     run = nextMs;
     // PERF: computes the last interval directly instead of iterating over all of them.
-    nextMs = timetable.type === 'every' ? nextDue(timetable, atMs, dueAtMs) : nextDue(timetable, nextMs, dueAtMs);
+    nextMs =
+      timetable.type === 'every'
+        ? nextDue(timetable, atMs, dueAtMs)
+        : nextDue(timetable, nextMs, dueAtMs);
     if (timetable.type === 'every' && nextMs !== null) run = nextMs - timetable.everyMs;
   }
   return { runs: run === null ? [] : [run], leftOut: 0, nextMs };
@@ -54,13 +64,24 @@ function newest(timetable: Timetable, dueAtMs: number, atMs: number): Dues {
 function oldest(timetable: Timetable, dueAtMs: number, atMs: number): Dues {
   const runs: number[] = [];
   let nextMs: number | null = dueAtMs;
-  for (; nextMs !== null && nextMs <= atMs && runs.length < RUNS_MAX; nextMs = nextDue(timetable, nextMs, dueAtMs)) runs.push(nextMs);
+  for (
+    ;
+    nextMs !== null && nextMs <= atMs && runs.length < RUNS_MAX;
+    nextMs = nextDue(timetable, nextMs, dueAtMs)
+  )
+    runs.push(nextMs);
   if (nextMs === null || nextMs > atMs) return { runs, leftOut: 0, nextMs };
   const firstMs = nextMs;
   nextMs = nextDue(timetable, atMs, dueAtMs);
-  if (timetable.type === 'every') return { runs, leftOut: Math.floor((atMs - firstMs) / timetable.everyMs) + 1, nextMs };
+  if (timetable.type === 'every')
+    return { runs, leftOut: Math.floor((atMs - firstMs) / timetable.everyMs) + 1, nextMs };
   let leftOut = 0;
-  for (let each: number | null = firstMs; each !== null && each <= atMs && leftOut < COUNTED_MAX; each = nextDue(timetable, each, dueAtMs)) leftOut++;
+  for (
+    let each: number | null = firstMs;
+    each !== null && each <= atMs && leftOut < COUNTED_MAX;
+    each = nextDue(timetable, each, dueAtMs)
+  )
+    leftOut++;
   return { runs, leftOut, nextMs };
 }
 
@@ -69,7 +90,12 @@ export function upcoming({ timetable, dueAtMs, paused }: Schedule, count: number
   const times: number[] = [];
   if (paused) return times;
   try {
-    for (let next = dueAtMs; next !== null && times.length < count; next = nextDue(timetable, next, next)) times.push(next);
+    for (
+      let next = dueAtMs;
+      next !== null && times.length < count;
+      next = nextDue(timetable, next, next)
+    )
+      times.push(next);
   } catch (error) {
     if (!(error instanceof TimetableError)) throw error;
   }

@@ -13,20 +13,32 @@ export interface WatchSource {
 
 /** If more starts and stops wait for a slow reader, it gets the whole set instead. */
 const PENDING_MAX = 4096;
-/** A line ends with the assignment that reaches this size, and the rest follows in the next line, because workers refuse longer lines. */
+/**
+ * A line ends with the assignment that reaches this size, and the rest follows in the next line,
+ * because workers refuse longer lines.
+ */
 const LINE_BYTES_MAX = 4 << 20;
 
-/** At most this many watches get a line in one pass of the event loop. Commits proceed in between, and the other watches gather more assignments per line. */
+/**
+ * At most this many watches get a line in one pass of the event loop. Commits proceed in between,
+ * and the other watches gather more assignments per line.
+ */
 const FLUSHED_AT_ONCE = 64;
 
 /**
- * The stream of assignments for one node. Lines are built only when the reader asks for them: a slow reader gets all changes since its last line in one `change`, or a
- * new `set` if they are too many. So its memory is bounded.
+ * The stream of assignments for one node. Lines are built only when the reader asks for them: a
+ * slow reader gets all changes since its last line in one `change`, or a new `set` if they are too
+ * many. So its memory is bounded.
  */
-export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<AssignmentLine, undefined> {
+export class Watch
+  implements AsyncIterable<AssignmentLine>, AsyncIterator<AssignmentLine, undefined>
+{
   readonly nodeId: NodeId;
   readonly session: Session;
-  /** Whether the reader calls `received` for each line. If not, a line counts as received when the reader asks for the next one. */
+  /**
+   * Whether the reader calls `received` for each line. If not, a line counts as received when the
+   * reader asks for the next one.
+   */
   confirms = false;
   /** When the next heartbeat line is due, on the monotonic clock. */
   beatAtMs = 0;
@@ -39,11 +51,20 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   private beatDue = false;
   private last: AssignmentLine | null = null;
   private ended = false;
-  /** The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines themselves would survive young collections. */
+  /**
+   * The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines
+   * themselves would survive young collections.
+   */
   private readonly sent: (readonly number[])[] = [];
   private pendingRead: ((result: IteratorResult<AssignmentLine, undefined>) => void) | null = null;
 
-  constructor(nodeId: NodeId, session: Session, source: WatchSource, onClosed: Watch['onClosed'], onConfirmed: Watch['onConfirmed']) {
+  constructor(
+    nodeId: NodeId,
+    session: Session,
+    source: WatchSource,
+    onClosed: Watch['onClosed'],
+    onConfirmed: Watch['onConfirmed'],
+  ) {
     this.nodeId = nodeId;
     this.session = session;
     this.source = source;
@@ -78,8 +99,8 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   }
 
   /**
-   * Ends without a last line, because a newer watch replaces this one or the reader has gone. Sent lines count as received, or a task that crashes its worker at once
-   * would be tried forever.
+   * Ends without a last line, because a newer watch replaces this one or the reader has gone. Sent
+   * lines count as received, or a task that crashes its worker at once would be tried forever.
    */
   close(): void {
     if (this.ended) return;
@@ -109,7 +130,8 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
 
   stop(order: StopOrder): void {
     if (this.setDue) return;
-    if (order.reason === 'superseded' && this.starts.get(order.taskId as TaskId) === order.epoch) this.starts.delete(order.taskId as TaskId);
+    if (order.reason === 'superseded' && this.starts.get(order.taskId as TaskId) === order.epoch)
+      this.starts.delete(order.taskId as TaskId);
     else this.stops.push(order);
     this.bound();
   }
@@ -124,7 +146,9 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
     this.beatDue = true;
   }
 
-  /** Sends the next line if the reader is waiting for one. Returns whether the reader got something. */
+  /**
+   * Sends the next line if the reader is waiting for one. Returns whether the reader got something.
+   */
   flush(): boolean {
     if (this.pendingRead === null) return false;
     const line = this.take();
@@ -161,7 +185,12 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
     const { term, state } = this.source;
     if (this.setDue) {
       this.forget();
-      return { type: 'set', term, revision: state.revision, ...this.wholeSet(state.nodes.get(this.nodeId)) };
+      return {
+        type: 'set',
+        term,
+        revision: state.revision,
+        ...this.wholeSet(state.nodes.get(this.nodeId)),
+      };
     }
     if (this.starts.size > 0 || this.stops.length > 0) {
       const start: Assignment[] = [];
@@ -170,7 +199,13 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
         if (bytes >= LINE_BYTES_MAX) break;
         this.starts.delete(taskId);
         const task = state.tasks.get(taskId);
-        if (task === undefined || task.epoch !== epoch || task.nodeId !== this.nodeId || task.state !== 'assigned') continue;
+        if (
+          task === undefined ||
+          task.epoch !== epoch ||
+          task.nodeId !== this.nodeId ||
+          task.state !== 'assigned'
+        )
+          continue;
         const assignment = assignmentOf(task);
         bytes += assignmentBytes(assignment);
         start.push(assignment);
@@ -178,7 +213,8 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
       const stop = this.stops.slice();
       this.stops.length = 0;
       this.beatDue = false;
-      if (start.length > 0 || stop.length > 0) return { type: 'change', term, revision: state.revision, start, stop };
+      if (start.length > 0 || stop.length > 0)
+        return { type: 'change', term, revision: state.revision, start, stop };
     }
     if (!this.beatDue) return null;
     this.beatDue = false;
@@ -186,13 +222,18 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   }
 
   /** Assignments that do not fit into this line follow in the next ones. */
-  private wholeSet(node: NodeEntry | undefined): { assignments: Assignment[]; stop: StopOrder[]; later?: number[] } {
+  private wholeSet(node: NodeEntry | undefined): {
+    assignments: Assignment[];
+    stop: StopOrder[];
+    later?: number[];
+  } {
     const assignments: Assignment[] = [];
     const stop: StopOrder[] = [];
     const later: number[] = [];
     let bytes = 0;
     for (const task of node?.assigned.values() ?? []) {
-      if (task.cancelRequested) stop.push({ taskId: task.spec.id, epoch: task.epoch, reason: 'cancelled' });
+      if (task.cancelRequested)
+        stop.push({ taskId: task.spec.id, epoch: task.epoch, reason: 'cancelled' });
       if (bytes < LINE_BYTES_MAX) {
         const assignment = assignmentOf(task);
         bytes += assignmentBytes(assignment);
@@ -207,13 +248,20 @@ export class Watch implements AsyncIterable<AssignmentLine>, AsyncIterator<Assig
   }
 }
 
-const assignmentsOf = (line: AssignmentLine): readonly Assignment[] => (line.type === 'set' ? line.assignments : line.type === 'change' ? line.start : []);
+const assignmentsOf = (line: AssignmentLine): readonly Assignment[] =>
+  line.type === 'set' ? line.assignments : line.type === 'change' ? line.start : [];
 
-/** The watches of one leadership, at most one for each node. PERF: a turn touches only watches with changes, a tick only those whose heartbeat is due. */
+/**
+ * The watches of one leadership, at most one for each node. PERF: a turn touches only watches with
+ * changes, a tick only those whose heartbeat is due.
+ */
 export class Watches {
   private readonly byNode = new Map<NodeId, Watch>();
   private readonly dirty = new Set<Watch>();
-  /** Attempts assigned under this leadership that their worker has not received, whether or not it has a watch. */
+  /**
+   * Attempts assigned under this leadership that their worker has not received, whether or not it
+   * has a watch.
+   */
   private readonly unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
   /** In order of `beatAtMs`, because all intervals are equal. */
   private readonly beats = new Set<Watch>();
@@ -236,7 +284,13 @@ export class Watches {
   /** Opens a watch, which replaces an older one of this node. */
   open(nodeId: NodeId, session: Session, nowMs: MonotonicTime): Watch {
     this.byNode.get(nodeId)?.close();
-    const watch = new Watch(nodeId, session, this.source, (gone) => this.remove(gone), this.confirmed);
+    const watch = new Watch(
+      nodeId,
+      session,
+      this.source,
+      (gone) => this.remove(gone),
+      this.confirmed,
+    );
     this.byNode.set(nodeId, watch);
     this.scheduleHeartbeat(watch, nowMs);
     return watch;
@@ -261,7 +315,10 @@ export class Watches {
     this.dirty.add(watch);
   }
 
-  /** Sends lines to nodes with changes, the longest waiting first. Returns whether more nodes wait, for which the caller must call again later. */
+  /**
+   * Sends lines to nodes with changes, the longest waiting first. Returns whether more nodes wait,
+   * for which the caller must call again later.
+   */
   flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;
     for (const watch of this.dirty) {

@@ -18,8 +18,9 @@ export interface Addresses {
 }
 
 /**
- * The managers as this one knows them: the newest committed address book, from its own log or from another manager, and newer addresses that managers reported
- * themselves. Used only to reach them; the Raft core knows who votes.
+ * The managers as this one knows them: the newest committed address book, from its own log or from
+ * another manager, and newer addresses that managers reported themselves. Used only to reach them;
+ * the Raft core knows who votes.
  */
 export class Members {
   #known: KnownBook;
@@ -32,8 +33,16 @@ export class Members {
   readonly #listeners: (() => void)[] = [];
   readonly versions: KnownVersions;
 
-  /** `save` must make a newer book durable. `reach` maps names to peer addresses that override all others. */
-  constructor(known: KnownBook | null, save: (known: KnownBook) => void, reach: ReadonlyMap<string, string> = new Map(), versions = new KnownVersions()) {
+  /**
+   * `save` must make a newer book durable. `reach` maps names to peer addresses that override all
+   * others.
+   */
+  constructor(
+    known: KnownBook | null,
+    save: (known: KnownBook) => void,
+    reach: ReadonlyMap<string, string> = new Map(),
+    versions = new KnownVersions(),
+  ) {
     this.versions = versions;
     this.#overrides = reach;
     this.#known = known ?? { index: 0 as LogIndex, text: '' };
@@ -57,7 +66,10 @@ export class Members {
     return entryOf(this.#book, id);
   }
 
-  /** The name for messages. Server ids follow the order of joining, so people would mistake server 3 for m3. */
+  /**
+   * The name for messages. Server ids follow the order of joining, so people would mistake server 3
+   * for m3.
+   */
   nameOf(id: ServerId): string {
     return this.entry(id)?.name ?? `(unknown, server id ${id})`;
   }
@@ -87,7 +99,8 @@ export class Members {
     this.#book = bookOf({ book: known.text });
     for (const [id, at] of this.#moved) {
       const entry = this.entry(id);
-      if (entry === null || (entry.peer === at.peer && entry.api === at.api)) this.#moved.delete(id);
+      if (entry === null || (entry.peer === at.peer && entry.api === at.api))
+        this.#moved.delete(id);
     }
     this.#save(known);
     for (const call of this.#listeners) call();
@@ -102,7 +115,10 @@ export class Members {
     else this.#moved.set(id, at);
   }
 
-  /** After a failed connection attempt: the reported address and the one in the book are tried in turn. */
+  /**
+   * After a failed connection attempt: the reported address and the one in the book are tried in
+   * turn.
+   */
   noteUnreachable(id: ServerId): void {
     if (!this.#useBook.delete(id)) this.#useBook.add(id);
   }

@@ -12,8 +12,9 @@ export interface Presence {
 }
 
 /**
- * Returns the membership that the cluster should have, or null if it has it. Pure, so a new leader comes to the same result. The Raft core carries it out: new
- * voters are learners until they have caught up, then one joint change makes them voters (raft/change.ts).
+ * Returns the membership that the cluster should have, or null if it has it. Pure, so a new leader
+ * comes to the same result. The Raft core carries it out: new voters are learners until they have
+ * caught up, then one joint change makes them voters (raft/change.ts).
  *
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
  * 2. The number of voters stays odd: the second manager is a learner until there is a third.
@@ -27,52 +28,101 @@ export function reconcile(configuration: Configuration, presence: Presence): Tar
   return isCurrent(configuration, target) ? null : target;
 }
 
-/** The current voters, each replaced by the server that takes over its name, if that one is reachable. */
-function withReplacements({ voters }: Configuration, { managers }: AddressBook, presence: Presence): ServerId[] {
-  return voters.map((voter) => managers.find(({ id, replaces, votes }) => replaces === voter && votes && presence.isReachable(id))?.id ?? voter);
+/**
+ * The current voters, each replaced by the server that takes over its name, if that one is
+ * reachable.
+ */
+function withReplacements(
+  { voters }: Configuration,
+  { managers }: AddressBook,
+  presence: Presence,
+): ServerId[] {
+  return voters.map(
+    (voter) =>
+      managers.find(
+        ({ id, replaces, votes }) => replaces === voter && votes && presence.isReachable(id),
+      )?.id ?? voter,
+  );
 }
 
-function withNewVoters(book: AddressBook, voters: readonly ServerId[], presence: Presence): ServerId[] {
+function withNewVoters(
+  book: AddressBook,
+  voters: readonly ServerId[],
+  presence: Presence,
+): ServerId[] {
   const result = [...voters];
   const candidates = book.managers
-    .filter((entry) => hasJoined(entry) && entry.votes && entry.replaces === 0 && !result.includes(entry.id) && presence.isReachable(entry.id))
+    .filter(
+      (entry) =>
+        hasJoined(entry) &&
+        entry.votes &&
+        entry.replaces === 0 &&
+        !result.includes(entry.id) &&
+        presence.isReachable(entry.id),
+    )
     // Full managers before witnesses.
     .sort((a, b) => Number(a.witness) - Number(b.witness) || a.id - b.id);
   for (;;) {
     const missing = result.length % 2 === 0 ? 1 : 2;
     const more = candidates.slice(0, missing).map(({ id }) => id);
-    if (more.length < missing || result.length + missing > VOTERS_MAX || tooManyWitnesses(book, [...result, ...more])) return result;
+    if (
+      more.length < missing ||
+      result.length + missing > VOTERS_MAX ||
+      tooManyWitnesses(book, [...result, ...more])
+    )
+      return result;
     result.push(...more);
     candidates.splice(0, missing);
   }
 }
 
 export function tooManyWitnesses({ managers }: AddressBook, voters: readonly ServerId[]): boolean {
-  return managers.filter(({ id, witness }) => witness && voters.includes(id)).length >= majority(voters.length);
+  return (
+    managers.filter(({ id, witness }) => witness && voters.includes(id)).length >=
+    majority(voters.length)
+  );
 }
 
-/** Removes servers whose vote was taken over, and opens the cluster for good once it has the voters that it waited for. */
+/**
+ * Removes servers whose vote was taken over, and opens the cluster for good once it has the voters
+ * that it waited for.
+ */
 function withoutReplaced({ voters, next }: Configuration, book: AddressBook): AddressBook {
   const { managers, votersWanted } = book;
-  const isReplaced = (id: ServerId): boolean => next === null && !voters.includes(id) && managers.some(({ replaces }) => replaces === id);
+  const isReplaced = (id: ServerId): boolean =>
+    next === null && !voters.includes(id) && managers.some(({ replaces }) => replaces === id);
   const stay = managers.filter(({ id }) => !isReplaced(id));
   return {
     ...book,
     votersWanted: voters.length >= votersWanted ? 0 : votersWanted,
-    managers: stay.map((entry) => (entry.replaces !== 0 && isReplaced(entry.replaces) ? { ...entry, replaces: 0 } : entry)),
+    managers: stay.map((entry) =>
+      entry.replaces !== 0 && isReplaced(entry.replaces) ? { ...entry, replaces: 0 } : entry,
+    ),
   };
 }
 
-/** The membership with these voters. All other managers that have joined are learners, except witnesses. */
+/**
+ * The membership with these voters. All other managers that have joined are learners, except
+ * witnesses.
+ */
 export function targetOf(book: AddressBook, voters: readonly ServerId[]): Target {
-  const learners = book.managers.filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id)).map(({ id }) => id);
-  const witnesses = book.managers.filter(({ id, witness }) => witness && voters.includes(id)).map(({ id }) => id);
+  const learners = book.managers
+    .filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id))
+    .map(({ id }) => id);
+  const witnesses = book.managers
+    .filter(({ id, witness }) => witness && voters.includes(id))
+    .map(({ id }) => id);
   return { voters, learners, witnesses, book: bookText(book) };
 }
 
 function isCurrent({ voters, learners, next, book }: Configuration, target: Target): boolean {
   const now = next ?? { voters, learners };
-  return sameSet(now.voters, target.voters) && sameSet(now.learners, target.learners) && book === target.book;
+  return (
+    sameSet(now.voters, target.voters) &&
+    sameSet(now.learners, target.learners) &&
+    book === target.book
+  );
 }
 
-const sameSet = (a: readonly ServerId[], b: readonly ServerId[]): boolean => a.length === b.length && a.every((server) => b.includes(server));
+const sameSet = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
+  a.length === b.length && a.every((server) => b.includes(server));

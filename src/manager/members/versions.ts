@@ -1,6 +1,12 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Known } from '../../cluster/rules/versions.js';
-import { type ClusterVersion, FIRST_VERSION, newestOf, VERSIONS, type Versions } from '../../cluster/words/versions.js';
+import {
+  type ClusterVersion,
+  FIRST_VERSION,
+  newestOf,
+  VERSIONS,
+  type Versions,
+} from '../../cluster/words/versions.js';
 import { hasJoined, type ManagerEntry } from './book.js';
 
 export interface ManagerVersion extends Known {
@@ -24,20 +30,32 @@ export class KnownVersions {
   }
 
   /** The newest version that each of these managers knows. `self` is this manager. */
-  of(managers: readonly ManagerEntry[], self: ServerId, silentMs: (server: ServerId) => number): ManagerVersion[] {
+  of(
+    managers: readonly ManagerEntry[],
+    self: ServerId,
+    silentMs: (server: ServerId) => number,
+  ): ManagerVersion[] {
     return managers
       .filter(hasJoined)
       .map(({ id, name }) =>
-        id === self ? { name, version: newestOf(this.own), isHere: true } : { name, version: this.#newest.get(id) ?? null, isHere: silentMs(id) === 0 },
+        id === self
+          ? { name, version: newestOf(this.own), isHere: true }
+          : { name, version: this.#newest.get(id) ?? null, isHere: silentMs(id) === 0 },
       );
   }
 
-  /** Says why a manager whose newest version is `newest` is too old for this cluster. Returns null if it is not. */
+  /**
+   * Says why a manager whose newest version is `newest` is too old for this cluster. Returns null
+   * if it is not.
+   */
   refusalFor(newest: number): string | null {
     const { number, release } = this.current();
     return newest >= number ? null : tooOldText(newest, { number, release });
   }
 }
 
-export const tooOldText = (newest: number, { number, release }: Pick<ClusterVersion, 'number' | 'release'>): string =>
+export const tooOldText = (
+  newest: number,
+  { number, release }: Pick<ClusterVersion, 'number' | 'release'>,
+): string =>
   `the cluster is at version ${number}, but this build knows versions only up to ${newest}. Start Quorate ${release} or a newer release; the data was not changed`;

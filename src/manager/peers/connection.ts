@@ -1,15 +1,29 @@
 import type { Socket } from 'node:net';
-import { FRAME_BYTES_MAX, type FrameFault, FrameReader, type FrameType, frameHeader, HANDSHAKE_BYTES_MAX, PREAMBLE } from './frames.js';
+import {
+  FRAME_BYTES_MAX,
+  type FrameFault,
+  FrameReader,
+  type FrameType,
+  frameHeader,
+  HANDSHAKE_BYTES_MAX,
+  PREAMBLE,
+} from './frames.js';
 
 export interface ConnectionEvents {
   frame(type: FrameType, payload: Uint8Array): void;
   /** The received bytes are not valid frames. The listener must close the connection. */
   fault(fault: FrameFault): void;
-  /** Called exactly once, also after `close`. `reason` is a word for counters: a FrameFault, 'closed', 'silent', a socket's code, or the argument of `close`. */
+  /**
+   * Called exactly once, also after `close`. `reason` is a word for counters: a FrameFault,
+   * 'closed', 'silent', a socket's code, or the argument of `close`.
+   */
   closed(reason: string): void;
 }
 
-/** After this many ticks without a received byte the peer counts as gone. The kernel would notice a half-open connection much later. */
+/**
+ * After this many ticks without a received byte the peer counts as gone. The kernel would notice a
+ * half-open connection much later.
+ */
 const QUIET_TICKS_MAX = 4;
 /** Smaller chunks are copied together; larger ones are written as they are. */
 const COPY_BYTES_MAX = 4096;
@@ -74,7 +88,10 @@ export class Connection {
     process.nextTick(flush, this);
   }
 
-  /** Called about once a second: sends keepalives, and closes a silent connection. Silence is counted in ticks, so that a stall of this process does not count. */
+  /**
+   * Called about once a second: sends keepalives, and closes a silent connection. Silence is
+   * counted in ticks, so that a stall of this process does not count.
+   */
   tick(): void {
     if (this.#over) return;
     this.#quietTicks += 1;
@@ -125,7 +142,12 @@ export class Connection {
         bytes += chunk.length;
         continue;
       }
-      if (at > start) this.#socket.write(at - start === 1 ? (queue[start] as Uint8Array) : Buffer.concat(queue.slice(start, at), bytes));
+      if (at > start)
+        this.#socket.write(
+          at - start === 1
+            ? (queue[start] as Uint8Array)
+            : Buffer.concat(queue.slice(start, at), bytes),
+        );
       if (chunk !== undefined) this.#socket.write(chunk);
       start = at + 1;
       bytes = 0;

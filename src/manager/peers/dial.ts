@@ -3,7 +3,15 @@ import { type TLSSocket, connect as connectTls } from 'node:tls';
 import type { ServerId } from '../../../raft/ids.js';
 import { Connection } from './connection.js';
 import type { FrameType } from './frames.js';
-import { type Handshake, decodeRefusal, decodeWelcome, encodeJson, type Hello, isFinal, type Purpose } from './handshake.js';
+import {
+  type Handshake,
+  decodeRefusal,
+  decodeWelcome,
+  encodeJson,
+  type Hello,
+  isFinal,
+  type Purpose,
+} from './handshake.js';
 import { checkPeer } from './check-peer.js';
 import type { Endpoint } from '../shared/config.js';
 import { certificateProblem, type PeerKeys, TLS_VERSION_MIN } from './tls.js';
@@ -14,12 +22,23 @@ export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */
   linked(connection: Connection): void;
   frame(type: FrameType, payload: Uint8Array): void;
-  /** Called exactly once, even if the handshake failed. `refused` is true if one side refused the other. */
+  /**
+   * Called exactly once, even if the handshake failed. `refused` is true if one side refused the
+   * other.
+   */
   ended(reason: string, refused: boolean): void;
 }
 
-/** Connects to `to`, and starts the handshake. Returns the connection, or null if no address is known. */
-export function dial(context: PeerContext, to: ServerId, purpose: Purpose, events: DialEvents): Connection | null {
+/**
+ * Connects to `to`, and starts the handshake. Returns the connection, or null if no address is
+ * known.
+ */
+export function dial(
+  context: PeerContext,
+  to: ServerId,
+  purpose: Purpose,
+  events: DialEvents,
+): Connection | null {
   const endpoint = parseEndpoint(context.members.addressesOf(to)?.peer ?? '');
   if (endpoint === null) return null;
   let linked = false;
@@ -28,20 +47,27 @@ export function dial(context: PeerContext, to: ServerId, purpose: Purpose, event
   const where = `${endpoint.host}:${endpoint.port}`;
 
   const refuse = (reason: string, text: string): void => {
-    // 'stillConnected' passes in a moment, when the peer notices that the connections of an earlier start are gone: no log line, no long pause.
+    // 'stillConnected' passes in a moment, when the peer notices that the connections of an earlier
+    // start are gone: no log line, no long pause.
     refused = reason !== 'stillConnected';
     if (refused)
-      context.log.log(`dial:${to}:${reason}`, 'warn', `no connection to manager ${context.members.nameOf(to)} at ${where} (${reason}): ${text}`, {
-        peer: context.members.nameOf(to),
-        code: reason,
-      });
+      context.log.log(
+        `dial:${to}:${reason}`,
+        'warn',
+        `no connection to manager ${context.members.nameOf(to)} at ${where} (${reason}): ${text}`,
+        {
+          peer: context.members.nameOf(to),
+          code: reason,
+        },
+      );
     connection.close(reason);
   };
 
   /** Returns null if the peer is accepted, else a code and a text. */
   const problemWith = (card: Handshake | null): readonly [string, string] | null => {
     if (card === null) return ['badWelcome', 'its answer to the handshake is invalid'];
-    if (card.serverId !== to) return ['wrongServer', `another disk answers there, of manager ${card.name}`];
+    if (card.serverId !== to)
+      return ['wrongServer', `another disk answers there, of manager ${card.name}`];
     const refusal = checkPeer(context, card);
     if (refusal === null) release = context.starts.trackConnection(to);
     return refusal;
@@ -80,19 +106,29 @@ export function dial(context: PeerContext, to: ServerId, purpose: Purpose, event
       } else connection.close('badWelcome');
     },
     fault: (fault) => {
-      if (!linked) refuse(fault, 'another program, or another version of Quorate, answers there: check the address and the versions');
+      if (!linked)
+        refuse(
+          fault,
+          'another program, or another version of Quorate, answers there: check the address and the versions',
+        );
       else connection.close(fault);
     },
     closed: (reason) => {
       deadline.cancel();
       release?.();
       context.connections.delete(connection);
-      if (!linked && NO_TLS.test(reason)) refuse('noTls', 'only one of the two managers uses TLS: start all of them with the same options');
+      if (!linked && NO_TLS.test(reason))
+        refuse(
+          'noTls',
+          'only one of the two managers uses TLS: start all of them with the same options',
+        );
       events.ended(reason, refused);
     },
   });
   context.connections.add(connection);
-  const deadline = context.clock.after(context.limits.handshakeMs, () => connection.close('handshakeTimeout'));
+  const deadline = context.clock.after(context.limits.handshakeMs, () =>
+    connection.close('handshakeTimeout'),
+  );
   const hello: Hello = { ...context.handshake(), purpose, to };
   connection.write('hello', [encodeJson(hello)]);
   return connection;
@@ -102,10 +138,20 @@ export function dial(context: PeerContext, to: ServerId, purpose: Purpose, event
 const NO_TLS = /^(?:EPROTO|ERR_SSL_WRONG_VERSION_NUMBER|ERR_SSL_PACKET_LENGTH_TOO_LONG)$/;
 
 /** Connects over TLS, and sends nothing until `accepts` has checked the peer's certificate. */
-function connectSecurely(endpoint: Endpoint, { tls }: PeerKeys, accepts: (socket: TLSSocket) => boolean): Socket {
+function connectSecurely(
+  endpoint: Endpoint,
+  { tls }: PeerKeys,
+  accepts: (socket: TLSSocket) => boolean,
+): Socket {
   // `accepts` checks the server id in the certificate instead of the host name.
   const checkServerIdentity = (): undefined => undefined;
-  const socket = connectTls({ ...endpoint, ...tls, rejectUnauthorized: false, checkServerIdentity, minVersion: TLS_VERSION_MIN });
+  const socket = connectTls({
+    ...endpoint,
+    ...tls,
+    rejectUnauthorized: false,
+    checkServerIdentity,
+    minVersion: TLS_VERSION_MIN,
+  });
   socket.cork();
   socket.once('secureConnect', () => {
     if (accepts(socket)) socket.uncork();

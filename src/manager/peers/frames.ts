@@ -5,12 +5,15 @@ import { crc32 } from 'node:zlib';
  *
  *   u32 length of the payload | u32 CRC-32 of the type and the payload | u8 type | payload
  *
- * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied once, so that decoded values never alias a socket's buffer
- * (docs/raft-traps.md, A51).
+ * Numbers are big-endian. The length is checked before memory is allocated. The payload is copied
+ * once, so that decoded values never alias a socket's buffer (docs/raft-traps.md, A51).
  */
 export const PROTOCOL_VERSION = 1;
 const MAGIC = 'QUORATE';
-export const PREAMBLE: Uint8Array = Uint8Array.from([...Buffer.from(MAGIC, 'latin1'), PROTOCOL_VERSION]);
+export const PREAMBLE: Uint8Array = Uint8Array.from([
+  ...Buffer.from(MAGIC, 'latin1'),
+  PROTOCOL_VERSION,
+]);
 
 export const FRAME_TYPES = [
   'hello',
@@ -34,7 +37,10 @@ export const HEADER_BYTES = 9;
 export const HANDSHAKE_BYTES_MAX = 20_480;
 export const FRAME_BYTES_MAX = 64 << 20;
 
-const TYPE_NUMBER = Object.fromEntries(FRAME_TYPES.map((type, at) => [type, at + 1])) as Record<FrameType, number>;
+const TYPE_NUMBER = Object.fromEntries(FRAME_TYPES.map((type, at) => [type, at + 1])) as Record<
+  FrameType,
+  number
+>;
 /** The checksum of the type byte alone, with which the payload's checksum starts. */
 const TYPE_CRC = FRAME_TYPES.map((_, at) => crc32(Uint8Array.of(at + 1)));
 
@@ -84,17 +90,22 @@ export class FrameReader {
     return this.#headerSeen > 0 || this.#payload !== null;
   }
 
-  push(bytes: Uint8Array, onFrame: (type: FrameType, payload: Uint8Array) => void): FrameFault | null {
+  push(
+    bytes: Uint8Array,
+    onFrame: (type: FrameType, payload: Uint8Array) => void,
+  ): FrameFault | null {
     let at = 0;
     while (this.#preambleSeen < PREAMBLE.length && at < bytes.length && !this.#stopped) {
-      if (bytes[at] !== PREAMBLE[this.#preambleSeen]) return this.#fault(this.#preambleSeen < MAGIC.length ? 'badMagic' : 'version');
+      if (bytes[at] !== PREAMBLE[this.#preambleSeen])
+        return this.#fault(this.#preambleSeen < MAGIC.length ? 'badMagic' : 'version');
       this.#preambleSeen += 1;
       at += 1;
     }
     while (at < bytes.length && !this.#stopped) {
       if (this.#payload === null) {
         const take = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - at);
-        for (let i = 0; i < take; i += 1) this.#header[this.#headerSeen + i] = bytes[at + i] as number;
+        for (let i = 0; i < take; i += 1)
+          this.#header[this.#headerSeen + i] = bytes[at + i] as number;
         this.#headerSeen += take;
         at += take;
         if (this.#headerSeen < HEADER_BYTES) return null;
@@ -115,7 +126,8 @@ export class FrameReader {
       if (this.#payloadSeen < payload.length) return null;
       this.#payload = null;
       this.#headerSeen = 0;
-      if (crc32(payload, TYPE_CRC[TYPE_NUMBER[this.#type] - 1]) !== this.#crc) return this.#fault('frameChecksum');
+      if (crc32(payload, TYPE_CRC[TYPE_NUMBER[this.#type] - 1]) !== this.#crc)
+        return this.#fault('frameChecksum');
       onFrame(this.#type, payload);
     }
     return null;

@@ -17,7 +17,10 @@ export interface Handshake {
   readonly knows: number;
   /** Its current addresses, which may be newer than the address book. */
   readonly at: Addresses;
-  /** The newest committed address book that it knows, so that a manager that was away finds the others. */
+  /**
+   * The newest committed address book that it knows, so that a manager that was away finds the
+   * others.
+   */
   readonly book: KnownBook;
 }
 
@@ -48,12 +51,19 @@ export type RefusalCode =
   | 'shuttingDown';
 
 /**
- * A manager that is refused with one of these codes stops for good. One such answer is enough: other managers may not know that its disk is an old copy, and would
- * count its votes.
+ * A manager that is refused with one of these codes stops for good. One such answer is enough:
+ * other managers may not know that its disk is an old copy, and would count its votes.
  */
-const FINAL = ['managerOut', 'eraOver', 'diskRolledBack', 'diskCopied', 'versionTooOld'] as const satisfies readonly RefusalCode[];
+const FINAL = [
+  'managerOut',
+  'eraOver',
+  'diskRolledBack',
+  'diskCopied',
+  'versionTooOld',
+] as const satisfies readonly RefusalCode[];
 export type FinalCode = (typeof FINAL)[number];
-export const isFinal = (code: string): code is FinalCode => (FINAL as readonly string[]).includes(code);
+export const isFinal = (code: string): code is FinalCode =>
+  (FINAL as readonly string[]).includes(code);
 
 /** The answer to a refused connection. `text` says what to do about it. */
 export interface Refusal {
@@ -61,26 +71,38 @@ export interface Refusal {
   readonly text: string;
 }
 
-export const encodeJson = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value), 'utf8');
+export const encodeJson = (value: unknown): Uint8Array =>
+  Buffer.from(JSON.stringify(value), 'utf8');
 
 type Raw = { readonly [key: string]: unknown };
-const asObject = (value: unknown): Raw | null => (typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Raw) : null);
+const asObject = (value: unknown): Raw | null =>
+  typeof value === 'object' && value !== null && !Array.isArray(value) ? (value as Raw) : null;
 
 /** Returns null if the bytes are not a JSON object. */
 export function decodeJson(payload: Uint8Array): Raw | null {
   try {
-    return asObject(JSON.parse(Buffer.from(payload.buffer, payload.byteOffset, payload.length).toString('utf8')));
+    return asObject(
+      JSON.parse(Buffer.from(payload.buffer, payload.byteOffset, payload.length).toString('utf8')),
+    );
   } catch {
     return null;
   }
 }
 
 const asServer = (value: unknown): ServerId | null =>
-  typeof value === 'number' && Number.isInteger(value) && value >= 1 && value <= 0x7fffffff ? serverId(value) : null;
-const asName = (value: unknown): string | null => (typeof value === 'string' && isId(value) ? value : null);
-const asCount = (value: unknown): number | null => (typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : null);
-const asShort = (value: unknown): string | null => (typeof value === 'string' && value.length <= 300 ? value : null);
-const asText = (value: unknown): string => (typeof value === 'string' ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, HANDSHAKE_BYTES_MAX) : '');
+  typeof value === 'number' && Number.isInteger(value) && value >= 1 && value <= 0x7fffffff
+    ? serverId(value)
+    : null;
+const asName = (value: unknown): string | null =>
+  typeof value === 'string' && isId(value) ? value : null;
+const asCount = (value: unknown): number | null =>
+  typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : null;
+const asShort = (value: unknown): string | null =>
+  typeof value === 'string' && value.length <= 300 ? value : null;
+const asText = (value: unknown): string =>
+  typeof value === 'string'
+    ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, HANDSHAKE_BYTES_MAX)
+    : '';
 
 function asStart(value: unknown, asWord: (value: unknown) => string | null): Start | null {
   const raw = asObject(value);
@@ -92,7 +114,10 @@ function asStart(value: unknown, asWord: (value: unknown) => string | null): Sta
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
   const isValid =
-    entries.length <= MAX_EARLIER_STARTS && entries.every(([key, each]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(each) !== null);
+    entries.length <= MAX_EARLIER_STARTS &&
+    entries.every(
+      ([key, each]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(each) !== null,
+    );
   return isValid ? { number, word, earlier: earlier as Record<number, string> } : null;
 }
 
@@ -109,17 +134,39 @@ function cardOf(raw: Raw | null): Handshake | null {
   const api = asShort(at?.api);
   const book = asObject(raw?.book);
   const index = asCount(book?.index);
-  const text = typeof book?.text === 'string' && (book.text === '' || decodeJson(Buffer.from(book.text)) !== null) ? book.text : null;
-  if (clusterId === null || server === null || name === null || start === null || knows === null || peer === null || api === null) return null;
+  const text =
+    typeof book?.text === 'string' &&
+    (book.text === '' || decodeJson(Buffer.from(book.text)) !== null)
+      ? book.text
+      : null;
+  if (
+    clusterId === null ||
+    server === null ||
+    name === null ||
+    start === null ||
+    knows === null ||
+    peer === null ||
+    api === null
+  )
+    return null;
   if (index === null || text === null) return null;
-  return { clusterId, serverId: server, name, start, knows, at: { peer, api }, book: { index: index as LogIndex, text } };
+  return {
+    clusterId,
+    serverId: server,
+    name,
+    start,
+    knows,
+    at: { peer, api },
+    book: { index: index as LogIndex, text },
+  };
 }
 
 export function decodeHello(payload: Uint8Array): Hello | null {
   const raw = decodeJson(payload);
   const card = cardOf(raw);
   const to = asServer(raw?.to);
-  if (card === null || to === null || (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot')) return null;
+  if (card === null || to === null || (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot'))
+    return null;
   return { ...card, purpose: raw.purpose, to };
 }
 

@@ -11,7 +11,10 @@ import type { PeerContext } from './peer-context.js';
 import type { FrameType } from './frames.js';
 import type { Briefing, MachineStatus } from './transport.js';
 
-/** The outgoing connection to one peer, made again whenever it breaks. Drops messages while there is none or its queue is full, and reports that. */
+/**
+ * The outgoing connection to one peer, made again whenever it breaks. Drops messages while there is
+ * none or its queue is full, and reports that.
+ */
 export class PeerLink {
   readonly #context: PeerContext;
   readonly server: ServerId;
@@ -56,7 +59,10 @@ export class PeerLink {
     if (this.#closed) return;
     const { limits, stats } = this.#context;
     const connection = this.#connection;
-    if (connection === null || (this.#linked ? connection.queuedBytes : this.#waitingBytes) > limits.queueBytesMax) {
+    if (
+      connection === null ||
+      (this.#linked ? connection.queuedBytes : this.#waitingBytes) > limits.queueBytesMax
+    ) {
       stats.messagesDropped += 1;
       this.#reportUnreachable();
       return;
@@ -79,10 +85,18 @@ export class PeerLink {
     this.#sendUnlessBusy('machineStatus', encodeMachineStatus(status));
   }
 
-  /** Drops the frame if there is no connection or its queue is full, because the next frame of this type replaces it. */
+  /**
+   * Drops the frame if there is no connection or its queue is full, because the next frame of this
+   * type replaces it.
+   */
   #sendUnlessBusy(type: FrameType, payload: Uint8Array): void {
     const connection = this.#connection;
-    if (connection !== null && this.#linked && connection.queuedBytes <= this.#context.limits.queueBytesMax) connection.write(type, [payload]);
+    if (
+      connection !== null &&
+      this.#linked &&
+      connection.queuedBytes <= this.#context.limits.queueBytesMax
+    )
+      connection.write(type, [payload]);
   }
 
   /** Sends the newest known start of each server. */
@@ -122,10 +136,15 @@ export class PeerLink {
     const { limits, log, clock, random, members } = this.#context;
     const lost = this.#linked || this.#waiting.length > 0;
     if (this.#linked && !this.#closed)
-      log.log(`link:${this.server}`, 'info', `the connection to manager ${members.nameOf(this.server)} broke (${reason}), and will be made again`, {
-        peer: members.nameOf(this.server),
-        reason,
-      });
+      log.log(
+        `link:${this.server}`,
+        'info',
+        `the connection to manager ${members.nameOf(this.server)} broke (${reason}), and will be made again`,
+        {
+          peer: members.nameOf(this.server),
+          reason,
+        },
+      );
     if (this.#linked) this.brokenAtMs = clock.nowMs();
     else members.noteUnreachable(this.server);
     this.#connection = null;
@@ -135,7 +154,10 @@ export class PeerLink {
     this.#waitingBytes = 0;
     if (this.#closed) return;
     if (lost) this.#reportUnreachable();
-    const waitMs = jitter(random, refused ? Math.max(this.#backoffMs, limits.refusedBackoffMs) : this.#backoffMs);
+    const waitMs = jitter(
+      random,
+      refused ? Math.max(this.#backoffMs, limits.refusedBackoffMs) : this.#backoffMs,
+    );
     this.#backoffMs = Math.min(this.#backoffMs * 2, limits.backoffMaxMs);
     this.#redial = clock.after(waitMs, () => this.dial());
   }

@@ -7,19 +7,31 @@ import { decodeBriefing, decodeMachineStatus } from './briefing.js';
 import { Connection } from './connection.js';
 import type { FrameType } from './frames.js';
 import { certificateProblem, type PeerKeys, TLS_VERSION_MIN } from './tls.js';
-import { decodeHello, decodeStarts, encodeJson, type Hello, type RefusalCode } from './handshake.js';
+import {
+  decodeHello,
+  decodeStarts,
+  encodeJson,
+  type Hello,
+  type RefusalCode,
+} from './handshake.js';
 import { checkPeer, recordStarts } from './check-peer.js';
 import type { Endpoint } from '../shared/config.js';
 import type { PeerContext } from './peer-context.js';
 import { SnapshotReceiver } from './snapshot-stream.js';
 
-/** Accepts connections from other managers. Nothing else is read before a short handshake, which must arrive in time. */
+/**
+ * Accepts connections from other managers. Nothing else is read before a short handshake, which
+ * must arrive in time.
+ */
 export class PeerServer {
   readonly #context: PeerContext;
   readonly #onPeer: (from: ServerId) => void;
   readonly #server: Server;
   readonly #handshaking = new Set<Connection>();
-  /** The newest connection of each kind by peer. When a peer connects again, the older connection is closed. */
+  /**
+   * The newest connection of each kind by peer. When a peer connects again, the older connection is
+   * closed.
+   */
   readonly #messages = new Map<ServerId, Connection>();
   readonly #snapshots = new Map<ServerId, Connection>();
   #closing = false;
@@ -28,12 +40,20 @@ export class PeerServer {
   constructor(context: PeerContext, heard: (from: ServerId) => void) {
     this.#context = context;
     this.#onPeer = heard;
-    this.#server = context.keys === null ? createServer({ noDelay: true }, (socket) => this.#accept(socket)) : this.#createTlsServer(context.keys);
+    this.#server =
+      context.keys === null
+        ? createServer({ noDelay: true }, (socket) => this.#accept(socket))
+        : this.#createTlsServer(context.keys);
   }
 
   #createTlsServer(keys: PeerKeys): Server {
     const { limits } = this.#context;
-    const options = { requestCert: true, rejectUnauthorized: false, minVersion: TLS_VERSION_MIN, handshakeTimeout: limits.handshakeMs } as const;
+    const options = {
+      requestCert: true,
+      rejectUnauthorized: false,
+      minVersion: TLS_VERSION_MIN,
+      handshakeTimeout: limits.handshakeMs,
+    } as const;
     const server = createTlsServer({ ...options, ...keys.tls }, (socket) => this.#accept(socket));
     keys.onChange(() => server.setSecureContext({ ...keys.tls, minVersion: TLS_VERSION_MIN }));
     // TLS handshakes under way. Each costs a millisecond or two of CPU.
@@ -49,7 +69,12 @@ export class PeerServer {
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket) => {
       shaking -= 1;
       // A reset during the handshake is no fault of the protocol.
-      if (error.code !== 'ECONNRESET') this.#count('noTls', `${socket.remoteAddress ?? '?'}`, `its TLS handshake failed (${error.code ?? error.message})`);
+      if (error.code !== 'ECONNRESET')
+        this.#count(
+          'noTls',
+          `${socket.remoteAddress ?? '?'}`,
+          `its TLS handshake failed (${error.code ?? error.message})`,
+        );
     });
     return server;
   }
@@ -60,9 +85,19 @@ export class PeerServer {
       this.#server.once('error', reject);
       this.#server.listen({ host: at.host, port: at.port, backlog: 128 }, () => {
         this.#server.off('error', reject);
-        this.#server.on('error', (error) => this.#context.log.log('accept', 'error', `the peer port could not accept a connection: ${error.message}`));
+        this.#server.on('error', (error) =>
+          this.#context.log.log(
+            'accept',
+            'error',
+            `the peer port could not accept a connection: ${error.message}`,
+          ),
+        );
         const address = this.#server.address();
-        resolve(typeof address === 'object' && address !== null ? { host: address.address, port: address.port } : at);
+        resolve(
+          typeof address === 'object' && address !== null
+            ? { host: address.address, port: address.port }
+            : at,
+        );
       });
     });
   }
@@ -75,7 +110,10 @@ export class PeerServer {
     });
   }
 
-  /** Closes the connections of a peer that is no longer accepted. When it connects again, it is refused with the reason. */
+  /**
+   * Closes the connections of a peer that is no longer accepted. When it connects again, it is
+   * refused with the reason.
+   */
   drop(from: ServerId, reason: RefusalCode): void {
     this.#messages.get(from)?.close(reason);
     this.#snapshots.get(from)?.close(reason);
@@ -89,7 +127,11 @@ export class PeerServer {
     const context = this.#context;
     if (this.#closing || this.#handshaking.size >= context.limits.handshakesMax) {
       socket.on('error', () => {});
-      this.#count('tooManyHandshakes', `${socket.remoteAddress ?? '?'}`, 'too many handshakes are under way');
+      this.#count(
+        'tooManyHandshakes',
+        `${socket.remoteAddress ?? '?'}`,
+        'too many handshakes are under way',
+      );
       socket.destroy();
       return;
     }
@@ -103,14 +145,16 @@ export class PeerServer {
           if (hello === null) return;
           deadline.cancel();
           release = context.starts.trackConnection(hello.serverId);
-          if (hello.purpose === 'snapshot') receiver = new SnapshotReceiver(context, hello.serverId, connection);
+          if (hello.purpose === 'snapshot')
+            receiver = new SnapshotReceiver(context, hello.serverId, connection);
           this.#onPeer(hello.serverId);
         } else if (receiver !== null) receiver.frame(type, payload);
         else if (type === 'message') this.#message(connection, hello.serverId, payload);
         else if (type === 'briefing') this.#briefing(connection, hello.serverId, payload);
         else if (type === 'machineStatus') this.#machineStatus(connection, hello.serverId, payload);
         else if (type === 'starts') this.#starts(connection, hello.serverId, payload);
-        else this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
+        else
+          this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
       },
       fault: (fault) => {
         if (hello === null && (fault === 'badMagic' || fault === 'version')) {
@@ -121,35 +165,58 @@ export class PeerServer {
               ? 'another version of the peer protocol is spoken here'
               : 'this is the peer port of a quorate manager; the API is on another port',
           );
-        } else this.#end(connection, fault, hello === null ? 'in its handshake' : `from manager ${hello.name}`);
+        } else
+          this.#end(
+            connection,
+            fault,
+            hello === null ? 'in its handshake' : `from manager ${hello.name}`,
+          );
       },
       closed: (reason) => {
         deadline.cancel();
         release?.();
         receiver?.ended(reason);
         context.connections.delete(connection);
-        if (this.#handshaking.delete(connection) && reason === 'closed') this.#count('noHandshake', connection.remote, 'it closed before the handshake');
-        for (const map of [this.#messages, this.#snapshots]) if (hello !== null && map.get(hello.serverId) === connection) map.delete(hello.serverId);
+        if (this.#handshaking.delete(connection) && reason === 'closed')
+          this.#count('noHandshake', connection.remote, 'it closed before the handshake');
+        for (const map of [this.#messages, this.#snapshots])
+          if (hello !== null && map.get(hello.serverId) === connection) map.delete(hello.serverId);
       },
     });
-    const deadline = context.clock.after(context.limits.handshakeMs, () => this.#end(connection, 'handshakeTimeout', 'no handshake arrived in time'));
+    const deadline = context.clock.after(context.limits.handshakeMs, () =>
+      this.#end(connection, 'handshakeTimeout', 'no handshake arrived in time'),
+    );
     this.#handshaking.add(connection);
     context.connections.add(connection);
   }
 
   /** Checks the first frame. Returns null if the peer was refused. */
-  #greet(connection: Connection, socket: Socket, type: FrameType, payload: Uint8Array): Hello | null {
+  #greet(
+    connection: Connection,
+    socket: Socket,
+    type: FrameType,
+    payload: Uint8Array,
+  ): Hello | null {
     const { self, keys, clusterId, clock } = this.#context;
     const hello = type === 'hello' ? decodeHello(payload) : null;
     if (hello === null) return this.#refuse(connection, 'badHello', 'the handshake is invalid');
-    if (this.#closing) return this.#refuse(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
-    const flaw = keys === null ? null : certificateProblem(socket as TLSSocket, clusterId, hello.serverId, clock);
+    if (this.#closing)
+      return this.#refuse(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
+    const flaw =
+      keys === null
+        ? null
+        : certificateProblem(socket as TLSSocket, clusterId, hello.serverId, clock);
     const refusal = flaw ?? checkPeer(this.#context, hello);
     if (refusal !== null) return this.#refuse(connection, ...refusal);
-    // Needed only for incoming connections: a manager that this one has reached is at the address that was used.
+    // Needed only for incoming connections: a manager that this one has reached is at the address
+    // that was used.
     this.#context.members.learnAddresses(hello.serverId, hello.at);
     if (hello.to !== self)
-      return this.#refuse(connection, 'wrongServer', `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`);
+      return this.#refuse(
+        connection,
+        'wrongServer',
+        `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`,
+      );
     this.#handshaking.delete(connection);
     const map = hello.purpose === 'messages' ? this.#messages : this.#snapshots;
     map.get(hello.serverId)?.close('replaced');
@@ -165,11 +232,19 @@ export class PeerServer {
     try {
       message = decodeMessage(payload);
     } catch (error) {
-      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid message: ${(error as Error).message}`);
+      this.#end(
+        connection,
+        'badMessage',
+        `${this.#describe(from)} sent an invalid message: ${(error as Error).message}`,
+      );
       return;
     }
     if (message.from !== from || message.to !== self) {
-      this.#end(connection, 'wrongSender', `${this.#describe(from)} sent a message from ${this.#describe(message.from)} to ${this.#describe(message.to)}`);
+      this.#end(
+        connection,
+        'wrongSender',
+        `${this.#describe(from)} sent a message from ${this.#describe(message.from)} to ${this.#describe(message.to)}`,
+      );
       return;
     }
     stats.messagesReceived += 1;
@@ -179,19 +254,26 @@ export class PeerServer {
 
   #briefing(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const briefing = decodeBriefing(payload);
-    if (briefing === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid briefing`);
+    if (briefing === null)
+      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid briefing`);
     else this.#context.events.briefing(briefing);
   }
 
   #machineStatus(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const status = decodeMachineStatus(payload);
-    if (status === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid status of its machine`);
+    if (status === null)
+      this.#end(
+        connection,
+        'badMessage',
+        `${this.#describe(from)} sent an invalid status of its machine`,
+      );
     else this.#context.events.machineStatus(from, status);
   }
 
   #starts(connection: Connection, from: ServerId, payload: Uint8Array): void {
     const told = decodeStarts(payload);
-    if (told === null) this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of starts`);
+    if (told === null)
+      this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of starts`);
     else recordStarts(this.#context, () => this.#context.starts.learn(told));
   }
 
@@ -214,6 +296,11 @@ export class PeerServer {
   #count(reason: string, remote: string, text: string): void {
     const { rejected } = this.#context.stats;
     rejected[reason] = (rejected[reason] ?? 0) + 1;
-    this.#context.log.log(`rejected:${reason}`, 'warn', `a connection on the peer port was refused (${reason}): ${text}`, { remote, code: reason });
+    this.#context.log.log(
+      `rejected:${reason}`,
+      'warn',
+      `a connection on the peer port was refused (${reason}): ${text}`,
+      { remote, code: reason },
+    );
   }
 }

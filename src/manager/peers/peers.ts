@@ -10,7 +10,13 @@ import type { Addresses, Members } from '../members/members.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import type { Endpoint } from '../shared/config.js';
 import type { FinalCode } from './handshake.js';
-import { DEFAULT_PEER_LIMITS, newPeerStats, type PeerContext, type PeerLimits, type PeerStats } from './peer-context.js';
+import {
+  DEFAULT_PEER_LIMITS,
+  newPeerStats,
+  type PeerContext,
+  type PeerLimits,
+  type PeerStats,
+} from './peer-context.js';
 import { PeerLink } from './peer-link.js';
 import { PeerServer } from './peer-server.js';
 import { sendSnapshotTo } from './snapshot-stream.js';
@@ -47,7 +53,10 @@ export interface TcpTransport extends Transport {
   readonly peersLinked: number;
 }
 
-/** The transport over TCP, or TLS over TCP. frames.ts has the protocol. `start` rejects with the error of the listening socket. */
+/**
+ * The transport over TCP, or TLS over TCP. frames.ts has the protocol. `start` rejects with the
+ * error of the listening socket.
+ */
 export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const clock = options.clock ?? systemClock;
   const limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
@@ -93,12 +102,14 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     for (const link of links.values()) link.sendStarts();
   };
 
-  // Certificates are checked in the handshake, so all peers must repeat it when a CA is no longer trusted.
+  // Certificates are checked in the handshake, so all peers must repeat it when a CA is no longer
+  // trusted.
   let trusted = options.keys?.tls.ca ?? [];
   options.keys?.onChange(() => {
     const before = trusted;
     trusted = options.keys?.tls.ca ?? [];
-    if (before.some((ca) => !trusted.includes(ca))) for (const connection of [...(context?.connections ?? [])]) connection.close('caRemoved');
+    if (before.some((ca) => !trusted.includes(ca)))
+      for (const connection of [...(context?.connections ?? [])]) connection.close('caRemoved');
   });
 
   return {
@@ -117,7 +128,15 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       startedMs = clock.nowMs();
       context = {
         self: serverId,
-        handshake: () => ({ clusterId, serverId, name, start, knows: newestOf(members.versions.own), at, book: members.known }),
+        handshake: () => ({
+          clusterId,
+          serverId,
+          name,
+          start,
+          knows: newestOf(members.versions.own),
+          at,
+          book: members.known,
+        }),
         clusterId,
         keys: options.keys ?? null,
         members: members,

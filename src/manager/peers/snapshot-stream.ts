@@ -16,12 +16,19 @@ import type { IncomingChunks } from './transport.js';
  *   sender    snapshotStart (an InstallSnapshot message), snapshotChunk..., snapshotEnd {chunks}
  *   receiver  snapshotAck for each chunk, snapshotAnswer {ok} when the snapshot is durable
  *
- * With the first snapshotAck the receiver may name the chunk to resume at, {next}, if it has the ones before from a broken stream. At most `snapshotWindow` chunks
- * are unacknowledged, which bounds the memory of both sides.
+ * With the first snapshotAck the receiver may name the chunk to resume at, {next}, if it has the
+ * ones before from a broken stream. At most `snapshotWindow` chunks are unacknowledged, which
+ * bounds the memory of both sides.
  *
- * Resolves with whether the receiver has taken the snapshot. Never rejects. The caller must close the reader.
+ * Resolves with whether the receiver has taken the snapshot. Never rejects. The caller must close
+ * the reader.
  */
-export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: Term, reader: SnapshotReader): Promise<boolean> {
+export async function sendSnapshotTo(
+  context: PeerContext,
+  to: ServerId,
+  term: Term,
+  reader: SnapshotReader,
+): Promise<boolean> {
   const { limits, clock, stats, log } = context;
   let wake: () => void = () => {};
   let ended: string | null = null;
@@ -49,7 +56,10 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
   });
   if (connection === null) return false;
 
-  /** Waits for the condition, and closes the connection after `ms` without a frame. Returns whether the stream can continue. */
+  /**
+   * Waits for the condition, and closes the connection after `ms` without a frame. Returns whether
+   * the stream can continue.
+   */
   const until = async (condition: () => boolean, ms: number): Promise<boolean> => {
     while (ended === null && !condition()) {
       let timer: Timer | null = null;
@@ -67,12 +77,27 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
   try {
     let sent = 0;
     if (await until(() => linked, limits.handshakeMs + limits.snapshotProgressMs)) {
-      connection.write('snapshotStart', encodeMessage({ type: 'installSnapshot', from: context.self, to, term, snapshot: reader.meta }));
-      /** Returns false if the stream is over. Waits until fewer than `limit` chunks are unacknowledged. */
+      connection.write(
+        'snapshotStart',
+        encodeMessage({
+          type: 'installSnapshot',
+          from: context.self,
+          to,
+          term,
+          snapshot: reader.meta,
+        }),
+      );
+      /**
+       * Returns false if the stream is over. Waits until fewer than `limit` chunks are
+       * unacknowledged.
+       */
       const send = async (chunk: Uint8Array, limit: number): Promise<boolean> => {
         connection.write('snapshotChunk', [chunk]);
         sent += 1;
-        return (await until(() => sent - acked < limit || answer !== null, limits.snapshotProgressMs)) && answer === null;
+        return (
+          (await until(() => sent - acked < limit || answer !== null, limits.snapshotProgressMs)) &&
+          answer === null
+        );
       };
       let open = true;
       for (const from of [0, 1]) {
@@ -90,9 +115,14 @@ export async function sendSnapshotTo(context: PeerContext, to: ServerId, term: T
     }
     taken = answer === true;
   } catch (error) {
-    log.log(`snapshotRead:${to}`, 'error', `the snapshot for manager ${context.members.nameOf(to)} could not be read from disk: ${(error as Error).message}`, {
-      peer: context.members.nameOf(to),
-    });
+    log.log(
+      `snapshotRead:${to}`,
+      'error',
+      `the snapshot for manager ${context.members.nameOf(to)} could not be read from disk: ${(error as Error).message}`,
+      {
+        peer: context.members.nameOf(to),
+      },
+    );
   }
   connection.close('done');
   if (taken) stats.snapshotsSent += 1;
@@ -183,7 +213,11 @@ export class SnapshotReceiver {
   #start(payload: Uint8Array): InstallSnapshot | null {
     try {
       const message = decodeMessage(payload);
-      return message.type === 'installSnapshot' && message.from === this.#from && message.to === this.#context.self ? message : null;
+      return message.type === 'installSnapshot' &&
+        message.from === this.#from &&
+        message.to === this.#context.self
+        ? message
+        : null;
     } catch {
       return null;
     }
@@ -225,10 +259,14 @@ export class SnapshotReceiver {
       const chunk = this.#chunks.shift();
       if (chunk !== undefined) {
         yield chunk;
-        this.#connection.write('snapshotAck', this.#resume === null ? [] : [encodeJson({ next: this.#resume })]);
+        this.#connection.write(
+          'snapshotAck',
+          this.#resume === null ? [] : [encodeJson({ next: this.#resume })],
+        );
         this.#resume = null;
       } else if (this.#complete) return;
-      else if (this.#broken !== null) throw new Error(`the stream broke after ${this.#received} chunks (${this.#broken})`);
+      else if (this.#broken !== null)
+        throw new Error(`the stream broke after ${this.#received} chunks (${this.#broken})`);
       else
         await new Promise<void>((resolve) => {
           this.#wake = resolve;

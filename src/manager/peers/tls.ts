@@ -13,7 +13,10 @@ export interface PeerKeys {
 
 export const TLS_VERSION_MIN = 'TLSv1.3';
 
-/** Returns null if the peer's certificate proves that it is manager `serverId` of this cluster, else a code and a text. */
+/**
+ * Returns null if the peer's certificate proves that it is manager `serverId` of this cluster, else
+ * a code and a text.
+ */
 export function certificateProblem(
   socket: TLSSocket,
   clusterId: string,
@@ -21,15 +24,24 @@ export function certificateProblem(
   clock: Pick<Clock, 'wallMs'>,
 ): readonly [RefusalCode, string] | null {
   const certificate = socket.getPeerX509Certificate();
-  if (certificate === undefined) return ['certificateMissing', 'it has no certificate, which mutual TLS requires'];
+  if (certificate === undefined)
+    return ['certificateMissing', 'it has no certificate, which mutual TLS requires'];
   if (!socket.authorized) {
     // A string with OpenSSL's code, although its type is Error.
     const code = String(socket.authorizationError);
-    if (isTimeError(code)) return ['certificateTime', timeErrorText('its certificate', certificate, clock)];
-    return ['certificateForeign', `its certificate was not signed by the authority of cluster ${clusterId} (${code})`];
+    if (isTimeError(code))
+      return ['certificateTime', timeErrorText('its certificate', certificate, clock)];
+    return [
+      'certificateForeign',
+      `its certificate was not signed by the authority of cluster ${clusterId} (${code})`,
+    ];
   }
   const holder = certifiedAs(certificate.subjectAltName);
-  if (holder?.kind !== 'manager' || holder.clusterId !== clusterId || holder.name !== String(serverId))
+  if (
+    holder?.kind !== 'manager' ||
+    holder.clusterId !== clusterId ||
+    holder.name !== String(serverId)
+  )
     return [
       'certificateForeign',
       `its certificate belongs to ${holder === null ? 'no manager' : `${holder.kind === 'manager' ? 'the manager with the server id' : holder.kind} ${holder.name} of cluster ${holder.clusterId}`}, not to the manager with the server id ${serverId}`,

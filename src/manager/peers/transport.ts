@@ -8,13 +8,16 @@ import type { Session } from '../../cluster/words/ids.js';
 
 /** The chunks of a snapshot from the leader. */
 export interface IncomingChunks extends AsyncIterable<Uint8Array> {
-  /** Makes `next` the second chunk, if the receiver has those before from a broken stream. May be called only between the first and the second chunk. */
+  /**
+   * Makes `next` the second chunk, if the receiver has those before from a broken stream. May be
+   * called only between the first and the second chunk.
+   */
   resumeAt(next: number): void;
 }
 
 /**
- * State that a leader sends to the other managers outside of the log, so that the next leader starts with it (docs/decisions/0013). Each briefing is complete,
- * so losing one is harmless.
+ * State that a leader sends to the other managers outside of the log, so that the next leader
+ * starts with it (docs/decisions/0013). Each briefing is complete, so losing one is harmless.
  */
 export interface Briefing {
   /** The leader's term. */
@@ -31,7 +34,9 @@ export interface MachineStatus {
   readonly wallMs: WallTime;
   /** The disk of its data directory; null if its free space is unknown. */
   readonly disk: DiskRoom | null;
-  /** The last log entry that it has synced and applied, or 0 while it is under repair or stopping. */
+  /**
+   * The last log entry that it has synced and applied, or 0 while it is under repair or stopping.
+   */
   readonly readyIndex: number;
   /** The size of state that its heap holds. Absent if it sets no limit, like a witness. */
   readonly heapCapacityBytes?: number;
@@ -40,19 +45,36 @@ export interface MachineStatus {
 /** Events from other managers. Never called from within `send`. */
 export interface TransportEvents {
   message(message: Message): void;
-  /** The connection to `server` broke, or a message to it was dropped. The Raft core must probe it again. */
+  /**
+   * The connection to `server` broke, or a message to it was dropped. The Raft core must probe it
+   * again.
+   */
   unreachable(server: ServerId): void;
   /** The sender was the leader, but may not be any more. */
   briefing(briefing: Briefing): void;
   machineStatus(from: ServerId, status: MachineStatus): void;
-  /** Receives a snapshot from a leader. Must resolve with true when it is durable and passed to the Raft core, and with false, or reject, to refuse it. */
-  snapshot(from: ServerId, term: Term, meta: SnapshotMeta, chunks: IncomingChunks): Promise<boolean>;
+  /**
+   * Receives a snapshot from a leader. Must resolve with true when it is durable and passed to the
+   * Raft core, and with false, or reject, to refuse it.
+   */
+  snapshot(
+    from: ServerId,
+    term: Term,
+    meta: SnapshotMeta,
+    chunks: IncomingChunks,
+  ): Promise<boolean>;
 }
 
-/** The port for communication between managers. peers.ts implements it over TCP; tests use a simulated network. */
+/**
+ * The port for communication between managers. peers.ts implements it over TCP; tests use a
+ * simulated network.
+ */
 export interface Transport {
   start(events: TransportEvents): Promise<void>;
-  /** Never throws and never blocks. Each peer has a bounded queue; a message that does not fit is dropped, which `unreachable` reports. */
+  /**
+   * Never throws and never blocks. Each peer has a bounded queue; a message that does not fit is
+   * dropped, which `unreachable` reports.
+   */
   send(message: Message): void;
   /** Like `send`, but a dropped briefing is not reported. */
   sendBriefing(to: ServerId, briefing: Briefing): void;
@@ -64,7 +86,10 @@ export interface Transport {
   silentMs(server: ServerId): number;
   /** Milliseconds since the connection to it was made; 0 while there is none. */
   connectedMs(server: ServerId): number;
-  /** Streams a snapshot over a separate connection, so that heartbeats never wait for it. Resolves with whether the peer has installed it. */
+  /**
+   * Streams a snapshot over a separate connection, so that heartbeats never wait for it. Resolves
+   * with whether the peer has installed it.
+   */
   sendSnapshot(to: ServerId, term: Term, reader: SnapshotReader): Promise<boolean>;
   close(): Promise<void>;
 }

@@ -36,7 +36,10 @@ export interface EffectRunnerOptions {
   readonly fail: (error: unknown) => void;
 }
 
-/** Carries out what the Raft core asks for: writes, messages, snapshots, reads, and applying committed entries. */
+/**
+ * Carries out what the Raft core asks for: writes, messages, snapshots, reads, and applying
+ * committed entries.
+ */
 export class EffectRunner {
   private readonly options: EffectRunnerOptions;
 
@@ -45,16 +48,32 @@ export class EffectRunner {
   }
 
   run(raft: Raft, effects: Effects): void {
-    const { machine, groupCommit, transport, counters, snapshots, proposals, reads, storage, step, fail } = this.options;
+    const {
+      machine,
+      groupCommit,
+      transport,
+      counters,
+      snapshots,
+      proposals,
+      reads,
+      storage,
+      step,
+      fail,
+    } = this.options;
     for (const order of effects.writes) {
       if (order.snapshot !== null) machine.replacing = order.snapshot;
       groupCommit.push(order);
     }
     for (const message of effects.send) transport.send(message);
     counters.messagesSent += effects.send.length;
-    // PERF: messages leave before the write starts and before entries are applied, because a commit waits for the other managers' disks. A leader whose disk is
-    // busy lets them wait for more to send at once.
-    if (effects.send.length > 0 && (!raft.isLeader || (effects.writes.length > 0 && !groupCommit.busy))) transport.flush();
+    // PERF: messages leave before the write starts and before entries are applied, because a commit
+    // waits for the other managers' disks. A leader whose disk is busy lets them wait for more to
+    // send at once.
+    if (
+      effects.send.length > 0 &&
+      (!raft.isLeader || (effects.writes.length > 0 && !groupCommit.busy))
+    )
+      transport.flush();
     groupCommit.startWrite();
     for (const { to, term, witness } of effects.snapshots) snapshots.send(to, term, witness);
     for (const { index, term } of effects.rejected) proposals.rejected(index, term);
@@ -65,13 +84,19 @@ export class EffectRunner {
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
     for (const { id, from, to, bytesMax } of effects.fetch) {
-      storage.readEntries(from, to, bytesMax).then((entries) => step({ type: 'fetched', id, entries }), fail);
+      storage
+        .readEntries(from, to, bytesMax)
+        .then((entries) => step({ type: 'fetched', id, entries }), fail);
     }
   }
 
-  /** Loads the state of a snapshot that is now in the database, then applies the entries that were committed meanwhile. */
+  /**
+   * Loads the state of a snapshot that is now in the database, then applies the entries that were
+   * committed meanwhile.
+   */
   loadSnapshot(raft: Raft, meta: SnapshotMeta): void {
-    const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } = this.options;
+    const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
+      this.options;
     machine.replace(meta).then((held) => {
       if (!isAlive()) return;
       const { state } = machine;
@@ -103,7 +128,8 @@ export class EffectRunner {
 
   private applyEntry(raft: Raft, entry: Entry): void {
     const { machine, members, proposals, waiters, role, isRunning } = this.options;
-    if (entry.kind === 'configuration') members.learnCommitted(entry.index, decodeConfiguration(entry.data));
+    if (entry.kind === 'configuration')
+      members.learnCommitted(entry.index, decodeConfiguration(entry.data));
     // Covered by a snapshot that was installed meanwhile.
     if (entry.index <= machine.index) return;
     const inFlight = proposals.take(entry.index, entry.term);
@@ -119,6 +145,7 @@ export class EffectRunner {
       leadership?.event(event);
     }
     // An entry of the leader's own term proves that all entries before it are applied.
-    if (leadership === null && entry.term === raft.term && raft.isLeader && isRunning()) role.begin(entry.term);
+    if (leadership === null && entry.term === raft.term && raft.isLeader && isRunning())
+      role.begin(entry.term);
   }
 }

@@ -13,11 +13,21 @@ export interface StateWrite {
 }
 
 export interface GroupCommitHost {
-  /** Returns null if no write of the state is due. Not called for a batch that installs a snapshot. */
+  /**
+   * Returns null if no write of the state is due. Not called for a batch that installs a snapshot.
+   */
   takeState(): StateWrite | null;
   takeCompaction(): SnapshotMeta | null;
-  /** A batch is durable: all orders up to `seq`, and the state and compaction that were taken for it. Null for what it did not contain. */
-  written(seq: WriteSeq | null, snapshot: SnapshotMeta | null, state: StateWrite | null, compacted: SnapshotMeta | null): void;
+  /**
+   * A batch is durable: all orders up to `seq`, and the state and compaction that were taken for
+   * it. Null for what it did not contain.
+   */
+  written(
+    seq: WriteSeq | null,
+    snapshot: SnapshotMeta | null,
+    state: StateWrite | null,
+    compacted: SnapshotMeta | null,
+  ): void;
   /** Called once. Nothing is written after a failed write. */
   writeFailed(error: unknown): void;
 }
@@ -33,11 +43,19 @@ export interface WriteStats {
 }
 
 /**
- * Writes to the storage, one synced batch at a time. Orders that arrive during a write join the next batch. Writes nothing more after the first failure
- * (raft/README.md, R4).
+ * Writes to the storage, one synced batch at a time. Orders that arrive during a write join the
+ * next batch. Writes nothing more after the first failure (raft/README.md, R4).
  */
 export class GroupCommit {
-  readonly stats: WriteStats = { writes: 0, writeMs: 0, writeMsMax: 0, orders: 0, entries: 0, entryBytes: 0, stateChanges: 0 };
+  readonly stats: WriteStats = {
+    writes: 0,
+    writeMs: 0,
+    writeMsMax: 0,
+    orders: 0,
+    entries: 0,
+    entryBytes: 0,
+    stateChanges: 0,
+  };
   private readonly storage: Storage;
   private readonly clock: Clock;
   private readonly host: GroupCommitHost;
@@ -75,12 +93,19 @@ export class GroupCommit {
     for (const order of orders) if (order.snapshot !== null) snapshot = order.snapshot;
     const state = snapshot === null ? this.host.takeState() : null;
     const compact = snapshot === null ? this.host.takeCompaction() : null;
-    if (orders.length === 0 && state === null && compact === null && this.#forced.length === 0) return;
+    if (orders.length === 0 && state === null && compact === null && this.#forced.length === 0)
+      return;
     const forced = this.#forced.splice(0);
     this.queue = [];
     const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteOrder).seq;
     const startedMs = this.clock.nowMs();
-    const batch = { orders, state: state === null ? [] : state.changes, applied: state === null ? null : state.applied, compact, force: forced.length > 0 };
+    const batch = {
+      orders,
+      state: state === null ? [] : state.changes,
+      applied: state === null ? null : state.applied,
+      compact,
+      force: forced.length > 0,
+    };
     this.writing = this.storage.write(batch).then(
       () => {
         this.writing = null;

@@ -5,7 +5,9 @@ import type { Status } from '../../../raft/index.js';
 interface Peer {
   /** The peer has all entries that the log held at this time. */
   caughtUpAtMs: MonotonicTime;
-  /** The last index of the log at `targetMs`. Once the peer has it, it has caught up to that time. */
+  /**
+   * The last index of the log at `targetMs`. Once the peer has it, it has caught up to that time.
+   */
   target: number;
   targetMs: number;
   behind: boolean;
@@ -20,7 +22,12 @@ export class ReplicationLag {
     const peers = new Map<ServerId, Peer>();
     for (const { server, match } of status?.progress ?? []) {
       const target = status?.lastIndex as number;
-      const peer = this.#peers.get(server) ?? { caughtUpAtMs: nowMs, target, targetMs: nowMs, behind: false };
+      const peer = this.#peers.get(server) ?? {
+        caughtUpAtMs: nowMs,
+        target,
+        targetMs: nowMs,
+        behind: false,
+      };
       peer.behind = match < target;
       if (match >= peer.target) {
         peer.caughtUpAtMs = peer.behind ? peer.targetMs : nowMs;
@@ -34,6 +41,7 @@ export class ReplicationLag {
 
   /** Yields the lag of each manager in milliseconds. Yields nothing unless this manager leads. */
   *read(nowMs: MonotonicTime): Generator<readonly [ServerId, number]> {
-    for (const [server, { behind, caughtUpAtMs }] of this.#peers) yield [server, behind ? nowMs - caughtUpAtMs : 0];
+    for (const [server, { behind, caughtUpAtMs }] of this.#peers)
+      yield [server, behind ? nowMs - caughtUpAtMs : 0];
   }
 }

@@ -35,7 +35,9 @@ export interface LeaderRoleOptions {
 
 /** Begins and ends the leaderships of this manager, and keeps what outlives them. */
 export class LeaderRole {
-  /** Null unless this manager leads, and has applied everything that was committed before it led. */
+  /**
+   * Null unless this manager leads, and has applied everything that was committed before it led.
+   */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
   private readonly inheritance = new Inheritance();
@@ -46,7 +48,11 @@ export class LeaderRole {
   constructor(options: LeaderRoleOptions) {
     this.options = options;
     const { config, clock, logger, storage, members, monitor, voters } = options;
-    const heaps = () => members.managers.map(({ id, name }) => ({ name, capacityBytes: monitor.machines.heapCapacities.get(id) ?? null }));
+    const heaps = () =>
+      members.managers.map(({ id, name }) => ({
+        name,
+        capacityBytes: monitor.machines.heapCapacities.get(id) ?? null,
+      }));
     this.host = {
       config,
       clock,
@@ -71,7 +77,9 @@ export class LeaderRole {
   /** The newest cluster version that each manager knows. */
   get versionsKnown(): readonly ManagerVersion[] {
     const { members, config, transport } = this.options;
-    return members.versions.of(members.managers, config.serverId, (server) => transport.silentMs(server));
+    return members.versions.of(members.managers, config.serverId, (server) =>
+      transport.silentMs(server),
+    );
   }
 
   begin(term: Term): void {
@@ -81,13 +89,19 @@ export class LeaderRole {
     logger.log('info', 'this manager is the leader', { term, revision: state().revision });
   }
 
-  /** Ends the leadership if the Raft core has lost it. `leaderApi` returns the API address of the new leader, or null if it is not known. */
+  /**
+   * Ends the leadership if the Raft core has lost it. `leaderApi` returns the API address of the
+   * new leader, or null if it is not known.
+   */
   endIfLost(raft: Raft, leaderApi: () => string | null): void {
     const { leadership } = this;
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
     this.leadership = null;
     this.options.counters.leadershipsLost += 1;
-    this.options.logger.log('warn', 'this manager is no longer the leader', { term: raft.term, leader: this.options.members.entry(raft.leader)?.name ?? null });
+    this.options.logger.log('warn', 'this manager is no longer the leader', {
+      term: raft.term,
+      leader: this.options.members.entry(raft.leader)?.name ?? null,
+    });
     leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
   }
 
@@ -99,7 +113,10 @@ export class LeaderRole {
   /** A follower extrapolates from the last time that a leader sent. */
   clusterMs(): ClusterTime {
     const { state, clock } = this.options;
-    return this.leadership?.time.nowMs() ?? Math.max(state().nowMs, this.inheritance.clusterMs(clock.nowMs()) ?? 0);
+    return (
+      this.leadership?.time.nowMs() ??
+      Math.max(state().nowMs, this.inheritance.clusterMs(clock.nowMs()) ?? 0)
+    );
   }
 
   tick(nowMs: MonotonicTime): void {
@@ -111,10 +128,14 @@ export class LeaderRole {
     const { members, transport, config } = this.options;
     // This manager may be the next leader too.
     this.receive(briefing);
-    for (const { id } of members.managers) if (id !== config.serverId) transport.sendBriefing(id, briefing);
+    for (const { id } of members.managers)
+      if (id !== config.serverId) transport.sendBriefing(id, briefing);
   }
 
-  /** Hands leadership over once, until this machine is well again. If the others elect this manager again, there is no better one. */
+  /**
+   * Hands leadership over once, until this machine is well again. If the others elect this manager
+   * again, there is no better one.
+   */
   private stepAside(why: string): void {
     const { voters, logger, handOver } = this.options;
     if (this.steppedAside || voters().length === 1) return;

@@ -13,7 +13,10 @@ export interface TransferHost {
   readonly alive: () => boolean;
 }
 
-/** Transfers leadership (thesis, section 3.10), so that a planned stop takes a round trip or two instead of an election timeout. */
+/**
+ * Transfers leadership (thesis, section 3.10), so that a planned stop takes a round trip or two
+ * instead of an election timeout.
+ */
 export class LeadershipTransfer {
   /** The target of the current transfer; 0 if there is none. */
   successor: ServerId = NO_SERVER;
@@ -29,7 +32,10 @@ export class LeadershipTransfer {
     this.timeoutMs = timeoutMs;
   }
 
-  /** Transfers leadership to `to`, or to the best successor if it is 0. Resolves with whether this manager no longer leads, at the latest after `timeoutMs`. */
+  /**
+   * Transfers leadership to `to`, or to the best successor if it is 0. Resolves with whether this
+   * manager no longer leads, at the latest after `timeoutMs`.
+   */
   async run({ raft, step, alive }: TransferHost, to: ServerId = NO_SERVER): Promise<boolean> {
     const { clock } = this;
     const { term } = raft;
@@ -37,13 +43,21 @@ export class LeadershipTransfer {
     if (step({ type: 'transferLeadership', to }).code !== 'ok') return false;
     this.successor = raft.transferringTo;
     this.counters.transfers += 1;
-    const pending = (): boolean => (raft.isLeader && raft.term === term ? raft.transferringTo !== NO_SERVER : raft.leader === NO_SERVER);
-    while (alive() && pending() && clock.nowMs() - startedMs < this.timeoutMs) await sleep(clock, POLL_MS);
+    const pending = (): boolean =>
+      raft.isLeader && raft.term === term
+        ? raft.transferringTo !== NO_SERVER
+        : raft.leader === NO_SERVER;
+    while (alive() && pending() && clock.nowMs() - startedMs < this.timeoutMs)
+      await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
     if (!alive()) return true;
     const done = raft.term > term;
     if (done) this.counters.transfersDone += 1;
-    const fields = { leaderServerId: raft.leader, term: raft.term, ms: Math.round(clock.nowMs() - startedMs) };
+    const fields = {
+      leaderServerId: raft.leader,
+      term: raft.term,
+      ms: Math.round(clock.nowMs() - startedMs),
+    };
     if (done) this.logger.log('info', 'leadership was handed over', fields);
     else this.logger.log('warn', 'leadership could not be handed over, and stays here', fields);
     return done;

@@ -13,10 +13,16 @@ interface Mark {
 /** The approximate size of an entry on disk without its data. */
 const ENTRY_OVERHEAD = 64;
 const MARKS = 8;
-/** While a snapshot is sent to a peer, the log may grow to this multiple of its usual size, so that the peer can continue from the log. */
+/**
+ * While a snapshot is sent to a peer, the log may grow to this multiple of its usual size, so that
+ * the peer can continue from the log.
+ */
 const STREAMING_FACTOR = 4;
 
-/** Decides up to which index the log may be compacted. Sets a mark after every `bytesKept / MARKS` of applied entries, and compacts from mark to mark. */
+/**
+ * Decides up to which index the log may be compacted. Sets a mark after every `bytesKept / MARKS`
+ * of applied entries, and compacts from mark to mark.
+ */
 export class LogCompaction {
   private readonly bytesKept: number;
   private marks = new Denque<Mark>();
@@ -27,7 +33,10 @@ export class LogCompaction {
     this.bytesKept = bytesKept;
   }
 
-  /** Starts with a state at `applied`. Log entries before it, of unknown size, are removed with the first compaction. */
+  /**
+   * Starts with a state at `applied`. Log entries before it, of unknown size, are removed with the
+   * first compaction.
+   */
   begin(applied: SnapshotMeta): void {
     this.marks = new Denque();
     this.bytes = 0;
@@ -42,7 +51,10 @@ export class LogCompaction {
     this.marks.push({ index: entry.index, term: entry.term, bytes: this.bytes, configuration });
   }
 
-  /** Returns the position up to which the log may be compacted now, or null. Never beyond `durable`, the position of the persisted state. */
+  /**
+   * Returns the position up to which the log may be compacted now, or null. Never beyond `durable`,
+   * the position of the persisted state.
+   */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
     const kept = streaming ? this.bytesKept * STREAMING_FACTOR : this.bytesKept;
     let found: Mark | null = null;
@@ -51,6 +63,8 @@ export class LogCompaction {
       found = head;
       this.marks.shift();
     }
-    return found === null || found.index === 0 ? null : { index: found.index, term: found.term, configuration: found.configuration };
+    return found === null || found.index === 0
+      ? null
+      : { index: found.index, term: found.term, configuration: found.configuration };
   }
 }

@@ -42,11 +42,16 @@ export interface ReplicaOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  /** Called once if the replica stops itself, because a write failed or an invariant was broken. The process should end. */
+  /**
+   * Called once if the replica stops itself, because a write failed or an invariant was broken. The
+   * process should end.
+   */
   readonly onFatal: (error: Error) => void;
   /** Overrides options of the Raft core that config does not set. */
   readonly raft?: Partial<RaftOptions>;
-  /** The free space of the data directory's disk. Returns null, or is absent, if it is not known. */
+  /**
+   * The free space of the data directory's disk. Returns null, or is absent, if it is not known.
+   */
   readonly disk?: () => DiskRoom | null;
   /** Passed to TaskStore. Set by tests. */
   readonly hotTasks?: number;
@@ -58,13 +63,16 @@ const TURN_MS_MAX = 20;
 const WITNESS_LOG_BYTES = 1 << 20;
 /** A longer gap between ticks does not count against the leases of nodes. */
 const STALL_MS = 500;
-const REPAIRING = 'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
+const REPAIRING =
+  'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
 const TICK: Event = { type: 'tick' };
 const STALLED_TICK: Event = { type: 'tick', stalled: true };
 
 /**
- * Drives the Raft core. Events are stepped into the core as they arrive. A *turn*, scheduled once after them, then proposes queued commands, carries out the
- * core's effects, and starts the next write. The simulation runs the same code: time, random numbers, disk and network come in through ports.
+ * Drives the Raft core. Events are stepped into the core as they arrive. A *turn*, scheduled once
+ * after them, then proposes queued commands, carries out the core's effects, and starts the next
+ * write. The simulation runs the same code: time, random numbers, disk and network come in through
+ * ports.
  */
 export class Loop {
   phase: 'new' | 'running' | 'stopping' | 'stopped' | 'failed' = 'new';
@@ -117,31 +125,55 @@ export class Loop {
       voters: () => this.core.status().configuration.voters,
       readyIndex: () => this.readyIndex,
       broadcast: (status) => {
-        for (const { id } of this.members.managers) if (id !== config.serverId) transport.sendMachineStatus(id, status);
+        for (const { id } of this.members.managers)
+          if (id !== config.serverId) transport.sendMachineStatus(id, status);
       },
     });
     const { timing, limits } = config;
     const { electionTicks, heartbeatTicks } = timing;
-    // PERF: a commit costs two messages less each way (bench/README.md); followers apply up to a tick later.
-    this.raftOptions = { ...DEFAULT_OPTIONS, electionTicks, heartbeatTicks, commitWithTick: true, ...options.raft };
+    // PERF: a commit costs two messages less each way (bench/README.md); followers apply up to a
+    // tick later.
+    this.raftOptions = {
+      ...DEFAULT_OPTIONS,
+      electionTicks,
+      heartbeatTicks,
+      commitWithTick: true,
+      ...options.raft,
+    };
     this.waiters = new Waiters(clock, limits.watchersMax);
-    const logBytesKept = witness ? Math.min(limits.logBytesKept, WITNESS_LOG_BYTES) : limits.logBytesKept;
+    const logBytesKept = witness
+      ? Math.min(limits.logBytesKept, WITNESS_LOG_BYTES)
+      : limits.logBytesKept;
     this.machine = new StateMachine(storage, clock, random, timing.flushMs, logBytesKept, {
       hotTasks: options.hotTasks,
       changesKept: config.changesKept,
       versions: this.members.versions.own,
     });
     this.members.versions.current = () => this.machine.state.version;
-    this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) => this.tick(ticks, nowMs, stalledMs));
-    this.transfer = new LeadershipTransfer(clock, logger, this.counters, 2 * timing.electionTicks * timing.tickMs);
+    this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) =>
+      this.tick(ticks, nowMs, stalledMs),
+    );
+    this.transfer = new LeadershipTransfer(
+      clock,
+      logger,
+      this.counters,
+      2 * timing.electionTicks * timing.tickMs,
+    );
     this.groupCommit = new GroupCommit(storage, clock, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
       written: (seq, snapshot, state, compacted) => this.written(seq, snapshot, state, compacted),
       writeFailed: (error) => this.writeFailed(error),
     });
-    this.proposals = new Proposals({ commandsMax: limits.pendingCommandsMax, bytesMax: limits.pendingBytesMax, timeoutMs: timing.writeTimeoutMs });
-    this.reads = new Reads(Math.min(timing.writeTimeoutMs, 5000), 2 * timing.electionTicks * timing.tickMs);
+    this.proposals = new Proposals({
+      commandsMax: limits.pendingCommandsMax,
+      bytesMax: limits.pendingBytesMax,
+      timeoutMs: timing.writeTimeoutMs,
+    });
+    this.reads = new Reads(
+      Math.min(timing.writeTimeoutMs, 5000),
+      2 * timing.electionTicks * timing.tickMs,
+    );
     this.snapshots = new Snapshots({
       storage,
       transport,
@@ -150,7 +182,12 @@ export class Loop {
       self: config.serverId,
       nameOf: (server) => this.members.nameOf(server),
       witness,
-      now: () => ({ alive: this.alive, term: this.core.term, commit: this.core.commit, installing: this.machine.replacing !== null }),
+      now: () => ({
+        alive: this.alive,
+        term: this.core.term,
+        commit: this.core.commit,
+        installing: this.machine.replacing !== null,
+      }),
       sent: (to, ok) => {
         this.step({ type: 'snapshotSent', to, ok });
       },
@@ -214,7 +251,9 @@ export class Loop {
     if (recovered.damage !== null) {
       this.logger.log(
         'error',
-        this.repairing ? REPAIRING : 'the data directory was damaged; the lost entries are part of the stored state, so nothing is missing',
+        this.repairing
+          ? REPAIRING
+          : 'the data directory was damaged; the lost entries are part of the stored state, so nothing is missing',
         {
           damage: recovered.damage,
           lastIndex: recovered.lastIndex,
@@ -230,13 +269,15 @@ export class Loop {
     return {
       message: (message) => {
         // A stopping manager must not take over leadership.
-        if (message.type !== 'timeoutNow' || this.phase === 'running') this.step({ type: 'message', message });
+        if (message.type !== 'timeoutNow' || this.phase === 'running')
+          this.step({ type: 'message', message });
       },
       unreachable: (server) => {
         this.step({ type: 'unreachable', server });
       },
       briefing: (briefing) => this.role.receive(briefing),
-      machineStatus: (from, status) => this.monitor.machines.record(from, status, this.clock.nowMs()),
+      machineStatus: (from, status) =>
+        this.monitor.machines.record(from, status, this.clock.nowMs()),
       snapshot: (from, term, meta, chunks) => this.snapshots.receive(from, term, meta, chunks),
     };
   }
@@ -270,8 +311,11 @@ export class Loop {
 
   get leader(): ManagerEntry | null {
     const entry = this.members.entry(this.leaderId);
-    // Until its move is committed, the book has this manager's previous address, where another cluster may be running.
-    return entry?.id === this.config.serverId && entry.api !== this.config.at.api ? { ...entry, ...this.config.at } : entry;
+    // Until its move is committed, the book has this manager's previous address, where another
+    // cluster may be running.
+    return entry?.id === this.config.serverId && entry.api !== this.config.at.api
+      ? { ...entry, ...this.config.at }
+      : entry;
   }
 
   noLeader(): QuorateError {
@@ -287,14 +331,23 @@ export class Loop {
     return outcome;
   }
 
-  /** Hands leadership to `to`, or to the best successor. Resolves with whether this manager no longer leads. */
+  /**
+   * Hands leadership to `to`, or to the best successor. Resolves with whether this manager no
+   * longer leads.
+   */
   async handOver(to: ServerId = NO_SERVER): Promise<boolean> {
-    const done = await this.transfer.run({ raft: this.core, step: (event) => this.step(event), alive: () => this.alive }, to);
+    const done = await this.transfer.run(
+      { raft: this.core, step: (event) => this.step(event), alive: () => this.alive },
+      to,
+    );
     this.wake();
     return done;
   }
 
-  /** Begins to stop: refuses reads, and commands that are not in the log yet. Those in the log may still commit, and are answered. */
+  /**
+   * Begins to stop: refuses reads, and commands that are not in the log yet. Those in the log may
+   * still commit, and are answered.
+   */
   stopAccepting(): void {
     this.phase = 'stopping';
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
@@ -364,7 +417,10 @@ export class Loop {
     });
   }
 
-  /** PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more work is left. */
+  /**
+   * PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more
+   * work is left.
+   */
   private runTurn(raft: Raft): boolean {
     const startedMs = this.clock.nowMs();
     const { role } = this;
@@ -392,8 +448,13 @@ export class Loop {
       (data): Placed => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
-        // During a leadership transfer the commands wait. They are proposed if it fails, else refused when the new leader is known.
-        return outcome.code === 'busy' || outcome.code === 'transferring' || this.transfer.successor !== NO_SERVER ? 'busy' : 'refused';
+        // During a leadership transfer the commands wait. They are proposed if it fails, else
+        // refused when the new leader is known.
+        return outcome.code === 'busy' ||
+          outcome.code === 'transferring' ||
+          this.transfer.successor !== NO_SERVER
+          ? 'busy'
+          : 'refused';
       },
       (commands, bytesMax) => leadership.placement.complete(commands, bytesMax),
     );
@@ -403,25 +464,42 @@ export class Loop {
     if (raft.isRepairing !== this.repairing) {
       this.repairing = raft.isRepairing;
       if (this.repairing)
-        this.logger.log('error', 'entries that this manager acknowledged are missing on its disk: was it restored from an old copy?', {
-          lastIndex: raft.lastIndex,
-        });
+        this.logger.log(
+          'error',
+          'entries that this manager acknowledged are missing on its disk: was it restored from an old copy?',
+          {
+            lastIndex: raft.lastIndex,
+          },
+        );
       this.logger.log(
         this.repairing ? 'error' : 'info',
-        this.repairing ? REPAIRING : 'the other managers have restored the lost entries: this manager votes again',
+        this.repairing
+          ? REPAIRING
+          : 'the other managers have restored the lost entries: this manager votes again',
       );
     }
-    this.role.endIfLost(raft, () => (this.leader ?? this.members.entry(this.transfer.successor))?.api ?? null);
+    this.role.endIfLost(
+      raft,
+      () => (this.leader ?? this.members.entry(this.transfer.successor))?.api ?? null,
+    );
     if (raft.isLeader || this.proposals.queued === 0) return;
-    // During a leadership transfer, callers wait until the new leader is known, so that they can be sent there.
-    if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER) this.proposals.refuseQueued(this.noLeader());
+    // During a leadership transfer, callers wait until the new leader is known, so that they can be
+    // sent there.
+    if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
+      this.proposals.refuseQueued(this.noLeader());
   }
 
-  private written(seq: WriteSeq | null, snapshot: SnapshotMeta | null, state: StateWrite | null, compacted: SnapshotMeta | null): void {
+  private written(
+    seq: WriteSeq | null,
+    snapshot: SnapshotMeta | null,
+    state: StateWrite | null,
+    compacted: SnapshotMeta | null,
+  ): void {
     if (seq !== null) this.step({ type: 'persisted', seq });
     if (state !== null) this.machine.writer.written(state);
     // A snapshot that is being installed compacts the log further.
-    if (compacted !== null && this.machine.replacing === null) this.step({ type: 'compacted', meta: compacted });
+    if (compacted !== null && this.machine.replacing === null)
+      this.step({ type: 'compacted', meta: compacted });
     if (snapshot !== null) this.effectRunner.loadSnapshot(this.core, snapshot);
     this.wake();
   }
@@ -431,7 +509,10 @@ export class Loop {
     this.fail(error);
   }
 
-  /** Offers a completely staged snapshot to the core. Returns whether the core ordered its installation. */
+  /**
+   * Offers a completely staged snapshot to the core. Returns whether the core ordered its
+   * installation.
+   */
   private install(message: InstallSnapshot): boolean {
     this.step({ type: 'message', message });
     if (!this.alive || this.raft === null) return false;
@@ -446,7 +527,9 @@ export class Loop {
       this.counters.stallMs += stalledMs;
       if (stalledMs > STALL_MS) {
         this.role.leadership?.stalled(stalledMs, nowMs);
-        this.logger.log('warn', 'the event loop was blocked, so this manager could not react', { elapsedMs: Math.round(stalledMs) });
+        this.logger.log('warn', 'the event loop was blocked, so this manager could not react', {
+          elapsedMs: Math.round(stalledMs),
+        });
       }
     }
     this.counters.ticks += ticks;
@@ -473,7 +556,9 @@ export class Loop {
     const error = cause instanceof Error ? cause : new Error(String(cause));
     this.phase = 'failed';
     this.ticker.stop();
-    this.logger.log('error', 'this manager stops because of a fatal error', { error: error.stack ?? error.message });
+    this.logger.log('error', 'this manager stops because of a fatal error', {
+      error: error.stack ?? error.message,
+    });
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
     this.refuseEverything();

@@ -5,7 +5,13 @@ import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
 import { Machines } from '../leadership/machines.js';
 import { AGREE_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
-import { type DiskLevel, type DiskRoom, isAtLeast, levelOf, safeWriteRate } from '../shared/disk-room.js';
+import {
+  type DiskLevel,
+  type DiskRoom,
+  isAtLeast,
+  levelOf,
+  safeWriteRate,
+} from '../shared/disk-room.js';
 
 const BROADCAST_MS = 1000;
 
@@ -21,7 +27,10 @@ export interface MachineMonitorOptions {
   broadcast(condition: MachineStatus): void;
 }
 
-/** Shares the clock and free disk space of this machine with the other managers, and compares them with theirs. */
+/**
+ * Shares the clock and free disk space of this machine with the other managers, and compares them
+ * with theirs.
+ */
 export class MachineMonitor {
   readonly machines = new Machines();
   readonly disk: () => DiskRoom | null;
@@ -57,7 +66,10 @@ export class MachineMonitor {
     this.writeRate = this.machines.writeRate(voters, nowMs);
   }
 
-  /** Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be wrong. */
+  /**
+   * Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be
+   * wrong.
+   */
   dateMs(): WallTime {
     return this.options.clock.wallMs() - (this.clockIsWrong ? (this.clockOffsetMs as number) : 0);
   }
@@ -76,8 +88,12 @@ export class MachineMonitor {
     const wasWrong = this.clockIsWrong;
     this.clockOffsetMs = date === null ? null : wallMs - date;
     if (this.clockIsWrong && !wasWrong)
-      this.options.logger.log('warn', 'the clock of this machine differs from those of most managers: set it (NTP)', {
-        byMs: Math.round(this.clockOffsetMs as number),
-      });
+      this.options.logger.log(
+        'warn',
+        'the clock of this machine differs from those of most managers: set it (NTP)',
+        {
+          byMs: Math.round(this.clockOffsetMs as number),
+        },
+      );
   }
 }

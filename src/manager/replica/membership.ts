@@ -8,7 +8,12 @@ import type { MonotonicTime } from '../../cluster/words/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/book.js';
 import type { Members } from '../members/members.js';
-import { type ServerFacts, move, type MembershipRequest, type MembershipDecision } from '../members/requests.js';
+import {
+  type ServerFacts,
+  move,
+  type MembershipRequest,
+  type MembershipDecision,
+} from '../members/requests.js';
 import { reconcile } from '../members/reconcile.js';
 import { ReplicationLag } from './lag.js';
 
@@ -33,11 +38,17 @@ interface PendingRequest {
   proposed: { readonly index: LogIndex; readonly manager: ManagerEntry } | null;
 }
 
-/** How often the membership is reconciled, and requests that wait for another change are tried again. */
+/**
+ * How often the membership is reconciled, and requests that wait for another change are tried
+ * again.
+ */
 const CHECK_MS = 200;
 const REQUEST_MS = 10_000;
 
-/** Changes the membership while this manager leads: requests first, one at a time, then what `reconcile` finds. */
+/**
+ * Changes the membership while this manager leads: requests first, one at a time, then what
+ * `reconcile` finds.
+ */
 export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
@@ -51,22 +62,31 @@ export class Membership {
   }
 
   /**
-   * Resolves with the changed entry when the first step of the change is committed; further steps follow by themselves. Rejects with a QuorateError: the reason of
-   * the refusal, or noLeader and outcomeUnknown as for every write.
+   * Resolves with the changed entry when the first step of the change is committed; further steps
+   * follow by themselves. Rejects with a QuorateError: the reason of the refusal, or noLeader and
+   * outcomeUnknown as for every write.
    */
   request(order: MembershipRequest): Promise<ManagerEntry> {
     return new Promise((resolve, reject) => {
-      this.#pending.push({ request: order, untilMs: this.#host.clock.nowMs() + REQUEST_MS, resolve, reject, proposed: null });
+      this.#pending.push({
+        request: order,
+        untilMs: this.#host.clock.nowMs() + REQUEST_MS,
+        resolve,
+        reject,
+        proposed: null,
+      });
       this.#checkedAtMs = Number.NEGATIVE_INFINITY;
     });
   }
 
   get facts(): ServerFacts {
     const { self, clock } = this.#host;
-    const silentMs = (server: ServerId): number => (server === self ? 0 : this.#host.silentMs(server));
+    const silentMs = (server: ServerId): number =>
+      server === self ? 0 : this.#host.silentMs(server);
     return {
       silentMs,
-      connectedMs: (server) => (server === self ? clock.nowMs() - this.#startedMs : this.#host.connectedMs(server)),
+      connectedMs: (server) =>
+        server === self ? clock.nowMs() - this.#startedMs : this.#host.connectedMs(server),
       isReachable: (server) => silentMs(server) === 0,
     };
   }
@@ -96,17 +116,31 @@ export class Membership {
       return;
     }
     const outcome = this.#host.step({ type: 'changeMembership', target: ordered.target });
-    if (outcome.code === 'proposed') waiting.proposed = { index: outcome.first, manager: ordered.manager };
-    else if (outcome.code === 'refused' && outcome.reason === 'nothingChanges') this.#settle(waiting, { code: 'done', manager: ordered.manager });
-    else if (outcome.code === 'refused' && (outcome.reason === 'badTarget' || outcome.reason === 'roleFixed'))
-      this.#settle(waiting, { code: 'refused', reason: 'invalidRequest', text: outcome.text, isTemporary: false });
-    // All other refusals are temporary: another change or a transfer is under way, or this leader is new.
+    if (outcome.code === 'proposed')
+      waiting.proposed = { index: outcome.first, manager: ordered.manager };
+    else if (outcome.code === 'refused' && outcome.reason === 'nothingChanges')
+      this.#settle(waiting, { code: 'done', manager: ordered.manager });
+    else if (
+      outcome.code === 'refused' &&
+      (outcome.reason === 'badTarget' || outcome.reason === 'roleFixed')
+    )
+      this.#settle(waiting, {
+        code: 'refused',
+        reason: 'invalidRequest',
+        text: outcome.text,
+        isTemporary: false,
+      });
+    // All other refusals are temporary: another change or a transfer is under way, or this leader
+    // is new.
   }
 
   #settle(waiting: PendingRequest, ordered: Exclude<MembershipDecision, { code: 'target' }>): void {
     this.#pending.splice(this.#pending.indexOf(waiting), 1);
     if (ordered.code === 'done') waiting.resolve(ordered.manager);
-    else waiting.reject(new QuorateError(ordered.reason, ordered.text, ordered.isTemporary ? 1000 : null));
+    else
+      waiting.reject(
+        new QuorateError(ordered.reason, ordered.text, ordered.isTemporary ? 1000 : null),
+      );
   }
 
   #reconcile(configuration: Configuration): void {
@@ -114,22 +148,37 @@ export class Membership {
     for (const [id, at] of members.moved) {
       const ordered = move(id, at)(configuration, this.facts);
       if (ordered.code !== 'target') continue;
-      logger.log('info', 'a manager has moved to another address', { name: ordered.manager.name, server: id, ...at });
+      logger.log('info', 'a manager has moved to another address', {
+        name: ordered.manager.name,
+        server: id,
+        ...at,
+      });
       step({ type: 'changeMembership', target: ordered.target });
       return;
     }
     const target = reconcile(configuration, this.facts);
     if (target === null) return;
     const outcome = step({ type: 'changeMembership', target });
-    if (outcome.code === 'proposed') logger.log('info', 'the membership changes', { voters: target.voters, learners: target.learners });
+    if (outcome.code === 'proposed')
+      logger.log('info', 'the membership changes', {
+        voters: target.voters,
+        learners: target.learners,
+      });
   }
 
   #settleDone({ commit }: Status, nowMs: MonotonicTime): void {
     for (const waiting of [...this.#pending]) {
-      if (waiting.proposed !== null && waiting.proposed.index <= commit) this.#settle(waiting, { code: 'done', manager: waiting.proposed.manager });
+      if (waiting.proposed !== null && waiting.proposed.index <= commit)
+        this.#settle(waiting, { code: 'done', manager: waiting.proposed.manager });
       else if (nowMs > waiting.untilMs) {
-        const text = 'the membership could not be changed in time, because another change is under way or too few managers can be reached: try again';
-        this.#settle(waiting, { code: 'refused', reason: waiting.proposed === null ? 'changeUnderWay' : 'outcomeUnknown', text, isTemporary: true });
+        const text =
+          'the membership could not be changed in time, because another change is under way or too few managers can be reached: try again';
+        this.#settle(waiting, {
+          code: 'refused',
+          reason: waiting.proposed === null ? 'changeUnderWay' : 'outcomeUnknown',
+          text,
+          isTemporary: true,
+        });
       }
     }
   }
@@ -137,7 +186,12 @@ export class Membership {
   #refuseAll(): void {
     for (const waiting of [...this.#pending]) {
       const text = 'this manager is no longer the leader: send the request again';
-      this.#settle(waiting, { code: 'refused', reason: waiting.proposed === null ? 'noLeader' : 'outcomeUnknown', text, isTemporary: true });
+      this.#settle(waiting, {
+        code: 'refused',
+        reason: waiting.proposed === null ? 'noLeader' : 'outcomeUnknown',
+        text,
+        isTemporary: true,
+      });
     }
   }
 }

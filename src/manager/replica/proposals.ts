@@ -50,15 +50,32 @@ export interface ProposalStats {
 const BLOCK_BYTES_MAX = 1 << 20;
 const BLOCK_COMMANDS_MAX = 4096;
 
-/** The result of proposing a block: its position in the log, `busy` to try again later, or `refused`. */
+/**
+ * The result of proposing a block: its position in the log, `busy` to try again later, or
+ * `refused`.
+ */
 export type Placed = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'refused';
 
-/** Returns a command that the leader adds to a block with these commands, of at most `bytesMax`, or null. */
+/**
+ * Returns a command that the leader adds to a block with these commands, of at most `bytesMax`, or
+ * null.
+ */
 export type Complete = (commands: readonly Command[], bytesMax: number) => Command | null;
 
-/** Commands from their proposal until they are applied: first in a queue, then in blocks in the log. Limits count both. Commands enter the log in order. */
+/**
+ * Commands from their proposal until they are applied: first in a queue, then in blocks in the log.
+ * Limits count both. Commands enter the log in order.
+ */
 export class Proposals {
-  readonly stats: ProposalStats = { proposals: 0, commands: 0, blocks: 0, blockBytes: 0, refused: 0, unknown: 0, timedOut: 0 };
+  readonly stats: ProposalStats = {
+    proposals: 0,
+    commands: 0,
+    blocks: 0,
+    blockBytes: 0,
+    refused: 0,
+    unknown: 0,
+    timedOut: 0,
+  };
   pendingCommands = 0;
   pendingBytes = 0;
   private readonly limits: ProposalLimits;
@@ -85,12 +102,21 @@ export class Proposals {
   }
 
   /** PERF: one promise for each call, not for each command. */
-  add(commands: readonly Command[], bytes: number, kind: ProposalClass, nowMs: MonotonicTime): Promise<Outcome[]> {
+  add(
+    commands: readonly Command[],
+    bytes: number,
+    kind: ProposalClass,
+    nowMs: MonotonicTime,
+  ): Promise<Outcome[]> {
     const { commandsMax, bytesMax, timeoutMs } = this.limits;
     if (kind !== 'internal') {
       const factor = kind === 'worker' ? 2 : 1;
       // A proposal above the limits is accepted if nothing else waits, or it could never be.
-      if (this.pendingCommands > 0 && (this.pendingCommands + commands.length > commandsMax * factor || this.pendingBytes + bytes > bytesMax * factor)) {
+      if (
+        this.pendingCommands > 0 &&
+        (this.pendingCommands + commands.length > commandsMax * factor ||
+          this.pendingBytes + bytes > bytesMax * factor)
+      ) {
         this.stats.refused += 1;
         return Promise.reject(
           new QuorateError(
@@ -107,12 +133,27 @@ export class Proposals {
     this.pendingCommands += commands.length;
     this.pendingBytes += bytes;
     return new Promise((resolve, reject) => {
-      this.queue.push({ commands, bytes, deadlineMs: nowMs + timeoutMs, resolve, reject, settled: false });
+      this.queue.push({
+        commands,
+        bytes,
+        deadlineMs: nowMs + timeoutMs,
+        resolve,
+        reject,
+        settled: false,
+      });
     });
   }
 
-  /** Packs queued commands into as few blocks as possible, and proposes them until the log is busy. Returns whether any was proposed. */
-  pack(atMs: () => ClusterTime, encode: (block: Block) => Uint8Array, place: (data: Uint8Array) => Placed, complete: Complete): boolean {
+  /**
+   * Packs queued commands into as few blocks as possible, and proposes them until the log is busy.
+   * Returns whether any was proposed.
+   */
+  pack(
+    atMs: () => ClusterTime,
+    encode: (block: Block) => Uint8Array,
+    place: (data: Uint8Array) => Placed,
+    complete: Complete,
+  ): boolean {
     let placedAny = false;
     for (;;) {
       const packed = this.deferred ?? this.nextBlock(atMs, encode, complete);
@@ -131,7 +172,13 @@ export class Proposals {
       this.stats.blocks += 1;
       this.stats.blockBytes += packed.data.length;
       this.abandonFrom(placed.index);
-      this.inFlight.push({ index: placed.index, term: placed.term, block: packed.block, proposals: packed.proposals, dead: false });
+      this.inFlight.push({
+        index: placed.index,
+        term: placed.term,
+        block: packed.block,
+        proposals: packed.proposals,
+        dead: false,
+      });
     }
   }
 
@@ -148,7 +195,11 @@ export class Proposals {
         this.queue.shift();
         continue;
       }
-      if (proposals.length > 0 && (bytes + head.bytes > BLOCK_BYTES_MAX || count + head.commands.length > BLOCK_COMMANDS_MAX)) break;
+      if (
+        proposals.length > 0 &&
+        (bytes + head.bytes > BLOCK_BYTES_MAX || count + head.commands.length > BLOCK_COMMANDS_MAX)
+      )
+        break;
       this.queue.shift();
       proposals.push(head);
       bytes += head.bytes;
@@ -156,7 +207,8 @@ export class Proposals {
     }
     if (proposals.length === 0) return null;
     const commands: Command[] = [];
-    for (const proposal of proposals) for (const command of proposal.commands) commands.push(command);
+    for (const proposal of proposals)
+      for (const command of proposal.commands) commands.push(command);
     const last = complete(commands, BLOCK_BYTES_MAX - bytes);
     if (last !== null) {
       commands.push(last);
@@ -171,12 +223,26 @@ export class Proposals {
     this.stats.proposals += 1;
     this.stats.commands += 1;
     this.pendingCommands += 1;
-    return { commands: [command], bytes: 0, deadlineMs: Number.POSITIVE_INFINITY, resolve: () => {}, reject: () => {}, settled: false };
+    return {
+      commands: [command],
+      bytes: 0,
+      deadlineMs: Number.POSITIVE_INFINITY,
+      resolve: () => {},
+      reject: () => {},
+      settled: false,
+    };
   }
 
-  /** Removes and returns the block of an entry that is being applied, or null if this manager did not propose it. Abandons older blocks. */
+  /**
+   * Removes and returns the block of an entry that is being applied, or null if this manager did
+   * not propose it. Abandons older blocks.
+   */
   take(index: LogIndex, term: Term): InFlight | null {
-    for (let head = this.inFlight.peekFront(); head !== undefined && head.index <= index; head = this.inFlight.peekFront()) {
+    for (
+      let head = this.inFlight.peekFront();
+      head !== undefined && head.index <= index;
+      head = this.inFlight.peekFront()
+    ) {
       this.inFlight.shift();
       if (head.index === index && head.term === term && !head.dead) return head;
       this.abandon(head);
@@ -209,9 +275,15 @@ export class Proposals {
     while (this.inFlight.peekFront()?.dead === true) this.inFlight.shift();
   }
 
-  /** A snapshot replaced the state up to `index`. The outcomes of blocks up to there are unknown. */
+  /**
+   * A snapshot replaced the state up to `index`. The outcomes of blocks up to there are unknown.
+   */
   skippedTo(index: LogIndex): void {
-    for (let head = this.inFlight.peekFront(); head !== undefined && head.index <= index; head = this.inFlight.peekFront()) {
+    for (
+      let head = this.inFlight.peekFront();
+      head !== undefined && head.index <= index;
+      head = this.inFlight.peekFront()
+    ) {
       this.inFlight.shift();
       this.abandon(head);
     }
@@ -219,27 +291,38 @@ export class Proposals {
 
   /** Refuses commands that are not in the log yet, which certainly had no effect. */
   refuseQueued(error: QuorateError): void {
-    if (this.deferred !== null) for (const proposal of this.deferred.proposals) this.refuse(proposal, error);
+    if (this.deferred !== null)
+      for (const proposal of this.deferred.proposals) this.refuse(proposal, error);
     this.deferred = null;
-    for (let head = this.queue.shift(); head !== undefined; head = this.queue.shift()) this.refuse(head, error);
+    for (let head = this.queue.shift(); head !== undefined; head = this.queue.shift())
+      this.refuse(head, error);
   }
 
   /** Answers all callers, because nothing more will be applied here. */
   refuseAll(error: QuorateError): void {
     this.refuseQueued(error);
-    for (let head = this.inFlight.shift(); head !== undefined; head = this.inFlight.shift()) this.abandon(head);
+    for (let head = this.inFlight.shift(); head !== undefined; head = this.inFlight.shift())
+      this.abandon(head);
   }
 
-  /** Answers callers whose deadline has passed. Deadlines are in the order of proposals, so each loop ends at the first that has not passed. */
+  /**
+   * Answers callers whose deadline has passed. Deadlines are in the order of proposals, so each
+   * loop ends at the first that has not passed.
+   */
   expire(nowMs: MonotonicTime): void {
-    for (let head = this.queue.peekFront(); head !== undefined && head.deadlineMs <= nowMs; head = this.queue.peekFront()) {
+    for (
+      let head = this.queue.peekFront();
+      head !== undefined && head.deadlineMs <= nowMs;
+      head = this.queue.peekFront()
+    ) {
       this.queue.shift();
       if (!head.settled) this.stats.timedOut += 1;
       this.refuse(head, notProposed());
     }
     // The deferred block will still be proposed with all its commands, so their outcome is unknown.
     if (this.deferred !== null) this.expireIn(this.deferred.proposals, nowMs);
-    for (let at = 0; at < this.inFlight.length; at += 1) if (!this.expireIn((this.inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
+    for (let at = 0; at < this.inFlight.length; at += 1)
+      if (!this.expireIn((this.inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
   }
 
   /** Returns false if the deadline of the first has not passed. */
@@ -253,9 +336,15 @@ export class Proposals {
     return true;
   }
 
-  /** A new block was written at `index`, so older blocks from there on were truncated from the log. */
+  /**
+   * A new block was written at `index`, so older blocks from there on were truncated from the log.
+   */
   private abandonFrom(index: LogIndex): void {
-    for (let last = this.inFlight.peekBack(); last !== undefined && last.index >= index; last = this.inFlight.peekBack()) {
+    for (
+      let last = this.inFlight.peekBack();
+      last !== undefined && last.index >= index;
+      last = this.inFlight.peekBack()
+    ) {
       this.inFlight.pop();
       this.abandon(last);
     }
@@ -277,7 +366,8 @@ export class Proposals {
     proposal.reject(
       new QuorateError(
         'outcomeUnknown',
-        'the write was proposed, but it is not known whether it was committed. ' + 'Send the same request again with the same ids: it takes effect only once',
+        'the write was proposed, but it is not known whether it was committed. ' +
+          'Send the same request again with the same ids: it takes effect only once',
       ),
     );
   }
@@ -300,4 +390,8 @@ export class Proposals {
 }
 
 const notProposed = (): QuorateError =>
-  new QuorateError('noLeader', 'this manager does not lead, so it could not propose the write. The request had no effect: send it again', 200);
+  new QuorateError(
+    'noLeader',
+    'this manager does not lead, so it could not propose the write. The request had no effect: send it again',
+    200,
+  );

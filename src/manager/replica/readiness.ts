@@ -4,7 +4,10 @@ import type { ProbedFacts } from '../members/requests.js';
 import { isAtLeast, levelOf } from '../shared/disk-room.js';
 import type { Replica } from './replica.js';
 
-/** Tests whether managers can carry a quorum. An open connection and a short lag do not show that: a disk may hang, and one entry may hold many tasks. */
+/**
+ * Tests whether managers can carry a quorum. An open connection and a short lag do not show that: a
+ * disk may hang, and one entry may hold many tasks.
+ */
 
 const READY_TIMEOUT_MS = 2000;
 /** Anybody may call /readyz, so the writes that it causes are limited. */
@@ -25,7 +28,10 @@ export class Readiness {
     this.#clock = clock;
   }
 
-  /** Resolves with null if this manager can vote, its disk syncs, and it has applied all that the leader has committed. Otherwise resolves with the reason. */
+  /**
+   * Resolves with null if this manager can vote, its disk syncs, and it has applied all that the
+   * leader has committed. Otherwise resolves with the reason.
+   */
   async check(): Promise<string | null> {
     return this.#knownProblem() ?? (await this.#probe()) ?? this.#knownProblem();
   }
@@ -35,12 +41,18 @@ export class Readiness {
     if (isStopping) return 'this manager is shutting down';
     if (repair !== null)
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
-    if (leaderId === 0) return 'no leader is known: an election is under way, or fewer than a majority of the managers can reach each other';
+    if (leaderId === 0)
+      return 'no leader is known: an election is under way, or fewer than a majority of the managers can reach each other';
     const { votersWanted } = members.book;
-    return votersWanted > 0 ? `the cluster is being founded: it accepts no work until ${votersWanted} managers vote` : null;
+    return votersWanted > 0
+      ? `the cluster is being founded: it accepts no work until ${votersWanted} managers vote`
+      : null;
   }
 
-  /** Callers share one probe. If it is overdue, they get its timeout at once until it ends, so nothing piles up behind a hanging disk. */
+  /**
+   * Callers share one probe. If it is overdue, they get its timeout at once until it ends, so
+   * nothing piles up behind a hanging disk.
+   */
   #probe(): Promise<string | null> {
     this.#pending ??= new Promise((resolve) => {
       let problem = `its disk has not synced a write within ${READY_TIMEOUT_MS / 1000} s`;
@@ -68,7 +80,8 @@ export class Readiness {
     if (!replica.isWitness) return replica.read();
     // A witness gets no read index, so it goes by the leader's last report.
     const target = replica.readyIndexOf(replica.leaderId);
-    while (!replica.isStopping && replica.readyIndexOf(replica.config.serverId) < target) await sleep(this.#clock, POLL_MS);
+    while (!replica.isStopping && replica.readyIndexOf(replica.config.serverId) < target)
+      await sleep(this.#clock, POLL_MS);
   }
 
   async #sync(): Promise<void> {
@@ -82,14 +95,27 @@ export class Readiness {
 }
 
 /**
- * On the leader: appends an empty entry, and waits until the managers that have synced and applied it are enough for `suffices`, or until the time is up.
- * In the result only those managers count as caught up. Rejects with a QuorateError if the leadership is lost meanwhile.
+ * On the leader: appends an empty entry, and waits until the managers that have synced and applied
+ * it are enough for `suffices`, or until the time is up. In the result only those managers count as
+ * caught up. Rejects with a QuorateError if the leadership is lost meanwhile.
  */
-export async function probeVoters(replica: Replica, clock: Clock, suffices: (facts: ProbedFacts) => boolean): Promise<ProbedFacts> {
+export async function probeVoters(
+  replica: Replica,
+  clock: Clock,
+  suffices: (facts: ProbedFacts) => boolean,
+): Promise<ProbedFacts> {
   const { facts } = replica.membership;
   const { lastIndex, term } = replica.status();
-  const probed = { ...facts, isCaughtUp: (server: ServerId) => facts.isReachable(server) && replica.readyIndexOf(server) > lastIndex };
-  const isSettled = (): boolean => suffices(probed) || replica.status().configuration.voters.every((id) => probed.isCaughtUp(id) || !facts.isReachable(id));
+  const probed = {
+    ...facts,
+    isCaughtUp: (server: ServerId) =>
+      facts.isReachable(server) && replica.readyIndexOf(server) > lastIndex,
+  };
+  const isSettled = (): boolean =>
+    suffices(probed) ||
+    replica
+      .status()
+      .configuration.voters.every((id) => probed.isCaughtUp(id) || !facts.isReachable(id));
   if (!suffices(probed)) replica.appendEmptyEntry();
   const deadline = clock.nowMs() + PROBE_TIMEOUT_MS;
   while (replica.isLeader && !isSettled() && clock.nowMs() < deadline) await sleep(clock, POLL_MS);

@@ -14,12 +14,16 @@ interface Round {
   index: LogIndex | null;
 }
 
-/** Rounds that may be under way at once, so that new readers do not wait for a whole round before theirs. */
+/**
+ * Rounds that may be under way at once, so that new readers do not wait for a whole round before
+ * theirs.
+ */
 const ROUNDS_MAX = 4;
 
 /**
- * Linearizable reads (ReadIndex; thesis, section 6.4). All readers that wait when a round begins share it, and are served when its read index is applied here. If
- * the answer to a round is lost, its readers join another round.
+ * Linearizable reads (ReadIndex; thesis, section 6.4). All readers that wait when a round begins
+ * share it, and are served when its read index is applied here. If the answer to a round is lost,
+ * its readers join another round.
  */
 export class Reads {
   served = 0;
@@ -48,7 +52,12 @@ export class Reads {
   /** Starts a round for all waiting readers. `ask` returns false if no leader is known. */
   begin(nowMs: MonotonicTime, ask: (context: number) => boolean): void {
     if (this.waiting.length === 0 || this.open.length >= ROUNDS_MAX) return;
-    const round: Round = { context: this.nextContext, startedMs: nowMs, readers: this.waiting, index: null };
+    const round: Round = {
+      context: this.nextContext,
+      startedMs: nowMs,
+      readers: this.waiting,
+      index: null,
+    };
     this.nextContext += 1;
     this.waiting = [];
     this.rounds += 1;
@@ -82,7 +91,10 @@ export class Reads {
     }
   }
 
-  /** Refuses readers whose deadline has passed, and puts the readers of lost rounds back into the queue. */
+  /**
+   * Refuses readers whose deadline has passed, and puts the readers of lost rounds back into the
+   * queue.
+   */
   expire(nowMs: MonotonicTime): void {
     for (let at = 0; at < this.open.length; ) {
       const round = this.open[at] as Round;

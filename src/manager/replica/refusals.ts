@@ -4,8 +4,15 @@ import type { ManagerEntry } from '../members/book.js';
 /** Errors of requests that had no effect. */
 
 export function noLeaderError(leader: ManagerEntry | null): QuorateError {
-  const where = leader === null ? 'no leader is known yet, and an election takes about a second' : `the leader is ${leader.name} at ${leader.api}`;
-  return new QuorateError('noLeader', `this manager does not lead: ${where}. The request had no effect: send it again`, 200);
+  const where =
+    leader === null
+      ? 'no leader is known yet, and an election takes about a second'
+      : `the leader is ${leader.name} at ${leader.api}`;
+  return new QuorateError(
+    'noLeader',
+    `this manager does not lead: ${where}. The request had no effect: send it again`,
+    200,
+  );
 }
 
 /** While the cluster is being founded, tasks would be on one or two disks only. */
@@ -16,7 +23,8 @@ export const foundingError = (votersWanted: number): QuorateError =>
     500,
   );
 
-export const stoppingError = (): QuorateError => new QuorateError('shuttingDown', 'this manager is shutting down: ask another one');
+export const stoppingError = (): QuorateError =>
+  new QuorateError('shuttingDown', 'this manager is shutting down: ask another one');
 
 export const nearlyFullError = (): QuorateError =>
   new QuorateError(

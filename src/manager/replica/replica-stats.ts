@@ -32,7 +32,10 @@ export const newCounters = (): Counters => ({
   transfersDone: 0,
 });
 
-/** For metrics, made at each scrape. Counts since the process started, except `leadership`, which counts since this leadership began. */
+/**
+ * For metrics, made at each scrape. Counts since the process started, except `leadership`, which
+ * counts since this leadership began.
+ */
 export interface ReplicaStats extends Counters {
   readonly storage: WriteStats;
   readonly proposals: ProposalStats;

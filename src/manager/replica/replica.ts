@@ -26,10 +26,16 @@ const STOP_WAIT_MS = 1000;
 /** Commands that need more disk space, and are refused while most disks are nearly full. */
 const GROWS: ReadonlySet<Command['type']> = new Set(['submit', 'retry', 'putToken']);
 
-/** One manager's copy of the cluster's state. The interface for the rest of the manager; the loop does the work. */
+/**
+ * One manager's copy of the cluster's state. The interface for the rest of the manager; the loop
+ * does the work.
+ */
 export class Replica {
   readonly config: ManagerConfig;
-  /** A witness votes and acknowledges, but never leads. Its `state` is always empty, so no request may be answered from it. */
+  /**
+   * A witness votes and acknowledges, but never leads. Its `state` is always empty, so no request
+   * may be answered from it.
+   */
   readonly isWitness: boolean;
   private readonly storage: Storage;
   private readonly transport: Transport;
@@ -48,7 +54,10 @@ export class Replica {
     this.loop = new Loop(options);
   }
 
-  /** Loads the state from disk and connects to the other managers. Rejects if the disk's contents cannot be used. */
+  /**
+   * Loads the state from disk and connects to the other managers. Rejects if the disk's contents
+   * cannot be used.
+   */
   async start(): Promise<void> {
     const { loop } = this;
     if (loop.phase !== 'new') throw new Error('this replica was started before; make a new one');
@@ -80,28 +89,45 @@ export class Replica {
     return this.loop.machine.finished;
   }
 
-  /** Null unless this manager leads, and has applied everything that was committed before it led. */
+  /**
+   * Null unless this manager leads, and has applied everything that was committed before it led.
+   */
   get leadership(): Leadership | null {
     return this.loop.role.leadership;
   }
 
-  /** While lost log entries are being restored: up to which index, and what was damaged. Null if the log is complete. */
+  /**
+   * While lost log entries are being restored: up to which index, and what was damaged. Null if the
+   * log is complete.
+   */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
     if (!this.loop.isRepairing) return null;
-    return { until: this.loop.core.status().repairUntil, damage: this.storage.recovered.damage ?? 'acknowledged entries are missing' };
+    return {
+      until: this.loop.core.status().repairUntil,
+      damage: this.storage.recovered.damage ?? 'acknowledged entries are missing',
+    };
   }
 
-  /** Whether a snapshot is replacing the state. The finished tasks of the state in memory may already be gone from the disk; a linearizable read waits for the new state. */
+  /**
+   * Whether a snapshot is replacing the state. The finished tasks of the state in memory may
+   * already be gone from the disk; a linearizable read waits for the new state.
+   */
   get isReplacing(): boolean {
     return this.loop.machine.replacing !== null;
   }
 
-  /** Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be wrong. */
+  /**
+   * Milliseconds since 1970 by the clocks of most managers, because this machine's clock may be
+   * wrong.
+   */
   dateMs(): WallTime {
     return this.loop.monitor.dateMs();
   }
 
-  /** The current cluster time, for the age of anything in the state. `state.nowMs` stands still between log entries. */
+  /**
+   * The current cluster time, for the age of anything in the state. `state.nowMs` stands still
+   * between log entries.
+   */
   clusterMs(): ClusterTime {
     return this.loop.role.clusterMs();
   }
@@ -120,7 +146,10 @@ export class Replica {
     return this.loop.role.counts;
   }
 
-  /** How far this machine's clock is ahead of those of most managers, in milliseconds. Null if their clocks do not agree, or are not known. */
+  /**
+   * How far this machine's clock is ahead of those of most managers, in milliseconds. Null if their
+   * clocks do not agree, or are not known.
+   */
   get clockOffsetMs(): number | null {
     return this.loop.monitor.clockOffsetMs;
   }
@@ -148,10 +177,16 @@ export class Replica {
     return phase === 'stopping' || phase === 'stopped' || phase === 'failed';
   }
 
-  /** Whether this manager leads, has applied everything committed before, and was not blocked for so long that another may have been elected. */
+  /**
+   * Whether this manager leads, has applied everything committed before, and was not blocked for so
+   * long that another may have been elected.
+   */
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks } = this.config.timing;
-    return this.loop.role.leadership !== null && this.clock.nowMs() - this.loop.ticker.lastMs < tickMs * electionTicks;
+    return (
+      this.loop.role.leadership !== null &&
+      this.clock.nowMs() - this.loop.ticker.lastMs < tickMs * electionTicks
+    );
   }
 
   /** The newest cluster version that each manager knows. */
@@ -177,16 +212,27 @@ export class Replica {
   }
 
   /**
-   * Resolves with one outcome for each command, in order, when they are applied here. `bytes` is their approximate size as JSON. Rejects with a QuorateError: after
-   * noLeader, notFounded, overloaded, storageNearlyFull and shuttingDown the commands had no effect; after outcomeUnknown they may have one.
+   * Resolves with one outcome for each command, in order, when they are applied here. `bytes` is
+   * their approximate size as JSON. Rejects with a QuorateError: after noLeader, notFounded,
+   * overloaded, storageNearlyFull and shuttingDown the commands had no effect; after outcomeUnknown
+   * they may have one.
    */
-  propose(commands: readonly Command[], bytes: number, kind: ProposalClass = 'client'): Promise<Outcome[]> {
+  propose(
+    commands: readonly Command[],
+    bytes: number,
+    kind: ProposalClass = 'client',
+  ): Promise<Outcome[]> {
     const { votersWanted } = this.members.book;
     if (votersWanted > 0) return Promise.reject(foundingError(votersWanted));
     const grows = kind === 'client' && commands.some(({ type }) => GROWS.has(type));
-    const send = (): Promise<Outcome[]> => (grows && this.disksNearlyFull ? Promise.reject(nearlyFullError()) : this.loop.propose(commands, bytes, kind));
+    const send = (): Promise<Outcome[]> =>
+      grows && this.disksNearlyFull
+        ? Promise.reject(nearlyFullError())
+        : this.loop.propose(commands, bytes, kind);
     const paced = grows ? !this.disksNearlyFull : commands[0]?.type === 'cancel';
-    return (paced ? this.#pacer.admit(bytes, this.loop.monitor.writeRate)?.then(send) : null) ?? send();
+    return (
+      (paced ? this.#pacer.admit(bytes, this.loop.monitor.writeRate)?.then(send) : null) ?? send()
+    );
   }
 
   /** Whether the cluster rejects submits for lack of disk space. */
@@ -194,7 +240,10 @@ export class Replica {
     return isAtLeast(this.loop.monitor.diskLevel, 'short');
   }
 
-  /** Resolves when the state here contains everything that was committed before the call (a linearizable read). */
+  /**
+   * Resolves when the state here contains everything that was committed before the call (a
+   * linearizable read).
+   */
   read(): Promise<void> {
     if (this.loop.phase !== 'running') return Promise.reject(stoppingError());
     const granted = this.loop.reads.add(this.clock.nowMs());
@@ -202,9 +251,14 @@ export class Replica {
     return granted;
   }
 
-  /** The last log entry that a manager is known to have synced and applied while it could vote. Other managers report it once a second. */
+  /**
+   * The last log entry that a manager is known to have synced and applied while it could vote.
+   * Other managers report it once a second.
+   */
   readyIndexOf(server: ServerId): number {
-    return server === this.config.serverId ? this.loop.readyIndex : this.loop.monitor.machines.readyIndexOf(server);
+    return server === this.config.serverId
+      ? this.loop.readyIndex
+      : this.loop.monitor.machines.readyIndexOf(server);
   }
 
   /** Proposes an entry without commands. `readyIndexOf` shows whether it arrived. */
@@ -229,8 +283,9 @@ export class Replica {
   }
 
   /**
-   * Hands leadership over, if this manager leads. Resolves with whether it no longer leads: after a round trip or two, at most after two election timeouts. Keeps
-   * serving meanwhile: writes wait, and are then refused with noLeader.
+   * Hands leadership over, if this manager leads. Resolves with whether it no longer leads: after a
+   * round trip or two, at most after two election timeouts. Keeps serving meanwhile: writes wait,
+   * and are then refused with noLeader.
    */
   async handOver(): Promise<boolean> {
     if (this.loop.phase !== 'running' || !this.loop.isLeader) return true;
@@ -243,7 +298,10 @@ export class Replica {
     return this.loop.phase === 'running' && this.loop.isLeader && this.loop.handOver(to);
   }
 
-  /** Hands leadership over, refuses new requests, answers what commits within a second, writes the state to disk, and closes storage and transport. */
+  /**
+   * Hands leadership over, refuses new requests, answers what commits within a second, writes the
+   * state to disk, and closes storage and transport.
+   */
   stop(): Promise<void> {
     this.stopped ??= this.shutDown();
     return this.stopped;
@@ -264,13 +322,26 @@ export class Replica {
     await this.storage.close();
   }
 
-  /** Waits a moment for proposed blocks to commit, then writes the state to disk, so that the next start need not apply the log again. */
+  /**
+   * Waits a moment for proposed blocks to commit, then writes the state to disk, so that the next
+   * start need not apply the log again.
+   */
   private async drain(): Promise<void> {
     const { clock, loop } = this;
     const untilMs = clock.nowMs() + STOP_WAIT_MS;
-    while (loop.alive && loop.proposals.blocksInFlight > 0 && loop.isLeader && clock.nowMs() < untilMs) await sleep(clock, 5);
+    while (
+      loop.alive &&
+      loop.proposals.blocksInFlight > 0 &&
+      loop.isLeader &&
+      clock.nowMs() < untilMs
+    )
+      await sleep(clock, 5);
     loop.machine.writer.writeSoon();
-    while (loop.alive && (loop.groupCommit.busy || !loop.machine.writer.clean) && clock.nowMs() < untilMs) {
+    while (
+      loop.alive &&
+      (loop.groupCommit.busy || !loop.machine.writer.clean) &&
+      clock.nowMs() < untilMs
+    ) {
       loop.wake();
       // A real pause, because the turn that starts the write needs the event loop.
       await sleep(clock, 1);

@@ -1,7 +1,12 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, ServerId, Term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
-import { type SnapshotReader, type SnapshotStage, type Storage, StorageError } from '../../../storage/storage.js';
+import {
+  type SnapshotReader,
+  type SnapshotStage,
+  type Storage,
+  StorageError,
+} from '../../../storage/storage.js';
 import type { Clock, Timer } from '../../clock.js';
 import { Restore, RESTORE_RANGES } from '../../cluster/state/restore.js';
 import { newestOf, VERSIONS, type Versions } from '../../cluster/words/versions.js';
@@ -20,15 +25,29 @@ export interface SnapshotHost {
   nameOf(server: ServerId): string;
   /** Whether this manager is a witness, which accepts only snapshots without records. */
   readonly witness: boolean;
-  /** `alive` is false when this replica has stopped, `installing` is true while a snapshot replaces the state. */
-  now(): { readonly alive: boolean; readonly term: Term; readonly commit: LogIndex; readonly installing: boolean };
+  /**
+   * `alive` is false when this replica has stopped, `installing` is true while a snapshot replaces
+   * the state.
+   */
+  now(): {
+    readonly alive: boolean;
+    readonly term: Term;
+    readonly commit: LogIndex;
+    readonly installing: boolean;
+  };
   /** The index of the oldest entry in the log. */
   firstIndex(): LogIndex;
   /** Called when a stream to `to` has ended. */
   sent(to: ServerId, ok: boolean): void;
-  /** Steps the message into the core, and carries out its effects at once. Returns whether the core ordered to install the staged snapshot. */
+  /**
+   * Steps the message into the core, and carries out its effects at once. Returns whether the core
+   * ordered to install the staged snapshot.
+   */
   install(message: InstallSnapshot): boolean;
-  /** A write of the stage failed, or the own state cannot be read: as final as any other (raft/README.md, R4), though nothing waits for it on the groupCommit. */
+  /**
+   * A write of the stage failed, or the own state cannot be read: as final as any other
+   * (raft/README.md, R4), though nothing waits for it on the groupCommit.
+   */
   diskFailed(error: StorageError): void;
 }
 
@@ -42,7 +61,10 @@ export interface SnapshotStats {
   installed: number;
 }
 
-/** How long the sender keeps the snapshot of a broken stream, to continue it. It keeps deleted records on the disk. */
+/**
+ * How long the sender keeps the snapshot of a broken stream, to continue it. It keeps deleted
+ * records on the disk.
+ */
 const READER_KEPT_MS = 30_000;
 /** How long the receiver keeps what it has staged of a broken stream. */
 const STAGE_KEPT_MS = 60_000;
@@ -64,7 +86,8 @@ interface Outgoing {
 
 const BARE_FOR_FULL =
   'the leader takes this manager for a witness, and sent a snapshot without records. Start this manager with the role it has in the cluster';
-const FULL_FOR_WITNESS = 'this manager is a witness, but the leader takes it for a full manager. Start this manager with the role it has in the cluster';
+const FULL_FOR_WITNESS =
+  'this manager is a witness, but the leader takes it for a full manager. Start this manager with the role it has in the cluster';
 
 interface KeptStage {
   readonly stage: SnapshotStage;
@@ -74,7 +97,14 @@ interface KeptStage {
 
 /** Sends and receives snapshots: at most one to each peer, and one from the leader. */
 export class Snapshots {
-  readonly stats: SnapshotStats = { sent: 0, sendFailures: 0, received: 0, receiveFailures: 0, resumed: 0, installed: 0 };
+  readonly stats: SnapshotStats = {
+    sent: 0,
+    sendFailures: 0,
+    received: 0,
+    receiveFailures: 0,
+    resumed: 0,
+    installed: 0,
+  };
   private readonly host: SnapshotHost;
   private readonly outgoing = new Map<ServerId, Outgoing>();
   private incoming = false;
@@ -84,7 +114,9 @@ export class Snapshots {
     this.host = host;
   }
 
-  /** Whether a snapshot is being sent, or may be continued soon. The log after it is needed then. */
+  /**
+   * Whether a snapshot is being sent, or may be continued soon. The log after it is needed then.
+   */
   get sending(): boolean {
     for (const { busy, reader } of this.outgoing.values()) if (busy || reader !== null) return true;
     return false;
@@ -93,7 +125,8 @@ export class Snapshots {
   send(to: ServerId, term: Term, bare: boolean): void {
     let peer = this.outgoing.get(to);
     // A stream of an earlier term ends by itself; a pause must be cancelled.
-    if (peer?.busy === true && ((peer.term === term && peer.bare === bare) || peer.timer === null)) return;
+    if (peer?.busy === true && ((peer.term === term && peer.bare === bare) || peer.timer === null))
+      return;
     if (peer === undefined || peer.term !== term || peer.bare !== bare) {
       if (peer !== undefined) this.closeReader(peer);
       peer = { term, bare, reader: null, failures: 0, busy: false, timer: null };
@@ -112,7 +145,11 @@ export class Snapshots {
     begun.timer?.cancel();
     begun.timer = null;
     if (failures === 0) start();
-    else begun.timer = this.host.clock.after(Math.min(BACKOFF_MIN_MS * 2 ** (failures - 1), BACKOFF_MAX_MS), start);
+    else
+      begun.timer = this.host.clock.after(
+        Math.min(BACKOFF_MIN_MS * 2 ** (failures - 1), BACKOFF_MAX_MS),
+        start,
+      );
   }
 
   private async stream(to: ServerId, peer: Outgoing): Promise<boolean> {
@@ -120,10 +157,15 @@ export class Snapshots {
     const { alive, term } = host.now();
     if (!alive || term !== peer.term) return false;
     // An old snapshot is useful only if the log still has all entries after it.
-    if (peer.reader !== null && peer.reader.meta.index + 1 < host.firstIndex()) this.closeReader(peer);
+    if (peer.reader !== null && peer.reader.meta.index + 1 < host.firstIndex())
+      this.closeReader(peer);
     peer.reader ??= await host.storage.openSnapshot({ bare: peer.bare });
     const { reader } = peer;
-    host.logger.log('info', 'sending a snapshot to a manager that needs entries which are no longer in the log', { to, index: reader.meta.index });
+    host.logger.log(
+      'info',
+      'sending a snapshot to a manager that needs entries which are no longer in the log',
+      { to, index: reader.meta.index },
+    );
     return host.transport.sendSnapshot(to, peer.term, {
       meta: reader.meta,
       chunks: (from) => this.read(reader.chunks(from)),
@@ -136,7 +178,8 @@ export class Snapshots {
     try {
       yield* chunks;
     } catch (error) {
-      if (error instanceof StorageError && error.code === 'storageDamaged') this.host.diskFailed(error);
+      if (error instanceof StorageError && error.code === 'storageDamaged')
+        this.host.diskFailed(error);
       throw error;
     }
   }
@@ -156,7 +199,8 @@ export class Snapshots {
       this.stats.sendFailures += 1;
       peer.failures += 1;
       if (host.now().term !== peer.term) this.closeReader(peer);
-      else if (peer.reader !== null) peer.timer = host.clock.after(READER_KEPT_MS, () => this.closeReader(peer));
+      else if (peer.reader !== null)
+        peer.timer = host.clock.after(READER_KEPT_MS, () => this.closeReader(peer));
       host.logger.log('warn', 'a snapshot could not be sent to a manager, and will be sent again', {
         to: host.nameOf(to),
         failures: peer.failures,
@@ -175,16 +219,28 @@ export class Snapshots {
   }
 
   async close(): Promise<void> {
-    for (const peer of this.outgoing.values()) if (!peer.busy || peer.timer !== null) this.closeReader(peer);
+    for (const peer of this.outgoing.values())
+      if (!peer.busy || peer.timer !== null) this.closeReader(peer);
     await this.dropStage();
   }
 
   /** Receives a snapshot from a leader. Resolves with whether it was accepted. */
-  async receive(from: ServerId, term: Term, meta: SnapshotMeta, chunks: IncomingChunks): Promise<boolean> {
+  async receive(
+    from: ServerId,
+    term: Term,
+    meta: SnapshotMeta,
+    chunks: IncomingChunks,
+  ): Promise<boolean> {
     const { host } = this;
     const begun = host.now();
     if (!begun.alive || this.incoming || begun.installing || term < begun.term) return false;
-    const message: InstallSnapshot = { type: 'installSnapshot', from, to: host.self, term, snapshot: meta };
+    const message: InstallSnapshot = {
+      type: 'installSnapshot',
+      from,
+      to: host.self,
+      term,
+      snapshot: meta,
+    };
     if (meta.index <= begun.commit) {
       // The snapshot has nothing new. The core answers with its own position.
       host.install(message);
@@ -220,9 +276,16 @@ export class Snapshots {
         chunks: stage?.next ?? 0,
         error: String(error),
       });
-      if (error instanceof StorageError && error.code === 'storageWriteFailed') host.diskFailed(error);
-      else if (stage !== null && first !== null && !(error instanceof StorageError) && !(error instanceof Obsolete)) {
-        // The connection broke. The chunks received so far are checked and on disk, so the same stream may continue after them.
+      if (error instanceof StorageError && error.code === 'storageWriteFailed')
+        host.diskFailed(error);
+      else if (
+        stage !== null &&
+        first !== null &&
+        !(error instanceof StorageError) &&
+        !(error instanceof Obsolete)
+      ) {
+        // The connection broke. The chunks received so far are checked and on disk, so the same
+        // stream may continue after them.
         this.keepStage(stage, first);
         stage = null;
       }
@@ -233,8 +296,15 @@ export class Snapshots {
     }
   }
 
-  /** Continues the kept stage if its first chunk is the same, so that it is the same snapshot; else begins a new one. */
-  private async openStage(meta: SnapshotMeta, first: Uint8Array, chunks: IncomingChunks): Promise<SnapshotStage> {
+  /**
+   * Continues the kept stage if its first chunk is the same, so that it is the same snapshot; else
+   * begins a new one.
+   */
+  private async openStage(
+    meta: SnapshotMeta,
+    first: Uint8Array,
+    chunks: IncomingChunks,
+  ): Promise<SnapshotStage> {
     const { kept } = this;
     if (kept !== null && Buffer.compare(kept.first, first) === 0) {
       kept.timer.cancel();
@@ -247,7 +317,11 @@ export class Snapshots {
     const stage = await this.host.storage.stageSnapshot(meta);
     try {
       await stage.add(first);
-      if (stage.bare !== this.host.witness) throw new StorageError('snapshotDamaged', this.host.witness ? FULL_FOR_WITNESS : BARE_FOR_FULL);
+      if (stage.bare !== this.host.witness)
+        throw new StorageError(
+          'snapshotDamaged',
+          this.host.witness ? FULL_FOR_WITNESS : BARE_FOR_FULL,
+        );
       return stage;
     } catch (error) {
       await stage.abort().catch(() => undefined);
@@ -281,12 +355,25 @@ class Obsolete extends Error {
 /** No limit: the maximum that LevelDB accepts. */
 const SCAN_LIMIT = 0x7fff_ffff;
 
-/** Loads the persisted state into `state`, which must be new. Finished tasks stay on disk. Rejects with TooOldError if a newer build wrote it. */
-export async function restoreState(storage: Storage, state: ClusterState, versions: Versions = VERSIONS): Promise<ClusterState> {
+/**
+ * Loads the persisted state into `state`, which must be new. Finished tasks stay on disk. Rejects
+ * with TooOldError if a newer build wrote it.
+ */
+export async function restoreState(
+  storage: Storage,
+  state: ClusterState,
+  versions: Versions = VERSIONS,
+): Promise<ClusterState> {
   const restore = new Restore(state);
   try {
     for (const { gte, lt } of RESTORE_RANGES) {
-      for await (const [key, value] of storage.scanState({ gte, lt, limit: SCAN_LIMIT, reverse: false })) restore.add(key, value);
+      for await (const [key, value] of storage.scanState({
+        gte,
+        lt,
+        limit: SCAN_LIMIT,
+        reverse: false,
+      }))
+        restore.add(key, value);
       refuseNewer(state, versions);
     }
   } catch (error) {
@@ -297,5 +384,6 @@ export async function restoreState(storage: Storage, state: ClusterState, versio
 
 /** Throws TooOldError if this build does not know what counts in the cluster. */
 export function refuseNewer({ version }: ClusterState, versions: Versions): void {
-  if (version.number > newestOf(versions)) throw new TooOldError(tooOldText(newestOf(versions), version));
+  if (version.number > newestOf(versions))
+    throw new TooOldError(tooOldText(newestOf(versions), version));
 }

@@ -8,7 +8,12 @@ import { decodeBlock } from '../../cluster/format/blocks.js';
 import type { Block } from '../../cluster/words/command.js';
 import { VERSIONS, type Versions } from '../../cluster/words/versions.js';
 import { revision } from '../../cluster/words/ids.js';
-import { type Applied, type ClusterState, type FinishedLookup, newState } from '../../cluster/state/state.js';
+import {
+  type Applied,
+  type ClusterState,
+  type FinishedLookup,
+  newState,
+} from '../../cluster/state/state.js';
 import type { Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
 import { asTooOld } from '../shared/too-old.js';
@@ -24,7 +29,10 @@ export class StateMachine {
   term: Term;
   blocksApplied = 0;
   commandsApplied = 0;
-  /** The snapshot that is replacing the state, from the order to install it until it is in memory. Committed entries wait meanwhile. */
+  /**
+   * The snapshot that is replacing the state, from the order to install it until it is in memory.
+   * Committed entries wait meanwhile.
+   */
   replacing: SnapshotMeta | null = null;
   readonly writer: StateWriter;
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
@@ -44,7 +52,11 @@ export class StateMachine {
       hotTasks,
       changesKept,
       versions = VERSIONS,
-    }: { readonly hotTasks?: number | undefined; readonly changesKept?: Retention | undefined; readonly versions?: Versions | undefined } = {},
+    }: {
+      readonly hotTasks?: number | undefined;
+      readonly changesKept?: Retention | undefined;
+      readonly versions?: Versions | undefined;
+    } = {},
   ) {
     const { applied } = storage.recovered;
     this.storage = storage;
@@ -63,11 +75,13 @@ export class StateMachine {
   }
 
   /**
-   * Applies the next entry. `block` is its decoded content, or null to decode it. Returns no outcomes and events unless it has commands. Throws TooOldError if a
-   * newer build wrote the entry.
+   * Applies the next entry. `block` is its decoded content, or null to decode it. Returns no
+   * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
+   * entry.
    */
   apply(entry: Entry, block: Block | null): Applied {
-    if (entry.index !== this.index + 1) throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
+    if (entry.index !== this.index + 1)
+      throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
     this.index = entry.index;
     this.term = entry.term;
     this.writer.applied(entry);
@@ -81,7 +95,10 @@ export class StateMachine {
     return applied;
   }
 
-  /** Returns null while a snapshot replaces the state, because the old state must not be written over it. */
+  /**
+   * Returns null while a snapshot replaces the state, because the old state must not be written
+   * over it.
+   */
   takeWrite(): StateWrite | null {
     return this.replacing === null ? this.writer.take(this.state, this.index, this.term) : null;
   }
@@ -94,7 +111,9 @@ export class StateMachine {
     for (const entry of entries) this.backlog.push(entry);
   }
 
-  /** Loads the installed snapshot `meta` into memory. Resolves with the entries that were held back. */
+  /**
+   * Loads the installed snapshot `meta` into memory. Resolves with the entries that were held back.
+   */
   async replace(meta: SnapshotMeta): Promise<Entry[]> {
     this.state = await restoreState(this.storage, this.empty(), this.versions);
     this.index = meta.index;

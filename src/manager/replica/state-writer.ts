@@ -11,8 +11,9 @@ import { LogCompaction } from './log-compaction.js';
 /** If more tasks have changed, they are written without waiting for flushMs. */
 const DIRTY_MAX = 30_000;
 /**
- * The same limit while the backlog grows. It is lower, because encoding these tasks blocks the event loop. If tasks finish as fast as they arrive, waiting pays
- * off: most finish before they are ever written as pending.
+ * The same limit while the backlog grows. It is lower, because encoding these tasks blocks the
+ * event loop. If tasks finish as fast as they arrive, waiting pays off: most finish before they are
+ * ever written as pending.
  */
 const BACKLOG_MAX = 6000;
 
@@ -26,18 +27,22 @@ interface Waiter {
 }
 
 /**
- * Decides when changes of the state are written to disk: at most `flushMs` after the first of them. The log has them meanwhile, and a task that starts and finishes
- * in between is written only once.
+ * Decides when changes of the state are written to disk: at most `flushMs` after the first of them.
+ * The log has them meanwhile, and a task that starts and finishes in between is written only once.
  *
- * All managers apply the same entries at the same time. Each uses a random share of its limits, or all would block to encode their changes at once, and no quorum
- * would be left to commit new entries.
+ * All managers apply the same entries at the same time. Each uses a random share of its limits, or
+ * all would block to encode their changes at once, and no quorum would be left to commit new
+ * entries.
  */
 export class StateWriter {
   /** The log position of the persisted state. */
   durable: SnapshotMeta;
   /** The configuration at the position of the state in memory. */
   private configuration: Configuration;
-  /** The last applied entry that changed something to write. A noop changes nothing, so the state in memory may be at a later index. */
+  /**
+   * The last applied entry that changed something to write. A noop changes nothing, so the state in
+   * memory may be at a later index.
+   */
   private changedIndex: LogIndex;
   private readonly clock: Clock;
   private readonly random: Random;
@@ -50,7 +55,13 @@ export class StateWriter {
   private urgent = false;
   private readonly waiters: Waiter[] = [];
 
-  constructor(clock: Clock, random: Random, flushMs: number, logBytesKept: number, applied: SnapshotMeta) {
+  constructor(
+    clock: Clock,
+    random: Random,
+    flushMs: number,
+    logBytesKept: number,
+    applied: SnapshotMeta,
+  ) {
     this.clock = clock;
     this.random = random;
     this.share = randomShare(random);
@@ -69,7 +80,8 @@ export class StateWriter {
   applied(entry: Entry): void {
     if (entry.kind === 'configuration') this.configuration = decodeConfiguration(entry.data);
     this.logCompaction.applied(entry, this.configuration);
-    // On a witness only the position changes. It must be written too, or the log could never be compacted.
+    // On a witness only the position changes. It must be written too, or the log could never be
+    // compacted.
     if (entry.kind === 'noop') return;
     this.changedIndex = entry.index;
     this.unwrittenSinceMs ??= this.clock.nowMs();
@@ -78,18 +90,28 @@ export class StateWriter {
   /** Returns the changes to write now, or null if no write is due. */
   take(state: ClusterState, index: LogIndex, term: Term): StateWrite | null {
     if (this.unwrittenSinceMs === null) return null;
-    const due = this.urgent || this.clock.nowMs() - this.unwrittenSinceMs >= this.flushMs * this.share || this.overBudget(state);
+    const due =
+      this.urgent ||
+      this.clock.nowMs() - this.unwrittenSinceMs >= this.flushMs * this.share ||
+      this.overBudget(state);
     if (!due) return null;
     const { changes, mark } = takeChanges(state);
     this.unwrittenSinceMs = null;
     this.urgent = false;
     this.share = randomShare(this.random);
-    return { changes, applied: { index, term, configuration: this.configuration }, durable: () => changesDurable(state, mark) };
+    return {
+      changes,
+      applied: { index, term, configuration: this.configuration },
+      durable: () => changesDurable(state, mark),
+    };
   }
 
   private overBudget(state: ClusterState): boolean {
     const { alive, finished } = dirtyCount(state);
-    return alive + finished > DIRTY_MAX * this.share || (alive > BACKLOG_MAX * this.share && finished * 2 < alive);
+    return (
+      alive + finished > DIRTY_MAX * this.share ||
+      (alive > BACKLOG_MAX * this.share && finished * 2 < alive)
+    );
   }
 
   compaction(streaming: boolean): SnapshotMeta | null {

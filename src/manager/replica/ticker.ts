@@ -1,12 +1,16 @@
 import type { Clock, Timer } from '../../clock.js';
 import type { MonotonicTime } from '../../cluster/words/time.js';
 
-/** After a short delay, missed ticks are made up for. A longer gap is a stall, and counts as one tick (docs/raft-traps.md, A50). */
+/**
+ * After a short delay, missed ticks are made up for. A longer gap is a stall, and counts as one
+ * tick (docs/raft-traps.md, A50).
+ */
 const CATCH_UP_TICKS_MAX = 4;
 
 /**
- * Ticks by the monotonic clock. After a stall of the event loop, messages from other managers are still unread, so making up for all missed ticks would look like
- * silence and start an election. Instead there is one tick with the length of the stall.
+ * Ticks by the monotonic clock. After a stall of the event loop, messages from other managers are
+ * still unread, so making up for all missed ticks would look like silence and start an election.
+ * Instead there is one tick with the length of the stall.
  */
 export class Ticker {
   /** When the last tick was due. */
@@ -16,7 +20,11 @@ export class Ticker {
   private readonly onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
   private timer: Timer | null = null;
 
-  constructor(clock: Clock, tickMs: number, call: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void) {
+  constructor(
+    clock: Clock,
+    tickMs: number,
+    call: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void,
+  ) {
     this.clock = clock;
     this.tickMs = tickMs;
     this.onTicks = call;

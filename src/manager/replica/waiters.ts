@@ -2,7 +2,10 @@ import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
 import type { TaskId } from '../../cluster/words/ids.js';
 import type { Clock, Timer } from '../../clock.js';
 
-/** Callers that wait until something happens to a task. Works on every manager, because followers apply too. */
+/**
+ * Callers that wait until something happens to a task. Works on every manager, because followers
+ * apply too.
+ */
 export class TaskWaiters {
   private readonly clock: Clock;
   private readonly max: number;
@@ -22,7 +25,10 @@ export class TaskWaiters {
     return this.count >= this.max;
   }
 
-  /** Resolves on the next `wake` for this task, after `ms`, or on abort. The caller must look at the state again. */
+  /**
+   * Resolves on the next `wake` for this task, after `ms`, or on abort. The caller must look at the
+   * state again.
+   */
   wait(taskId: TaskId, ms: number, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
       let timer: Timer | null = null;
@@ -57,7 +63,8 @@ export class TaskWaiters {
 
   /** Wakes callers whose task has finished, after events were missed. */
   wakeFinished(state: ClusterState): void {
-    for (const [taskId, set] of [...this.waiters]) if (!state.tasks.has(taskId)) for (const done of [...set]) done();
+    for (const [taskId, set] of [...this.waiters])
+      if (!state.tasks.has(taskId)) for (const done of [...set]) done();
   }
 }
 

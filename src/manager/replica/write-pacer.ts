@@ -15,7 +15,10 @@ export class WritePacer {
     this.#clock = clock;
   }
 
-  /** Returns null if the write may start now, or else a promise for its turn. That rejects with `overloaded` if the wait would be too long. */
+  /**
+   * Returns null if the write may start now, or else a promise for its turn. That rejects with
+   * `overloaded` if the wait would be too long.
+   */
   admit(bytes: number, bytesPerSecond: number): Promise<void> | null {
     const nowMs = this.#clock.nowMs();
     const waitMs = this.#freeAtMs - nowMs - BURST_MS;
@@ -29,9 +32,11 @@ export class WritePacer {
       );
     this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + (1000 * bytes) / bytesPerSecond;
     if (waitMs <= 0 && this.#last === null) return null;
-    const turn = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(() => {
-      if (this.#last === turn) this.#last = null;
-    });
+    const turn = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(
+      () => {
+        if (this.#last === turn) this.#last = null;
+      },
+    );
     this.#last = turn;
     return turn;
   }

@@ -4,7 +4,10 @@ import type { Endpoint } from '../../endpoint.js';
 
 export type { Endpoint };
 
-/** Paths of a certificate with its chain, and of its key. People may replace the files while the manager runs. */
+/**
+ * Paths of a certificate with its chain, and of its key. People may replace the files while the
+ * manager runs.
+ */
 export interface PemFiles {
   readonly cert: string;
   readonly key: string;
@@ -15,10 +18,15 @@ export interface ManagerSettings {
   /** Unique in its cluster. */
   readonly name: string;
   readonly directory: string;
-  /** The addresses at which others reach it: host:port of its peer port, and the base URL of its API. */
+  /**
+   * The addresses at which others reach it: host:port of its peer port, and the base URL of its
+   * API.
+   */
   readonly at: { readonly peer: string; readonly api: string };
   readonly listen: { readonly peer: Endpoint; readonly api: Endpoint };
-  /** Peer addresses by manager name, which this manager uses instead of those in the address book. */
+  /**
+   * Peer addresses by manager name, which this manager uses instead of those in the address book.
+   */
   readonly reach?: ReadonlyMap<string, string>;
   readonly labels: { readonly [label: string]: string };
   /** A witness votes and acknowledges, but holds no tasks (raft/README.md, witnesses). */
@@ -43,7 +51,9 @@ export interface ManagerSettings {
   readonly backups?: BackupPlan;
 }
 
-/** Every `everyMs` the leader makes a backup in `directory`, and keeps the newest `keep` of them. */
+/**
+ * Every `everyMs` the leader makes a backup in `directory`, and keeps the newest `keep` of them.
+ */
 export interface BackupPlan {
   readonly everyMs: number;
   readonly keep: number;
@@ -54,7 +64,9 @@ export interface BackupPlan {
 export interface ManagerConfig extends ManagerSettings {
   readonly clusterId: string;
   readonly serverId: ServerId;
-  /** The size of state that this manager's heap holds. Absent if it sets no limit, like a witness. */
+  /**
+   * The size of state that this manager's heap holds. Absent if it sets no limit, like a witness.
+   */
   readonly heapCapacityBytes?: number;
 }
 
@@ -77,9 +89,15 @@ export interface Timing {
   readonly leaseMs: number;
   /** How long a write waits for its commit before it is answered outcomeUnknown. */
   readonly writeTimeoutMs: number;
-  /** How long changes of the state may wait until they are written to the database. The log has them meanwhile. */
+  /**
+   * How long changes of the state may wait until they are written to the database. The log has them
+   * meanwhile.
+   */
   readonly flushMs: number;
-  /** A newer cluster version takes effect after all managers have known it for this long. Until then the previous release can come back. */
+  /**
+   * A newer cluster version takes effect after all managers have known it for this long. Until then
+   * the previous release can come back.
+   */
   readonly upgradeAfterMs: number;
 }
 
@@ -127,4 +145,5 @@ export const DEFAULT_LIMITS: Limits = {
 };
 
 export const isAnyHost = ({ host }: Endpoint): boolean => host === '0.0.0.0' || host === '::';
-export const endpointText = ({ host, port }: Endpoint): string => `${host.includes(':') ? `[${host}]` : host}:${port}`;
+export const endpointText = ({ host, port }: Endpoint): string =>
+  `${host.includes(':') ? `[${host}]` : host}:${port}`;

@@ -5,7 +5,10 @@ export type DiskLevel = (typeof LEVELS)[number];
 export interface DiskRoom {
   readonly freeBytes: number;
   readonly sizeBytes: number;
-  /** The free space that the unfinished tasks need to finish or be cancelled, which writes each of them again. Default 0. */
+  /**
+   * The free space that the unfinished tasks need to finish or be cancelled, which writes each of
+   * them again. Default 0.
+   */
   readonly backlogBytes?: number;
   /** The free space that the database needs for its next compaction. Default 0. */
   readonly compactionBytes?: number;
@@ -14,7 +17,10 @@ export interface DiskRoom {
 const MEBI = 1 << 20;
 const GIBI = 1 << 30;
 
-/** The size of the reserve file, which is deleted when the disk is full: compaction needs space to free space. */
+/**
+ * The size of the reserve file, which is deleted when the disk is full: compaction needs space to
+ * free space.
+ */
 export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
   Math.min(Math.floor(Math.max(sizeBytes / 100, Math.min(sizeBytes / 16, 32 * MEBI))), maxBytes);
 
@@ -23,11 +29,15 @@ export const reserveBytes = (sizeBytes: number, maxBytes: number): number =>
  *
  *   low    people are warned
  *   short  if most managers are at this level, the cluster takes no new tasks
- *   out    if most managers are at this level, the cluster starts no tasks; the manager deletes its reserve file
+ *   out if most managers are at this level, the cluster starts no tasks; the manager deletes its
+ *     reserve file
  *
- * On a small disk the thresholds are larger shares of it, because a manager writes some megabytes at a time.
+ * On a small disk the thresholds are larger shares of it, because a manager writes some megabytes
+ * at a time.
  */
-export function thresholdsOf(sizeBytes: number): { readonly [Level in Exclude<DiskLevel, 'ample'>]: number } {
+export function thresholdsOf(sizeBytes: number): {
+  readonly [Level in Exclude<DiskLevel, 'ample'>]: number;
+} {
   const low = Math.min(Math.max(sizeBytes / 20, 256 * MEBI), 2 * GIBI, sizeBytes / 4);
   return { low, short: Math.min(low / 2, GIBI / 2), out: Math.min(low / 4, GIBI / 4) };
 }
@@ -35,12 +45,19 @@ export function thresholdsOf(sizeBytes: number): { readonly [Level in Exclude<Di
 export function levelOf({ freeBytes, sizeBytes, backlogBytes = 0 }: DiskRoom): DiskLevel {
   const { low, short, out } = thresholdsOf(sizeBytes);
   const spareBytes = freeBytes - backlogBytes;
-  return freeBytes < out ? 'out' : spareBytes < short ? 'short' : spareBytes < low ? 'low' : 'ample';
+  return freeBytes < out
+    ? 'out'
+    : spareBytes < short
+      ? 'short'
+      : spareBytes < low
+        ? 'low'
+        : 'ample';
 }
 
 /**
- * The bytes of tasks per second that cannot fill a disk before the leader notices: a task is written twice, and reports of free space are seconds old.
- * Never 0, because cancelling is the way out of a full disk. `room` is null if it is unknown.
+ * The bytes of tasks per second that cannot fill a disk before the leader notices: a task is
+ * written twice, and reports of free space are seconds old. Never 0, because cancelling is the way
+ * out of a full disk. `room` is null if it is unknown.
  */
 export function safeWriteRate(room: DiskRoom | null): number {
   if (room === null) return Number.MAX_SAFE_INTEGER;
@@ -51,7 +68,8 @@ export function safeWriteRate(room: DiskRoom | null): number {
   return spareBytes < 0 ? out / 64 : Math.max((spareBytes - out) / 25, out / 16);
 }
 
-export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean => LEVELS.indexOf(level) >= LEVELS.indexOf(other);
+export const isAtLeast = (level: DiskLevel, other: DiskLevel): boolean =>
+  LEVELS.indexOf(level) >= LEVELS.indexOf(other);
 
 /** The level that most voters have reached: then the others are too few to commit a write. */
 export function majorityLevel(levels: readonly DiskLevel[]): DiskLevel {

@@ -5,8 +5,9 @@ export const NOT_A_NUMBER = -2;
 const CONTAINER_BYTES = 32;
 
 /**
- * Estimates the size of a parsed JSON value by its characters, without escapes, and its containers. Returns TOO_DEEP if it has more than `levels` levels, and NOT_A_NUMBER for a
- * number that JSON cannot represent: 1e999 parses to Infinity, which would be null on every other manager.
+ * Estimates the size of a parsed JSON value by its characters, without escapes, and its containers.
+ * Returns TOO_DEEP if it has more than `levels` levels, and NOT_A_NUMBER for a number that JSON
+ * cannot represent: 1e999 parses to Infinity, which would be null on every other manager.
  */
 export function measureJson(value: unknown, levels: number): number {
   switch (typeof value) {
@@ -41,7 +42,10 @@ export function measureJson(value: unknown, levels: number): number {
 
 const encoder = new TextEncoder();
 
-/** Whether the value takes more than `max` bytes as JSON. `measured` is the result of `measureJson`. PERF: encodes the value only if the estimate leaves a doubt. */
+/**
+ * Whether the value takes more than `max` bytes as JSON. `measured` is the result of `measureJson`.
+ * PERF: encodes the value only if the estimate leaves a doubt.
+ */
 export function largerThan(value: unknown, measured: number, max: number): boolean {
   // One character is at most six bytes (\u0000), and never less than one.
   if (measured * 6 <= max) return false;

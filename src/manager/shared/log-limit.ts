@@ -1,7 +1,10 @@
 import type { Clock } from '../../clock.js';
 import type { Logger, LogLevel } from '../../logger.js';
 
-/** Writes at most one line per key in `everyMs`. The next line has the number of suppressed ones. `keysMax` bounds its memory. */
+/**
+ * Writes at most one line per key in `everyMs`. The next line has the number of suppressed ones.
+ * `keysMax` bounds its memory.
+ */
 export class LimitedLog {
   readonly #logger: Logger;
   readonly #clock: Clock;
@@ -23,7 +26,13 @@ export class LimitedLog {
       return;
     }
     if (known === undefined && this.#last.size >= this.#keysMax) this.#last.clear();
-    this.#logger.log(level, message, known !== undefined && known.suppressed > 0 ? { ...fields, suppressed: known.suppressed } : fields);
+    this.#logger.log(
+      level,
+      message,
+      known !== undefined && known.suppressed > 0
+        ? { ...fields, suppressed: known.suppressed }
+        : fields,
+    );
     this.#last.set(key, { atMs: nowMs, suppressed: 0 });
   }
 }

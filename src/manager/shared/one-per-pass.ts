@@ -1,7 +1,10 @@
 import Denque from 'denque';
 import type { Clock } from '../../clock.js';
 
-/** Lets one caller proceed in each pass of the event loop, in order, so that a burst of expensive requests does not delay Raft's heartbeats. */
+/**
+ * Lets one caller proceed in each pass of the event loop, in order, so that a burst of expensive
+ * requests does not delay Raft's heartbeats.
+ */
 export class OnePerPass {
   private readonly clock: Clock;
   private readonly queue = new Denque<() => void>();

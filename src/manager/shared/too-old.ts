@@ -9,10 +9,20 @@ export class TooOldError extends Error {
   }
 }
 
-/** Turns the decoding error of an unknown version or command into a TooOldError, and returns any other error as it is. */
+/**
+ * Turns the decoding error of an unknown version or command into a TooOldError, and returns any
+ * other error as it is.
+ */
 export function asTooOld(error: unknown): unknown {
-  if (!(error instanceof CodecError) || (error.code !== 'unknownVersion' && error.code !== 'unknownCommand')) return error;
-  return new TooOldError(`a newer release wrote data that this build cannot read: start that release again, or a newer one. ${error.message}`, {
-    cause: error,
-  });
+  if (
+    !(error instanceof CodecError) ||
+    (error.code !== 'unknownVersion' && error.code !== 'unknownCommand')
+  )
+    return error;
+  return new TooOldError(
+    `a newer release wrote data that this build cannot read: start that release again, or a newer one. ${error.message}`,
+    {
+      cause: error,
+    },
+  );
 }

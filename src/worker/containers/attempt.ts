@@ -29,7 +29,10 @@ export interface AttemptContext {
   readonly logger: Logger;
   /** The labels by which the worker finds its containers after a restart. */
   labels(assignment: Assignment): { readonly [label: string]: string };
-  /** The name depends on the attempt only, and the engine accepts a name once. So no attempt gets a second container. */
+  /**
+   * The name depends on the attempt only, and the engine accepts a name once. So no attempt gets a
+   * second container.
+   */
   nameOf(epoch: number): string;
   nodeId(): string;
   /** Environment variables that the task can override. */
@@ -45,7 +48,10 @@ export interface AttemptContext {
 /** The smallest limits that Docker accepts. */
 const MEMORY_MIB_MIN = 6;
 const CPU_MILLIS_MIN = 10;
-/** How long a new task waits for an engine that does not answer. After that it returns to the cluster. */
+/**
+ * How long a new task waits for an engine that does not answer. After that it returns to the
+ * cluster.
+ */
 const ENGINE_WAIT_MS = 2000;
 /** How long to wait after SIGKILL for the end of a container. */
 const KILL_WAIT_MS = 10_000;
@@ -54,7 +60,10 @@ const LOG_WAIT_MS = 10_000;
 /** How the engine stores the log of a container: the last 8 to 16 MB of it. */
 const LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '8m', 'max-file': '2' } };
 
-/** Runs one attempt in a container. After any interruption it asks the engine for the state of the container, and continues from there. */
+/**
+ * Runs one attempt in a container. After any interruption it asks the engine for the state of the
+ * container, and continues from there.
+ */
 export class ContainerAttempt implements RunningAttempt {
   readonly done: Promise<AttemptEnding>;
   private readonly assignment: Assignment;
@@ -75,8 +84,17 @@ export class ContainerAttempt implements RunningAttempt {
   private killAtMs = Number.POSITIVE_INFINITY;
   private timer: Timer | null = null;
 
-  /** `found` is the container of this attempt that an earlier process of the worker has left, or null. */
-  constructor(assignment: Assignment, run: ContainerRun, found: string | null, hooks: ExecutorHooks, context: AttemptContext) {
+  /**
+   * `found` is the container of this attempt that an earlier process of the worker has left, or
+   * null.
+   */
+  constructor(
+    assignment: Assignment,
+    run: ContainerRun,
+    found: string | null,
+    hooks: ExecutorHooks,
+    context: AttemptContext,
+  ) {
     this.assignment = assignment;
     this.run = run;
     this.id = found;
@@ -102,7 +120,11 @@ export class ContainerAttempt implements RunningAttempt {
     this.timer = this.context.clock.after(graceMs, () => {
       if (this.id !== null) this.context.engine.kill(this.id).catch(() => {});
       this.timer = this.context.clock.after(KILL_WAIT_MS, () => {
-        this.context.logger.log('error', 'a container could not be killed, or its engine does not answer: its attempt counts as ended', this.names());
+        this.context.logger.log(
+          'error',
+          'a container could not be killed, or its engine does not answer: its attempt counts as ended',
+          this.names(),
+        );
         this.finish(this.stoppedEnd());
       });
     });
@@ -139,7 +161,8 @@ export class ContainerAttempt implements RunningAttempt {
           continue;
         }
         if (this.stopped !== null) return this.stoppedEnd();
-        if (!(await this.within(ENGINE_WAIT_MS, back))) return ending('returned', { error: error.message });
+        if (!(await this.within(ENGINE_WAIT_MS, back)))
+          return ending('returned', { error: error.message });
       }
     }
   }
@@ -147,12 +170,17 @@ export class ContainerAttempt implements RunningAttempt {
   /** Returns false if the promise takes longer. */
   private async within(ms: number, promise: Promise<unknown>): Promise<boolean> {
     const late = new AbortController();
-    const inTime = await Promise.race([promise.then(() => true), pause(this.context.clock, ms, late.signal).then(() => false)]);
+    const inTime = await Promise.race([
+      promise.then(() => true),
+      pause(this.context.clock, ms, late.signal).then(() => false),
+    ]);
     late.abort();
     return inTime;
   }
 
-  /** Continues from the current state of the container to its end. Throws the errors of the engine. */
+  /**
+   * Continues from the current state of the container to its end. Throws the errors of the engine.
+   */
   private async continue(): Promise<AttemptEnding> {
     const { engine } = this.context;
     let state: ContainerState['Status'] = 'created';
@@ -212,13 +240,22 @@ export class ContainerAttempt implements RunningAttempt {
 
   private description(run: ContainerRun): object {
     const { taskId, epoch, attempt, resources } = this.assignment;
-    const own = { ...this.context.variables, QUORATE_TASK_ID: taskId, QUORATE_EPOCH: epoch, QUORATE_ATTEMPT: attempt, QUORATE_NODE_ID: this.context.nodeId() };
+    const own = {
+      ...this.context.variables,
+      QUORATE_TASK_ID: taskId,
+      QUORATE_EPOCH: epoch,
+      QUORATE_ATTEMPT: attempt,
+      QUORATE_NODE_ID: this.context.nodeId(),
+    };
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
-    const memory = Math.max(memoryMiB || this.context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
+    const memory =
+      Math.max(memoryMiB || this.context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
     return {
       Image: run.image,
       ...(run.command === undefined ? {} : { Cmd: run.command }),
-      Env: Object.entries({ ...this.context.defaults, ...run.env, ...own }).map(([name, value]) => `${name}=${value}`),
+      Env: Object.entries({ ...this.context.defaults, ...run.env, ...own }).map(
+        ([name, value]) => `${name}=${value}`,
+      ),
       WorkingDir: run.cwd ?? '',
       User: run.user ?? '',
       ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
@@ -226,14 +263,23 @@ export class ContainerAttempt implements RunningAttempt {
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.
         Init: true,
-        // The limit for memory and swap together. By default the container could use the same amount of swap in addition.
+        // The limit for memory and swap together. By default the container could use the same
+        // amount of swap in addition.
         Memory: memory,
         MemorySwap: memory,
         OomScoreAdj: oomScoreAdjFor(memoryMiB),
         PidsLimit: this.context.limits.maxProcesses,
         // Docker refuses more processors than the machine has.
-        NanoCpus: cpuMillis === 0 ? 0 : Math.min(Math.max(cpuMillis, CPU_MILLIS_MIN), cpus().length * 1000) * 1_000_000,
-        Mounts: (run.mounts ?? []).map(({ source, target, readOnly }) => ({ Type: 'bind', Source: source, Target: target, ReadOnly: readOnly })),
+        NanoCpus:
+          cpuMillis === 0
+            ? 0
+            : Math.min(Math.max(cpuMillis, CPU_MILLIS_MIN), cpus().length * 1000) * 1_000_000,
+        Mounts: (run.mounts ?? []).map(({ source, target, readOnly }) => ({
+          Type: 'bind',
+          Source: source,
+          Target: target,
+          ReadOnly: readOnly,
+        })),
         ...(run.network == null ? {} : { NetworkMode: run.network }),
         SecurityOpt: ['no-new-privileges'],
         LogConfig: LOG_CONFIG,
@@ -248,28 +294,48 @@ export class ContainerAttempt implements RunningAttempt {
     } catch (error) {
       // Without the engine, continue() fails, too, and reads the log again later.
       if (!(error instanceof EngineGone))
-        this.context.logger.log('info', 'the log of a container could not be read to its end', { ...this.names(), error: String(error) });
+        this.context.logger.log('info', 'the log of a container could not be read to its end', {
+          ...this.names(),
+          error: String(error),
+        });
     }
   }
 
   private stoppedEnd(): AttemptEnding {
     const reason = this.stopped ?? 'superseded';
-    return ending(stoppedState(reason), { ...this.hooks.output.result(), error: stoppedText(reason, this.assignment.timeoutMs) });
+    return ending(stoppedState(reason), {
+      ...this.hooks.output.result(),
+      error: stoppedText(reason, this.assignment.timeoutMs),
+    });
   }
 
   private async outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<AttemptEnding> {
     const what = { ...this.hooks.output.result(), exitCode };
-    if (this.stopped !== null) return ending(stoppedState(this.stopped), { ...what, error: stoppedText(this.stopped, this.assignment.timeoutMs) });
+    if (this.stopped !== null)
+      return ending(stoppedState(this.stopped), {
+        ...what,
+        error: stoppedText(this.stopped, this.assignment.timeoutMs),
+      });
     const { memoryMiB = 0 } = this.assignment.resources ?? {};
     const events =
-      this.endedUnseen || (exitCode === KILLED && !OOMKilled) ? await this.context.engine.events(this.id as string, this.context.clock.wallMs()) : [];
-    // An engine that restarts stops its containers, and many programs then exit with 0. If the engine has events from the start on and no kill, the program ended by itself.
+      this.endedUnseen || (exitCode === KILLED && !OOMKilled)
+        ? await this.context.engine.events(this.id as string, this.context.clock.wallMs())
+        : [];
+    // An engine that restarts stops its containers, and many programs then exit with 0. If the
+    // engine has events from the start on and no kill, the program ended by itself.
     if (this.endedUnseen && (!events.includes('start') || events.includes('kill')))
-      return ending('returned', { ...what, error: 'the container was stopped from outside: its engine was stopped or restarted' });
+      return ending('returned', {
+        ...what,
+        error: 'the container was stopped from outside: its engine was stopped or restarted',
+      });
     // A pipeline exits with 0 if only its first part was killed.
     if (exitCode === 0 && !OOMKilled) return ending('succeeded', what);
-    if (!OOMKilled && !events.includes('oom')) return ending('failed', { ...what, error: `exited with code ${exitCode}` });
-    const why = memoryMiB > 0 ? `it took more than the ${memoryMiB} MiB of memory that it asked for` : 'the machine had no memory left for it';
+    if (!OOMKilled && !events.includes('oom'))
+      return ending('failed', { ...what, error: `exited with code ${exitCode}` });
+    const why =
+      memoryMiB > 0
+        ? `it took more than the ${memoryMiB} MiB of memory that it asked for`
+        : 'the machine had no memory left for it';
     return refusal('outOfMemory', `${why} (exited with code ${exitCode})`, what);
   }
 
@@ -277,20 +343,49 @@ export class ContainerAttempt implements RunningAttempt {
   private async refused(error: Error): Promise<AttemptEnding> {
     const { image } = this.run;
     if (this.stopped !== null) return this.stoppedEnd();
-    if (error instanceof NotAllowed) return refusal(error.code, error.message, { final: error.code !== 'mountMissing' });
-    if (error instanceof NotFetched) return refusal(error.code, error.message, { final: error.code === 'imageNotFound' });
-    if (!(error instanceof EngineError)) return failure(`the container could not be run: ${error.message}`);
+    if (error instanceof NotAllowed)
+      return refusal(error.code, error.message, { final: error.code !== 'mountMissing' });
+    if (error instanceof NotFetched)
+      return refusal(error.code, error.message, { final: error.code === 'imageNotFound' });
+    if (!(error instanceof EngineError))
+      return failure(`the container could not be run: ${error.message}`);
     const { status, message } = error;
     if (/no such image/i.test(message))
-      return refusal('imageNotFound', `image ${image} is not on this node, and the task does not allow to pull it`, { final: true });
-    if (/no such container/i.test(message)) return refusal('containerRemoved', 'the container was removed from outside while its task ran');
-    if (/bind source path does not exist/i.test(message)) return refusal('mountMissing', `a file or folder to mount does not exist on this node: ${message}`);
-    if (/network \S+ not found/i.test(message)) return refusal('networkMissing', `the container engine of this node has no such network: ${message}`);
-    const exitCode = status === 400 || /executable|exec format|permission denied/i.test(message) ? await this.startExitCode() : null;
-    return refusal('containerNotStarted', `the container of ${image} could not be started: ${message}`, { exitCode });
+      return refusal(
+        'imageNotFound',
+        `image ${image} is not on this node, and the task does not allow to pull it`,
+        { final: true },
+      );
+    if (/no such container/i.test(message))
+      return refusal(
+        'containerRemoved',
+        'the container was removed from outside while its task ran',
+      );
+    if (/bind source path does not exist/i.test(message))
+      return refusal(
+        'mountMissing',
+        `a file or folder to mount does not exist on this node: ${message}`,
+      );
+    if (/network \S+ not found/i.test(message))
+      return refusal(
+        'networkMissing',
+        `the container engine of this node has no such network: ${message}`,
+      );
+    const exitCode =
+      status === 400 || /executable|exec format|permission denied/i.test(message)
+        ? await this.startExitCode()
+        : null;
+    return refusal(
+      'containerNotStarted',
+      `the container of ${image} could not be started: ${message}`,
+      { exitCode },
+    );
   }
 
-  /** Like a shell, the engine sets 127 if the program does not exist, and 126 if it cannot be started. */
+  /**
+   * Like a shell, the engine sets 127 if the program does not exist, and 126 if it cannot be
+   * started.
+   */
   private async startExitCode(): Promise<number | null> {
     const { id } = this;
     if (id === null) return null;
@@ -307,7 +402,9 @@ const KILLED = 137;
 class NotFetched extends Error {
   readonly code: 'imageNotFound' | 'imageNotFetched';
   constructor(image: string, { status, message }: EngineError) {
-    super(`image ${image} ${status === 404 ? 'does not exist, or its registry does not allow this node to pull it' : 'could not be pulled'}: ${message}`);
+    super(
+      `image ${image} ${status === 404 ? 'does not exist, or its registry does not allow this node to pull it' : 'could not be pulled'}: ${message}`,
+    );
     this.code = status === 404 ? 'imageNotFound' : 'imageNotFetched';
   }
 }

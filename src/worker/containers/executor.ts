@@ -3,7 +3,12 @@ import type { Logger } from '../../logger.js';
 import type { ClusterMark } from '../../protocol/era.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import { NO_GPUS } from '../executors/exec.js';
-import { type Executor, type ExecutorHooks, failure, type RunningAttempt } from '../executors/executor.js';
+import {
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  type RunningAttempt,
+} from '../executors/executor.js';
 import { type AttemptContext, ContainerAttempt } from './attempt.js';
 import { Engine, type Listed } from './engine.js';
 import { type Given, NOTHING_GIVEN, variablesOf } from '../given.js';
@@ -15,11 +20,24 @@ export interface ContainerOptions {
   readonly socket: string;
   readonly rules: ContainerRules;
   readonly limits: AttemptContext['limits'];
-  /** Whether this node offers GPUs. If it does, a container sees only the GPUs that its task has. */
+  /**
+   * Whether this node offers GPUs. If it does, a container sees only the GPUs that its task has.
+   */
   readonly hasGpus: () => boolean;
-  /** `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal). `cluster` is null before the first registration. */
-  readonly worker: { readonly key: string; readonly start: string; readonly nodeId: string; readonly cluster: ClusterMark | null };
-  /** Whether the container of this attempt is still needed: the attempt runs, or its end was not acknowledged yet. */
+  /**
+   * `key` stays the same over restarts of the worker, and `start` is new each time (hexadecimal).
+   * `cluster` is null before the first registration.
+   */
+  readonly worker: {
+    readonly key: string;
+    readonly start: string;
+    readonly nodeId: string;
+    readonly cluster: ClusterMark | null;
+  };
+  /**
+   * Whether the container of this attempt is still needed: the attempt runs, or its end was not
+   * acknowledged yet.
+   */
   readonly wanted: (epoch: number) => boolean;
   /** Called when `available` changes. */
   readonly onChange: () => void;
@@ -45,8 +63,9 @@ const LIST_TIMEOUT_MS = 5000;
 const LAST_SWEEP_MS = 10_000;
 
 /**
- * Runs attempts in containers. It lists the containers of this worker at intervals, and removes those that are not needed any more. While the engine does not
- * answer, the worker does not offer to run containers.
+ * Runs attempts in containers. It lists the containers of this worker at intervals, and removes
+ * those that are not needed any more. While the engine does not answer, the worker does not offer
+ * to run containers.
  */
 export class ContainerExecutor implements Executor {
   private readonly options: ContainerOptions;
@@ -82,7 +101,13 @@ export class ContainerExecutor implements Executor {
         'quorate.node': worker.nodeId,
         'quorate.task': assignment.taskId,
         [EPOCH]: String(assignment.epoch),
-        [ASSIGNMENT]: JSON.stringify({ ...assignment, run: { type: 'container', image: assignment.run.type === 'container' ? assignment.run.image : '' } }),
+        [ASSIGNMENT]: JSON.stringify({
+          ...assignment,
+          run: {
+            type: 'container',
+            image: assignment.run.type === 'container' ? assignment.run.image : '',
+          },
+        }),
       }),
       nameOf: (epoch) => this.nameOf(epoch),
       engineBack: () => this.engineBack(),
@@ -94,7 +119,10 @@ export class ContainerExecutor implements Executor {
     return this.engineAnswers === true;
   }
 
-  /** Finds containers that an earlier process has left. The caller must start their attempts like new ones. start() then continues with the container. */
+  /**
+   * Finds containers that an earlier process has left. The caller must start their attempts like
+   * new ones. start() then continues with the container.
+   */
   async open(): Promise<Survivor[]> {
     const survivors: Survivor[] = [];
     await this.sweep((listed) => {
@@ -102,16 +130,30 @@ export class ContainerExecutor implements Executor {
       if (survivor !== null) survivors.push(survivor);
       return survivor !== null;
     });
-    if (survivors.length > 0) this.guard ??= new Guard(this.options.socket, this.options.worker.start, this.options.logger);
-    // With the new name they belong to this process, and the guard of the earlier one does not remove them.
-    await Promise.all([...this.found].map(([epoch, id]) => this.engine.rename(id, this.nameOf(epoch)).catch(() => {})));
+    if (survivors.length > 0)
+      this.guard ??= new Guard(this.options.socket, this.options.worker.start, this.options.logger);
+    // With the new name they belong to this process, and the guard of the earlier one does not
+    // remove them.
+    await Promise.all(
+      [...this.found].map(([epoch, id]) =>
+        this.engine.rename(id, this.nameOf(epoch)).catch(() => {}),
+      ),
+    );
     // If a task has two attempts, the newer one must be started last.
     return survivors.sort((a, b) => a.assignment.epoch - b.assignment.epoch);
   }
 
-  start(assignment: Assignment, hooks: ExecutorHooks, given: Given = NOTHING_GIVEN): RunningAttempt {
+  start(
+    assignment: Assignment,
+    hooks: ExecutorHooks,
+    given: Given = NOTHING_GIVEN,
+  ): RunningAttempt {
     const { run, epoch } = assignment;
-    if (run.type !== 'container') return { stop() {}, done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)) };
+    if (run.type !== 'container')
+      return {
+        stop() {},
+        done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)),
+      };
     this.guard ??= new Guard(this.options.socket, this.options.worker.start, this.options.logger);
     const found = this.found.get(epoch) ?? null;
     this.found.delete(epoch);
@@ -157,7 +199,9 @@ export class ContainerExecutor implements Executor {
     this.timer?.cancel();
     this.timer = clock.after(ms, () => {
       this.nextSweepMs = Number.POSITIVE_INFINITY;
-      this.sweeping = this.sweeping.then(() => this.sweep(({ Labels }) => wanted(Number(Labels[EPOCH]))));
+      this.sweeping = this.sweeping.then(() =>
+        this.sweep(({ Labels }) => wanted(Number(Labels[EPOCH]))),
+      );
     });
   }
 
@@ -182,7 +226,10 @@ export class ContainerExecutor implements Executor {
     const unwanted = listed.filter((each) => !kept.includes(each));
     const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.engine.remove(Id)));
     for (const each of removed)
-      if (each.status === 'rejected') logger.log('warn', 'a container could not be removed: the worker will try again', { error: String(each.reason) });
+      if (each.status === 'rejected')
+        logger.log('warn', 'a container could not be removed: the worker will try again', {
+          error: String(each.reason),
+        });
     if (answers) for (const resolve of this.engineWaiters.splice(0)) resolve();
     const answered = this.engineAnswers === true;
     this.engineAnswers = answers;
@@ -196,7 +243,8 @@ export class ContainerExecutor implements Executor {
     if (State === 'created') return null;
     try {
       const assignment = JSON.parse(Labels[ASSIGNMENT] ?? '') as Assignment;
-      // This process does not know which devices the container uses. They are free when it is removed.
+      // This process does not know which devices the container uses. They are free when it is
+      // removed.
       if (assignment.devices !== undefined) return null;
       this.found.set(assignment.epoch, Id);
       return { assignment, ranMs: Math.max(0, this.options.clock.wallMs() - Created * 1000) };

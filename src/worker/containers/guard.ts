@@ -2,7 +2,10 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import type { Logger } from '../../logger.js';
 
-/** How long containers wait for a restart of their worker. After that its node is lost, and their tasks run elsewhere. */
+/**
+ * How long containers wait for a restart of their worker. After that its node is lost, and their
+ * tasks run elsewhere.
+ */
 const RESTART_S = 10;
 /** The time between the stop signal and SIGKILL, as for the programs of a killed worker. */
 const GRACE_S = 5;
@@ -15,11 +18,18 @@ export class Guard {
 
   constructor(socket: string, start: string, logger: Logger) {
     // In its own session: Ctrl-C in the worker's terminal must not end it.
-    this.child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], { detached: true, stdio: ['pipe', 'ignore', 'ignore'] });
+    this.child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], {
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore'],
+    });
     this.child.on('error', ({ message }) =>
-      logger.log('warn', 'perl cannot be started to guard containers: if this worker is killed and does not restart, its containers keep running', {
-        reason: message,
-      }),
+      logger.log(
+        'warn',
+        'perl cannot be started to guard containers: if this worker is killed and does not restart, its containers keep running',
+        {
+          reason: message,
+        },
+      ),
     );
     const { stdin } = this.child;
     stdin?.on('error', () => {});

@@ -13,8 +13,10 @@ interface StreamPosition {
 }
 
 /**
- * Decodes the log of a container. Each frame has a header of eight bytes (1 for stdout or 2 for stderr, three zeros, the length as a big-endian number), then a
- * time, and a line or a piece of one. When the engine begins a new log file, it repeats lines. These are not newer than the last one, and are skipped.
+ * Decodes the log of a container. Each frame has a header of eight bytes (1 for stdout or 2 for
+ * stderr, three zeros, the length as a big-endian number), then a time, and a line or a piece of
+ * one. When the engine begins a new log file, it repeats lines. These are not newer than the last
+ * one, and are skipped.
  */
 export class LogFrames {
   private readonly write: (stream: OutputStream, piece: Uint8Array) => void;
@@ -29,14 +31,17 @@ export class LogFrames {
     this.write = write;
   }
 
-  /** Decodes the next bytes of the log, which can end anywhere. Throws an Error if they are no log. */
+  /**
+   * Decodes the next bytes of the log, which can end anywhere. Throws an Error if they are no log.
+   */
   read(bytes: Buffer): void {
     const all = this.rest.length === 0 ? bytes : Buffer.concat([this.rest, bytes]);
     let at = 0;
     while (all.length - at >= HEADER_BYTES) {
       const length = all.readUInt32BE(at + 4);
       const kind = all[at];
-      if (kind === undefined || kind > 2 || length > FRAME_BYTES_MAX) throw new Error('the container engine sent a log in an unknown format');
+      if (kind === undefined || kind > 2 || length > FRAME_BYTES_MAX)
+        throw new Error('the container engine sent a log in an unknown format');
       if (all.length - at - HEADER_BYTES < length) break;
       at += HEADER_BYTES;
       this.piece(kind === 2 ? 'stderr' : 'stdout', all.subarray(at, at + length));
@@ -58,5 +63,8 @@ export class LogFrames {
   }
 }
 
-/** Compares RFC 3339 times in UTC. Podman leaves out zeros at the end of the fraction, so the Z must not be compared. */
+/**
+ * Compares RFC 3339 times in UTC. Podman leaves out zeros at the end of the fraction, so the Z must
+ * not be compared.
+ */
 const isEarlier = (a: string, b: string): boolean => a.replace(/Z$/, '') < b.replace(/Z$/, '');

@@ -11,19 +11,32 @@ export interface RegistryLogin {
 }
 
 /**
- * Returns the login that `docker login` has stored for the registry of this image, or null if there is none. Does not read
- * credential helpers. https://docs.docker.com/reference/cli/docker/login/#default-behavior
+ * Returns the login that `docker login` has stored for the registry of this image, or null if there
+ * is none. Does not read credential helpers.
+ * https://docs.docker.com/reference/cli/docker/login/#default-behavior
  */
-export function credentialsFor(image: string, environment: NodeJS.ProcessEnv = process.env): RegistryLogin | null {
+export function credentialsFor(
+  image: string,
+  environment: NodeJS.ProcessEnv = process.env,
+): RegistryLogin | null {
   const [first = ''] = image.split('/');
-  const registry = image.includes('/') && /[.:]|^localhost$/.test(first) && !/^(index\.)?docker\.io$/.test(first) ? first : DOCKER_HUB;
+  const registry =
+    image.includes('/') && /[.:]|^localhost$/.test(first) && !/^(index\.)?docker\.io$/.test(first)
+      ? first
+      : DOCKER_HUB;
   try {
     const file = join(environment['DOCKER_CONFIG'] ?? join(homedir(), '.docker'), 'config.json');
-    const { auths = {} } = JSON.parse(readFileSync(file, 'utf8')) as { readonly auths?: { readonly [registry: string]: { readonly auth?: string } } };
+    const { auths = {} } = JSON.parse(readFileSync(file, 'utf8')) as {
+      readonly auths?: { readonly [registry: string]: { readonly auth?: string } };
+    };
     const login = Buffer.from(auths[registry]?.auth ?? '', 'base64').toString();
     const colon = login.indexOf(':');
     if (colon < 0) return null;
-    return { username: login.slice(0, colon), password: login.slice(colon + 1), serveraddress: registry };
+    return {
+      username: login.slice(0, colon),
+      password: login.slice(colon + 1),
+      serveraddress: registry,
+    };
   } catch {
     return null;
   }

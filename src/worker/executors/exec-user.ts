@@ -23,10 +23,14 @@ const DEFAULT_USER = 'quorate-task';
 const NOBODY = '65534';
 
 /**
- * Chooses the user for programs. Returns null for the worker's own user. Throws ExecUserError if `requested` cannot be used.
- * `development` means that the cluster is on this machine and requires no token.
+ * Chooses the user for programs. Returns null for the worker's own user. Throws ExecUserError if
+ * `requested` cannot be used. `development` means that the cluster is on this machine and requires
+ * no token.
  */
-export function chooseExecUser(requested: string | undefined, development: boolean): ExecUser | null {
+export function chooseExecUser(
+  requested: string | undefined,
+  development: boolean,
+): ExecUser | null {
   const ownUid = process.getuid?.();
   if (requested === undefined) {
     if (ownUid !== 0) return null;
@@ -35,22 +39,33 @@ export function chooseExecUser(requested: string | undefined, development: boole
   }
   if (requested === String(ownUid)) return null;
   const user = findUser(requested);
-  if (user === null) throw new ExecUserError(`there is no user "${requested}" on this machine: create it, or give a numeric user id`);
+  if (user === null)
+    throw new ExecUserError(
+      `there is no user "${requested}" on this machine: create it, or give a numeric user id`,
+    );
   if (user.uid === ownUid) return null;
   // Without root, programs would inherit the capability that lets the worker switch users.
   if (ownUid !== 0 || !succeedsAs(user, 'true'))
-    throw new ExecUserError(`this worker cannot run programs as ${user.name}: start it as root, with CAP_SETUID and CAP_SETGID`);
+    throw new ExecUserError(
+      `this worker cannot run programs as ${user.name}: start it as root, with CAP_SETUID and CAP_SETGID`,
+    );
   return user;
 }
 
 /** Logs a warning if programs can read the token file or the secrets directory at `path`. */
 export function warnIfReadable(user: ExecUser, path: string, logger: Logger): void {
   if (succeedsAs(user, '[ -r "$0" ] || [ -x "$0" ]', path))
-    logger.log('warn', `programs run as ${user.name} and can read ${path}: give it to root, and run chmod go= ${path}`);
+    logger.log(
+      'warn',
+      `programs run as ${user.name} and can read ${path}: give it to root, and run chmod go= ${path}`,
+    );
 }
 
 function succeedsAs({ uid, gid }: ExecUser, script: string, ...args: string[]): boolean {
-  return spawnSync('/bin/sh', ['-c', script, ...args], { uid, gid, env: {}, stdio: 'ignore' }).status === 0;
+  return (
+    spawnSync('/bin/sh', ['-c', script, ...args], { uid, gid, env: {}, stdio: 'ignore' }).status ===
+    0
+  );
 }
 
 /** Looks up a name or a user id. An id needs no account: its group then has the same number. */
@@ -61,17 +76,33 @@ function findUser(nameOrId: string): ExecUser | null {
     .find(([name, , uid]) => uid !== undefined && (name === nameOrId || uid === nameOrId));
   if (entry === undefined) {
     const id = Number(nameOrId);
-    return /^\d{1,9}$/.test(nameOrId) ? { name: nameOrId, uid: id, gid: id, groups: [id], home: null } : null;
+    return /^\d{1,9}$/.test(nameOrId)
+      ? { name: nameOrId, uid: id, gid: id, groups: [id], home: null }
+      : null;
   }
   const [name = '', , uid, gid, , home = ''] = entry;
-  const groups = spawnSync('id', ['-G', '--', name], { encoding: 'utf8' }).stdout?.match(/\d+/g) ?? [gid];
-  return { name, uid: Number(uid), gid: Number(gid), groups: groups.map(Number), home: ownerOf(home) === Number(uid) ? home : null };
+  const groups = spawnSync('id', ['-G', '--', name], { encoding: 'utf8' }).stdout?.match(
+    /\d+/g,
+  ) ?? [gid];
+  return {
+    name,
+    uid: Number(uid),
+    gid: Number(gid),
+    groups: groups.map(Number),
+    home: ownerOf(home) === Number(uid) ? home : null,
+  };
 }
 
-/** Lines in the format of passwd(5). getent also knows directory services, but not every system has it. */
+/**
+ * Lines in the format of passwd(5). getent also knows directory services, but not every system has
+ * it.
+ */
 function passwdEntries(nameOrId: string): string {
   try {
-    return spawnSync('getent', ['passwd', nameOrId], { encoding: 'utf8' }).stdout ?? readFileSync('/etc/passwd', 'utf8');
+    return (
+      spawnSync('getent', ['passwd', nameOrId], { encoding: 'utf8' }).stdout ??
+      readFileSync('/etc/passwd', 'utf8')
+    );
   } catch {
     return '';
   }

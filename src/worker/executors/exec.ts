@@ -16,7 +16,14 @@ import {
   stoppedText,
 } from './executor.js';
 import { type Given, NOTHING_GIVEN, variablesOf } from '../given.js';
-import type { Containment, Program, ProgramEvents, ProgramExit, ProgramHost, StartStep } from './host.js';
+import type {
+  Containment,
+  Program,
+  ProgramEvents,
+  ProgramExit,
+  ProgramHost,
+  StartStep,
+} from './host.js';
 import { oomScoreAdjFor } from '../control-groups.js';
 import type { ExecUser } from './exec-user.js';
 import { startingFilesMax } from './files-max.js';
@@ -27,8 +34,22 @@ import type { AttemptOutput } from './output.js';
 import { ScratchDirectories } from './scratch.js';
 import { signalName, signalNumber } from './signals.js';
 
-/** The only variables that a program inherits from the worker. Secrets in the worker's environment stay there. */
-export const INHERITED = ['PATH', 'HOME', 'USER', 'LOGNAME', 'SHELL', 'LANG', 'LANGUAGE', 'LC_ALL', 'LC_CTYPE', 'TZ'] as const;
+/**
+ * The only variables that a program inherits from the worker. Secrets in the worker's environment
+ * stay there.
+ */
+export const INHERITED = [
+  'PATH',
+  'HOME',
+  'USER',
+  'LOGNAME',
+  'SHELL',
+  'LANG',
+  'LANGUAGE',
+  'LC_ALL',
+  'LC_CTYPE',
+  'TZ',
+] as const;
 
 export const NO_GPUS = { CUDA_VISIBLE_DEVICES: '' };
 
@@ -52,16 +73,27 @@ export interface ExecOptions {
 }
 
 export interface ExecExecutor extends Executor {
-  /** How the worker finds all processes of a program. Rejects if the requested way does not work here. */
+  /**
+   * How the worker finds all processes of a program. Rejects if the requested way does not work
+   * here.
+   */
   readonly containment: Promise<Containment>;
   /** Kills all running programs. */
   close(): void;
 }
 
-/** Runs programs without a shell. An attempt includes all processes that its program starts, and ends with the last of them. */
+/**
+ * Runs programs without a shell. An attempt includes all processes that its program starts, and
+ * ends with the last of them.
+ */
 export function createExecExecutor(options: ExecOptions): ExecExecutor {
   const running = new Set<ExecAttempt>();
-  const hosts = new Hosts({ containment: options.containment ?? null, filesMax: startingFilesMax(), clock: options.clock, logger: options.logger });
+  const hosts = new Hosts({
+    containment: options.containment ?? null,
+    filesMax: startingFilesMax(),
+    clock: options.clock,
+    logger: options.logger,
+  });
   const { user = null } = options;
   const scratches = new ScratchDirectories(options.nodeId, user, options.logger);
   const base = ownLoginVariables();
@@ -72,9 +104,14 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   }
   return {
     containment: hosts.containment,
-    start(assignment: Assignment, { output }: ExecutorHooks, given: Given = NOTHING_GIVEN): RunningAttempt {
+    start(
+      assignment: Assignment,
+      { output }: ExecutorHooks,
+      given: Given = NOTHING_GIVEN,
+    ): RunningAttempt {
       const { run } = assignment;
-      if (run.type !== 'exec') return over(failure(`exec executor: cannot run a task of type ${run.type}`));
+      if (run.type !== 'exec')
+        return over(failure(`exec executor: cannot run a task of type ${run.type}`));
       const settings = { ...PROGRAM_OPTIONS, ...run };
       const variables = {
         ...(options.hasGpus?.() === true ? NO_GPUS : null),
@@ -85,23 +122,40 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         QUORATE_ATTEMPT: String(assignment.attempt),
         QUORATE_NODE_ID: options.nodeId,
       };
-      if ([...run.argv, ...Object.entries(variables).flat(), run.cwd ?? ''].some((text) => text.includes('\0')))
-        return over(failure(`cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`));
+      if (
+        [...run.argv, ...Object.entries(variables).flat(), run.cwd ?? ''].some((text) =>
+          text.includes('\0'),
+        )
+      )
+        return over(
+          failure(
+            `cannot start ${run.argv[0]}: its arguments, environment and directory must not contain NUL`,
+          ),
+        );
       const { resources = { cpuMillis: 0, memoryMiB: 0 } } = assignment;
       let group: Group | null;
       let scratch: string;
       try {
         group = options.limits?.make(assignment.epoch, resources) ?? null;
       } catch (error) {
-        return over(failure(`cannot start ${run.argv[0]}: its control group cannot be made (${(error as Error).message})`));
+        return over(
+          failure(
+            `cannot start ${run.argv[0]}: its control group cannot be made (${(error as Error).message})`,
+          ),
+        );
       }
       try {
         scratch = scratches.create();
       } catch (error) {
         group?.remove();
-        return over(failure(`cannot start ${run.argv[0]}: its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`));
+        return over(
+          failure(
+            `cannot start ${run.argv[0]}: its scratch directory cannot be created (${(error as Error).message}); check the worker's TMPDIR`,
+          ),
+        );
       }
-      const login = user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
+      const login =
+        user === null ? null : { ...loginVariables(user.name), HOME: user.home ?? scratch };
       const program: Program = {
         argv: run.argv,
         environment: { HOME: scratch, ...base, ...login, TMPDIR: scratch, ...variables },
@@ -113,10 +167,18 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
         mergeOutput: settings.mergeOutput,
         groups: group?.directories ?? [],
       };
-      const attempt = new ExecAttempt(assignment, program, settings, { output, group }, options, hosts, () => {
-        running.delete(attempt);
-        void scratches.remove(scratch);
-      });
+      const attempt = new ExecAttempt(
+        assignment,
+        program,
+        settings,
+        { output, group },
+        options,
+        hosts,
+        () => {
+          running.delete(attempt);
+          void scratches.remove(scratch);
+        },
+      );
       running.add(attempt);
       return attempt;
     },
@@ -127,9 +189,15 @@ export function createExecExecutor(options: ExecOptions): ExecExecutor {
   };
 }
 
-const loginVariables = (name: string): Record<string, string> => ({ USER: name, LOGNAME: name, SHELL: '/bin/sh' });
+const loginVariables = (name: string): Record<string, string> => ({
+  USER: name,
+  LOGNAME: name,
+  SHELL: '/bin/sh',
+});
 
-/** Defaults for a worker that was started without these variables, as by systemd or in a container. */
+/**
+ * Defaults for a worker that was started without these variables, as by systemd or in a container.
+ */
 function ownLoginVariables(): Record<string, string> {
   try {
     const { username, homedir } = userInfo();
@@ -220,7 +288,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.exit = exit;
     if (this.stopped !== null) return;
     this.timer = this.clock.after(this.settings.finishMs, () => {
-      this.logger.log('info', 'a program has ended, but processes that it started still run: they are stopped now', this.names());
+      this.logger.log(
+        'info',
+        'a program has ended, but processes that it started still run: they are stopped now',
+        this.names(),
+      );
       this.endWithin(this.assignment.graceMs);
     });
   }
@@ -241,7 +313,12 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   lost(reason: string): void {
     this.onGone?.();
-    if (!this.killed) this.logger.log('warn', 'the supervisor of a program was killed from outside, and the program with it', { ...this.names(), reason });
+    if (!this.killed)
+      this.logger.log(
+        'warn',
+        'the supervisor of a program was killed from outside, and the program with it',
+        { ...this.names(), reason },
+      );
     this.finish();
   }
 
@@ -254,7 +331,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     host.run(this.program, this);
   }
 
-  /** Signals every process of the attempt once, and kills those that are left after `graceMs`. A later call can only shorten the grace. */
+  /**
+   * Signals every process of the attempt once, and kills those that are left after `graceMs`. A
+   * later call can only shorten the grace.
+   */
   private endWithin(graceMs: number): void {
     if (!this.asked) {
       this.asked = true;
@@ -274,7 +354,11 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     this.killed = true;
     this.host?.kill();
     this.timer = this.clock.after(KILL_WAIT_MS, () => {
-      this.logger.log('error', 'a process survived SIGKILL: its attempt counts as ended', this.names());
+      this.logger.log(
+        'error',
+        'a process survived SIGKILL: its attempt counts as ended',
+        this.names(),
+      );
       this.survived = true;
       this.host?.close();
       this.finish();
@@ -292,7 +376,10 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
 
   private outcome(): AttemptEnding {
     // Without an exit status the program was killed, or was stopped before it began.
-    const { code, signal } = this.exit ?? { code: null, signal: this.host === null && this.stopped !== null ? null : 9 };
+    const { code, signal } = this.exit ?? {
+      code: null,
+      signal: this.host === null && this.stopped !== null ? null : 9,
+    };
     const name = signal === null ? null : signalName(signal);
     const what = {
       // Real-time signals have no names, so they are reported as shells do.
@@ -300,14 +387,29 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
       signal: name,
       ...this.written.result(),
     };
-    if (this.stopped !== null) return ending(stoppedState(this.stopped), { ...what, error: stoppedText(this.stopped, this.assignment.timeoutMs) });
+    if (this.stopped !== null)
+      return ending(stoppedState(this.stopped), {
+        ...what,
+        error: stoppedText(this.stopped, this.assignment.timeoutMs),
+      });
     if (this.refusal !== null) return ending('failed', this.refusal);
-    const how = signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
-    // Checked before the exit code, because a pipeline exits with 0 if only its first part was killed.
+    const how =
+      signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
+    // Checked before the exit code, because a pipeline exits with 0 if only its first part was
+    // killed.
     const exhausted = this.group?.outOfMemory(signal === 9 || code === 137) ?? null;
     if (exhausted === 'task')
-      return refusal('outOfMemory', `it took more than the ${this.assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`, what);
-    if (exhausted === 'node') return refusal('outOfMemory', `the node ran out of memory for tasks, and the kernel killed a process of this one (${how})`, what);
+      return refusal(
+        'outOfMemory',
+        `it took more than the ${this.assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`,
+        what,
+      );
+    if (exhausted === 'node')
+      return refusal(
+        'outOfMemory',
+        `the node ran out of memory for tasks, and the kernel killed a process of this one (${how})`,
+        what,
+      );
     return code === 0 ? ending('succeeded', what) : ending('failed', { ...what, error: how });
   }
 

@@ -19,13 +19,16 @@ export interface AttemptEnding {
 }
 
 export interface RunningAttempt {
-  /** Asks the attempt to end, and forces it to after `graceMs`. The first reason counts. A later call can only shorten the grace. */
+  /**
+   * Asks the attempt to end, and forces it to after `graceMs`. The first reason counts. A later
+   * call can only shorten the grace.
+   */
   stop(reason: StopReason, graceMs: number): void;
   /** Settles exactly once, never rejects. */
   readonly done: Promise<AttemptEnding>;
   /**
-   * Returns null if nothing of the attempt runs any more. Otherwise a part of it could not be ended, and the promise resolves when that part is gone. Called at
-   * most once, after `done`.
+   * Returns null if nothing of the attempt runs any more. Otherwise a part of it could not be
+   * ended, and the promise resolves when that part is gone. Called at most once, after `done`.
    */
   leftover?(): Promise<void> | null;
 }
@@ -36,7 +39,10 @@ export interface ExecutorHooks {
   readonly output: AttemptOutput;
 }
 
-/** Runs attempts of one type of task. `start` must not throw: an attempt that cannot be started ends as `failed`. */
+/**
+ * Runs attempts of one type of task. `start` must not throw: an attempt that cannot be started ends
+ * as `failed`.
+ */
 export interface Executor {
   start(assignment: Assignment, hooks: ExecutorHooks, given?: Given): RunningAttempt;
 }
@@ -47,8 +53,16 @@ export const ERROR_CHARS_MAX = 16_384;
 export const failure = (error: string): AttemptEnding => ending('failed', { error });
 
 /** A failure with a code, which is also the beginning of the text. */
-export const refusal = (code: string, message: string, what: Partial<AttemptResult> = {}): AttemptEnding =>
-  ending('failed', { ...what, error: `${code}: ${message}`, thrown: [{ name: 'Error', message, code }] });
+export const refusal = (
+  code: string,
+  message: string,
+  what: Partial<AttemptResult> = {},
+): AttemptEnding =>
+  ending('failed', {
+    ...what,
+    error: `${code}: ${message}`,
+    thrown: [{ name: 'Error', message, code }],
+  });
 
 /** Describes a thrown value. It can be anything, even a proxy that throws when it is converted. */
 export function thrownText(thrown: unknown): string {
@@ -59,15 +73,27 @@ export function thrownText(thrown: unknown): string {
   }
 }
 
-export function ending(state: AttemptEnding['state'], what: Partial<AttemptResult>, valueBytes = 0): AttemptEnding {
+export function ending(
+  state: AttemptEnding['state'],
+  what: Partial<AttemptResult>,
+  valueBytes = 0,
+): AttemptEnding {
   const { error = null } = what;
   const result: AttemptResult = {
     ...NO_RESULT,
     ...what,
-    error: error !== null && error.length > ERROR_CHARS_MAX ? `${error.slice(0, ERROR_CHARS_MAX)}...` : error,
+    error:
+      error !== null && error.length > ERROR_CHARS_MAX
+        ? `${error.slice(0, ERROR_CHARS_MAX)}...`
+        : error,
   };
-  const outputBytes = result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputTurns.length;
-  return { state, result, bytes: 200 + outputBytes + (result.error === null ? 0 : result.error.length) + valueBytes };
+  const outputBytes =
+    result.output.length + (result.outputBase64?.length ?? 0) + 6 * result.outputTurns.length;
+  return {
+    state,
+    result,
+    bytes: 200 + outputBytes + (result.error === null ? 0 : result.error.length) + valueBytes,
+  };
 }
 
 /** Adds the output of the attempt, if there is some. */
@@ -75,11 +101,19 @@ export function withOutput(end: AttemptEnding, output: AttemptOutput): AttemptEn
   // PERF: most handlers write nothing.
   if (output.total === 0) return end;
   const written = output.result();
-  return { ...end, result: { ...end.result, ...written }, bytes: end.bytes + written.output.length };
+  return {
+    ...end,
+    result: { ...end.result, ...written },
+    bytes: end.bytes + written.output.length,
+  };
 }
 
-/** The result as it is reported, without default values. PERF: they would be most of a report's bytes. */
-export const reported = (result: AttemptResult): ReportedResult => nonDefaultFields<AttemptResult>(NO_RESULT, result);
+/**
+ * The result as it is reported, without default values. PERF: they would be most of a report's
+ * bytes.
+ */
+export const reported = (result: AttemptResult): ReportedResult =>
+  nonDefaultFields<AttemptResult>(NO_RESULT, result);
 
 /** The state of an attempt that was told to stop, even if it then succeeded. */
 export function stoppedState(reason: StopReason): AttemptEnding['state'] {

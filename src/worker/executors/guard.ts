@@ -1,10 +1,15 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import type { Logger } from '../../logger.js';
 
-/** The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of their tasks are not known here. */
+/**
+ * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
+ * their tasks are not known here.
+ */
 const GRACE_S = 5;
 
-/** Reads `+ group` and `- group` lines. At the end of its input it ends the groups that are left. */
+/**
+ * Reads `+ group` and `- group` lines. At the end of its input it ends the groups that are left.
+ */
 const SCRIPT = `
 groups=' '
 while read -r change group; do
@@ -26,8 +31,9 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
 `;
 
 /**
- * Ends the programs of a worker that crashed or was killed with SIGKILL. The guard is a shell in its own session that knows the process groups of the programs.
- * Its input ends with the worker. It is started with the first program.
+ * Ends the programs of a worker that crashed or was killed with SIGKILL. The guard is a shell in
+ * its own session that knows the process groups of the programs. Its input ends with the worker. It
+ * is started with the first program.
  */
 export class Guard {
   private readonly logger: Logger;
@@ -60,7 +66,12 @@ export class Guard {
     if (this.missing) return;
     let shell: ChildProcess;
     try {
-      shell = spawn('/bin/sh', ['-c', SCRIPT], { detached: true, stdio: ['pipe', 'ignore', 'ignore'], cwd: '/', env: { PATH: process.env.PATH ?? '' } });
+      shell = spawn('/bin/sh', ['-c', SCRIPT], {
+        detached: true,
+        stdio: ['pipe', 'ignore', 'ignore'],
+        cwd: '/',
+        env: { PATH: process.env.PATH ?? '' },
+      });
     } catch (error) {
       // ENOMEM and similar errors. A throw would fail an attempt whose program runs already.
       this.failed(error as NodeJS.ErrnoException);
@@ -90,7 +101,11 @@ export class Guard {
     this.missing = error.code === 'ENOENT' || error.code === 'EACCES';
     if (this.warned) return;
     this.warned = true;
-    this.logger.log('warn', '/bin/sh cannot be started to guard programs: if this worker is killed, its programs keep running', { error: error.message });
+    this.logger.log(
+      'warn',
+      '/bin/sh cannot be started to guard programs: if this worker is killed, its programs keep running',
+      { error: error.message },
+    );
   }
 
   private send(change: '+' | '-', group: number): void {

@@ -1,4 +1,7 @@
-/** The code of a handler thread (threads.ts). It runs the handlers of one module, one attempt at a time. */
+/**
+ * The code of a handler thread (threads.ts). It runs the handlers of one module, one attempt at a
+ * time.
+ */
 import { parentPort, workerData } from 'node:worker_threads';
 import { systemClock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
@@ -11,11 +14,16 @@ import { describeThrown } from './thrown.js';
 import { responsible } from './responsible.js';
 import type { ThreadOrder, ThreadWord } from './threads.js';
 
-/** The main thread enforces the limits by ending this thread. This is the longest timer of Node.js. */
+/**
+ * The main thread enforces the limits by ending this thread. This is the longest timer of Node.js.
+ */
 const NO_LIMIT_MS = 2 ** 31 - 1;
 
 const tell = (word: ThreadWord): void => parentPort?.postMessage(word);
-const logger: Logger = { log: (level, message, fields) => tell({ type: 'log', level, message, fields }), child: () => logger };
+const logger: Logger = {
+  log: (level, message, fields) => tell({ type: 'log', level, message, fields }),
+  child: () => logger,
+};
 /** Sends output to the main thread, which keeps it. */
 class ForwardedOutput extends AttemptOutput {
   override write(stream: OutputStream, chunk: Uint8Array): void {
@@ -23,13 +31,21 @@ class ForwardedOutput extends AttemptOutput {
     tell({ type: 'output', stream, chunk: new Uint8Array(chunk) });
   }
 }
-/** The current attempt. `assignment` is set first, because the first lines of a handler can already end the thread. */
+/**
+ * The current attempt. `assignment` is set first, because the first lines of a handler can already
+ * end the thread.
+ */
 let assignment: Assignment | null = null;
 let running: RunningAttempt | null = null;
 
 try {
   const handlers = await loadHandlers(new URL(workerData as string));
-  const executor = createHandlerExecutor({ handlers, clock: systemClock, logger, maxBlockMs: NO_LIMIT_MS });
+  const executor = createHandlerExecutor({
+    handlers,
+    clock: systemClock,
+    logger,
+    maxBlockMs: NO_LIMIT_MS,
+  });
   parentPort?.on('message', (order: ThreadOrder) => {
     if (order.type === 'stop') {
       running?.stop(order.reason, NO_LIMIT_MS);
@@ -37,7 +53,8 @@ try {
     }
     assignment = order.assignment;
     const hooks = {
-      progress: (fraction: number | null, message: string | null) => tell({ type: 'progress', fraction, message }),
+      progress: (fraction: number | null, message: string | null) =>
+        tell({ type: 'progress', fraction, message }),
       output: new ForwardedOutput(),
     };
     running = executor.start(assignment, hooks, order.given);
@@ -59,8 +76,14 @@ process.on('uncaughtException', (error) => {
 });
 
 process.prependListener('exit', (code) => {
-  const how = new Error(`the handler called process.exit(${code}), which ends its thread: return or throw instead`);
+  const how = new Error(
+    `the handler called process.exit(${code}), which ends its thread: return or throw instead`,
+  );
   // The stack then begins where the handler made the call.
   Error.captureStackTrace(how, process.exit);
-  tell({ type: 'broken', error: describeThrown(how), epoch: (responsible() ?? assignment)?.epoch ?? null });
+  tell({
+    type: 'broken',
+    error: describeThrown(how),
+    epoch: (responsible() ?? assignment)?.epoch ?? null,
+  });
 });

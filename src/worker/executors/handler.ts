@@ -2,7 +2,15 @@ import { fileURLToPath } from 'node:url';
 import { type Json, JSON_DEPTH_MAX } from '../../cluster/words/model.js';
 import type { Clock, Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import { type AnySchema, type CheckedHandler, type Handler, type HandlerContext, type Handlers, type OutputOf, withInput } from '../../protocol/jobs.js';
+import {
+  type AnySchema,
+  type CheckedHandler,
+  type Handler,
+  type HandlerContext,
+  type Handlers,
+  type OutputOf,
+  withInput,
+} from '../../protocol/jobs.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
 import {
   type AttemptEnding,
@@ -23,10 +31,13 @@ import { type CodeOwner, runFor } from './responsible.js';
 import { describeThrown, threw } from './thrown.js';
 
 /**
- * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema that checks the input first. It returns a JSON value or a
- * promise of one. `undefined` counts as null.
+ * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
+ * that checks the input first. It returns a JSON value or a promise of one. `undefined` counts as
+ * null.
  */
-export function defineHandlers<Schemas, H>(handlers: H & { readonly [Name in keyof Schemas]: Handler | Checked<Schemas[Name]> }): H {
+export function defineHandlers<Schemas, H>(
+  handlers: H & { readonly [Name in keyof Schemas]: Handler | Checked<Schemas[Name]> },
+): H {
   return handlers;
 }
 /** The compiler infers the schema from `input`, and from that the type of the input of `run`. */
@@ -36,7 +47,10 @@ interface Checked<Schema> {
 }
 
 const isHandler = (value: unknown): boolean =>
-  typeof value === 'function' || (typeof value === 'object' && value !== null && typeof (value as Partial<CheckedHandler>).run === 'function');
+  typeof value === 'function' ||
+  (typeof value === 'object' &&
+    value !== null &&
+    typeof (value as Partial<CheckedHandler>).run === 'function');
 
 /** Returns the handler as a function that checks its input. */
 function functionOf(name: string, handler: Handlers[string]): Handler {
@@ -45,16 +59,26 @@ function functionOf(name: string, handler: Handlers[string]): Handler {
   return (given, context) => withInput(name, schema, given, (input) => run(input, context));
 }
 
-/** Loads the handlers of a module. The message of an error continues a sentence that begins with the module. */
+/**
+ * Loads the handlers of a module. The message of an error continues a sentence that begins with the
+ * module.
+ */
 export async function loadHandlers(module: URL): Promise<Handlers> {
   let loaded: { readonly default?: unknown };
   try {
     loaded = (await import(module.href)) as typeof loaded;
   } catch (error) {
-    throw new Error(`could not be loaded: ${thrownText(error instanceof Error ? error.message : error)}${remedy(error, module)}`, { cause: error });
+    throw new Error(
+      `could not be loaded: ${thrownText(error instanceof Error ? error.message : error)}${remedy(error, module)}`,
+      { cause: error },
+    );
   }
   const handlers = loaded.default;
-  if (typeof handlers !== 'object' || handlers === null || !Object.values(handlers).every(isHandler))
+  if (
+    typeof handlers !== 'object' ||
+    handlers === null ||
+    !Object.values(handlers).every(isHandler)
+  )
     throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
   return handlers as Handlers;
 }
@@ -90,14 +114,25 @@ export function createHandlerExecutor(options: {
   /** How long a handler without a timeout may block the main loop. */
   readonly maxBlockMs: number;
 }): Executor {
-  const handlers = new Map(Object.entries(options.handlers).map(([name, handler]) => [name, functionOf(name, handler)]));
+  const handlers = new Map(
+    Object.entries(options.handlers).map(([name, handler]) => [name, functionOf(name, handler)]),
+  );
   return {
-    start(assignment: Assignment, hooks: ExecutorHooks, given: Given = NOTHING_GIVEN): RunningAttempt {
-      if (assignment.run.type !== 'handler') return ended(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
+    start(
+      assignment: Assignment,
+      hooks: ExecutorHooks,
+      given: Given = NOTHING_GIVEN,
+    ): RunningAttempt {
+      if (assignment.run.type !== 'handler')
+        return ended(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
       const handler = handlers.get(assignment.run.name);
       if (handler === undefined) {
         const known = [...handlers.keys()].sort().join(', ');
-        return ended(failure(`handlerNotFound: this worker has no handler '${assignment.run.name}'; it has ${known === '' ? 'none' : known}`));
+        return ended(
+          failure(
+            `handlerNotFound: this worker has no handler '${assignment.run.name}'; it has ${known === '' ? 'none' : known}`,
+          ),
+        );
       }
       return new HandlerAttempt(assignment, handler, assignment.run.input, hooks, given, options);
     },
@@ -106,7 +141,10 @@ export function createHandlerExecutor(options: {
 
 const ended = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
 
-/** PERF: there are tens of thousands of these per second, so a timer and an AbortController are created only when they are needed. */
+/**
+ * PERF: there are tens of thousands of these per second, so a timer and an AbortController are
+ * created only when they are needed.
+ */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   readonly done: Promise<AttemptEnding>;
   private readonly assignment: Assignment;
@@ -143,7 +181,8 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     this.done = new Promise((resolve) => {
       this.resolve = resolve;
     });
-    // Even the check whether the result is a promise can run code of the handler, and throw: a getter, a proxy or its own `then`.
+    // Even the check whether the result is a promise can run code of the handler, and throw: a
+    // getter, a proxy or its own `then`.
     try {
       const returned = runFor(this, () => handler(input, this));
       if (isThenable(returned))
@@ -195,7 +234,9 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
       const valid = typeof fraction === 'number' && Number.isFinite(fraction);
       this.hooks.progress(
         valid ? Math.min(1, Math.max(0, fraction)) : null,
-        message === undefined || message === null ? null : String(message).slice(0, MESSAGE_CHARS_MAX),
+        message === undefined || message === null
+          ? null
+          : String(message).slice(0, MESSAGE_CHARS_MAX),
       );
     };
   }
@@ -214,19 +255,25 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     } else if (this.timer === null) return;
     this.timer?.cancel();
     this.timer = this.clock.after(graceMs, () => {
-      this.logger.log('warn', 'a handler ignores its signal: its attempt counts as ended, but its code may still run', {
-        taskId: this.taskId,
-        epoch: this.epoch,
-        reason: this.stopped,
-        graceMs,
-      });
+      this.logger.log(
+        'warn',
+        'a handler ignores its signal: its attempt counts as ended, but its code may still run',
+        {
+          taskId: this.taskId,
+          epoch: this.epoch,
+          reason: this.stopped,
+          graceMs,
+        },
+      );
       this.end(this.stoppedEnding());
     });
   }
 
   mayHoldMs(heldMs: number): number {
     const { timeoutMs, graceMs } = this.assignment;
-    return timeoutMs === 0 ? this.maxBlockMs - heldMs : this.startedMs + timeoutMs + graceMs - this.clock.nowMs();
+    return timeoutMs === 0
+      ? this.maxBlockMs - heldMs
+      : this.startedMs + timeoutMs + graceMs - this.clock.nowMs();
   }
 
   /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
@@ -234,14 +281,21 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     if (this.over) {
       const { taskId, epoch } = this;
       const text = new Mask(this.given.secrets).text(describeThrown(error));
-      this.logger.log('error', 'a handler threw after its attempt had ended: the result of the attempt does not change', { taskId, epoch, error: text });
+      this.logger.log(
+        'error',
+        'a handler threw after its attempt had ended: the result of the attempt does not change',
+        { taskId, epoch, error: text },
+      );
       return;
     }
     this.threw(error);
     this.abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
-  /** Listeners of the signal are code of the handler, so the handler is responsible for what they throw. */
+  /**
+   * Listeners of the signal are code of the handler, so the handler is responsible for what they
+   * throw.
+   */
   private abort(why: StoppedError): void {
     const { controller } = this;
     if (controller !== null) runFor(this, () => controller.abort(why));
@@ -276,7 +330,8 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   private checkTimeout(): void {
     const { timeoutMs } = this.assignment;
     // PERF: most tasks have no timeout.
-    if (timeoutMs > 0 && this.clock.nowMs() - this.startedMs >= timeoutMs) this.stopped ??= 'timeout';
+    if (timeoutMs > 0 && this.clock.nowMs() - this.startedMs >= timeoutMs)
+      this.stopped ??= 'timeout';
   }
 
   private end(end: AttemptEnding): void {
@@ -307,14 +362,19 @@ function succeeded(value: unknown): AttemptEnding {
   } catch (error) {
     return failure(`the handler's result cannot be written as JSON: ${thrownText(error)}`);
   }
-  if (text === undefined) return failure(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
+  if (text === undefined)
+    return failure(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
   const bytes = text.length > VALUE_BYTES_MAX ? text.length : Buffer.byteLength(text);
   if (bytes > VALUE_BYTES_MAX)
-    return failure(`the handler's result is ${bytes} bytes of JSON; at most ${VALUE_BYTES_MAX} are allowed: store it elsewhere and return where`);
+    return failure(
+      `the handler's result is ${bytes} bytes of JSON; at most ${VALUE_BYTES_MAX} are allowed: store it elsewhere and return where`,
+    );
   // A copy, because the handler can still change its object.
   const read = JSON.parse(text) as Json;
   if (nestsDeeper(read, JSON_DEPTH_MAX))
-    return failure(`the handler's result nests deeper than ${JSON_DEPTH_MAX} levels: flatten it, or return it as a string`);
+    return failure(
+      `the handler's result nests deeper than ${JSON_DEPTH_MAX} levels: flatten it, or return it as a string`,
+    );
   return ending('succeeded', { value: read }, bytes);
 }
 
@@ -322,9 +382,12 @@ function succeeded(value: unknown): AttemptEnding {
 function nestsDeeper(value: unknown, levels: number): boolean {
   if (typeof value !== 'object' || value === null) return false;
   if (levels === 0) return true;
-  for (const part of Array.isArray(value) ? value : Object.values(value)) if (nestsDeeper(part, levels - 1)) return true;
+  for (const part of Array.isArray(value) ? value : Object.values(value))
+    if (nestsDeeper(part, levels - 1)) return true;
   return false;
 }
 
 const isThenable = (value: unknown): value is PromiseLike<unknown> =>
-  value !== null && typeof value === 'object' && typeof (value as { readonly then?: unknown }).then === 'function';
+  value !== null &&
+  typeof value === 'object' &&
+  typeof (value as { readonly then?: unknown }).then === 'function';

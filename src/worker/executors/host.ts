@@ -21,7 +21,10 @@ export interface Program {
 
 export type OutputStream = 'stdout' | 'stderr';
 
-/** How a program ended. One of the two is null. The signal is a number, because real-time signals have no names in Node.js. */
+/**
+ * How a program ended. One of the two is null. The signal is a number, because real-time signals
+ * have no names in Node.js.
+ */
 export interface ProgramExit {
   readonly code: number | null;
   readonly signal: number | null;
@@ -32,7 +35,10 @@ export type StartStep = 'fork' | 'group' | 'user' | 'chdir' | 'exec';
 
 export interface ProgramEvents {
   output(stream: OutputStream, chunk: Uint8Array): void;
-  /** The program was not started, because `step` failed with this errno (a positive number). `empty` follows. */
+  /**
+   * The program was not started, because `step` failed with this errno (a positive number). `empty`
+   * follows.
+   */
   notStarted(step: StartStep, errno: number): void;
   /** The program itself has ended. Processes that it started may still run. */
   exited(exit: ProgramExit): void;
@@ -46,7 +52,10 @@ export interface ProgramEvents {
 export interface ProgramHost {
   /** Must not be called before the previous program is `empty`. */
   run(program: Program, events: ProgramEvents): void;
-  /** Sends the signal to every process of the attempt, once. A process that reads from a pipe can get it later, when the writers have ended. */
+  /**
+   * Sends the signal to every process of the attempt, once. A process that reads from a pipe can
+   * get it later, when the writers have ended.
+   */
   stop(signal: number): void;
   /** Sends the signal to the processes that did not get it yet. */
   hurry(): void;
@@ -61,7 +70,8 @@ export interface ProgramHost {
 /**
  * How the worker finds all processes of an attempt.
  *
- * - `namespace`: each attempt has a process namespace. No process can leave it, and the kernel ends them all.
+ * - `namespace`: each attempt has a process namespace. No process can leave it, and the kernel ends
+ *   them all.
  * - `tree`: a supervisor adopts processes that lose their parent (Linux), so it finds daemons, too.
  * - `group`: each attempt has a process group. A process that leaves it (setsid) is not found.
  */

@@ -10,9 +10,11 @@ const IDLE_MAX = 16;
 
 /** What each way means for tasks, for the log. */
 const MEANING: Record<Containment, string> = {
-  namespace: 'each program runs in its own process namespace: no process that it starts outlives its attempt',
+  namespace:
+    'each program runs in its own process namespace: no process that it starts outlives its attempt',
   tree: 'a supervisor adopts the processes that a program leaves: none outlives its attempt, unless the supervisor is killed',
-  group: 'each program runs in its own process group: a process that leaves the group (setsid, daemons) can outlive its attempt',
+  group:
+    'each program runs in its own process group: a process that leaves the group (setsid, daemons) can outlive its attempt',
 };
 
 export interface HostsOptions {
@@ -57,19 +59,32 @@ export class Hosts {
 
   private make(way: Containment): Promise<ProgramHost> {
     const { clock, filesMax } = this.options;
-    return way === 'group' ? ProcessGroup.start(this.guard, clock) : Supervisor.start({ namespace: way === 'namespace', filesMax, clock });
+    return way === 'group'
+      ? ProcessGroup.start(this.guard, clock)
+      : Supervisor.start({ namespace: way === 'namespace', filesMax, clock });
   }
 
-  /** Without root a process namespace needs a user namespace, in which sudo and other setuid programs do not work. So it is used only on request. */
+  /**
+   * Without root a process namespace needs a user namespace, in which sudo and other setuid
+   * programs do not work. So it is used only on request.
+   */
   private async find(): Promise<Containment> {
     const { containment, logger } = this.options;
-    const ways: readonly Containment[] = containment !== null ? [containment] : process.getuid?.() === 0 ? ['namespace', 'tree', 'group'] : ['tree', 'group'];
+    const ways: readonly Containment[] =
+      containment !== null
+        ? [containment]
+        : process.getuid?.() === 0
+          ? ['namespace', 'tree', 'group']
+          : ['tree', 'group'];
     const refused: Record<string, string> = {};
     for (const way of ways) {
       try {
         this.putBack(await this.make(way));
         const weak = way === 'group' && containment === null;
-        logger.log(weak ? 'warn' : 'info', MEANING[way], { containment: way, ...(Object.keys(refused).length === 0 ? {} : { refused }) });
+        logger.log(weak ? 'warn' : 'info', MEANING[way], {
+          containment: way,
+          ...(Object.keys(refused).length === 0 ? {} : { refused }),
+        });
         return way;
       } catch (error) {
         refused[way] = (error as Error).message;

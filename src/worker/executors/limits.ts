@@ -1,8 +1,25 @@
-import { accessSync, constants, existsSync, mkdirSync, readdirSync, rmdirSync, writeFileSync } from 'node:fs';
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  rmdirSync,
+  writeFileSync,
+} from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import { type Controller, countOomKills, DEFAULT_MAX_PROCESSES, limitAt, maxTaskMemoryMiB, ownPlace, type Place, textOf } from '../control-groups.js';
+import {
+  type Controller,
+  countOomKills,
+  DEFAULT_MAX_PROCESSES,
+  limitAt,
+  maxTaskMemoryMiB,
+  ownPlace,
+  type Place,
+  textOf,
+} from '../control-groups.js';
 import { isAlive, OWN_MARK } from './living.js';
 
 /** What a task asked for. 0 means no limit. */
@@ -16,8 +33,8 @@ export interface Group {
   /** The program joins each of these before it starts. */
   readonly directories: readonly string[];
   /**
-   * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else null. `killed` says whether the program ended by SIGKILL. Must
-   * be called before `remove`.
+   * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else
+   * null. `killed` says whether the program ended by SIGKILL. Must be called before `remove`.
    */
   outOfMemory(killed: boolean): 'task' | 'node' | null;
   /** Call it when the last process is gone, or soon will be. */
@@ -28,7 +45,9 @@ const CPU_PERIOD_US = 100_000;
 /** The smallest quota that the kernel accepts. */
 const CPU_QUOTA_US_MIN = 1000;
 const PREFIX = 'quorate-';
-/** A group with processes cannot be removed. Programs of a killed worker have some seconds to end. */
+/**
+ * A group with processes cannot be removed. Programs of a killed worker have some seconds to end.
+ */
 const REMOVE_MS = 200;
 const REMOVE_TRIES = 100;
 
@@ -45,8 +64,9 @@ export interface LimitsOptions {
 let sequence = 0;
 
 /**
- * Limits programs with two levels of control groups. The pool holds all programs, and keeps memory and process ids free for the rest of the machine. In it,
- * each attempt has a group with the limits of its task.
+ * Limits programs with two levels of control groups. The pool holds all programs, and keeps memory
+ * and process ids free for the rest of the machine. In it, each attempt has a group with the limits
+ * of its task.
  */
 export class Limits {
   /** The memory limit of all programs together. */
@@ -54,26 +74,49 @@ export class Limits {
   readonly #maxPoolProcesses: number;
   readonly #maxProcesses: number;
   readonly #version: 1 | 2;
-  /** The pool's directory for each controller. With version 2 they are the same. `pids` is null if that controller is unavailable. */
+  /**
+   * The pool's directory for each controller. With version 2 they are the same. `pids` is null if
+   * that controller is unavailable.
+   */
   readonly #pool: { readonly memory: string; readonly cpu: string; readonly pids: string | null };
   readonly #clock: Clock;
   #closed = false;
 
   /** Throws an Error with the reason if limits do not work here. */
   constructor(clock: Clock, options: LimitsOptions = {}) {
-    const { memory, cpu, pids } = options.cgroups ?? { memory: ownPlace('memory'), cpu: ownPlace('cpu'), pids: ownPlace('pids') };
-    if (memory === null || cpu === null) throw new Error('this system has no control groups for memory and processor time');
-    if (memory.version !== cpu.version) throw new Error('the control groups for memory and processor time have different versions');
+    const { memory, cpu, pids } = options.cgroups ?? {
+      memory: ownPlace('memory'),
+      cpu: ownPlace('cpu'),
+      pids: ownPlace('pids'),
+    };
+    if (memory === null || cpu === null)
+      throw new Error('this system has no control groups for memory and processor time');
+    if (memory.version !== cpu.version)
+      throw new Error('the control groups for memory and processor time have different versions');
     for (const { directory } of [memory, cpu]) accessSync(directory, constants.W_OK);
-    const hasPids = pids?.version === memory.version && (pids.version === 1 || /\bpids\b/.test(textOf(join(pids.directory, 'cgroup.controllers')) ?? ''));
+    const hasPids =
+      pids?.version === memory.version &&
+      (pids.version === 1 ||
+        /\bpids\b/.test(textOf(join(pids.directory, 'cgroup.controllers')) ?? ''));
     const name = `${PREFIX}${OWN_MARK}-${++sequence}`;
-    this.#pool = { memory: join(memory.directory, name), cpu: join(cpu.directory, name), pids: hasPids ? join(pids.directory, name) : null };
+    this.#pool = {
+      memory: join(memory.directory, name),
+      cpu: join(cpu.directory, name),
+      pids: hasPids ? join(pids.directory, name) : null,
+    };
     this.#version = memory.version;
     this.#clock = clock;
     this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
-    const kernelLimits = ['pid_max', 'threads-max'].map((file) => Number(textOf(`/proc/sys/kernel/${file}`) ?? 32_768));
-    this.#maxPoolProcesses = Math.ceil(Math.min(...kernelLimits, hasPids ? limitAt('pids', pids) : Number.POSITIVE_INFINITY) / 2);
-    this.#maxProcesses = Math.min(options.maxProcesses ?? DEFAULT_MAX_PROCESSES, Math.ceil(this.#maxPoolProcesses / 2));
+    const kernelLimits = ['pid_max', 'threads-max'].map((file) =>
+      Number(textOf(`/proc/sys/kernel/${file}`) ?? 32_768),
+    );
+    this.#maxPoolProcesses = Math.ceil(
+      Math.min(...kernelLimits, hasPids ? limitAt('pids', pids) : Number.POSITIVE_INFINITY) / 2,
+    );
+    this.#maxProcesses = Math.min(
+      options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
+      Math.ceil(this.#maxPoolProcesses / 2),
+    );
     if (memory.version === 2) enableChildLimits(memory.directory, this.#controllers);
     this.#removeOrphans();
     // Every program needs a group, so find out now whether that works.
@@ -103,9 +146,11 @@ export class Limits {
       this.#ensurePool();
       for (const directory of directories) mkdirSync(directory);
       // Kill the whole attempt, not one of its processes. Linux has this file since 4.19.
-      if (this.#version === 2 && existsSync(join(memory, 'memory.oom.group'))) writeFileSync(join(memory, 'memory.oom.group'), '1');
+      if (this.#version === 2 && existsSync(join(memory, 'memory.oom.group')))
+        writeFileSync(join(memory, 'memory.oom.group'), '1');
       if (memoryMiB > 0) this.#limitMemory(memory, memoryMiB * 2 ** 20);
-      if (cpu !== null) this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
+      if (cpu !== null)
+        this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
       if (pids !== null) writeFileSync(join(pids, 'pids.max'), String(this.#maxProcesses));
     } catch (error) {
       this.#remove([...directories, ...this.#poolDirectories], 1);
@@ -128,7 +173,10 @@ export class Limits {
     return this.#pool.pids === null ? '+memory +cpu' : '+memory +cpu +pids';
   }
 
-  /** Checked for each attempt, because a worker in another PID namespace takes an empty pool for an orphan. */
+  /**
+   * Checked for each attempt, because a worker in another PID namespace takes an empty pool for an
+   * orphan.
+   */
   #ensurePool(): void {
     const { memory, pids } = this.#pool;
     for (const directory of this.#poolDirectories) {
@@ -137,7 +185,8 @@ export class Limits {
       if (directory === pids) writeFileSync(join(pids, 'pids.max'), String(this.#maxPoolProcesses));
       if (directory !== memory) continue;
       this.#limitMemory(memory, this.maxMemoryMiB * 2 ** 20);
-      if (this.#version === 2) writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
+      if (this.#version === 2)
+        writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
       else writeFileSync(join(memory, 'memory.use_hierarchy'), '1');
     }
   }
@@ -150,11 +199,18 @@ export class Limits {
 
   /** Limits the swap space, too. A system without swap accounting has no such file. */
   #limitMemory(group: string, bytes: number): void {
-    writeFileSync(join(group, this.#version === 1 ? 'memory.limit_in_bytes' : 'memory.max'), String(bytes));
+    writeFileSync(
+      join(group, this.#version === 1 ? 'memory.limit_in_bytes' : 'memory.max'),
+      String(bytes),
+    );
     try {
-      writeFileSync(join(group, this.#version === 1 ? 'memory.memsw.limit_in_bytes' : 'memory.swap.max'), this.#version === 1 ? String(bytes) : '0', {
-        flag: 'r+',
-      });
+      writeFileSync(
+        join(group, this.#version === 1 ? 'memory.memsw.limit_in_bytes' : 'memory.swap.max'),
+        this.#version === 1 ? String(bytes) : '0',
+        {
+          flag: 'r+',
+        },
+      );
     } catch {}
   }
 
@@ -187,13 +243,15 @@ export class Limits {
   #remove(directories: readonly string[], tries = REMOVE_TRIES): void {
     const left = directories.filter((directory) => !removeGroup(directory));
     if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
-    if (left.length > 0 && tries > 1) this.#clock.after(REMOVE_MS, () => this.#remove(left, tries - 1));
+    if (left.length > 0 && tries > 1)
+      this.#clock.after(REMOVE_MS, () => this.#remove(left, tries - 1));
   }
 }
 
 /**
- * With version 2, a group can limit its children only if it has no processes itself. So this process moves into a child group. If the group has other processes,
- * the kernel refuses, and this process moves back.
+ * With version 2, a group can limit its children only if it has no processes itself. So this
+ * process moves into a child group. If the group has other processes, the kernel refuses, and this
+ * process moves back.
  */
 function enableChildLimits(directory: string, controllers: string): void {
   const own = join(directory, `${PREFIX}worker`);
@@ -210,7 +268,8 @@ function enableChildLimits(directory: string, controllers: string): void {
   }
 }
 
-const distinct = (paths: readonly (string | null)[]): string[] => [...new Set(paths)].filter((path) => path !== null);
+const distinct = (paths: readonly (string | null)[]): string[] =>
+  [...new Set(paths)].filter((path) => path !== null);
 
 /** Returns false if the group is still in use. */
 function removeGroup(directory: string): boolean {
@@ -225,7 +284,12 @@ function removeGroup(directory: string): boolean {
 /** The groups of a pool, and then the pool itself. Empty if another worker has just removed it. */
 function withChildren(pool: string): string[] {
   try {
-    return [...readdirSync(pool).flatMap((name) => (name.startsWith('attempt-') ? [join(pool, name)] : [])), pool];
+    return [
+      ...readdirSync(pool).flatMap((name) =>
+        name.startsWith('attempt-') ? [join(pool, name)] : [],
+      ),
+      pool,
+    ];
   } catch {
     return [];
   }
@@ -237,7 +301,11 @@ export function openLimits(clock: Clock, logger: Logger, options: LimitsOptions)
     return new Limits(clock, options);
   } catch (error) {
     const { message } = error as Error;
-    logger.log('info', 'programs have no limits of their own on memory, processor time and processes: control groups do not work here', { reason: message });
+    logger.log(
+      'info',
+      'programs have no limits of their own on memory, processor time and processes: control groups do not work here',
+      { reason: message },
+    );
     return null;
   }
 }

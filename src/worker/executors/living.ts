@@ -1,13 +1,15 @@
 import { readdirSync, readFileSync } from 'node:fs';
 
 /**
- * Marks supervisors and control groups as those of this worker: its process id and start time, because the system uses process ids again. Empty without /proc.
+ * Marks supervisors and control groups as those of this worker: its process id and start time,
+ * because the system uses process ids again. Empty without /proc.
  */
 export const OWN_MARK = markOf(process.pid);
 
 function markOf(pid: number | string): string {
   try {
-    // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and can hold any character.
+    // proc_pid_stat(5): the state is field 3, the start time field 22. Field 2 is in brackets and
+    // can hold any character.
     const stat = readFileSync(`/proc/${pid}/stat`, 'latin1');
     const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
     // A zombie has ended, and its parent has not read its status yet.
@@ -19,10 +21,16 @@ function markOf(pid: number | string): string {
 
 export const isAlive = (mark: string): boolean => markOf(mark.split('.')[0] as string) === mark;
 
-/** The process name of a supervisor. Its worker's mark follows, then the devices of its program as in the environment: `QUORATE_DEVICE_GPU=0,1`. */
+/**
+ * The process name of a supervisor. Its worker's mark follows, then the devices of its program as
+ * in the environment: `QUORATE_DEVICE_GPU=0,1`.
+ */
 export const SUPERVISOR = 'quorate-supervisor';
 
-/** Returns the devices, in the same form, of programs that still run although their worker was killed. They have some seconds to end. */
+/**
+ * Returns the devices, in the same form, of programs that still run although their worker was
+ * killed. They have some seconds to end.
+ */
 export function orphanedDevices(): string[] {
   let pids: string[];
   try {
@@ -32,7 +40,10 @@ export function orphanedDevices(): string[] {
   }
   return pids.flatMap((pid) => {
     try {
-      const [name, mark = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'latin1').replace(/\0.*$/s, '').trim().split(' ');
+      const [name, mark = '', ...devices] = readFileSync(`/proc/${pid}/cmdline`, 'latin1')
+        .replace(/\0.*$/s, '')
+        .trim()
+        .split(' ');
       return name === SUPERVISOR && devices.length > 0 && !isAlive(mark) ? devices : [];
     } catch {
       return [];

@@ -9,7 +9,10 @@ import type { OutputStream } from './host.js';
 const run = promisify(execFile);
 /** The buffer of drain(). A listener must copy the chunk at once. */
 const scratch = Buffer.allocUnsafe(1 << 16);
-/** Enough to empty any pipe. There is a limit because a process that escaped its attempt could write for ever. */
+/**
+ * Enough to empty any pipe. There is a limit because a process that escaped its attempt could write
+ * for ever.
+ */
 const DRAIN_READS_MAX = 64;
 
 /** The file descriptors for stdout and stderr of a child process. */
@@ -19,13 +22,18 @@ export interface WriteEnds {
 }
 
 /**
- * Pipes for the output of a program. A pipe of Node.js is a socket, and a program that opens /dev/stdout or /dev/stderr by name (tee, curl -o) gets ENXIO from a
- * socket. So these are FIFOs. Their names are deleted before the program starts.
+ * Pipes for the output of a program. A pipe of Node.js is a socket, and a program that opens
+ * /dev/stdout or /dev/stderr by name (tee, curl -o) gets ENXIO from a socket. So these are FIFOs.
+ * Their names are deleted before the program starts.
  */
 export class OutputPipes {
   /** The chunk is valid only during the call. */
   onChunk: (stream: OutputStream, chunk: Uint8Array) => void = () => {};
-  private readonly streams: readonly { readonly name: OutputStream; readonly fd: number; readonly socket: Socket }[];
+  private readonly streams: readonly {
+    readonly name: OutputStream;
+    readonly fd: number;
+    readonly socket: Socket;
+  }[];
 
   /** The caller must close the write ends as soon as the child process has them. */
   static async make(): Promise<{ readonly pipes: OutputPipes; readonly ends: WriteEnds }> {
@@ -40,8 +48,13 @@ export class OutputPipes {
       const [out, err] = [join(folder, 'stdout'), join(folder, 'stderr')];
       // A program that runs as another user can open them by name, too.
       await run('mkfifo', ['-m', '666', out, err]);
-      const reading = [out, err].map((path) => open(path, constants.O_RDONLY | constants.O_NONBLOCK)) as [number, number];
-      const [stdout, stderr] = [out, err].map((path) => open(path, constants.O_WRONLY)) as [number, number];
+      const reading = [out, err].map((path) =>
+        open(path, constants.O_RDONLY | constants.O_NONBLOCK),
+      ) as [number, number];
+      const [stdout, stderr] = [out, err].map((path) => open(path, constants.O_WRONLY)) as [
+        number,
+        number,
+      ];
       return { pipes: new OutputPipes(reading), ends: { stdout, stderr } };
     } catch (error) {
       for (const fd of opened) closeSync(fd);
@@ -61,7 +74,10 @@ export class OutputPipes {
     this.streams = [read('stdout', stdout), read('stderr', stderr)];
   }
 
-  /** Reads what is in the pipes now. When the last writer has ended, that is the rest of the output, and no event has to be awaited. */
+  /**
+   * Reads what is in the pipes now. When the last writer has ended, that is the rest of the output,
+   * and no event has to be awaited.
+   */
   drain(): void {
     for (const { name, fd, socket } of this.streams) {
       if (socket.destroyed) continue;

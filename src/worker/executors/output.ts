@@ -8,7 +8,10 @@ import type { OutputStream } from './host.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
 export const OUTPUT_BYTES = 64 << 10;
-/** How many switches between the streams are kept. A program that switches more often loses its oldest output earlier. */
+/**
+ * How many switches between the streams are kept. A program that switches more often loses its
+ * oldest output earlier.
+ */
 export const CHANGES_MAX = 4096;
 
 const FIRST_BYTES = 1024;
@@ -18,11 +21,17 @@ export interface Output {
   /** The position of the first byte in the whole output. */
   readonly from: number;
   readonly bytes: Buffer;
-  /** The lengths in bytes of alternating parts: stdout, stderr, stdout... The first can be 0. Their sum is the length of `bytes`. */
+  /**
+   * The lengths in bytes of alternating parts: stdout, stderr, stdout... The first can be 0. Their
+   * sum is the length of `bytes`.
+   */
   readonly turns: readonly number[];
 }
 
-/** A ring buffer with the last `capacity` bytes of the output. Most programs write little, so it grows on demand. */
+/**
+ * A ring buffer with the last `capacity` bytes of the output. Most programs write little, so it
+ * grows on demand.
+ */
 export class OutputRing {
   private capacity: number;
   private ring: Buffer | null = null;
@@ -50,7 +59,8 @@ export class OutputRing {
     if (chunk.length === 0) return;
     this.ring = this.grown(Math.min(this.capacity, this.written + chunk.length));
     this.written += chunk.length;
-    const tail = chunk.length > this.capacity ? chunk.subarray(chunk.length - this.capacity) : chunk;
+    const tail =
+      chunk.length > this.capacity ? chunk.subarray(chunk.length - this.capacity) : chunk;
     // The byte at position N is stored at N modulo the capacity.
     const at = (this.written - tail.length) % this.capacity;
     const first = Math.min(tail.length, this.capacity - at);
@@ -62,7 +72,10 @@ export class OutputRing {
     if (this.turns.length > 2 * CHANGES_MAX) this.forget();
   }
 
-  /** PERF: most programs write a line or two. Nothing has wrapped around before the ring is full, so each byte keeps its index. */
+  /**
+   * PERF: most programs write a line or two. Nothing has wrapped around before the ring is full, so
+   * each byte keeps its index.
+   */
   private grown(bytes: number): Buffer {
     const { ring } = this;
     if (ring !== null && ring.length >= bytes) return ring;
@@ -71,14 +84,18 @@ export class OutputRing {
     return larger;
   }
 
-  /** Returns all output that is kept. If the beginning was cut within a character (UTF-8), it starts with the next character. */
+  /**
+   * Returns all output that is kept. If the beginning was cut within a character (UTF-8), it starts
+   * with the next character.
+   */
   output(): Output {
     if (this.turns.length > CHANGES_MAX) this.forget();
     const whole = this.slice(this.begin, this.written);
     if (whole.from === 0) return whole;
     let cut = 0;
     // At most three continuation bytes (10xxxxxx) belong to a character whose start is gone.
-    while (cut < 3 && cut < whole.bytes.length && ((whole.bytes[cut] as number) & 0xc0) === 0x80) cut++;
+    while (cut < 3 && cut < whole.bytes.length && ((whole.bytes[cut] as number) & 0xc0) === 0x80)
+      cut++;
     return cut === 0 ? whole : this.slice(whole.from + cut, this.written);
   }
 
@@ -87,8 +104,15 @@ export class OutputRing {
     const { ring, capacity } = this;
     if (ring === null || from === to) return { from, bytes: Buffer.alloc(0), turns: [] };
     const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
-    const bytes = start < end ? Buffer.from(ring.subarray(start, end)) : Buffer.concat([ring.subarray(start), ring.subarray(0, end)]);
-    return { from, bytes, turns: turnsBetween(this.turns, from - this.forgotten, to - this.forgotten) };
+    const bytes =
+      start < end
+        ? Buffer.from(ring.subarray(start, end))
+        : Buffer.concat([ring.subarray(start), ring.subarray(0, end)]);
+    return {
+      from,
+      bytes,
+      turns: turnsBetween(this.turns, from - this.forgotten, to - this.forgotten),
+    };
   }
 
   /** Whether the ring can take `length` more bytes and still hold the whole output. */
@@ -102,7 +126,10 @@ export class OutputRing {
     if (this.ring === null || bytes.length === this.capacity) return;
     this.capacity = Math.max(1, bytes.length);
     const at = from % this.capacity;
-    this.ring = Buffer.concat([bytes.subarray(this.capacity - at), bytes.subarray(0, this.capacity - at)]);
+    this.ring = Buffer.concat([
+      bytes.subarray(this.capacity - at),
+      bytes.subarray(0, this.capacity - at),
+    ]);
   }
 
   /** Drops the oldest parts: an even number of them, so that the first one is still of stdout. */
@@ -114,10 +141,16 @@ export class OutputRing {
 
 type OutputFields = Written & Pick<AttemptResult, 'outputFrom' | 'outputTruncated'>;
 
-/** Stores the output of one attempt from its first byte up to `total`, which is more than memory holds. */
+/**
+ * Stores the output of one attempt from its first byte up to `total`, which is more than memory
+ * holds.
+ */
 export interface OutputStore {
   readonly total: number;
-  /** Copies the chunk. When the store is full, this chunk and all later ones are dropped. Never throws. */
+  /**
+   * Copies the chunk. When the store is full, this chunk and all later ones are dropped. Never
+   * throws.
+   */
   append(stream: OutputStream, chunk: Uint8Array): void;
   /** Reads at most `PAGE_BYTES` from this position. Rejects if they have been removed. */
   read(from: number): Promise<Output>;
@@ -132,8 +165,9 @@ export interface OutputShelf {
 export const PAGE_BYTES = 64 << 10;
 
 /**
- * The output of one attempt. Its executor writes each chunk here (ExecutorHooks.output), and takes the last part for the result. Meanwhile the output can be read
- * from any position. A reader that is too slow misses a part, but never slows down the attempt.
+ * The output of one attempt. Its executor writes each chunk here (ExecutorHooks.output), and takes
+ * the last part for the result. Meanwhile the output can be read from any position. A reader that
+ * is too slow misses a part, but never slows down the attempt.
  */
 export class AttemptOutput {
   private readonly ring = new OutputRing(OUTPUT_BYTES);
@@ -171,15 +205,24 @@ export class AttemptOutput {
     this.keep(stream, this.masked === null ? chunk : this.masked[stream].write(chunk));
   }
 
-  /** Writes the bytes that were held back because they could have been the beginning of a secret. */
+  /**
+   * Writes the bytes that were held back because they could have been the beginning of a secret.
+   */
   private flush(): void {
-    if (this.masked !== null) for (const stream of ['stdout', 'stderr'] as const) this.keep(stream, this.masked[stream].end());
+    if (this.masked !== null)
+      for (const stream of ['stdout', 'stderr'] as const)
+        this.keep(stream, this.masked[stream].end());
   }
 
   private keep(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0 || this.over) return;
     const { assignment, shelf, ring } = this;
-    if (this.store === null && shelf !== null && assignment !== null && (assignment.keepLog > 0 || !ring.holds(chunk.length)))
+    if (
+      this.store === null &&
+      shelf !== null &&
+      assignment !== null &&
+      (assignment.keepLog > 0 || !ring.holds(chunk.length))
+    )
       this.store = withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total));
     this.store?.append(stream, chunk);
     ring.write(stream, chunk);
@@ -202,10 +245,16 @@ export class AttemptOutput {
     this.wake();
   }
 
-  /** Returns the next piece from this position. A negative position counts from the end. Waits up to `waitMs` for output if there is none yet. */
+  /**
+   * Returns the next piece from this position. A negative position counts from the end. Waits up to
+   * `waitMs` for output if there is none yet.
+   */
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogAnswer>> {
     if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.over) await this.news(waitMs, clock);
-    return answerOf(await this.piece(from < 0 ? Math.max(0, this.total + from) : from), (to) => this.over && to >= this.total);
+    return answerOf(
+      await this.piece(from < 0 ? Math.max(0, this.total + from) : from),
+      (to) => this.over && to >= this.total,
+    );
   }
 
   private async piece(from: number): Promise<Output> {
@@ -217,7 +266,9 @@ export class AttemptOutput {
         // The stored log was removed meanwhile.
       }
     }
-    return from < ring.begin ? ring.output() : ring.slice(Math.min(from, ring.total), Math.min(from + PAGE_BYTES, ring.total));
+    return from < ring.begin
+      ? ring.output()
+      : ring.slice(Math.min(from, ring.total), Math.min(from + PAGE_BYTES, ring.total));
   }
 
   private news(waitMs: number, clock: Clock): Promise<void> {

@@ -8,13 +8,22 @@ import { OutputPipes, type WriteEnds } from './output-pipes.js';
 
 /** How often to check whether the group has processes left after its program has ended. */
 const CHECK_MS = 20;
-/** How long to check after SIGKILL. In a container without an init, killed processes can stay as zombies. */
+/**
+ * How long to check after SIGKILL. In a container without an init, killed processes can stay as
+ * zombies.
+ */
 const KILL_WAIT_MS = 1000;
 
-/** Waits until the worker has moved the shell into its control groups, which the program's user may not do. */
+/**
+ * Waits until the worker has moved the shell into its control groups, which the program's user may
+ * not do.
+ */
 const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
 
-/** Runs one program in its own process group, for machines where the supervisor does not work. Does not find processes that leave the group. Serves one attempt. */
+/**
+ * Runs one program in its own process group, for machines where the supervisor does not work. Does
+ * not find processes that leave the group. Serves one attempt.
+ */
 export class ProcessGroup implements ProgramHost {
   readonly reusable = false;
   private readonly guard: Guard;
@@ -39,8 +48,10 @@ export class ProcessGroup implements ProgramHost {
 
   run(program: Program, events: ProgramEvents): void {
     const { environment, cwd, user, mergeOutput, groups } = program;
-    // With control groups, a shell runs first. If the program does not start, the error is that of the shell.
-    const argv = groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
+    // With control groups, a shell runs first. If the program does not start, the error is that of
+    // the shell.
+    const argv =
+      groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
     const ends = this.ends as WriteEnds;
     this.pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
@@ -56,7 +67,11 @@ export class ProcessGroup implements ProgramHost {
         detached: true,
         uid: user?.uid,
         gid: user?.gid,
-        stdio: [groups.length === 0 ? 'ignore' : 'pipe', ends.stdout, mergeOutput ? ends.stdout : ends.stderr],
+        stdio: [
+          groups.length === 0 ? 'ignore' : 'pipe',
+          ends.stdout,
+          mergeOutput ? ends.stdout : ends.stderr,
+        ],
       });
       this.child = child;
       child.on('error', (error) => {
@@ -67,7 +82,10 @@ export class ProcessGroup implements ProgramHost {
       this.guard.add(child.pid);
       confine(child, program, events);
       child.on('exit', (code, signal) => {
-        events.exited({ code: signal === null ? code : null, signal: signal === null ? null : constants.signals[signal] });
+        events.exited({
+          code: signal === null ? code : null,
+          signal: signal === null ? null : constants.signals[signal],
+        });
         this.checkGroup(events);
       });
     } catch (error) {
@@ -113,7 +131,9 @@ export class ProcessGroup implements ProgramHost {
       if ((error as NodeJS.ErrnoException).code === 'ESRCH') left = false;
     }
     if (left) {
-      this.timer = this.clock.after(CHECK_MS, () => this.checkGroup(events, this.killed ? sinceKillMs + CHECK_MS : 0));
+      this.timer = this.clock.after(CHECK_MS, () =>
+        this.checkGroup(events, this.killed ? sinceKillMs + CHECK_MS : 0),
+      );
       return;
     }
     this.guard.remove(pid);
@@ -133,7 +153,11 @@ export class ProcessGroup implements ProgramHost {
 }
 
 /** Applies the limits to a new process, and lets it continue. */
-function confine({ pid, stdin }: ChildProcess, { oomScoreAdj, groups }: Program, events: ProgramEvents): void {
+function confine(
+  { pid, stdin }: ChildProcess,
+  { oomScoreAdj, groups }: Program,
+  events: ProgramEvents,
+): void {
   try {
     writeFileSync(`/proc/${pid}/oom_score_adj`, String(oomScoreAdj));
   } catch {

@@ -2,8 +2,9 @@ import { countOomKills, limitOf, ownPlace, type Place } from '../control-groups.
 import type { Group } from './limits.js';
 
 /**
- * Detects out-of-memory kills for a worker that cannot create control groups, but has a memory limit itself, as in a container. The kernel counts kills only
- * for the whole container. So a kill is attributed to an attempt that ended by SIGKILL, or that was running alone at the time.
+ * Detects out-of-memory kills for a worker that cannot create control groups, but has a memory
+ * limit itself, as in a container. The kernel counts kills only for the whole container. So a kill
+ * is attributed to an attempt that ended by SIGKILL, or that was running alone at the time.
  */
 export class SharedMemoryLimit {
   readonly #cgroup: Place;
@@ -13,7 +14,10 @@ export class SharedMemoryLimit {
   /** Returns null if the worker's own control group has no memory limit. */
   static open(cgroup = ownPlace('memory')): SharedMemoryLimit | null {
     // Version 1 shows a huge number for no limit.
-    return cgroup !== null && Number.isSafeInteger(limitOf('memory', cgroup.version, cgroup.directory)) ? new SharedMemoryLimit(cgroup) : null;
+    return cgroup !== null &&
+      Number.isSafeInteger(limitOf('memory', cgroup.version, cgroup.directory))
+      ? new SharedMemoryLimit(cgroup)
+      : null;
   }
 
   private constructor(cgroup: Place) {

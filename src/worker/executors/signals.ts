@@ -8,8 +8,13 @@ const RTMAX = 64;
 export function signalNumber(text: string): number | null {
   const name = text.toUpperCase().replace(/^SIG/, '');
   const realTime = /^RT(MIN|MAX)(?:([+-])(\d{1,2}))?$/.exec(name);
-  let number = constants.signals[`SIG${name}` as NodeJS.Signals] ?? Number(/^\d{1,2}$/.test(name) ? name : Number.NaN);
-  if (realTime !== null) number = (realTime[1] === 'MIN' ? RTMIN : RTMAX) + Number(realTime[3] ?? 0) * (realTime[2] === '-' ? -1 : 1);
+  let number =
+    constants.signals[`SIG${name}` as NodeJS.Signals] ??
+    Number(/^\d{1,2}$/.test(name) ? name : Number.NaN);
+  if (realTime !== null)
+    number =
+      (realTime[1] === 'MIN' ? RTMIN : RTMAX) +
+      Number(realTime[3] ?? 0) * (realTime[2] === '-' ? -1 : 1);
   return number >= 1 && number <= RTMAX ? number : null;
 }
 

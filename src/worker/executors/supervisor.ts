@@ -6,21 +6,50 @@ import type { OutputStream, Program, ProgramEvents, ProgramHost, StartStep } fro
 import { OWN_MARK, SUPERVISOR } from './living.js';
 import { REMOVE_SCRATCH } from './scratch.js';
 
-/** The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of their tasks are not known there. */
+/**
+ * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
+ * their tasks are not known there.
+ */
 const ORPHANS_GRACE_S = 5;
 /** How long to wait for `ready` from a new supervisor. */
 const READY_MS = 10_000;
 
-/** The number of the system call prctl(2) on Linux. With it an unprivileged process becomes the parent of its orphaned descendants. */
-const PRCTL: { readonly [arch: string]: number } = { x64: 157, arm64: 167, arm: 172, ia32: 172, ppc64: 171, s390x: 172, riscv64: 167, loong64: 167 };
+/**
+ * The number of the system call prctl(2) on Linux. With it an unprivileged process becomes the
+ * parent of its orphaned descendants.
+ */
+const PRCTL: { readonly [arch: string]: number } = {
+  x64: 157,
+  arm64: 167,
+  arm: 172,
+  ia32: 172,
+  ppc64: 171,
+  s390x: 172,
+  riscv64: 167,
+  loong64: 167,
+};
 
-/** All mounts but /proc are shared with the host, so that a task can mount and unmount, and the namespace does not keep a disk busy. */
-const NAMESPACE = ['unshare', '--pid', '--fork', '--kill-child', '--mount-proc', '--propagation', 'unchanged'];
+/**
+ * All mounts but /proc are shared with the host, so that a task can mount and unmount, and the
+ * namespace does not keep a disk busy.
+ */
+const NAMESPACE = [
+  'unshare',
+  '--pid',
+  '--fork',
+  '--kill-child',
+  '--mount-proc',
+  '--propagation',
+  'unchanged',
+];
 /** For workers without root. setuid programs such as sudo do not work in a user namespace. */
 const USER_NAMESPACE = [...NAMESPACE, '--user', '--map-current-user'];
 
 export interface SupervisorOptions {
-  /** Runs the supervisor as process 1 of a process namespace. Otherwise it adopts processes that lose their parent. */
+  /**
+   * Runs the supervisor as process 1 of a process namespace. Otherwise it adopts processes that
+   * lose their parent.
+   */
   readonly namespace: boolean;
   /** The soft limit on open files for programs, or null for that of this process. */
   readonly filesMax: number | null;
@@ -30,8 +59,9 @@ export interface SupervisorOptions {
 const NEWLINE = 0x0a;
 
 /**
- * The source of supervisor.pl. It is read once, because an upgrade replaces the file under a running worker. It is passed in the environment, which `ps` does
- * not show, and whose memory Perl reuses for a long process name.
+ * The source of supervisor.pl. It is read once, because an upgrade replaces the file under a
+ * running worker. It is passed in the environment, which `ps` does not show, and whose memory Perl
+ * reuses for a long process name.
  */
 let script: string | undefined;
 
@@ -55,14 +85,23 @@ export class Supervisor implements ProgramHost {
     });
   }
 
-  private constructor(options: SupervisorOptions, resolve: (supervisor: Supervisor) => void, reject: (error: Error) => void) {
+  private constructor(
+    options: SupervisorOptions,
+    resolve: (supervisor: Supervisor) => void,
+    reject: (error: Error) => void,
+  ) {
     const [command, ...args] = commandOf(options) as [string, ...string[]];
     script ??= readFileSync(new URL('./supervisor.pl', import.meta.url), 'utf8');
     // In its own session: Ctrl-C in the worker's terminal must not reach programs.
     const child = spawn(command, args, {
       detached: true,
       stdio: ['pipe', 'pipe', 'pipe'],
-      env: { PATH: process.env['PATH'] ?? '/usr/bin:/bin', LC_ALL: 'C', SUPERVISOR: script, REMOVE_SCRATCH },
+      env: {
+        PATH: process.env['PATH'] ?? '/usr/bin:/bin',
+        LC_ALL: 'C',
+        SUPERVISOR: script,
+        REMOVE_SCRATCH,
+      },
     });
     const fail = (reason: string): void => {
       timer.cancel();
@@ -170,7 +209,9 @@ export class Supervisor implements ProgramHost {
         if (this.notStarted) break;
         const status = Number(first);
         const signal = status & 0x7f;
-        this.events?.exited(signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal });
+        this.events?.exited(
+          signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal },
+        );
         break;
       }
       case 'empty': {
@@ -192,7 +233,10 @@ export class Supervisor implements ProgramHost {
   /** An idle supervisor does not keep the worker's process alive. */
   private hold(held: boolean): void {
     const { child } = this;
-    for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as { ref(): void; unref(): void }[]) {
+    for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as {
+      ref(): void;
+      unref(): void;
+    }[]) {
       if (held) handle.ref();
       else handle.unref();
     }
@@ -202,8 +246,19 @@ export class Supervisor implements ProgramHost {
 function commandOf({ namespace, filesMax }: SupervisorOptions): string[] {
   const linux = process.platform === 'linux';
   const prctl = namespace || !linux ? 0 : PRCTL[process.arch];
-  if (prctl === undefined) throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
+  if (prctl === undefined)
+    throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
   const around = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
-  const command = [...around, 'perl', '-e', 'eval $ENV{SUPERVISOR}; die $@', String(prctl), String(ORPHANS_GRACE_S), `${SUPERVISOR} ${OWN_MARK}`];
-  return filesMax === null ? command : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(filesMax), ...command];
+  const command = [
+    ...around,
+    'perl',
+    '-e',
+    'eval $ENV{SUPERVISOR}; die $@',
+    String(prctl),
+    String(ORPHANS_GRACE_S),
+    `${SUPERVISOR} ${OWN_MARK}`,
+  ];
+  return filesMax === null
+    ? command
+    : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(filesMax), ...command];
 }

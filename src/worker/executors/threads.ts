@@ -25,9 +25,17 @@ export type ThreadWord =
   | { readonly type: 'ready'; readonly handlers: readonly string[] }
   | { readonly type: 'progress'; readonly fraction: number | null; readonly message: string | null }
   | { readonly type: 'output'; readonly stream: OutputStream; readonly chunk: Uint8Array }
-  | { readonly type: 'log'; readonly level: LogLevel; readonly message: string; readonly fields: Record<string, unknown> | undefined }
+  | {
+      readonly type: 'log';
+      readonly level: LogLevel;
+      readonly message: string;
+      readonly fields: Record<string, unknown> | undefined;
+    }
   | { readonly type: 'end'; readonly end: AttemptEnding }
-  /** The thread cannot continue. `epoch` is that of the attempt whose code caused it, which may have ended already, or null if unknown. */
+  /**
+   * The thread cannot continue. `epoch` is that of the attempt whose code caused it, which may have
+   * ended already, or null if unknown.
+   */
   | { readonly type: 'broken'; readonly error: string; readonly epoch: number | null };
 
 export interface HandlerThreads extends Executor {
@@ -37,8 +45,9 @@ export interface HandlerThreads extends Executor {
 }
 
 /**
- * Runs the handlers of a module in up to `threads` threads, each with one attempt at a time. So a crash of a thread is the fault of one attempt, and an attempt
- * that does not stop can be ended with its thread. Further attempts wait for a free thread.
+ * Runs the handlers of a module in up to `threads` threads, each with one attempt at a time. So a
+ * crash of a thread is the fault of one attempt, and an attempt that does not stop can be ended
+ * with its thread. Further attempts wait for a free thread.
  */
 export function createHandlerThreads(options: {
   readonly module: URL;
@@ -64,7 +73,8 @@ export function createHandlerThreads(options: {
   };
   const startWaiting = (): void => {
     while (!closed && waiting.length > 0) {
-      const thread = [...all].find((each) => each.isFree) ?? (all.size < options.threads ? open() : null);
+      const thread =
+        [...all].find((each) => each.isFree) ?? (all.size < options.threads ? open() : null);
       if (thread === null) return;
       thread.run(waiting.shift() as ThreadAttempt);
     }
@@ -99,7 +109,10 @@ class HandlerThread {
 
   constructor(module: URL, logger: Logger, pool: HandlerThread['pool']) {
     this.pool = pool;
-    this.thread = new Thread(new URL('./handler-thread.js', import.meta.url), { workerData: module.href, name: 'quorate-handlers' });
+    this.thread = new Thread(new URL('./handler-thread.js', import.meta.url), {
+      workerData: module.href,
+      name: 'quorate-handlers',
+    });
     this.handlers = new Promise((resolve, reject) => {
       this.thread.on('message', (word: ThreadWord) => {
         switch (word.type) {
@@ -129,9 +142,13 @@ class HandlerThread {
         fatal = `the handler's thread ended: ${error.message}`;
       });
       this.thread.on('exit', (code) => {
-        const why = this.broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
+        const why =
+          this.broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
         reject(new Error(why));
-        this.attempt?.died(why, this.broken === null || this.broken.epoch === this.attempt.assignment.epoch);
+        this.attempt?.died(
+          why,
+          this.broken === null || this.broken.epoch === this.attempt.assignment.epoch,
+        );
         this.attempt = null;
         pool.gone();
       });
@@ -183,7 +200,14 @@ class ThreadAttempt implements RunningAttempt {
   private timer: Timer | null = null;
 
   /** `leave` removes the attempt from the queue for a thread. */
-  constructor(assignment: Assignment, hooks: ExecutorHooks, given: Given, clock: Clock, logger: Logger, leave: () => void) {
+  constructor(
+    assignment: Assignment,
+    hooks: ExecutorHooks,
+    given: Given,
+    clock: Clock,
+    logger: Logger,
+    leave: () => void,
+  ) {
     this.assignment = assignment;
     this.hooks = hooks;
     this.given = given;
@@ -201,7 +225,12 @@ class ThreadAttempt implements RunningAttempt {
     if (thread === null) {
       this.leave();
       // The attempt has not run, so the task must not lose a try.
-      if (reason === 'timeout') this.end(ending('returned', { error: `no thread was free within its timeout of ${this.assignment.timeoutMs} ms` }));
+      if (reason === 'timeout')
+        this.end(
+          ending('returned', {
+            error: `no thread was free within its timeout of ${this.assignment.timeoutMs} ms`,
+          }),
+        );
       else this.end(stoppedEnding(reason, this.assignment, ' before a thread was free'));
       return;
     }
@@ -212,15 +241,29 @@ class ThreadAttempt implements RunningAttempt {
     this.timer?.cancel();
     this.timer = this.clock.after(graceMs, () => {
       const { taskId, epoch } = this.assignment;
-      this.logger.log('warn', 'a handler did not stop within its grace: its thread is ended', { taskId, epoch, reason: this.stopped, graceMs });
+      this.logger.log('warn', 'a handler did not stop within its grace: its thread is ended', {
+        taskId,
+        epoch,
+        reason: this.stopped,
+        graceMs,
+      });
       thread.end();
     });
   }
 
-  /** The thread ended while the attempt ran. If the attempt is not `guilty`, code that an earlier attempt left in the thread ended it, and the task is tried again. */
+  /**
+   * The thread ended while the attempt ran. If the attempt is not `guilty`, code that an earlier
+   * attempt left in the thread ended it, and the task is tried again.
+   */
   died(why: string, guilty: boolean): void {
-    if (this.stopped !== null) this.end(stoppedEnding(this.stopped, this.assignment, ', and its thread was ended'));
-    else this.end(guilty ? failure(why) : ending('returned', { error: `an earlier task ended the thread: ${why}` }));
+    if (this.stopped !== null)
+      this.end(stoppedEnding(this.stopped, this.assignment, ', and its thread was ended'));
+    else
+      this.end(
+        guilty
+          ? failure(why)
+          : ending('returned', { error: `an earlier task ended the thread: ${why}` }),
+      );
   }
 
   end(end: AttemptEnding): void {
@@ -230,5 +273,8 @@ class ThreadAttempt implements RunningAttempt {
   }
 }
 
-const stoppedEnding = (reason: StopReason, { timeoutMs }: Assignment, more: string): AttemptEnding =>
-  ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) + more });
+const stoppedEnding = (
+  reason: StopReason,
+  { timeoutMs }: Assignment,
+  more: string,
+): AttemptEnding => ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) + more });

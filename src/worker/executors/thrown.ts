@@ -1,7 +1,10 @@
 import type { Thrown } from '../../cluster/words/model.js';
 import { type AttemptEnding, ending, thrownText } from './executor.js';
 
-/** A handler throws this when another try would fail, too. Its task then fails at once, even if it has tries left. Any error with `final: true` has the same effect. */
+/**
+ * A handler throws this when another try would fail, too. Its task then fails at once, even if it
+ * has tries left. Any error with `final: true` has the same effect.
+ */
 export class FinalError extends Error {
   readonly final = true;
   constructor(message: string, options?: ErrorOptions) {
@@ -17,7 +20,11 @@ const NAME_CHARS_MAX = 256;
 
 /** The end of an attempt whose handler threw `error`. */
 export function threw(error: unknown): AttemptEnding {
-  return ending('failed', { error: describeThrown(error), thrown: chainOf(error), final: isFinal(error) });
+  return ending('failed', {
+    error: describeThrown(error),
+    thrown: chainOf(error),
+    final: isFinal(error),
+  });
 }
 
 /** Describes the error and its causes, with their stacks. */
@@ -61,7 +68,11 @@ function chainOf(error: unknown): Thrown[] {
       chain.push({
         name: String(name).slice(0, NAME_CHARS_MAX),
         message: String(message).slice(0, MESSAGE_CHARS_MAX),
-        code: known ? (typeof code === 'string' ? code.slice(0, NAME_CHARS_MAX) : (code as number)) : null,
+        code: known
+          ? typeof code === 'string'
+            ? code.slice(0, NAME_CHARS_MAX)
+            : (code as number)
+          : null,
       });
     }
   } catch {

@@ -4,8 +4,9 @@ import { Session } from 'node:inspector';
 export const LOOP_HELD = 'quorate.loopHeld';
 
 /**
- * Called in another thread. Interrupts the main thread in the middle of its code, and calls that function there. Only the inspector of Node.js can do this. Native
- * code such as execSync is interrupted when it returns.
+ * Called in another thread. Interrupts the main thread in the middle of its code, and calls that
+ * function there. Only the inspector of Node.js can do this. Native code such as execSync is
+ * interrupted when it returns.
  */
 export function askMain(heldMs: number, turn: number, answered: (againMs: number) => void): void {
   const session = new Session();

@@ -28,7 +28,10 @@ interface Kept {
   readonly authorities: readonly string[];
 }
 
-/** PERF: parsed once, because parsing keys and certificates costs milliseconds, also for a connection that is refused. */
+/**
+ * PERF: parsed once, because parsing keys and certificates costs milliseconds, also for a
+ * connection that is refused.
+ */
 interface Parsed {
   readonly authorities: readonly string[];
   readonly tls: TlsOptions;
@@ -46,8 +49,10 @@ const LOOK_MS = 3_600_000;
 const MIN_RENEWAL_INTERVAL_MS = 10_000;
 
 /**
- * The certificate of a worker. The worker gets the first one with its token, and renews it in time. It checks the certificate when it opens a line, and every hour.
- * The node's name belongs to the worker's key, so the key stays the same until it is revoked, and a request whose response was lost can be repeated.
+ * The certificate of a worker. The worker gets the first one with its token, and renews it in time.
+ * It checks the certificate when it opens a line, and every hour. The node's name belongs to the
+ * worker's key, so the key stays the same until it is revoked, and a request whose response was
+ * lost can be repeated.
  */
 export class WorkerKeys {
   private readonly pass: Pass;
@@ -81,9 +86,13 @@ export class WorkerKeys {
     this.follow().catch(() => {});
   }
 
-  /** Returns the TLS options for the manager at this address. Rejects if the worker gets no certificate. */
+  /**
+   * Returns the TLS options for the manager at this address. Rejects if the worker gets no
+   * certificate.
+   */
   async tls(address: string): Promise<TlsOptions> {
-    // If the token names no authority, the managers have publicly trusted certificates, and the worker authenticates with its token.
+    // If the token names no authority, the managers have publicly trusted certificates, and the
+    // worker authenticates with its token.
     if (!this.certified) return {};
     this.address = address;
     if (this.kept === null || this.#needsToken) await this.renew(address);
@@ -96,11 +105,15 @@ export class WorkerKeys {
     return (this.kept as Parsed).tls;
   }
 
-  /** A manager rejected a connection with these options. If the certificate is the reason, the next try replaces it. */
+  /**
+   * A manager rejected a connection with these options. If the certificate is the reason, the next
+   * try replaces it.
+   */
   refused(tls: TlsOptions, code: ErrorCode): void {
     if (tls !== this.kept?.tls || !(isLasting(code) || code === 'certificateTime')) return;
     this.#rejection = code;
-    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.invited) this.#privateKey = null;
+    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.invited)
+      this.#privateKey = null;
   }
 
   get #needsToken(): boolean {
@@ -112,19 +125,34 @@ export class WorkerKeys {
     return nowMs < validFromMs || nowMs >= expiresAtMs || this.#rejection === 'certificateTime';
   }
 
-  /** Whether the worker has a certificate or can get one. Then it does not send its token with each connection. */
+  /**
+   * Whether the worker has a certificate or can get one. Then it does not send its token with each
+   * connection.
+   */
   get certified(): boolean {
     return this.kept !== null || this.invited;
   }
 
-  /** Renews the certificate if the cluster has new authorities. A worker that trusts only a removed authority could not connect any more. */
+  /**
+   * Renews the certificate if the cluster has new authorities. A worker that trusts only a removed
+   * authority could not connect any more.
+   */
   private async follow(): Promise<void> {
     const { kept, address } = this;
     if (kept === null) return;
     const call = createHttpCall({ clock: this.clock, trust: async () => kept.tls });
     try {
-      const result = await call.call(address, 'getAuthority', { params: {}, query: {}, body: null }, { timeoutMs: ASK_MS });
-      if (result.kind === 'ok' && (this.due(kept) || result.answer.certificates.join() !== kept.authorities.join())) await this.renew(address);
+      const result = await call.call(
+        address,
+        'getAuthority',
+        { params: {}, query: {}, body: null },
+        { timeoutMs: ASK_MS },
+      );
+      if (
+        result.kind === 'ok' &&
+        (this.due(kept) || result.answer.certificates.join() !== kept.authorities.join())
+      )
+        await this.renew(address);
     } finally {
       await call.close();
     }
@@ -146,25 +174,38 @@ export class WorkerKeys {
     return this.renewing;
   }
 
-  /** Gets a new certificate with the current one, or with the token if there is none or it was rejected. */
+  /**
+   * Gets a new certificate with the current one, or with the token if there is none or it was
+   * rejected.
+   */
   private async certify(address: string): Promise<void> {
     const { token, nodeId, file } = this.pass;
     const kept = this.#needsToken ? null : this.kept;
-    this.#privateKey ??= (await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
+    this.#privateKey ??= (
+      await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })
+    ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
     const call = createHttpCall({
       clock: this.clock,
-      ...(kept === null ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) } : { trust: async () => kept.tls }),
+      ...(kept === null
+        ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) }
+        : { trust: async () => kept.tls }),
     });
     try {
-      const result = await call.call(address, 'certify', { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } }, { timeoutMs: ASK_MS });
+      const result = await call.call(
+        address,
+        'certify',
+        { params: {}, query: {}, body: { kind: 'worker', name: nodeId, publicKey } },
+        { timeoutMs: ASK_MS },
+      );
       if (result.kind !== 'ok') {
         const refusal = result.kind === 'refused' ? result.problem : result.lasting;
         if (refusal === undefined) throw new Error((result as Unreachable).reason);
         if (kept !== null) this.refused(kept.tls, refusal.code);
         // The token may have expired long ago, while other managers still accept the certificate.
-        else if (isLasting(refusal.code) && this.#rejection !== 'certificateRevoked') this.#rejection = null;
+        else if (isLasting(refusal.code) && this.#rejection !== 'certificateRevoked')
+          this.#rejection = null;
         throw new QuorateError(refusal.code, refusal.detail, refusal.retryAfterMs ?? null);
       }
       const { certificate, chain, authorities } = result.answer;
@@ -187,7 +228,12 @@ function parse({ key, certificate, chain, authorities }: Kept): Parsed {
   const expiresAtMs = Date.parse(validTo);
   return {
     authorities,
-    tls: { ...pem, secureContext: createSecureContext(pem), servername: CLUSTER_NAME, checkServerIdentity: isManager },
+    tls: {
+      ...pem,
+      secureContext: createSecureContext(pem),
+      servername: CLUSTER_NAME,
+      checkServerIdentity: isManager,
+    },
     renewAtMs: expiresAtMs - (expiresAtMs - Date.parse(validFrom)) * LEFT_MIN,
     validFromMs: Date.parse(validFrom),
     expiresAtMs,

@@ -16,10 +16,17 @@ interface Waiting {
   heard(message: Answered): void;
   broken(sent: boolean, reason: string): void;
 }
-type Unreachable = { readonly kind: 'unreachable'; readonly sent: boolean; readonly reason: string };
+type Unreachable = {
+  readonly kind: 'unreachable';
+  readonly sent: boolean;
+  readonly reason: string;
+};
 type Watch = Awaited<ReturnType<CallPort['watch']>>;
 
-/** The main thread's side of the lines. It matches answers to calls by their ids. Timeouts run in the thread of the lines, because a handler can block this one. */
+/**
+ * The main thread's side of the lines. It matches answers to calls by their ids. Timeouts run in
+ * the thread of the lines, because a handler can block this one.
+ */
 export class LineClient implements LinePort {
   private readonly post: (order: Order) => void;
   private readonly clock: Clock;
@@ -67,7 +74,9 @@ export class LineClient implements LinePort {
         return;
       }
       case 'ask':
-        void this.answer(word.ask.log).then((log) => this.post({ type: 'tell', address: word.address, told: { told: word.ask.ask, log } }));
+        void this.answer(word.ask.log).then((log) =>
+          this.post({ type: 'tell', address: word.address, told: { told: word.ask.ask, log } }),
+        );
         return;
       case 'summary':
         this.said = word.text;
@@ -78,7 +87,8 @@ export class LineClient implements LinePort {
   }
 
   find(timeoutMs: number): Promise<string | null> {
-    if (this.closed || this.target !== null) return Promise.resolve(this.closed ? null : this.target);
+    if (this.closed || this.target !== null)
+      return Promise.resolve(this.closed ? null : this.target);
     return new Promise((resolve) => {
       const done = (address: string | null): void => {
         timer.cancel();
@@ -148,11 +158,20 @@ export class LineClient implements LinePort {
         broken: (sent, reason) => settle(unreachable(sent, reason)),
       });
       signal?.addEventListener('abort', aborted);
-      this.send(address, { id, call: route as LineRoute, input: input as CallInput<LineRoute> }, options.timeoutMs);
+      this.send(
+        address,
+        { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
+        options.timeoutMs,
+      );
     });
   }
 
-  callNow<Name extends RouteName>(address: string, route: Name, inputs: readonly CallInput<Name>[], timeoutMs: number): AnswerOf<Name>[] {
+  callNow<Name extends RouteName>(
+    address: string,
+    route: Name,
+    inputs: readonly CallInput<Name>[],
+    timeoutMs: number,
+  ): AnswerOf<Name>[] {
     const unanswered = new Set<number>();
     const answers: AnswerOf<Name>[] = [];
     for (const input of inputs) {
@@ -166,15 +185,27 @@ export class LineClient implements LinePort {
         if ('answer' in message) answers.push(message.answer as AnswerOf<Name>);
       };
       this.waiting.set(id, { heard, broken: done });
-      this.send(address, { id, call: route as LineRoute, input: input as CallInput<LineRoute> }, timeoutMs);
+      this.send(
+        address,
+        { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
+        timeoutMs,
+      );
     }
     const untilMs = this.clock.nowMs() + timeoutMs;
-    for (let leftMs = timeoutMs; unanswered.size > 0 && leftMs > 0; leftMs = untilMs - this.clock.nowMs())
+    for (
+      let leftMs = timeoutMs;
+      unanswered.size > 0 && leftMs > 0;
+      leftMs = untilMs - this.clock.nowMs()
+    )
       for (const word of this.receive(leftMs)) this.heard(word);
     return answers;
   }
 
-  watch(address: string, input: CallInput<'watchAssignments'>, options: { readonly silenceMs: number; readonly signal: AbortSignal }): Promise<Watch> {
+  watch(
+    address: string,
+    input: CallInput<'watchAssignments'>,
+    options: { readonly silenceMs: number; readonly signal: AbortSignal },
+  ): Promise<Watch> {
     return new Promise((resolve) => {
       const { signal } = options;
       if (this.closed || signal.aborted) {
@@ -187,7 +218,11 @@ export class LineClient implements LinePort {
         this.post({ type: 'forget', address, id });
         over('aborted');
       };
-      const lines = new LineQueue<AssignmentLine>({ onFull: () => {}, onDrained: () => {}, onLeft: leave });
+      const lines = new LineQueue<AssignmentLine>({
+        onFull: () => {},
+        onDrained: () => {},
+        onLeft: leave,
+      });
       const over = (reason: string, sent = true): void => {
         this.waiting.delete(id);
         signal.removeEventListener('abort', leave);
@@ -199,7 +234,8 @@ export class LineClient implements LinePort {
           if ('line' in message) lines.push(message.line);
           else if ('answer' in message) resolve({ kind: 'ok', lines });
           else {
-            if ('problem' in message) resolve({ kind: 'refused', problem: message.problem as Problem });
+            if ('problem' in message)
+              resolve({ kind: 'refused', problem: message.problem as Problem });
             over('ended');
           }
         },
@@ -219,8 +255,19 @@ export class LineClient implements LinePort {
     this.onClose();
   }
 
-  private send(address: string, message: Extract<FromWorker, { readonly id: number }>, timeoutMs: number): void {
-    this.post({ type: 'send', address, id: message.id, text: JSON.stringify(message), timeoutMs, stream: message.call === 'watchAssignments' });
+  private send(
+    address: string,
+    message: Extract<FromWorker, { readonly id: number }>,
+    timeoutMs: number,
+  ): void {
+    this.post({
+      type: 'send',
+      address,
+      id: message.id,
+      text: JSON.stringify(message),
+      timeoutMs,
+      stream: message.call === 'watchAssignments',
+    });
   }
 
   private found(address: string | null): void {
@@ -228,4 +275,8 @@ export class LineClient implements LinePort {
   }
 }
 
-const unreachable = (sent: boolean, reason: string): Unreachable => ({ kind: 'unreachable', sent, reason });
+const unreachable = (sent: boolean, reason: string): Unreachable => ({
+  kind: 'unreachable',
+  sent,
+  reason,
+});

@@ -15,7 +15,10 @@ const STILL_MS_MIN = 1000;
 let seenTurns = -1;
 let turnedMs = systemClock.nowMs();
 
-/** How long code has blocked the main loop. A pause of the whole process (SIGSTOP) counts as at most STILL_MS_MIN. */
+/**
+ * How long code has blocked the main loop. A pause of the whole process (SIGSTOP) counts as at most
+ * STILL_MS_MIN.
+ */
 let heldMs = 0;
 /** The value of `heldMs` at which the main thread is asked whose code blocks it. */
 let askAtMs = STILL_MS_MIN;
@@ -67,7 +70,13 @@ port.on('message', (orders: readonly To<Order | Opening>[]) => {
   for (const [worker, order] of orders) {
     if (order.type === 'open') {
       const keys = new WorkerKeys(order.pass, systemClock);
-      const options = { dial: dialWith(keys, order.pass.token), clock: systemClock, random: systemRandom, stillMs, tell: (word: Word) => tell(worker, word) };
+      const options = {
+        dial: dialWith(keys, order.pass.token),
+        clock: systemClock,
+        random: systemRandom,
+        stillMs,
+        tell: (word: Word) => tell(worker, word),
+      };
       workers.set(worker, { lines: new Lines(options), keys });
     } else workers.get(worker)?.lines.take(order);
     if (order.type !== 'close') continue;

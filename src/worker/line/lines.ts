@@ -1,16 +1,42 @@
 import type { Clock, Timer } from '../../clock.js';
 import type { ClusterMark } from '../../protocol/era.js';
 import type { Problem } from '../../protocol/errors.js';
-import type { Ask, Dial, FromManager, FromWorker, LeaderWord, Told, Wire, WireEvents } from '../../protocol/line.js';
+import type {
+  Ask,
+  Dial,
+  FromManager,
+  FromWorker,
+  LeaderWord,
+  Told,
+  Wire,
+  WireEvents,
+} from '../../protocol/line.js';
 import { jitter, type Random } from '../../random.js';
 import type { BeatOrder } from './line-port.js';
 
 /** A message from the worker's main thread to its lines. */
 export type Order =
-  /** More addresses of managers. `cluster` is the one that the worker has registered with, or null if it did not change. */
-  | { readonly type: 'learn'; readonly addresses: readonly string[]; readonly cluster: ClusterMark | null }
-  /** `text` is a message with this id. `timeoutMs` limits the time until the first answer. With `stream`, more answers follow. */
-  | { readonly type: 'send'; readonly address: string; readonly id: number; readonly text: string; readonly timeoutMs: number; readonly stream: boolean }
+  /**
+   * More addresses of managers. `cluster` is the one that the worker has registered with, or null
+   * if it did not change.
+   */
+  | {
+      readonly type: 'learn';
+      readonly addresses: readonly string[];
+      readonly cluster: ClusterMark | null;
+    }
+  /**
+   * `text` is a message with this id. `timeoutMs` limits the time until the first answer. With
+   * `stream`, more answers follow.
+   */
+  | {
+      readonly type: 'send';
+      readonly address: string;
+      readonly id: number;
+      readonly text: string;
+      readonly timeoutMs: number;
+      readonly stream: boolean;
+    }
   /** The answer of this call, or the rest of this stream, is not needed any more. */
   | { readonly type: 'forget'; readonly address: string; readonly id: number }
   | { readonly type: 'failed'; readonly address: string; readonly said: string }
@@ -25,11 +51,21 @@ export type Word =
   | { readonly type: 'target'; readonly address: string | null }
   /** The unparsed answer of a manager to the call with this id. */
   | { readonly type: 'text'; readonly id: number; readonly text: string }
-  /** No more answers will come for this id. If `sent` is false, the call did not reach the manager. */
-  | { readonly type: 'broken'; readonly id: number; readonly sent: boolean; readonly reason: string }
+  /**
+   * No more answers will come for this id. If `sent` is false, the call did not reach the manager.
+   */
+  | {
+      readonly type: 'broken';
+      readonly id: number;
+      readonly sent: boolean;
+      readonly reason: string;
+    }
   /** A question of a manager. */
   | { readonly type: 'ask'; readonly address: string; readonly ask: Ask }
-  /** The last status of each manager. `refusal` says why the managers refuse this worker for good, or is null. */
+  /**
+   * The last status of each manager. `refusal` says why the managers refuse this worker for good,
+   * or is null.
+   */
   | { readonly type: 'summary'; readonly text: string; readonly refusal: Problem | null };
 
 /** What is known of one manager, and the connection to it. */
@@ -37,7 +73,10 @@ interface Line {
   readonly address: string;
   wire: Wire | null;
   open: boolean;
-  /** The leader that this manager named last. null after the line was opened, and after this manager failed. */
+  /**
+   * The leader that this manager named last. null after the line was opened, and after this manager
+   * failed.
+   */
   word: LeaderWord | null;
   said: string;
   /** Why this manager refuses this worker for good, or null. */
@@ -60,30 +99,44 @@ interface Line {
 interface Call {
   readonly timer: Timer;
   readonly stream: boolean;
-  /** The term of the leader that the manager forwards this call to, or infinite if it does not forward it. */
+  /**
+   * The term of the leader that the manager forwards this call to, or infinite if it does not
+   * forward it.
+   */
   readonly detourTerm: number;
 }
 
-/** The timeout for connecting. It doubles each time it expires, because a manager answers late when thousands of workers connect at once. */
+/**
+ * The timeout for connecting. It doubles each time it expires, because a manager answers late when
+ * thousands of workers connect at once.
+ */
 const CONNECT_MS = 2000;
 const CONNECT_MS_MAX = 16_000;
 const RETRY_MS = 100;
-/** While another line is open, a manager that does not answer is dialled less often: its machine may be gone. */
+/**
+ * While another line is open, a manager that does not answer is dialled less often: its machine may
+ * be gone.
+ */
 const RETRY_MS_MAX = 8000;
 const RETRY_ALONE_MS_MAX = 1000;
 const ASK_MS = 100;
 /** A silent line is probed after this long. */
 const PROBE_MS = 5000;
-/** Replaces PROBE_MS while the worker is registered, because each manager has thousands of spare lines. */
+/**
+ * Replaces PROBE_MS while the worker is registered, because each manager has thousands of spare
+ * lines.
+ */
 const SPARE_PROBE_MS = 15_000;
 const ANSWER_MS = 4000;
-/** After this long without a connection to the leader, the worker connects through another manager. */
+/**
+ * After this long without a connection to the leader, the worker connects through another manager.
+ */
 const DETOUR_MS = 1500;
 const ADDRESSES_MAX = 32;
 
 /**
- * The connections of one worker. It keeps one open to each manager, so that it can register at once when a manager becomes the leader. Runs in its own thread, and
- * sends the heartbeats.
+ * The connections of one worker. It keeps one open to each manager, so that it can register at once
+ * when a manager becomes the leader. Runs in its own thread, and sends the heartbeats.
  */
 export class Lines {
   private readonly dial: Dial;
@@ -148,7 +201,8 @@ export class Lines {
 
   /** Tells every manager, because one that was cut off may still run in an old era. */
   private announceCluster(cluster: ClusterMark | null): void {
-    if (cluster === null || (cluster.id === this.cluster?.id && cluster.era === this.cluster.era)) return;
+    if (cluster === null || (cluster.id === this.cluster?.id && cluster.era === this.cluster.era))
+      return;
     this.cluster = cluster;
     for (const line of this.lines.values()) this.askWhoLeads(line);
   }
@@ -229,7 +283,11 @@ export class Lines {
     const { wire } = line;
     if (wire === null || !line.open) return;
     const askedMs = this.clock.nowMs();
-    this.say(line, { hello: true, ...(this.cluster === null ? {} : { cluster: this.cluster }), ...(this.node === null ? {} : { node: this.node }) });
+    this.say(line, {
+      hello: true,
+      ...(this.cluster === null ? {} : { cluster: this.cluster }),
+      ...(this.node === null ? {} : { node: this.node }),
+    });
     this.clock.after(ANSWER_MS, () => {
       if (line.wire === wire && line.heardMs < askedMs) wire.close();
     });
@@ -247,7 +305,9 @@ export class Lines {
     const alone = ![...this.lines.values()].some((other) => other.open);
     const waitMs = Math.min(line.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
     line.retryMs = Math.min(RETRY_MS_MAX, line.retryMs * (alone ? 2 : 4));
-    line.redial = this.clock.after(jitter(this.random, waitMs), () => this.reconnect(line, RETRY_MS_MAX - waitMs));
+    line.redial = this.clock.after(jitter(this.random, waitMs), () =>
+      this.reconnect(line, RETRY_MS_MAX - waitMs),
+    );
     this.retarget();
   }
 
@@ -258,9 +318,13 @@ export class Lines {
     }
   }
 
-  /** While the leader is reached over another line, this one is a spare, and waits up to `spareMs` longer: after a failover, registering comes first. */
+  /**
+   * While the leader is reached over another line, this one is a spare, and waits up to `spareMs`
+   * longer: after a failover, registering comes first.
+   */
   private reconnect(line: Line, spareMs: number): void {
-    if (this.reachesLeader()) line.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(line));
+    if (this.reachesLeader())
+      line.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(line));
     else this.connect(line);
   }
 
@@ -283,19 +347,33 @@ export class Lines {
       this.tell({ type: 'text', id, text });
       return;
     }
-    const message = JSON.parse(text) as Partial<Extract<FromManager, { readonly leader: unknown }> & Ask>;
-    if (message.ask !== undefined) this.tell({ type: 'ask', address: line.address, ask: message as Ask });
+    const message = JSON.parse(text) as Partial<
+      Extract<FromManager, { readonly leader: unknown }> & Ask
+    >;
+    if (message.ask !== undefined)
+      this.tell({ type: 'ask', address: line.address, ask: message as Ask });
     if (message.leader === undefined) return;
     line.word = message.leader;
     const { term, address, ready } = message.leader;
     if (address !== null) this.learnLeader(address, term);
-    line.said = ready ? `leads term ${term}` : address === null ? `knows no leader in term ${term}` : `says ${address} leads term ${term}`;
+    line.said = ready
+      ? `leads term ${term}`
+      : address === null
+        ? `knows no leader in term ${term}`
+        : `says ${address} leads term ${term}`;
     this.retarget();
     // The manager may still wait for an old leader whose machine has died.
-    if ([...line.calls.values()].some(({ detourTerm }) => detourTerm < term)) this.abandonCalls(line, line.said);
+    if ([...line.calls.values()].some(({ detourTerm }) => detourTerm < term))
+      this.abandonCalls(line, line.said);
   }
 
-  private send({ address, id, text, timeoutMs, stream }: Extract<Order, { readonly type: 'send' }>): void {
+  private send({
+    address,
+    id,
+    text,
+    timeoutMs,
+    stream,
+  }: Extract<Order, { readonly type: 'send' }>): void {
     const line = this.lines.get(address);
     if (line === undefined || !line.open || line.wire === null) {
       this.tell({ type: 'broken', id, sent: false, reason: line?.said ?? 'no such manager' });
@@ -303,9 +381,18 @@ export class Lines {
     }
     const timer = this.clock.after(timeoutMs, () => {
       line.calls.delete(id);
-      this.tell({ type: 'broken', id, sent: true, reason: `no answer within ${Math.round(timeoutMs)} ms` });
+      this.tell({
+        type: 'broken',
+        id,
+        sent: true,
+        reason: `no answer within ${Math.round(timeoutMs)} ms`,
+      });
     });
-    line.calls.set(id, { timer, stream, detourTerm: line.word?.ready === false ? line.word.term : Number.POSITIVE_INFINITY });
+    line.calls.set(id, {
+      timer,
+      stream,
+      detourTerm: line.word?.ready === false ? line.word.term : Number.POSITIVE_INFINITY,
+    });
     line.wire.send(text);
   }
 
@@ -343,7 +430,11 @@ export class Lines {
       const line = this.lines.get(to.address);
       if (line === undefined || !line.open) return;
       if (this.clock.nowMs() - line.heardMs > to.silenceMs) line.wire?.close();
-      else this.say(line, { beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.stillMs()) }, got: line.got });
+      else
+        this.say(line, {
+          beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.stillMs()) },
+          got: line.got,
+        });
     };
     this.beating = { to, timer: next() };
   }
@@ -352,13 +443,18 @@ export class Lines {
   private probe(): void {
     const nowMs = this.clock.nowMs();
     const quietMs = (this.beating === null ? PROBE_MS : SPARE_PROBE_MS) - PROBE_MS / 2;
-    for (const line of this.lines.values()) if (nowMs - line.heardMs > quietMs) this.askWhoLeads(line);
+    for (const line of this.lines.values())
+      if (nowMs - line.heardMs > quietMs) this.askWhoLeads(line);
     this.probing = this.clock.after(jitter(this.random, PROBE_MS), () => this.probe());
   }
 
   private retarget(): void {
     const target = this.closed ? null : this.choose();
-    this.tell({ type: 'summary', text: [...this.lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '), refusal: this.refusal });
+    this.tell({
+      type: 'summary',
+      text: [...this.lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '),
+      refusal: this.refusal,
+    });
     if (target === this.target) return;
     this.target = target;
     this.tell({ type: 'target', address: target });
@@ -366,16 +462,21 @@ export class Lines {
     if (word?.ready === true) this.leaveOthers(word.term, `${target} leads term ${word.term}`);
   }
 
-  /** The leader invites this worker. Ends its calls to an older leader, whose machine may have died without closing the line, and those that take a detour. */
+  /**
+   * The leader invites this worker. Ends its calls to an older leader, whose machine may have died
+   * without closing the line, and those that take a detour.
+   */
   private leaveOthers(term: number, reason: string): void {
     for (const line of this.lines.values()) {
       const { word } = line;
-      if (word !== null && (word.term < term || (word.term === term && !word.ready))) this.abandonCalls(line, reason);
+      if (word !== null && (word.term < term || (word.term === term && !word.ready)))
+        this.abandonCalls(line, reason);
     }
   }
 
   /**
-   * A new worker stops when one manager refuses it for good and no other can be reached. A worker that was registered before stops only when a majority refuses it.
+   * A new worker stops when one manager refuses it for good and no other can be reached. A worker
+   * that was registered before stops only when a majority refuses it.
    */
   private get refusal(): Problem | null {
     const lines = [...this.lines.values()];
@@ -384,20 +485,31 @@ export class Lines {
     return enough && lines.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
   }
 
-  /** Returns the manager that names the leader of the highest term, or null if none names a leader. Prefers the leader itself. */
+  /**
+   * Returns the manager that names the leader of the highest term, or null if none names a leader.
+   * Prefers the leader itself.
+   */
   private bestInformed(): Line | null {
     let newest: LeaderWord | null = null;
     let by: Line | null = null;
     for (const line of this.lines.values()) {
       const { word } = line;
-      if (word === null || word.address === null || (newest !== null && (word.term < newest.term || (word.term === newest.term && !word.ready)))) continue;
+      if (
+        word === null ||
+        word.address === null ||
+        (newest !== null && (word.term < newest.term || (word.term === newest.term && !word.ready)))
+      )
+        continue;
       newest = word;
       by = line;
     }
     return by;
   }
 
-  /** Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that forwards to it. */
+  /**
+   * Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that
+   * forwards to it.
+   */
   private choose(): string | null {
     this.detour?.cancel();
     this.detour = null;
@@ -408,10 +520,13 @@ export class Lines {
     const leader = this.lines.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
-    // Only a recent answer justifies a detour. After the leader's death, thousands of workers would otherwise take one.
+    // Only a recent answer justifies a detour. After the leader's death, thousands of workers would
+    // otherwise take one.
     const detourAtMs = leader.missedSinceMs + DETOUR_MS;
     if (by.heardMs >= detourAtMs) return by.address;
-    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () => this.askWhoLeads(by));
+    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () =>
+      this.askWhoLeads(by),
+    );
     return null;
   }
 

@@ -1,4 +1,9 @@
-import { type MessagePort, MessageChannel, receiveMessageOnPort, Worker as Thread } from 'node:worker_threads';
+import {
+  type MessagePort,
+  MessageChannel,
+  receiveMessageOnPort,
+  Worker as Thread,
+} from 'node:worker_threads';
 import { type Clock, systemClock, type Timer } from '../../clock.js';
 import type { Pass } from './keys.js';
 import { LineClient } from './line-client.js';
@@ -8,7 +13,10 @@ import type { Order, Word } from './lines.js';
 /** How often the main loop shows that it is not blocked. */
 export const TURN_MS = 250;
 
-/** Indexes of the counters that both threads share: the turns of the main loop, and the messages of the line thread. */
+/**
+ * Indexes of the counters that both threads share: the turns of the main loop, and the messages of
+ * the line thread.
+ */
 export const TURNS = 0;
 export const SAID = 1;
 
@@ -24,7 +32,9 @@ export interface Opening {
 /** A message with the number of its worker in this process. */
 export type To<What> = readonly [worker: number, what: What];
 
-/** The main thread's view of the line thread, which holds the lines of all workers in this process. */
+/**
+ * The main thread's view of the line thread, which holds the lines of all workers in this process.
+ */
 interface Shared {
   readonly counts: Int32Array;
   readonly thread: Thread;
@@ -41,14 +51,24 @@ let lastWorker = 0;
 export const turnsNow = (): number => (shared === null ? -1 : Atomics.load(shared.counts, TURNS));
 
 /**
- * Opens the lines of one worker in the line thread. That thread answers the managers and sends heartbeats even while a handler blocks the main loop. One thread
- * serves all workers of the process, and ends with the last of them.
+ * Opens the lines of one worker in the line thread. That thread answers the managers and sends
+ * heartbeats even while a handler blocks the main loop. One thread serves all workers of the
+ * process, and ends with the last of them.
  */
-export function openLines(managers: readonly string[], pass: Pass, onCrash: (error: Error) => void): LinePort {
+export function openLines(
+  managers: readonly string[],
+  pass: Pass,
+  onCrash: (error: Error) => void,
+): LinePort {
   shared ??= start();
   const ours = shared;
   const worker = ++lastWorker;
-  const crashed = (error: Error): void => onCrash(new Error(`the thread of the connections to the managers has ended: ${error.message}`, { cause: error }));
+  const crashed = (error: Error): void =>
+    onCrash(
+      new Error(`the thread of the connections to the managers has ended: ${error.message}`, {
+        cause: error,
+      }),
+    );
   ours.thread.on('error', crashed);
   post(ours, worker, { type: 'open', pass });
   const client = new LineClient({
@@ -79,11 +99,15 @@ function heard(ours: Shared, words: readonly To<Word>[]): void {
   for (const [worker, word] of words) ours.clients.get(worker)?.heard(word);
 }
 
-/** Blocks until the next messages arrive, and returns those for this worker. Messages for other workers are delivered. */
+/**
+ * Blocks until the next messages arrive, and returns those for this worker. Messages for other
+ * workers are delivered.
+ */
 function receive(ours: Shared, worker: number, timeoutMs: number): readonly Word[] {
   flush(ours);
   const said = Atomics.load(ours.counts, SAID);
-  const next = (): readonly To<Word>[] | undefined => receiveMessageOnPort(ours.port)?.message as readonly To<Word>[] | undefined;
+  const next = (): readonly To<Word>[] | undefined =>
+    receiveMessageOnPort(ours.port)?.message as readonly To<Word>[] | undefined;
   let words = next();
   if (words === undefined) {
     Atomics.wait(ours.counts, SAID, said, timeoutMs);

@@ -6,7 +6,10 @@ import { type Dial, LINE_PATH, type Wire, type WireEvents } from '../../protocol
 import type { WorkerKeys } from './keys.js';
 import { bearer } from '../../protocol/token.js';
 
-/** Assignment lines are split at some megabytes, but a single task with the largest input can be longer. */
+/**
+ * Assignment lines are split at some megabytes, but a single task with the largest input can be
+ * longer.
+ */
 const TEXT_BYTES_MAX = 64 << 20;
 
 const REFUSAL_MAX = 4096;
@@ -39,7 +42,10 @@ function failed(events: SocketEvents, error: Error, address: string): void {
   else closed(events, lasting);
 }
 
-/** Returns a function that connects to managers with the worker's certificate, its token, or neither. */
+/**
+ * Returns a function that connects to managers with the worker's certificate, its token, or
+ * neither.
+ */
 export const dialWith =
   (keys: WorkerKeys, token: string | null): Dial =>
   (address, events, cluster) => {
@@ -53,13 +59,30 @@ export const dialWith =
       wire?.close();
     };
     keys.tls(address).then((tls) => {
-      if (!over) wire = open(address, url, { token: keys.certified ? null : token, tls }, { ...events, onRejected: (code) => keys.refused(tls, code) });
+      if (!over)
+        wire = open(
+          address,
+          url,
+          { token: keys.certified ? null : token, tls },
+          { ...events, onRejected: (code) => keys.refused(tls, code) },
+        );
     }, close);
-    return { send: (text, written) => wire?.send(text, written), close: () => close(new Error('no certificate in time')) };
+    return {
+      send: (text, written) => wire?.send(text, written),
+      close: () => close(new Error('no certificate in time')),
+    };
   };
 
-/** Opens a WebSocket (RFC 6455). Without compression, because messages are small, and compression costs some 100 KiB per connection. */
-function open(address: string, url: string, { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions }, events: SocketEvents): Wire {
+/**
+ * Opens a WebSocket (RFC 6455). Without compression, because messages are small, and compression
+ * costs some 100 KiB per connection.
+ */
+function open(
+  address: string,
+  url: string,
+  { token, tls = {} }: { readonly token: string | null; readonly tls?: TlsOptions },
+  events: SocketEvents,
+): Wire {
   const socket = new WebSocket(url, {
     // @types/ws declares another checkServerIdentity than node:tls, to which ws passes it.
     ...(tls as object),
@@ -86,7 +109,9 @@ function open(address: string, url: string, { token, tls = {} }: { readonly toke
       socket.terminate();
     });
   });
-  socket.on('close', () => (refusal === null ? failed(events, error, address) : closed(events, refusal)));
+  socket.on('close', () =>
+    refusal === null ? failed(events, error, address) : closed(events, refusal),
+  );
   return {
     send: (text, written) => socket.send(text, () => written?.()),
     close: () => socket.terminate(),

@@ -7,7 +7,10 @@ import { answerOf, AttemptOutput } from '../executors/output.js';
 import { Shelf } from './shelf.js';
 import { readStored } from './stored-log.js';
 
-/** The most output of ended attempts in memory. The cluster keeps that of the last attempt only, and a client can still be reading that of an earlier one. */
+/**
+ * The most output of ended attempts in memory. The cluster keeps that of the last attempt only, and
+ * a client can still be reading that of an earlier one.
+ */
 const ENDED_BYTES_MAX = 4 << 20;
 const ENTRY_BYTES = 512;
 
@@ -32,7 +35,11 @@ export class Logs {
     try {
       this.shelf = new Shelf({ folder, bytesMax, clock, logger });
     } catch (error) {
-      logger.log('warn', 'logs of tasks cannot be stored on this disk: only their last part is kept, in memory', { folder, error: (error as Error).message });
+      logger.log(
+        'warn',
+        'logs of tasks cannot be stored on this disk: only their last part is kept, in memory',
+        { folder, error: (error as Error).message },
+      );
     }
   }
 
@@ -56,7 +63,8 @@ export class Logs {
     if (output === undefined) return;
     this.running.delete(epoch);
     output.end();
-    // PERF: there are many handlers without output. For a program, the empty output is kept: it shows that nothing is missing.
+    // PERF: there are many handlers without output. For a program, the empty output is kept: it
+    // shows that nothing is missing.
     if (output.total === 0 && run.type === 'handler') return;
     this.shelf?.ended(epoch);
     this.ended.set(epoch, output);

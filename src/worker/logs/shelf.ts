@@ -31,9 +31,10 @@ const NAME = /^(\d+)-(\d+)-(.+)\.log$/;
 const isWanted = ({ keepMs }: Entry): boolean => keepMs > KEEP_MS_MIN;
 
 /**
- * The logs on this worker's disk. Logs that do not fit in memory are kept until a minute after their end, and others for as long as their task asked. When the
- * space is used up, the oldest logs of ended attempts are deleted. Logs that a task asked to keep are deleted last, and only for another such log. A log that
- * gets no more space keeps its beginning.
+ * The logs on this worker's disk. Logs that do not fit in memory are kept until a minute after
+ * their end, and others for as long as their task asked. When the space is used up, the oldest logs
+ * of ended attempts are deleted. Logs that a task asked to keep are deleted last, and only for
+ * another such log. A log that gets no more space keeps its beginning.
  */
 export class Shelf implements OutputShelf {
   private readonly folder: string;
@@ -46,8 +47,16 @@ export class Shelf implements OutputShelf {
   bytes = 0;
   private timer: Timer;
 
-  /** Also finds the logs of earlier processes. With `bytesMax` null the limit is 1 GiB, or a tenth of the disk if that is less. Throws if the folder cannot be used. */
-  constructor(options: { readonly folder: string; readonly bytesMax: number | null; readonly clock: Clock; readonly logger: Logger }) {
+  /**
+   * Also finds the logs of earlier processes. With `bytesMax` null the limit is 1 GiB, or a tenth
+   * of the disk if that is less. Throws if the folder cannot be used.
+   */
+  constructor(options: {
+    readonly folder: string;
+    readonly bytesMax: number | null;
+    readonly clock: Clock;
+    readonly logger: Logger;
+  }) {
     this.folder = options.folder;
     this.clock = options.clock;
     this.logger = options.logger;
@@ -61,7 +70,13 @@ export class Shelf implements OutputShelf {
       const path = this.pathOf(epoch, keepMs, taskId);
       const { size, mtimeMs } = statSync(dataPath(path));
       const ageMs = Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
-      this.entries.set(epoch, { path, taskId, keepMs, bytes: size, endedMs: this.clock.nowMs() - ageMs });
+      this.entries.set(epoch, {
+        path,
+        taskId,
+        keepMs,
+        bytes: size,
+        endedMs: this.clock.nowMs() - ageMs,
+      });
       this.bytes += size;
     }
     this.timer = this.clock.after(0, () => this.sweep());
@@ -69,16 +84,25 @@ export class Shelf implements OutputShelf {
 
   open({ taskId, epoch, keepLog }: Assignment): StoredLog {
     const keepMs = Math.max(keepLog, KEEP_MS_MIN);
-    const entry: Entry = { path: this.pathOf(epoch, keepMs, taskId), taskId, keepMs, bytes: 0, endedMs: null };
+    const entry: Entry = {
+      path: this.pathOf(epoch, keepMs, taskId),
+      taskId,
+      keepMs,
+      bytes: 0,
+      endedMs: null,
+    };
     this.entries.set(epoch, entry);
-    const log = (text: string, more: object = {}): void => this.logger.log('warn', text, { taskId, epoch, ...more });
+    const log = (text: string, more: object = {}): void =>
+      this.logger.log('warn', text, { taskId, epoch, ...more });
     return new StoredLog(
       entry.path,
       (bytes) => {
         const wanted = isWanted(entry);
         const isTooLong = !wanted && entry.bytes + bytes > this.bytesMax * UNWANTED_SHARE;
         if (isTooLong || !(this.fits(bytes) || this.makeRoom(bytes, wanted))) {
-          log(`the log of a task is cut off: the logs on this worker have reached their limit of ${this.bytesMax} bytes`);
+          log(
+            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.bytesMax} bytes`,
+          );
           return false;
         }
         entry.bytes += bytes;
@@ -110,7 +134,10 @@ export class Shelf implements OutputShelf {
 
   private makeRoom(bytes: number, wanted: boolean): boolean {
     const older = [...this.entries].filter(([, { endedMs }]) => endedMs !== null);
-    const leaving = [...older.filter(([, entry]) => !isWanted(entry)), ...(wanted ? older.filter(([, entry]) => isWanted(entry)) : [])];
+    const leaving = [
+      ...older.filter(([, entry]) => !isWanted(entry)),
+      ...(wanted ? older.filter(([, entry]) => isWanted(entry)) : []),
+    ];
     for (const [epoch] of leaving) {
       if (this.fits(bytes)) break;
       this.remove(epoch);
@@ -125,7 +152,8 @@ export class Shelf implements OutputShelf {
   /** Deletes the logs whose time is over. */
   private sweep(): void {
     const nowMs = this.clock.nowMs();
-    for (const [epoch, { endedMs, keepMs }] of this.entries) if (endedMs !== null && endedMs + keepMs <= nowMs) this.remove(epoch);
+    for (const [epoch, { endedMs, keepMs }] of this.entries)
+      if (endedMs !== null && endedMs + keepMs <= nowMs) this.remove(epoch);
     this.timer = this.clock.after(SWEEP_MS, () => this.sweep());
   }
 

@@ -9,10 +9,16 @@ const POSITION_BYTES = 8;
 
 /** The output as it was written, so that people can read the file. */
 export const dataPath = (path: string): string => `${path}.log`;
-/** The positions at which the output switches to the other stream, 8 bytes each, big-endian. It begins with stdout. */
+/**
+ * The positions at which the output switches to the other stream, 8 bytes each, big-endian. It
+ * begins with stdout.
+ */
 export const turnsPath = (path: string): string => `${path}.turns`;
 
-/** Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in memory if the disk is slow. */
+/**
+ * Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in
+ * memory if the disk is slow.
+ */
 export class StoredLog implements OutputStore {
   total = 0;
   private readonly path: string;
@@ -22,7 +28,10 @@ export class StoredLog implements OutputStore {
   private stream: OutputStream = 'stdout';
   private full = false;
 
-  /** `mayGrow` reserves space for more bytes, or returns false. `onError` is called once if a write fails. */
+  /**
+   * `mayGrow` reserves space for more bytes, or returns false. `onError` is called once if a write
+   * fails.
+   */
   constructor(path: string, mayGrow: (bytes: number) => boolean, onError: (error: Error) => void) {
     this.path = path;
     this.mayGrow = mayGrow;
@@ -64,17 +73,21 @@ export class StoredLog implements OutputStore {
 }
 
 /** Only the user of the worker may read the output of programs. */
-const create = (path: string): number => openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC, 0o600);
+const create = (path: string): number =>
+  openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC, 0o600);
 
 function writeAll(file: number, bytes: Uint8Array): void {
   for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at);
 }
 
 /**
- * Reads at most PAGE_BYTES from this position, which counts from the end if it is negative. Works while the log grows, and for logs of earlier processes. `size`
- * is the length of the whole log.
+ * Reads at most PAGE_BYTES from this position, which counts from the end if it is negative. Works
+ * while the log grows, and for logs of earlier processes. `size` is the length of the whole log.
  */
-export async function readStored(path: string, from: number): Promise<Output & { readonly size: number }> {
+export async function readStored(
+  path: string,
+  from: number,
+): Promise<Output & { readonly size: number }> {
   const data = await open(dataPath(path));
   try {
     const turns = await open(turnsPath(path));
@@ -85,7 +98,12 @@ export async function readStored(path: string, from: number): Promise<Output & {
       const cut = switches.next[SWITCHES_MAX - 1] ?? Number.POSITIVE_INFINITY;
       const bytes = Buffer.alloc(Math.min(size, begin + PAGE_BYTES, cut) - begin);
       const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
-      return { from: begin, bytes: bytes.subarray(0, bytesRead), turns: turnsIn(begin, begin + bytesRead, switches), size };
+      return {
+        from: begin,
+        bytes: bytes.subarray(0, bytesRead),
+        turns: turnsIn(begin, begin + bytesRead, switches),
+        size,
+      };
     } finally {
       await turns.close();
     }
@@ -95,7 +113,10 @@ export async function readStored(path: string, from: number): Promise<Output & {
 }
 
 interface Switches {
-  /** How many switches there are up to and including the position. If the number is odd, stderr follows. */
+  /**
+   * How many switches there are up to and including the position. If the number is odd, stderr
+   * follows.
+   */
   readonly before: number;
   /** The positions of the next switches. */
   readonly next: readonly number[];
@@ -115,7 +136,9 @@ async function switchesFrom(file: FileHandle, position: number): Promise<Switche
 async function positionsAt(file: FileHandle, index: number, count: number): Promise<number[]> {
   const buffer = Buffer.alloc(count * POSITION_BYTES);
   const { bytesRead } = await file.read(buffer, 0, buffer.length, index * POSITION_BYTES);
-  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, at) => Number(buffer.readBigUInt64BE(at * POSITION_BYTES)));
+  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, at) =>
+    Number(buffer.readBigUInt64BE(at * POSITION_BYTES)),
+  );
 }
 
 function turnsIn(from: number, to: number, { before, next }: Switches): number[] {

@@ -5,8 +5,8 @@ import { fail } from '../failure.js';
 const CHECK = 'no event is missed or doubled';
 
 /**
- * Derives the record of changes from the committed log and tracks each reader's position in it. A reader must receive every change exactly once and in order,
- * whichever managers it reads from.
+ * Derives the record of changes from the committed log and tracks each reader's position in it. A
+ * reader must receive every change exactly once and in order, whichever managers it reads from.
  */
 export class EventChecker {
   readonly stats = { read: 0, continued: 0, compacted: 0 };
@@ -22,8 +22,16 @@ export class EventChecker {
     const text = textOf(event);
     if (text !== this.#texts[at]) {
       const is = this.#texts.lastIndexOf(text);
-      const what = is === -1 ? 'which never happened' : is < at ? 'for the second time' : `skipping ${is - at} changes`;
-      fail(CHECK, `${reader} received ${text}, ${what}; the expected change (number ${at}) is ${this.#texts[at] ?? 'not committed yet'}`);
+      const what =
+        is === -1
+          ? 'which never happened'
+          : is < at
+            ? 'for the second time'
+            : `skipping ${is - at} changes`;
+      fail(
+        CHECK,
+        `${reader} received ${text}, ${what}; the expected change (number ${at}) is ${this.#texts[at] ?? 'not committed yet'}`,
+      );
     }
     this.#read.set(reader, at + 1);
     this.stats.read++;
@@ -36,5 +44,16 @@ export class EventChecker {
 }
 
 /** Omits the time, because it is reported as a date and so depends on the managers' clocks. */
-const textOf = ({ revision, place, by, verb, kind, id, node, handler, before, after }: Change | ChangeView): string =>
+const textOf = ({
+  revision,
+  place,
+  by,
+  verb,
+  kind,
+  id,
+  node,
+  handler,
+  before,
+  after,
+}: Change | ChangeView): string =>
   [revision, place, by, verb, kind, id, node, handler, before, after].join(' ');

@@ -23,7 +23,10 @@ export interface Account {
   nodeId: string | null;
   /** The current epoch may still be reported on. */
   open: boolean;
-  /** The last attempt ended with the death of its worker process, or was the second in a row lost with a silent node. `deaths` counts these. */
+  /**
+   * The last attempt ended with the death of its worker process, or was the second in a row lost
+   * with a silent node. `deaths` counts these.
+   */
   died: boolean;
   deaths: number;
   /** The number of consecutive lost attempts, up to the latest. */
@@ -57,7 +60,10 @@ export interface LedgerStats {
   losses: number;
   forgotten: number;
   cancels: number;
-  /** `alone` counts attempts run in isolation after a worker died. `poisonous` counts tasks that then killed their worker again. */
+  /**
+   * `alone` counts attempts run in isolation after a worker died. `poisonous` counts tasks that
+   * then killed their worker again.
+   */
   alone: number;
   poisonous: number;
   timeouts: number;
@@ -66,7 +72,10 @@ export interface LedgerStats {
 
 const NEVER = Number.POSITIVE_INFINITY;
 
-/** Independent bookkeeping that checks every guarantee about tasks. Its inputs are committed blocks, their outcomes and the changed records. */
+/**
+ * Independent bookkeeping that checks every guarantee about tasks. Its inputs are committed blocks,
+ * their outcomes and the changed records.
+ */
 export class Ledger {
   readonly accounts = new Map<string, Account>();
   readonly stats: LedgerStats = {
@@ -102,15 +111,28 @@ export class Ledger {
   /** Called before the block's changed records are passed to `record`. */
   block(block: Block, outcomes: readonly Outcome[], index: number): void {
     this.stats.blocks++;
-    if (outcomes.length !== block.commands.length) fail('apply', `block ${index} has ${block.commands.length} commands and ${outcomes.length} outcomes`);
+    if (outcomes.length !== block.commands.length)
+      fail(
+        'apply',
+        `block ${index} has ${block.commands.length} commands and ${outcomes.length} outcomes`,
+      );
     // The time of an era's first block does not come from a clock.
     if (block.atMs < this.#atMs && block.commands[0]?.type !== 'beginEra')
-      fail('time', `block ${index} has time ${block.atMs}, earlier than a previous block's ${this.#atMs}`);
+      fail(
+        'time',
+        `block ${index} has time ${block.atMs}, earlier than a previous block's ${this.#atMs}`,
+      );
     // All managers were down for so long that suspects no longer need to run alone.
-    if (this.#atMs > 0 && block.atMs - this.#atMs > HOUR_MS) for (const account of this.accounts.values()) account.died = false;
+    if (this.#atMs > 0 && block.atMs - this.#atMs > HOUR_MS)
+      for (const account of this.accounts.values()) account.died = false;
     this.#atMs = Math.max(this.#atMs, block.atMs);
-    this.#close((account) => account.endBefore !== 0 && account.endBefore <= this.#atMs, 'timedOut', NEVER);
-    for (let at = 0; at < outcomes.length; at++) this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
+    this.#close(
+      (account) => account.endBefore !== 0 && account.endBefore <= this.#atMs,
+      'timedOut',
+      NEVER,
+    );
+    for (let at = 0; at < outcomes.length; at++)
+      this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
   }
 
   #command(command: Command, outcome: Outcome, index: number): void {
@@ -122,7 +144,11 @@ export class Ledger {
       case 'runSchedule':
         if (outcome.code !== 'scheduleRun') return;
         for (const task of outcome.submitted)
-          this.#submit({ type: 'submit', task }, { code: 'submitted', taskId: task.id, state: 'pending', revision: outcome.revision }, index);
+          this.#submit(
+            { type: 'submit', task },
+            { code: 'submitted', taskId: task.id, state: 'pending', revision: outcome.revision },
+            index,
+          );
         return;
       case 'assign': {
         if (outcome.code !== 'assigned') return;
@@ -131,12 +157,24 @@ export class Ledger {
           const epoch = outcome.epochs[at] as number;
           if (epoch === 0) continue;
           if (epoch <= this.#epoch)
-            fail('epochs only grow', `block ${index} gives epoch ${epoch} to ${pair.taskId}, but epoch ${this.#epoch} was already issued`);
+            fail(
+              'epochs only grow',
+              `block ${index} gives epoch ${epoch} to ${pair.taskId}, but epoch ${this.#epoch} was already issued`,
+            );
           this.#epoch = epoch;
           const account = this.accounts.get(pair.taskId);
-          if (account === undefined) fail('assignment', `block ${index} assigns ${pair.taskId}, which was never submitted`);
-          if (FINISHED.has(account.state)) fail('one completion', `block ${index} assigns ${pair.taskId}, which is ${account.state}`);
-          if (account.open) fail('assignment', `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`);
+          if (account === undefined)
+            fail('assignment', `block ${index} assigns ${pair.taskId}, which was never submitted`);
+          if (FINISHED.has(account.state))
+            fail(
+              'one completion',
+              `block ${index} assigns ${pair.taskId}, which is ${account.state}`,
+            );
+          if (account.open)
+            fail(
+              'assignment',
+              `block ${index} assigns ${pair.taskId} while its attempt with epoch ${account.epoch} is still open`,
+            );
           this.stats.assigned++;
           this.#checkIsolation(account, pair.nodeId, index);
           account.epoch = epoch;
@@ -150,32 +188,61 @@ export class Ledger {
       case 'report': {
         if (outcome.code !== 'reported') return;
         if (outcome.verdicts.length !== command.items.length)
-          fail('apply', `block ${index}: ${command.items.length} reports, ${outcome.verdicts.length} verdicts`);
-        for (let at = 0; at < command.items.length; at++) this.#report(command.items[at] as ReportItem, outcome.verdicts[at] as string, command.nodeId, index);
+          fail(
+            'apply',
+            `block ${index}: ${command.items.length} reports, ${outcome.verdicts.length} verdicts`,
+          );
+        for (let at = 0; at < command.items.length; at++)
+          this.#report(
+            command.items[at] as ReportItem,
+            outcome.verdicts[at] as string,
+            command.nodeId,
+            index,
+          );
         return;
       }
       case 'registerNode': {
         if (outcome.code !== 'registered') return;
-        if (outcome.session < this.#session) fail('sessions only grow', `block ${index} gives session ${outcome.session} after ${this.#session}`);
+        if (outcome.session < this.#session)
+          fail(
+            'sessions only grow',
+            `block ${index} gives session ${outcome.session} after ${this.#session}`,
+          );
         this.#session = Math.max(this.#session, outcome.session);
         const keep = new Set(outcome.keep.map((held) => `${held.taskId} ${held.epoch}`));
         for (const held of outcome.keep) {
           const account = this.accounts.get(held.taskId);
-          if (account === undefined || account.epoch !== held.epoch || !account.open || account.nodeId !== command.nodeId)
-            fail('stale report', `block ${index} lets ${command.nodeId} keep epoch ${held.epoch} of ${held.taskId}, which is not its current attempt`);
+          if (
+            account === undefined ||
+            account.epoch !== held.epoch ||
+            !account.open ||
+            account.nodeId !== command.nodeId
+          )
+            fail(
+              'stale report',
+              `block ${index} lets ${command.nodeId} keep epoch ${held.epoch} of ${held.taskId}, which is not its current attempt`,
+            );
         }
-        // If the same worker process registers again, assignments still in transit to it are not lost.
+        // If the same worker process registers again, assignments still in transit to it are not
+        // lost.
         const same = this.#incarnations.get(command.nodeId) === command.incarnation;
         this.#incarnations.set(command.nodeId, command.incarnation);
         const gone = (account: Account): boolean =>
-          account.nodeId === command.nodeId && !keep.has(`${account.id} ${account.epoch}`) && !(same && account.state === 'assigned');
+          account.nodeId === command.nodeId &&
+          !keep.has(`${account.id} ${account.epoch}`) &&
+          !(same && account.state === 'assigned');
         this.#close(gone, 'lost', same ? NEVER : 1);
         return;
       }
       case 'loseNode':
       case 'removeNode':
         // Removal of a node by an operator does not make its tasks suspects.
-        if (outcome.code === 'ok') this.#close((account) => account.nodeId === command.nodeId, 'lost', command.type === 'loseNode' ? 2 : NEVER);
+        if (outcome.code === 'ok')
+          this.#close(
+            (account) => account.nodeId === command.nodeId,
+            'lost',
+            command.type === 'loseNode' ? 2 : NEVER,
+          );
         return;
       case 'forget':
         // Handled here rather than in `record`, because the same block may reuse the id.
@@ -193,10 +260,17 @@ export class Ledger {
       case 'retry': {
         if (outcome.code !== 'ok' && outcome.code !== 'taskFinished') return;
         const account = this.accounts.get(command.taskId);
-        if (account === undefined || account.forgottenAt !== null) fail('retries', `block ${index} handles a retry of ${command.taskId}, which does not exist`);
+        if (account === undefined || account.forgottenAt !== null)
+          fail(
+            'retries',
+            `block ${index} handles a retry of ${command.taskId}, which does not exist`,
+          );
         if (account.final === null) return;
         if ((outcome.code === 'ok') === (account.state === 'succeeded'))
-          fail('retries', `block ${index} answers ${outcome.code} to a retry of ${account.id}, which is ${account.state}`);
+          fail(
+            'retries',
+            `block ${index} answers ${outcome.code} to a retry of ${account.id}, which is ${account.state}`,
+          );
         if (outcome.code === 'ok') reopen(account);
         return;
       }
@@ -209,7 +283,11 @@ export class Ledger {
       case 'timeoutAttempt':
         if (outcome.code !== 'ok') return;
         this.stats.timeouts++;
-        this.#close((account) => account.id === command.taskId && account.epoch === command.epoch, 'timedOut', NEVER);
+        this.#close(
+          (account) => account.id === command.taskId && account.epoch === command.epoch,
+          'timedOut',
+          NEVER,
+        );
         return;
       default:
     }
@@ -220,16 +298,29 @@ export class Ledger {
     for (const other of this.#open) {
       if (other.nodeId !== nodeId) continue;
       if (account.died)
-        fail('suspects run alone', `block ${index} places ${account.id}, which is suspected of killing a worker, together with ${other.id} on ${nodeId}`);
+        fail(
+          'suspects run alone',
+          `block ${index} places ${account.id}, which is suspected of killing a worker, together with ${other.id} on ${nodeId}`,
+        );
       if (other.aloneSinceMs !== null && this.#atMs - other.aloneSinceMs < 5000)
-        fail('suspects run alone', `block ${index} places ${account.id} on ${nodeId} together with ${other.id}, which is suspected of killing a worker`);
+        fail(
+          'suspects run alone',
+          `block ${index} places ${account.id} on ${nodeId} together with ${other.id}, which is suspected of killing a worker`,
+        );
     }
     account.aloneSinceMs = account.died ? this.#atMs : null;
     if (account.died) this.stats.alone++;
   }
 
-  /** Ends attempts without a report. A task lost `suspectAfter` times in a row is suspected of killing its workers. */
-  #close(which: (account: Account) => boolean, state: 'lost' | 'timedOut', suspectAfter: number): void {
+  /**
+   * Ends attempts without a report. A task lost `suspectAfter` times in a row is suspected of
+   * killing its workers.
+   */
+  #close(
+    which: (account: Account) => boolean,
+    state: 'lost' | 'timedOut',
+    suspectAfter: number,
+  ): void {
     for (const account of this.#open) {
       if (!which(account)) continue;
       this.#end(account, { state, result: '', nodeId: account.nodeId });
@@ -246,7 +337,11 @@ export class Ledger {
     const known = this.accounts.get(id);
     const alive = known !== undefined && known.forgottenAt === null;
     if (outcome.code === 'submitted') {
-      if (alive) fail('idempotent submit', `block ${index} creates ${id} again; it was already submitted at revision ${known.submittedRevision}`);
+      if (alive)
+        fail(
+          'idempotent submit',
+          `block ${index} creates ${id} again; it was already submitted at revision ${known.submittedRevision}`,
+        );
       this.stats.submitted++;
       this.accounts.set(id, {
         id,
@@ -272,13 +367,31 @@ export class Ledger {
     } else if (outcome.code === 'existing') {
       if (outcome.taskId !== id) return;
       this.stats.existing++;
-      if (!alive) fail('idempotent submit', `block ${index} reports that ${id} already exists, but it does not`);
-      else if (known.spec !== spec && (!this.#corrected || withoutDates(known.spec) !== withoutDates(spec)))
-        fail('idempotent submit', `block ${index} treats a different task as a resubmission of ${id}`);
+      if (!alive)
+        fail(
+          'idempotent submit',
+          `block ${index} reports that ${id} already exists, but it does not`,
+        );
+      else if (
+        known.spec !== spec &&
+        (!this.#corrected || withoutDates(known.spec) !== withoutDates(spec))
+      )
+        fail(
+          'idempotent submit',
+          `block ${index} treats a different task as a resubmission of ${id}`,
+        );
     } else if (outcome.code === 'taskConflict') {
       this.stats.conflicts++;
-      if (!alive) fail('idempotent submit', `block ${index} reports a conflict for ${id}, but the id is free`);
-      else if (known.spec === spec) fail('idempotent submit', `block ${index} reports a conflict for ${id}, but the existing task is identical`);
+      if (!alive)
+        fail(
+          'idempotent submit',
+          `block ${index} reports a conflict for ${id}, but the id is free`,
+        );
+      else if (known.spec === spec)
+        fail(
+          'idempotent submit',
+          `block ${index} reports a conflict for ${id}, but the existing task is identical`,
+        );
     }
   }
 
@@ -292,10 +405,15 @@ export class Ledger {
       return;
     }
     const account = this.accounts.get(item.taskId);
-    if (account === undefined) fail('reports', `block ${index} accepts a report on ${item.taskId}, which was never submitted`);
+    if (account === undefined)
+      fail(
+        'reports',
+        `block ${index} accepts a report on ${item.taskId}, which was never submitted`,
+      );
     const before = account.ends.get(item.epoch);
     if (before !== undefined) {
-      // A report may be repeated if its response was lost. Only a matching report may be accepted, and it has no effect.
+      // A report may be repeated if its response was lost. Only a matching report may be accepted,
+      // and it has no effect.
       if (before.state !== item.state || before.nodeId !== nodeId)
         fail(
           'one completion',
@@ -305,10 +423,20 @@ export class Ledger {
       return;
     }
     if (account.epoch !== item.epoch)
-      fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}; ${account.epoch} is the current one`);
+      fail(
+        'stale report',
+        `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}; ${account.epoch} is the current one`,
+      );
     if (account.nodeId !== nodeId)
-      fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} from ${nodeId}, but the attempt was assigned to ${account.nodeId}`);
-    if (!account.open) fail('stale report', `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}, which has already ended`);
+      fail(
+        'stale report',
+        `block ${index} accepts ${item.state} of ${item.taskId} from ${nodeId}, but the attempt was assigned to ${account.nodeId}`,
+      );
+    if (!account.open)
+      fail(
+        'stale report',
+        `block ${index} accepts ${item.state} of ${item.taskId} under epoch ${item.epoch}, which has already ended`,
+      );
     if (item.state === 'running') {
       if (account.state === 'assigned') account.state = 'running';
       return;
@@ -326,21 +454,28 @@ export class Ledger {
     this.#open.delete(account);
   }
 
-  /** Called for every task whose record changed in block `index`, after `apply`. `task` is null if it was removed. */
+  /**
+   * Called for every task whose record changed in block `index`, after `apply`. `task` is null if
+   * it was removed.
+   */
   record(id: string, task: Task | null, index: number): void {
     const account = this.accounts.get(id);
-    if (account === undefined) fail('records', `block ${index} leaves a record of ${id}, which was never submitted`);
+    if (account === undefined)
+      fail('records', `block ${index} leaves a record of ${id}, which was never submitted`);
     if (task === null) {
       if (account.forgottenAt !== null) return;
-      if (account.final === null) fail('acknowledged is never lost', `block ${index} drops ${id}, which is ${account.state}`);
+      if (account.final === null)
+        fail('acknowledged is never lost', `block ${index} drops ${id}, which is ${account.state}`);
       account.forgottenAt = index;
       this.stats.forgotten++;
       return;
     }
-    if (account.forgottenAt !== null) fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
+    if (account.forgottenAt !== null)
+      fail('records', `block ${index} brings ${id} back, forgotten at ${account.forgottenAt}`);
     const specText = JSON.stringify(task.spec);
     if (specText !== account.specText) {
-      if (canonicalSpec(task.spec) !== account.spec) fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
+      if (canonicalSpec(task.spec) !== account.spec)
+        fail('acknowledged is never lost', `block ${index} changes the spec of ${id}`);
       account.specText = specText;
     }
     if (task.retriedAtMs !== account.retriedAtMs) {
@@ -349,31 +484,73 @@ export class Ledger {
       account.retriedAtMs = task.retriedAtMs;
     }
     if (account.final !== null) {
-      if (canonical(task) !== account.final) fail('one completion', `block ${index} changes the record of ${id}, which is ${account.state}`);
+      if (canonical(task) !== account.final)
+        fail(
+          'one completion',
+          `block ${index} changes the record of ${id}, which is ${account.state}`,
+        );
       return;
     }
-    if (task.epoch < account.epoch) fail('epochs only grow', `block ${index} lowers the epoch of ${id} from ${account.epoch} to ${task.epoch}`);
-    if (task.epoch > account.epoch) fail('epochs only grow', `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`);
+    if (task.epoch < account.epoch)
+      fail(
+        'epochs only grow',
+        `block ${index} lowers the epoch of ${id} from ${account.epoch} to ${task.epoch}`,
+      );
+    if (task.epoch > account.epoch)
+      fail(
+        'epochs only grow',
+        `block ${index} gives ${id} epoch ${task.epoch} outside of an assignment`,
+      );
     // Only a returned attempt does not count.
     const back = account.ends.get(account.epoch)?.state === 'returned' ? 1 : 0;
-    if (task.attempt < account.attempt - back) fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
+    if (task.attempt < account.attempt - back)
+      fail('records', `block ${index} lowers the attempt count of ${id} to ${task.attempt}`);
     if (back === 1 && task.state === 'pending' && task.backoffUntilMs > this.#atMs)
-      fail('records', `block ${index} makes ${id} back off until ${task.backoffUntilMs}, although its worker returned the attempt`);
-    if (task.attempt > task.spec.attemptsMax) fail('records', `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.attemptsMax}`);
+      fail(
+        'records',
+        `block ${index} makes ${id} back off until ${task.backoffUntilMs}, although its worker returned the attempt`,
+      );
+    if (task.attempt > task.spec.attemptsMax)
+      fail(
+        'records',
+        `block ${index} gives ${id} attempt ${task.attempt} of ${task.spec.attemptsMax}`,
+      );
     const held = task.state === 'assigned' || task.state === 'running';
-    if (held && !account.open) fail('records', `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which has already ended`);
+    if (held && !account.open)
+      fail(
+        'records',
+        `block ${index} leaves ${id} ${task.state} under epoch ${task.epoch}, which has already ended`,
+      );
     if (!held && account.open)
-      fail('records', `block ${index} moves ${id} from ${account.state} to ${task.state}, although epoch ${account.epoch} has not ended`);
+      fail(
+        'records',
+        `block ${index} moves ${id} from ${account.state} to ${task.state}, although epoch ${account.epoch} has not ended`,
+      );
     if (task.state === 'assigned' && account.state === 'running')
-      fail('records', `block ${index} moves ${id} back from running to assigned within epoch ${task.epoch}`);
+      fail(
+        'records',
+        `block ${index} moves ${id} back from running to assigned within epoch ${task.epoch}`,
+      );
     if (task.result?.error?.startsWith('poisonous: ') === true) {
       this.stats.poisonous++;
-      if (account.deaths < 2) fail('suspects run alone', `block ${index} stops ${id} as poisonous after ${account.deaths} deaths of its workers`);
+      if (account.deaths < 2)
+        fail(
+          'suspects run alone',
+          `block ${index} stops ${id} as poisonous after ${account.deaths} deaths of its workers`,
+        );
     }
     if (task.state === 'succeeded') {
       const end = account.ends.get(task.epoch);
-      if (end?.state !== 'succeeded') fail('one completion', `block ${index} finishes ${id} as succeeded under epoch ${task.epoch} without an accepted report`);
-      else if (canonical(task.result) !== end.result) fail('one completion', `block ${index} finishes ${id} with a result that differs from the reported one`);
+      if (end?.state !== 'succeeded')
+        fail(
+          'one completion',
+          `block ${index} finishes ${id} as succeeded under epoch ${task.epoch} without an accepted report`,
+        );
+      else if (canonical(task.result) !== end.result)
+        fail(
+          'one completion',
+          `block ${index} finishes ${id} with a result that differs from the reported one`,
+        );
     }
     account.state = task.state;
     account.attempt = task.attempt;
@@ -381,7 +558,10 @@ export class Ledger {
     account.final = canonical(task);
     account.finishedSeq = task.finishedSeq;
     if (task.finishedSeq <= this.#forgotten || this.#finished.has(task.finishedSeq))
-      fail('records', `block ${index} finishes ${id} with finishedSeq ${task.finishedSeq}, which was already used`);
+      fail(
+        'records',
+        `block ${index} finishes ${id} with finishedSeq ${task.finishedSeq}, which was already used`,
+      );
     this.#finished.set(task.finishedSeq, account);
     this.#lastFinished = Math.max(this.#lastFinished, task.finishedSeq);
   }
@@ -398,16 +578,32 @@ function reopen(account: Account): void {
   if (FINISHED.has(account.state)) account.state = 'pending';
 }
 
-/** Masks the dates in a spec. After a clock correction, the same date maps to a different cluster time. */
-const withoutDates = (spec: string): string => spec.replace(/"(notBefore|startBefore|endBefore)":[1-9]\d*/g, '"$1":1');
+/**
+ * Masks the dates in a spec. After a clock correction, the same date maps to a different cluster
+ * time.
+ */
+const withoutDates = (spec: string): string =>
+  spec.replace(/"(notBefore|startBefore|endBefore)":[1-9]\d*/g, '"$1":1');
 
 const canonicalSpec = (spec: TaskSpec): string =>
-  canonical(spec.run.type === 'handler' ? { ...spec, run: { type: 'handler', name: spec.run.name, input: JSON.parse(spec.run.inputText) as unknown } } : spec);
+  canonical(
+    spec.run.type === 'handler'
+      ? {
+          ...spec,
+          run: {
+            type: 'handler',
+            name: spec.run.name,
+            input: JSON.parse(spec.run.inputText) as unknown,
+          },
+        }
+      : spec,
+  );
 
 /** JSON with sorted keys, so that equal values give equal text. */
 export function canonical(value: unknown): string {
   if (value === null || typeof value !== 'object') return JSON.stringify(value);
-  if (Array.isArray(value)) return `[${value.map((part) => (part === undefined ? 'null' : canonical(part))).join()}]`;
+  if (Array.isArray(value))
+    return `[${value.map((part) => (part === undefined ? 'null' : canonical(part))).join()}]`;
   const parts: string[] = [];
   for (const key of Object.keys(value).sort()) {
     const part = (value as Record<string, unknown>)[key];

@@ -31,29 +31,49 @@ interface Member {
   ledTerm: number;
 }
 
-/** Checks the properties in Figure 3 of the Raft paper from outside, by observing disks, messages and manager status. */
+/**
+ * Checks the properties in Figure 3 of the Raft paper from outside, by observing disks, messages
+ * and manager status.
+ */
 export class RaftChecker {
   /** Entry n is at committed[n - 1], and never changes. */
   readonly committed: Mark[] = [];
-  /** The term of the first manager seen to commit each entry. The entry was committed in that term or earlier. */
+  /**
+   * The term of the first manager seen to commit each entry. The entry was committed in that term
+   * or earlier.
+   */
   readonly #committedIn: number[] = [];
   /** Called once for every newly committed entry, in order. */
   onCommit: (mark: Mark) => void = () => {};
   readonly stats = { elections: 0, leaderChanges: 0, truncations: 0, commits: 0 };
   readonly #members = new Map<number, Member>();
   readonly #leaders = new Map<number, { id: number; boot: number }>();
-  /** Maps index:term to the entry's hash and the preceding term. Used to check Log Matching across all logs that ever existed. */
+  /**
+   * Maps index:term to the entry's hash and the preceding term. Used to check Log Matching across
+   * all logs that ever existed.
+   */
   readonly #entries = new Map<string, { hash: number; before: number }>();
-  /** The latest committed configuration, and any later ones on any disk. A manager that commits uses one of them. */
+  /**
+   * The latest committed configuration, and any later ones on any disk. A manager that commits uses
+   * one of them.
+   */
   #configuration: Configuration;
-  readonly #appended = new Map<string, { readonly index: number; readonly configuration: Configuration }>();
-  /** The id of the witness, or 0 if there is none. A witness stores only the index and term of a data entry. */
+  readonly #appended = new Map<
+    string,
+    { readonly index: number; readonly configuration: Configuration }
+  >();
+  /**
+   * The id of the witness, or 0 if there is none. A witness stores only the index and term of a
+   * data entry.
+   */
   readonly #witness: number;
   #lastLeader = 0;
 
   constructor(size: number, witness = 0) {
     this.#witness = witness;
-    this.#configuration = plainConfiguration(Array.from({ length: size }, (_, at) => (at + 1) as ServerId));
+    this.#configuration = plainConfiguration(
+      Array.from({ length: size }, (_, at) => (at + 1) as ServerId),
+    );
   }
 
   /** The number of voters in the committed configuration. */
@@ -62,7 +82,16 @@ export class RaftChecker {
   }
 
   member(id: number, disk: DiskRecord): void {
-    this.#members.set(id, { id, disk, boot: 0, term: 0, commit: 0, applied: 0, revision: 0, ledTerm: 0 });
+    this.#members.set(id, {
+      id,
+      disk,
+      boot: 0,
+      term: 0,
+      commit: 0,
+      applied: 0,
+      revision: 0,
+      ledTerm: 0,
+    });
   }
 
   booted(id: number, boot: number): void {
@@ -79,7 +108,8 @@ export class RaftChecker {
   issued(id: number, batch: Batch): void {
     const member = this.#member(id);
     const disk = member.disk;
-    // Apply the orders one by one to a copy: a later order in the batch may truncate entries that an earlier one appended.
+    // Apply the orders one by one to a copy: a later order in the batch may truncate entries that
+    // an earlier one appended.
     const view = disk.issued?.clone();
     if (view === undefined) fail('storage port', `manager ${id} writes before its disk is open`);
     for (const order of batch.orders) {
@@ -87,11 +117,19 @@ export class RaftChecker {
       const { term, vote } = view.hardState;
       if (next !== null) {
         if (next.term < term) fail('term', `manager ${id} writes term ${next.term} after ${term}`);
-        if (next.term === term && vote !== 0 && next.vote !== vote) fail('vote', `manager ${id} changes its vote in term ${term} from ${vote} to ${next.vote}`);
+        if (next.term === term && vote !== 0 && next.vote !== vote)
+          fail(
+            'vote',
+            `manager ${id} changes its vote in term ${term} from ${vote} to ${next.vote}`,
+          );
       }
       if (order.snapshot !== null) {
         const known = this.committed[order.snapshot.index - 1];
-        if (known === undefined) fail('snapshot', `manager ${id} installs a snapshot at ${order.snapshot.index}, which is not committed`);
+        if (known === undefined)
+          fail(
+            'snapshot',
+            `manager ${id} installs a snapshot at ${order.snapshot.index}, which is not committed`,
+          );
         else if (known.term !== order.snapshot.term)
           fail(
             'snapshot',
@@ -100,20 +138,33 @@ export class RaftChecker {
       }
       if (order.truncateFrom !== null && order.truncateFrom <= view.lastIndex) {
         this.stats.truncations++;
-        // The manager's commit index may be ahead of this order, so check that no committed entry is truncated.
+        // The manager's commit index may be ahead of this order, so check that no committed entry
+        // is truncated.
         if (order.truncateFrom <= member.applied)
-          fail('state machine safety', `manager ${id} truncates its log from ${order.truncateFrom}, but has applied up to ${member.applied}`);
+          fail(
+            'state machine safety',
+            `manager ${id} truncates its log from ${order.truncateFrom}, but has applied up to ${member.applied}`,
+          );
         const decided = this.committed[order.truncateFrom - 1];
         if (decided !== undefined && view.holds(decided))
-          fail('leader completeness', `manager ${id} truncates its log from ${order.truncateFrom}, which removes a committed entry`);
+          fail(
+            'leader completeness',
+            `manager ${id} truncates its log from ${order.truncateFrom}, which removes a committed entry`,
+          );
       }
       view.put({ orders: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
       for (const entry of order.entries) {
         const mark = markOf(entry);
         if (mark.term > view.hardState.term)
-          fail('term', `manager ${id} writes entry ${mark.index} of term ${mark.term} while its durable term is ${view.hardState.term}`);
+          fail(
+            'term',
+            `manager ${id} writes entry ${mark.index} of term ${mark.term} while its durable term is ${view.hardState.term}`,
+          );
         const before = view.lastTerm;
-        if ((entry.kind === 'omitted' || entry.kind === 'command') && (entry.kind === 'omitted') !== (id === this.#witness))
+        if (
+          (entry.kind === 'omitted' || entry.kind === 'command') &&
+          (entry.kind === 'omitted') !== (id === this.#witness)
+        )
           fail(
             'witness',
             `manager ${id} writes entry ${mark.index} ${entry.kind === 'omitted' ? 'without' : 'with'} its data, although it is ${id === this.#witness ? 'a' : 'not a'} witness`,
@@ -122,15 +173,36 @@ export class RaftChecker {
         const seen = this.#entries.get(key);
         if (seen === undefined) {
           if (entry.kind === 'omitted')
-            fail('witness', `manager ${id}, a witness, has entry ${mark.index} of term ${mark.term} before any full manager has it`);
+            fail(
+              'witness',
+              `manager ${id}, a witness, has entry ${mark.index} of term ${mark.term} before any full manager has it`,
+            );
           this.#entries.set(key, { hash: mark.hash, before });
-          if (entry.kind === 'configuration') this.#appended.set(key, { index: entry.index, configuration: decodeConfiguration(entry.data) });
+          if (entry.kind === 'configuration')
+            this.#appended.set(key, {
+              index: entry.index,
+              configuration: decodeConfiguration(entry.data),
+            });
         } else if (!sameContent(mark, seen))
-          fail('log matching', `two different entries at index ${mark.index} of term ${mark.term}; the second on manager ${id}`);
+          fail(
+            'log matching',
+            `two different entries at index ${mark.index} of term ${mark.term}; the second on manager ${id}`,
+          );
         else if (seen.before !== before)
-          fail('log matching', `entry ${mark.index} of term ${mark.term} follows term ${before} on manager ${id}, and term ${seen.before} elsewhere`);
+          fail(
+            'log matching',
+            `entry ${mark.index} of term ${mark.term} follows term ${before} on manager ${id}, and term ${seen.before} elsewhere`,
+          );
         view.put({
-          orders: [{ seq: order.seq, hardState: null, truncateFrom: null, entries: [entry], snapshot: null }],
+          orders: [
+            {
+              seq: order.seq,
+              hardState: null,
+              truncateFrom: null,
+              entries: [entry],
+              snapshot: null,
+            },
+          ],
           state: [],
           applied: null,
           compact: null,
@@ -143,9 +215,13 @@ export class RaftChecker {
   sent(message: Message): void {
     const member = this.#member(message.from);
     const disk = member.disk.durable;
-    if (disk === null) fail('durability', `manager ${message.from} sends a message before its disk is open`);
+    if (disk === null)
+      fail('durability', `manager ${message.from} sends a message before its disk is open`);
     const { term, vote, repair } = disk.hardState;
-    if (repair != null && (message.type === 'voteRequest' || (message.type === 'voteResponse' && message.granted)))
+    if (
+      repair != null &&
+      (message.type === 'voteRequest' || (message.type === 'voteResponse' && message.granted))
+    )
       fail(
         'repair',
         `manager ${message.from} takes part in the election of term ${message.term}, but its disk may have lost acknowledged entries up to ${repair.index}`,
@@ -153,19 +229,32 @@ export class RaftChecker {
     switch (message.type) {
       case 'voteResponse':
         if (message.granted && (term !== message.term || vote !== message.to))
-          fail('durability', `manager ${message.from} gives ${message.to} its vote in term ${message.term}; its disk holds term ${term}, vote ${vote}`);
+          fail(
+            'durability',
+            `manager ${message.from} gives ${message.to} its vote in term ${message.term}; its disk holds term ${term}, vote ${vote}`,
+          );
         break;
       case 'appendResponse':
         if (!message.accepted) break;
         if (message.matchIndex > disk.lastIndex)
-          fail('durability', `manager ${message.from} acknowledges entry ${message.matchIndex}; its disk ends at ${disk.lastIndex}`);
-        if (term !== message.term) fail('durability', `manager ${message.from} acknowledges entries in term ${message.term}; its disk holds term ${term}`);
+          fail(
+            'durability',
+            `manager ${message.from} acknowledges entry ${message.matchIndex}; its disk ends at ${disk.lastIndex}`,
+          );
+        if (term !== message.term)
+          fail(
+            'durability',
+            `manager ${message.from} acknowledges entries in term ${message.term}; its disk holds term ${term}`,
+          );
         break;
       case 'appendRequest':
       case 'heartbeat':
       case 'installSnapshot':
         if (term !== message.term || vote !== message.from)
-          fail('durability', `manager ${message.from} leads term ${message.term}; its disk holds term ${term}, vote ${vote}`);
+          fail(
+            'durability',
+            `manager ${message.from} leads term ${message.term}; its disk holds term ${term}, vote ${vote}`,
+          );
         break;
       default:
     }
@@ -174,28 +263,42 @@ export class RaftChecker {
   /** Called after every event of a manager. */
   observe(id: number, now: Observed): void {
     const member = this.#member(id);
-    if (now.term < member.term) fail('term', `manager ${id} goes back from term ${member.term} to ${now.term}`);
+    if (now.term < member.term)
+      fail('term', `manager ${id} goes back from term ${member.term} to ${now.term}`);
     member.term = now.term;
     if (now.role === 'leader' && member.ledTerm !== now.term) this.#leads(member, now);
-    if (now.commit < member.commit) fail('commit', `manager ${id} lowers its commit index from ${member.commit} to ${now.commit}`);
+    if (now.commit < member.commit)
+      fail(
+        'commit',
+        `manager ${id} lowers its commit index from ${member.commit} to ${now.commit}`,
+      );
     if (now.commit > member.commit) this.#commits(member, now.commit);
     if (now.applied > member.applied) this.#applies(member, now);
-    if (now.revision < member.revision) fail('apply', `manager ${id} goes back from revision ${member.revision} to ${now.revision}`);
-    if (now.revision > now.commit) fail('apply', `manager ${id} has reached revision ${now.revision}, but its commit index is only ${now.commit}`);
+    if (now.revision < member.revision)
+      fail('apply', `manager ${id} goes back from revision ${member.revision} to ${now.revision}`);
+    if (now.revision > now.commit)
+      fail(
+        'apply',
+        `manager ${id} has reached revision ${now.revision}, but its commit index is only ${now.commit}`,
+      );
     member.revision = now.revision;
   }
 
   #leads(member: Member, now: Observed): void {
     const before = this.#leaders.get(now.term);
     if (before !== undefined)
-      fail('election safety', `managers ${before.id} (boot ${before.boot}) and ${member.id} (boot ${member.boot}) both lead term ${now.term}`);
+      fail(
+        'election safety',
+        `managers ${before.id} (boot ${before.boot}) and ${member.id} (boot ${member.boot}) both lead term ${now.term}`,
+      );
     this.#leaders.set(now.term, { id: member.id, boot: member.boot });
     member.ledTerm = now.term;
     this.stats.elections++;
     if (this.#lastLeader !== member.id) this.stats.leaderChanges++;
     this.#lastLeader = member.id;
     const disk = member.disk.durable;
-    // Applies only to entries committed in earlier terms: a paused candidate may win an old term long after a newer one began.
+    // Applies only to entries committed in earlier terms: a paused candidate may win an old term
+    // long after a newer one began.
     let promised = this.committed.length;
     while (promised > 0 && (this.#committedIn[promised - 1] as number) >= now.term) promised--;
     if (now.lastIndex < promised)
@@ -203,13 +306,23 @@ export class RaftChecker {
         'leader completeness',
         `manager ${member.id} leads term ${now.term} with a log that ends at ${now.lastIndex}; up to ${promised} was committed in earlier terms`,
       );
-    if (disk !== null) this.#agrees(member, disk.base.index + 1, Math.min(promised, disk.lastIndex), 'leader completeness');
+    if (disk !== null)
+      this.#agrees(
+        member,
+        disk.base.index + 1,
+        Math.min(promised, disk.lastIndex),
+        'leader completeness',
+      );
   }
 
   #commits(member: Member, commit: number): void {
     for (let index = this.committed.length + 1; index <= commit; index++) {
       const mark = this.#onQuorum(index);
-      if (mark === null) fail('commit', `manager ${member.id} commits ${index}, which no quorum of disks holds: ${this.#describe(index)}`);
+      if (mark === null)
+        fail(
+          'commit',
+          `manager ${member.id} commits ${index}, which no quorum of disks holds: ${this.#describe(index)}`,
+        );
       this.committed.push(mark as Mark);
       this.#configure(mark as Mark);
       this.#committedIn.push(member.term);
@@ -219,13 +332,29 @@ export class RaftChecker {
     member.commit = commit;
   }
 
-  /** Compares only applied entries with the disk: a commit may be known before the write that truncates an old tail is issued. */
+  /**
+   * Compares only applied entries with the disk: a commit may be known before the write that
+   * truncates an old tail is issued.
+   */
   #applies(member: Member, now: Observed): void {
     const disk = member.disk.durable;
-    if (now.applied > now.commit) fail('apply', `manager ${member.id} has applied entry ${now.applied}, but its commit index is only ${now.commit}`);
+    if (now.applied > now.commit)
+      fail(
+        'apply',
+        `manager ${member.id} has applied entry ${now.applied}, but its commit index is only ${now.commit}`,
+      );
     if (disk !== null) {
-      if (now.applied > disk.lastIndex) fail('apply', `manager ${member.id} applied ${now.applied}; its disk ends at ${disk.lastIndex}`);
-      this.#agrees(member, Math.max(member.applied, disk.base.index) + 1, now.applied, 'state machine safety');
+      if (now.applied > disk.lastIndex)
+        fail(
+          'apply',
+          `manager ${member.id} applied ${now.applied}; its disk ends at ${disk.lastIndex}`,
+        );
+      this.#agrees(
+        member,
+        Math.max(member.applied, disk.base.index) + 1,
+        now.applied,
+        'state machine safety',
+      );
     }
     member.applied = now.applied;
   }
@@ -247,7 +376,8 @@ export class RaftChecker {
     const configuration = this.#appended.get(`${index}:${term}`)?.configuration;
     if (configuration === undefined) return;
     this.#configuration = configuration;
-    for (const [key, appended] of this.#appended) if (appended.index <= index) this.#appended.delete(key);
+    for (const [key, appended] of this.#appended)
+      if (appended.index <= index) this.#appended.delete(key);
   }
 
   #onQuorum(index: number): Mark | null {
@@ -256,8 +386,12 @@ export class RaftChecker {
       if (mark === undefined || mark.entry.kind === 'omitted') continue;
       const holders: ServerId[] = [];
       for (const { id, disk } of this.#members.values())
-        if (disk.durable?.holds(mark) === true || disk.lost.some((view) => view.holds(mark))) holders.push(id as ServerId);
-      const inForce = [this.#configuration, ...[...this.#appended.values()].map(({ configuration }) => configuration)];
+        if (disk.durable?.holds(mark) === true || disk.lost.some((view) => view.holds(mark)))
+          holders.push(id as ServerId);
+      const inForce = [
+        this.#configuration,
+        ...[...this.#appended.values()].map(({ configuration }) => configuration),
+      ];
       if (inForce.some((configuration) => isQuorum(configuration, holders))) return mark;
     }
     return null;

@@ -2,7 +2,10 @@ import type { TaskView } from '../../../src/protocol/schemas.js';
 import { fail } from '../failure.js';
 import { canonical } from './ledger.js';
 
-/** A task's value from `revision` on. `text` is the view as JSON, or null if the task no longer existed. */
+/**
+ * A task's value from `revision` on. `text` is the view as JSON, or null if the task no longer
+ * existed.
+ */
 interface Version {
   readonly revision: number;
   readonly text: string | null;
@@ -10,8 +13,9 @@ interface Version {
 }
 
 /**
- * Checks that reads are linearizable per task: a read must return a value that the task had between the read's start and end.
- * `committed` is the highest commit index known to any manager at a given moment. A read that starts then must not see anything older.
+ * Checks that reads are linearizable per task: a read must return a value that the task had between
+ * the read's start and end. `committed` is the highest commit index known to any manager at a given
+ * moment. A read that starts then must not see anything older.
  */
 export class ReadChecker {
   readonly stats = { reads: 0, notFound: 0, waited: 0 };
@@ -24,17 +28,30 @@ export class ReadChecker {
       versions = [];
       this.#versions.set(id, versions);
     }
-    const version = { revision, text: view === null ? null : textOf(view), state: view?.state ?? 'gone' };
+    const version = {
+      revision,
+      text: view === null ? null : textOf(view),
+      state: view?.state ?? 'gone',
+    };
     const last = versions[versions.length - 1];
     if (last !== undefined && last.revision >= revision) {
       if (last.revision === revision && last.text === version.text) return;
-      fail('records', `${id} changed from ${last.state} to ${version.state} without a new revision: ${last.revision}, then ${revision}`);
+      fail(
+        'records',
+        `${id} changed from ${last.state} to ${version.state} without a new revision: ${last.revision}, then ${revision}`,
+      );
     }
     versions.push(version);
   }
 
   /** Checks a linearizable read. A null `view` means taskNotFound. */
-  saw(id: string, view: TaskView | null, committedAtStart: number, committedAtEnd: number, who: string): void {
+  saw(
+    id: string,
+    view: TaskView | null,
+    committedAtStart: number,
+    committedAtEnd: number,
+    who: string,
+  ): void {
     this.stats.reads++;
     const versions = this.#versions.get(id) ?? [];
     let newest: Version | null = null;
@@ -42,19 +59,36 @@ export class ReadChecker {
     if (view === null) {
       this.stats.notFound++;
       if (newest === null || newest.text === null) return;
-      if (versions.some((version) => version.text === null && version.revision > committedAtStart && version.revision <= committedAtEnd)) return;
+      if (
+        versions.some(
+          (version) =>
+            version.text === null &&
+            version.revision > committedAtStart &&
+            version.revision <= committedAtEnd,
+        )
+      )
+        return;
       fail(
         'linearizable reads',
         `${who} did not find ${id}, but it was ${newest.state} at revision ${newest.revision}, and the commit index was ${committedAtStart} when the read began`,
       );
     } else {
       if (view.revision > committedAtEnd)
-        fail('linearizable reads', `${who} saw ${id} at revision ${view.revision}, but the commit index was only ${committedAtEnd}`);
+        fail(
+          'linearizable reads',
+          `${who} saw ${id} at revision ${view.revision}, but the commit index was only ${committedAtEnd}`,
+        );
       const seen = versions.find((version) => version.revision === view.revision);
       if (seen === undefined || seen.text === null)
-        fail('linearizable reads', `${who} saw ${id} ${view.state} at revision ${view.revision}, where it did not change: ${JSON.stringify(versions)}`);
+        fail(
+          'linearizable reads',
+          `${who} saw ${id} ${view.state} at revision ${view.revision}, where it did not change: ${JSON.stringify(versions)}`,
+        );
       if (!same(seen, view))
-        fail('linearizable reads', `${who} saw a value of ${id} at revision ${view.revision} that differs from the log: ${JSON.stringify(view).slice(0, 600)}`);
+        fail(
+          'linearizable reads',
+          `${who} saw a value of ${id} at revision ${view.revision} that differs from the log: ${JSON.stringify(view).slice(0, 600)}`,
+        );
       if (newest !== null && newest.revision > seen.revision)
         fail(
           'linearizable reads',
@@ -66,7 +100,8 @@ export class ReadChecker {
   /** Checks that a listed task has the value it had at the list's revision. */
   sawAt(view: TaskView, revision: number, who: string): void {
     let newest: Version | null = null;
-    for (const version of this.#versions.get(view.id) ?? []) if (version.revision <= revision) newest = version;
+    for (const version of this.#versions.get(view.id) ?? [])
+      if (version.revision <= revision) newest = version;
     if (newest === null || !same(newest, view))
       fail(
         'linearizable reads',
@@ -74,14 +109,27 @@ export class ReadChecker {
       );
   }
 
-  /** Checks a complete, unfiltered list. It must contain every task that existed when the call began and was not forgotten since. */
-  sawAll(views: readonly TaskView[], committedAtStart: number, committedAtEnd: number, who: string): void {
+  /**
+   * Checks a complete, unfiltered list. It must contain every task that existed when the call began
+   * and was not forgotten since.
+   */
+  sawAll(
+    views: readonly TaskView[],
+    committedAtStart: number,
+    committedAtEnd: number,
+    who: string,
+  ): void {
     const ids = new Set(views.map(({ id }) => id));
-    if (ids.size !== views.length) fail('linearizable reads', `${who} got a list that holds a task twice`);
+    if (ids.size !== views.length)
+      fail('linearizable reads', `${who} got a list that holds a task twice`);
     for (const [id, versions] of this.#versions) {
       let newest: Version | null = null;
       for (const version of versions)
-        if (version.revision <= committedAtStart || (version.text === null && version.revision <= committedAtEnd)) newest = version;
+        if (
+          version.revision <= committedAtStart ||
+          (version.text === null && version.revision <= committedAtEnd)
+        )
+          newest = version;
       if (newest !== null && newest.text !== null && !ids.has(id))
         fail(
           'linearizable reads',
@@ -93,14 +141,23 @@ export class ReadChecker {
   /** Checks a stale read, which may return any value that the task ever had. */
   sawStale(id: string, view: TaskView | null, committedAtEnd: number, who: string): void {
     if (view === null) return;
-    const seen = (this.#versions.get(id) ?? []).find((version) => version.revision === view.revision);
+    const seen = (this.#versions.get(id) ?? []).find(
+      (version) => version.revision === view.revision,
+    );
     if (view.revision > committedAtEnd || seen === undefined || !same(seen, view))
-      fail('stale reads', `${who} saw ${id} ${view.state} at revision ${view.revision}, a value that was never committed`);
+      fail(
+        'stale reads',
+        `${who} saw ${id} ${view.state} at revision ${view.revision}, a value that was never committed`,
+      );
   }
 }
 
-/** Omits dates, because a clock correction changes them without changing the task. The state checker compares the underlying times. */
-const textOf = (view: TaskView): string => JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
+/**
+ * Omits dates, because a clock correction changes them without changing the task. The state checker
+ * compares the underlying times.
+ */
+const textOf = (view: TaskView): string =>
+  JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
 const DATES: ReadonlySet<string> = new Set([
   'submittedAtMs',
   'retriedAtMs',
@@ -119,5 +176,7 @@ const DATES: ReadonlySet<string> = new Set([
 function same(version: Version, view: TaskView): boolean {
   if (version.text === null) return false;
   const text = textOf(view);
-  return version.text === text || canonical(JSON.parse(version.text)) === canonical(JSON.parse(text));
+  return (
+    version.text === text || canonical(JSON.parse(version.text)) === canonical(JSON.parse(text))
+  );
 }

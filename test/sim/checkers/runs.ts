@@ -19,18 +19,31 @@ export class RunChecker {
   readonly #running = new Set<Run>();
   readonly #newest = new Map<string, number>();
 
-  started({ taskId, epoch, devices: { gpu: gpus = [] } }: Pick<HandlerContext, 'taskId' | 'epoch' | 'devices'>, nodeId: string, nowMs: number): Run {
+  started(
+    {
+      taskId,
+      epoch,
+      devices: { gpu: gpus = [] },
+    }: Pick<HandlerContext, 'taskId' | 'epoch' | 'devices'>,
+    nodeId: string,
+    nowMs: number,
+  ): Run {
     const key = `${taskId} ${epoch}`;
     const before = this.#runs.get(key);
     if (before !== undefined)
-      fail('an epoch runs once', `${nodeId} starts epoch ${epoch} of ${taskId}, which ${before.nodeId} started at ${before.startedAtMs.toFixed(0)} ms`);
+      fail(
+        'an epoch runs once',
+        `${nodeId} starts epoch ${epoch} of ${taskId}, which ${before.nodeId} started at ${before.startedAtMs.toFixed(0)} ms`,
+      );
     const node = `${taskId} on ${nodeId}`;
     const newest = this.#newest.get(node) ?? 0;
-    if (epoch < newest) fail('epochs only grow', `${nodeId} starts epoch ${epoch} of ${taskId} after ${newest}`);
+    if (epoch < newest)
+      fail('epochs only grow', `${nodeId} starts epoch ${epoch} of ${taskId} after ${newest}`);
     this.#newest.set(node, epoch);
     for (const other of this.#running) if (other.taskId === taskId) this.stats.overlaps++;
     for (const other of this.#running) {
-      const shared = other.nodeId === nodeId ? gpus.find((id) => other.gpus.includes(id)) : undefined;
+      const shared =
+        other.nodeId === nodeId ? gpus.find((id) => other.gpus.includes(id)) : undefined;
       if (shared !== undefined)
         fail(
           'a device belongs to one attempt at a time',
@@ -65,8 +78,15 @@ export class RunChecker {
     if (view.state !== 'succeeded') return;
     const run = this.#runs.get(`${view.id} ${view.epoch}`);
     if (run === undefined || run.over !== 'returned')
-      fail('one completion', `${view.id} succeeded under epoch ${view.epoch}, which ${run === undefined ? 'never ran' : `did not return (${run.over})`}`);
+      fail(
+        'one completion',
+        `${view.id} succeeded under epoch ${view.epoch}, which ${run === undefined ? 'never ran' : `did not return (${run.over})`}`,
+      );
     const reported = JSON.stringify(view.result?.value ?? null);
-    if (reported !== run.value) fail('one completion', `${view.id} succeeded with ${reported}; epoch ${view.epoch} returned ${run.value}`);
+    if (reported !== run.value)
+      fail(
+        'one completion',
+        `${view.id} succeeded with ${reported}; epoch ${view.epoch} returned ${run.value}`,
+      );
   }
 }

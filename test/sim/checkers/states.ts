@@ -7,9 +7,14 @@ import { digestOfState, DiskDigest } from '../oracle.js';
 import type { World } from '../world.js';
 
 /** Checks that a manager's state equals the oracle's state at the same revision. */
-export function checkState({ oracle, stats }: World, { endpoint }: ManagerBox, replica: Replica): void {
+export function checkState(
+  { oracle, stats }: World,
+  { endpoint }: ManagerBox,
+  replica: Replica,
+): void {
   const { revision } = replica.state;
-  if (replica.isWitness && revision !== 0) fail('replicas agree', `${endpoint} is a witness, but holds state at revision ${revision}`);
+  if (replica.isWitness && revision !== 0)
+    fail('replicas agree', `${endpoint} is a witness, but holds state at revision ${revision}`);
   const expected = oracle.digestsAt(revision);
   if (expected === undefined || revision === 0) return;
   stats.stateDigests++;
@@ -21,15 +26,31 @@ export function checkState({ oracle, stats }: World, { endpoint }: ManagerBox, r
     );
 }
 
-/** Checks that the disk after a restart holds the state at its applied index, including finished tasks. */
-export async function checkDisk({ oracle, plan, stats }: World, { endpoint, config }: ManagerBox, storage: Storage): Promise<void> {
+/**
+ * Checks that the disk after a restart holds the state at its applied index, including finished
+ * tasks.
+ */
+export async function checkDisk(
+  { oracle, plan, stats }: World,
+  { endpoint, config }: ManagerBox,
+  storage: Storage,
+): Promise<void> {
   const applied = storage.recovered.applied.index;
   const expected = config.serverId === plan.witness ? oracle.empty : oracle.digestsAt(applied);
   if (expected === undefined) return;
   const digest = new DiskDigest();
   // Scan in reverse, so that the meta record comes before the records of finished tasks.
-  for await (const [key, value] of storage.scanState({ gte: '\u0000', lt: '~', limit: 0x7fff_ffff, reverse: true })) digest.add(key, value);
+  for await (const [key, value] of storage.scanState({
+    gte: '\u0000',
+    lt: '~',
+    limit: 0x7fff_ffff,
+    reverse: true,
+  }))
+    digest.add(key, value);
   stats.diskDigests++;
   if (digest.text !== expected.all)
-    fail('disk', `${endpoint} after a restart holds the state ${digest.text} at applied index ${applied}; the committed log gives ${expected.all}`);
+    fail(
+      'disk',
+      `${endpoint} after a restart holds the state ${digest.text} at applied index ${applied}; the committed log gives ${expected.all}`,
+    );
 }

@@ -5,7 +5,11 @@ const stat = (line: string) => () => `${line}\ncpu0 1 2 3 4 5 6 7 8 9 10\nintr 5
 
 t.test('the share of CPU time stolen by a hypervisor is computed from two samples', (t) => {
   const before = cpuTimes(stat('cpu  100 0 50 800 10 0 0 40 20 0'));
-  t.same(before, { total: 1000, stolen: 40, idle: 810 }, 'guest time is already included in user time');
+  t.same(
+    before,
+    { total: 1000, stolen: 40, idle: 810 },
+    'guest time is already included in user time',
+  );
   const after = cpuTimes(stat('cpu  200 0 100 850 10 0 0 90 70 0'));
   t.equal(stolenShare(before, after), 50 / 250);
   t.equal(stolenShare(after, after), null, 'no time has passed');

@@ -10,10 +10,20 @@ const call = async (...argv: string[]): Promise<void> => {
 
 t.test('schedules add does not mistake a word of the command for the id', async (t) => {
   const add = ['schedules', 'add', '--cron', '* * * * *'];
-  await t.rejects(call(...add, '--', 'rm', '-rf', '/tmp/x'), { name: 'UsageError', message: /^the id of the schedule is missing: .* ID \[flags\] -- rm / });
-  await t.rejects(call(...add, 'nightly', 'rm', 'x'), { name: 'UsageError', message: /^"rm" stands before --/ });
+  await t.rejects(call(...add, '--', 'rm', '-rf', '/tmp/x'), {
+    name: 'UsageError',
+    message: /^the id of the schedule is missing: .* ID \[flags\] -- rm /,
+  });
+  await t.rejects(call(...add, 'nightly', 'rm', 'x'), {
+    name: 'UsageError',
+    message: /^"rm" stands before --/,
+  });
   const meant = ['schedules', 'add', 'nightly', '--every', '1h', '--managers', '', '--', 'rm', 'x'];
-  await t.rejects(call(...meant), { name: 'UsageError', message: /^--managers: name at least one/ }, 'the id first');
+  await t.rejects(
+    call(...meant),
+    { name: 'UsageError', message: /^--managers: name at least one/ },
+    'the id first',
+  );
   await t.rejects(
     call(...add, 'nightly', '--managers', '', '--', 'rm', 'x'),
     { name: 'UsageError', message: /^--managers: name at least one/ },
@@ -25,7 +35,15 @@ t.test('init overwrites no file, and leaves none behind', async (t) => {
   const folder = t.testdir();
   const [token, key] = [join(folder, 'token'), join(folder, 'key')];
   writeFileSync(key, 'old');
-  const init = call('init', '--data', join(folder, 'data'), '--out', token, '--recovery-key-file', key);
+  const init = call(
+    'init',
+    '--data',
+    join(folder, 'data'),
+    '--out',
+    token,
+    '--recovery-key-file',
+    key,
+  );
   await t.rejects(init, { name: 'UsageError', message: /key exists already/ });
   t.notOk(existsSync(token));
 });
@@ -35,5 +53,8 @@ t.test('a missing file is a usage error', async (t) => {
     ['restore', '--data', '/nowhere'],
     ['backup', 'inspect'],
   ])
-    await t.rejects(call(...verb, '/no/such'), { name: 'UsageError', message: '/no/such: there is no such file' });
+    await t.rejects(call(...verb, '/no/such'), {
+      name: 'UsageError',
+      message: '/no/such: there is no such file',
+    });
 });

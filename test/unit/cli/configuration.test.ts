@@ -1,4 +1,7 @@
-/** Every setting of managers and workers means the same as a flag, in the environment and in the file. */
+/**
+ * Every setting of managers and workers means the same as a flag, in the environment and in the
+ * file.
+ */
 import { spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { devNull, tmpdir } from 'node:os';
@@ -7,7 +10,13 @@ import type { Command } from 'commander';
 import t, { type Test } from 'tap';
 import { command as manager } from '../../../src/cli/manager.js';
 import { command as worker } from '../../../src/cli/worker.js';
-import { configurationOf, inOwnWords, type Origin, type Setting, settingsOf } from '../../../src/cli/config/configuration.js';
+import {
+  configurationOf,
+  inOwnWords,
+  type Origin,
+  type Setting,
+  settingsOf,
+} from '../../../src/cli/config/configuration.js';
 import { readSettings } from '../../../src/cli/config/file.js';
 import { prepare } from '../../../src/manager/founding/prepare.js';
 import { nearest } from '../../../src/protocol/nearest.js';
@@ -26,36 +35,61 @@ function file(text: string): string {
 /** Two valid values of a setting. */
 function samples({ option }: Setting): readonly [string, string] {
   if (option.isBoolean()) return ['true', 'false'];
-  return option.argChoices === undefined ? ['a=1', 'b=2'] : [option.argChoices[0] as string, option.argChoices[1] as string];
+  return option.argChoices === undefined
+    ? ['a=1', 'b=2']
+    : [option.argChoices[0] as string, option.argChoices[1] as string];
 }
 
 /** The flag as commander parses it. */
 function flagged(make: () => Command, { option, flag, key }: Setting, text: string): unknown {
   const own = make();
-  own.parseOptions(option.isBoolean() ? [text === 'true' ? flag : flag.replace('--', '--no-')] : [flag, text]);
+  own.parseOptions(
+    option.isBoolean() ? [text === 'true' ? flag : flag.replace('--', '--no-')] : [flag, text],
+  );
   return own.opts()[key];
 }
 
 for (const make of [manager, worker])
-  t.test(`every setting of a ${make().name()} can be set in the file and in the environment, and flags override both`, async (t) => {
-    const settings = settingsOf(make());
-    t.ok(settings.length > 15, `${settings.length} settings`);
-    for (const setting of settings) {
-      const { key, variable, flag } = setting;
-      const [one, other] = samples(setting);
-      const path = file(`# a comment\n${key}: ${one}\n`);
-      const values = async (own: Command, environment: Record<string, string>): Promise<readonly [unknown, Origin | undefined]> => {
-        const { flags, origins } = await configurationOf<Record<string, unknown>>(own, { file: path, environment });
-        return [flags[key], origins.get(flag)];
-      };
-      t.strictSame(await values(make(), {}), [flagged(make, setting, one), { kind: 'file', name: key, place: `${path}:2` }], `${key} in the file`);
-      const environment = { [variable]: other };
-      t.strictSame(await values(make(), environment), [flagged(make, setting, other), { kind: 'environment', name: variable, place: null }], variable);
-      const own = make();
-      own.parseOptions(setting.option.isBoolean() ? [flag] : [flag, one]);
-      t.strictSame(await values(own, environment), [flagged(make, setting, one), { kind: 'flag', name: flag, place: null }], flag);
-    }
-  });
+  t.test(
+    `every setting of a ${make().name()} can be set in the file and in the environment, and flags override both`,
+    async (t) => {
+      const settings = settingsOf(make());
+      t.ok(settings.length > 15, `${settings.length} settings`);
+      for (const setting of settings) {
+        const { key, variable, flag } = setting;
+        const [one, other] = samples(setting);
+        const path = file(`# a comment\n${key}: ${one}\n`);
+        const values = async (
+          own: Command,
+          environment: Record<string, string>,
+        ): Promise<readonly [unknown, Origin | undefined]> => {
+          const { flags, origins } = await configurationOf<Record<string, unknown>>(own, {
+            file: path,
+            environment,
+          });
+          return [flags[key], origins.get(flag)];
+        };
+        t.strictSame(
+          await values(make(), {}),
+          [flagged(make, setting, one), { kind: 'file', name: key, place: `${path}:2` }],
+          `${key} in the file`,
+        );
+        const environment = { [variable]: other };
+        t.strictSame(
+          await values(make(), environment),
+          [flagged(make, setting, other), { kind: 'environment', name: variable, place: null }],
+          variable,
+        );
+        const own = make();
+        own.parseOptions(setting.option.isBoolean() ? [flag] : [flag, one]);
+        t.strictSame(
+          await values(own, environment),
+          [flagged(make, setting, one), { kind: 'flag', name: flag, place: null }],
+          flag,
+        );
+      }
+    },
+  );
 
 t.test('lists and maps replace repeated flags, and values are taken literally', async (t) => {
   const path = file(`
@@ -67,48 +101,83 @@ name: &name 1e3
 listen: *name
 leaseMs: 6_000
 `);
-  const { flags } = await configurationOf<Record<string, unknown>>(manager(), { file: path, environment: {} });
-  t.match(flags, { label: ['zone=a', 'rack=017'], allowHost: ['one.example', 'two.example'], name: '1e3', listen: '1e3', leaseMs: '6_000' });
-  const several = await configurationOf<Record<string, unknown>>(manager(), { file: devNull, environment: { QUORATE_LABEL: 'zone=a,rack=1' } });
+  const { flags } = await configurationOf<Record<string, unknown>>(manager(), {
+    file: path,
+    environment: {},
+  });
+  t.match(flags, {
+    label: ['zone=a', 'rack=017'],
+    allowHost: ['one.example', 'two.example'],
+    name: '1e3',
+    listen: '1e3',
+    leaseMs: '6_000',
+  });
+  const several = await configurationOf<Record<string, unknown>>(manager(), {
+    file: devNull,
+    environment: { QUORATE_LABEL: 'zone=a,rack=1' },
+  });
   t.strictSame(several.flags['label'], ['zone=a', 'rack=1']);
 });
 
-t.test('an error in the file is reported with its line number, without echoing the value', async (t) => {
-  const known = settingsOf(manager()).map(({ key }) => key);
-  const cases: Record<string, RegExp> = {
-    'name: m1\nlease-ms: 7': /:2: there is no setting "lease-ms"; did you mean leaseMs\?$/,
-    'name: m1\n\ntoken: secret': /:3: there is no setting "token"; did you mean tokenFile\?$/,
-    'quux: secret': /:1: there is no setting "quux"$/,
-    'name: m1\nname: m2': /:2: not YAML: /,
-    'name: "m1\n': /: not YAML: /,
-    'name: m1\ndata:\n': /:2: data has no value: /,
-    'name: [[secret]]': /:1: name: expected a value/,
-    secret: /:1: expected one setting on each line/,
-    '- secret': /:1: expected one setting on each line/,
-    'name: *secretly': /:1: there is no anchor with this name; /,
-  };
-  for (const [text, expected] of Object.entries(cases)) {
-    const error = await readSettings(file(text), known).then(
-      () => new Error('nothing'),
-      (error: Error) => error,
+t.test(
+  'an error in the file is reported with its line number, without echoing the value',
+  async (t) => {
+    const known = settingsOf(manager()).map(({ key }) => key);
+    const cases: Record<string, RegExp> = {
+      'name: m1\nlease-ms: 7': /:2: there is no setting "lease-ms"; did you mean leaseMs\?$/,
+      'name: m1\n\ntoken: secret': /:3: there is no setting "token"; did you mean tokenFile\?$/,
+      'quux: secret': /:1: there is no setting "quux"$/,
+      'name: m1\nname: m2': /:2: not YAML: /,
+      'name: "m1\n': /: not YAML: /,
+      'name: m1\ndata:\n': /:2: data has no value: /,
+      'name: [[secret]]': /:1: name: expected a value/,
+      secret: /:1: expected one setting on each line/,
+      '- secret': /:1: expected one setting on each line/,
+      'name: *secretly': /:1: there is no anchor with this name; /,
+    };
+    for (const [text, expected] of Object.entries(cases)) {
+      const error = await readSettings(file(text), known).then(
+        () => new Error('nothing'),
+        (error: Error) => error,
+      );
+      t.match(
+        error,
+        { name: 'UsageError', code: 'invalidConfig', message: expected },
+        JSON.stringify(text),
+      );
+      t.notMatch(error.message, /secret\b/);
+    }
+    for (const text of ['', '# nothing\n', '{}', '---\n'])
+      t.same(await readSettings(file(text), known), new Map(), JSON.stringify(text));
+    t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
+    await t.rejects(
+      configurationOf(manager(), { file: join(folder, 'none.yaml'), environment: {} }),
+      { message: /--config .*: there is no such file/ },
     );
-    t.match(error, { name: 'UsageError', code: 'invalidConfig', message: expected }, JSON.stringify(text));
-    t.notMatch(error.message, /secret\b/);
-  }
-  for (const text of ['', '# nothing\n', '{}', '---\n']) t.same(await readSettings(file(text), known), new Map(), JSON.stringify(text));
-  t.equal(await readSettings(join(folder, 'none.yaml'), known), null);
-  await t.rejects(configurationOf(manager(), { file: join(folder, 'none.yaml'), environment: {} }), { message: /--config .*: there is no such file/ });
-  await t.rejects(configurationOf(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }), { message: '--tls: expected true or false, got "yes"' });
-  await t.rejects(configurationOf(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }), { message: /^--log-level loud: Allowed choices/ });
-});
+    await t.rejects(
+      configurationOf(manager(), { file: devNull, environment: { QUORATE_TLS: 'yes' } }),
+      { message: '--tls: expected true or false, got "yes"' },
+    );
+    await t.rejects(
+      configurationOf(manager(), { file: devNull, environment: { QUORATE_LOG_LEVEL: 'loud' } }),
+      { message: /^--log-level loud: Allowed choices/ },
+    );
+  },
+);
 
 t.test('an error about a flag names the setting as the user wrote it', async (t) => {
   const origins = new Map<string, Origin>([
     ['--lease-ms', { kind: 'file', name: 'leaseMs', place: 'quorate.yaml:7' }],
-    ['--worker-heartbeat-ms', { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', place: null }],
+    [
+      '--worker-heartbeat-ms',
+      { kind: 'environment', name: 'QUORATE_WORKER_HEARTBEAT_MS', place: null },
+    ],
   ]);
   t.equal(
-    inOwnWords('--lease-ms 3 must be at least twice --worker-heartbeat-ms 2; see --listen', origins),
+    inOwnWords(
+      '--lease-ms 3 must be at least twice --worker-heartbeat-ms 2; see --listen',
+      origins,
+    ),
     'quorate.yaml:7: leaseMs 3 must be at least twice QUORATE_WORKER_HEARTBEAT_MS 2; see --listen',
   );
   t.equal(inOwnWords('no flag at all', origins), 'no flag at all');
@@ -116,7 +185,9 @@ t.test('an error about a flag names the setting as the user wrote it', async (t)
 
 t.test('a misspelled setting is matched to the closest known name', async (t) => {
   const known = ['name', 'data', 'leaseMs', 'tokenFile', 'tlsCert', 'tlsKey'];
-  const meant = ['LEASE_MS', 'leasMs', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) => nearest(word, known));
+  const meant = ['LEASE_MS', 'leasMs', 'token', 'tls-key', 'dta', 'x', 'nothing'].map((word) =>
+    nearest(word, known),
+  );
   t.strictSame(meant, ['leaseMs', 'leaseMs', 'tokenFile', 'tlsKey', 'data', null, null]);
 });
 
@@ -125,38 +196,68 @@ function quorate(
   args: readonly string[],
   env: Record<string, string> = {},
 ): { readonly status: number | null; readonly stdout: string; readonly stderr: string } {
-  const own = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_')));
-  const { status, stdout, stderr } = spawnSync(process.execPath, [join(packageRoot(), 'dist/bin/quorate.js'), ...args], {
-    encoding: 'utf8',
-    env: { ...own, ...env },
-  });
+  const own = Object.fromEntries(
+    Object.entries(process.env).filter(([name]) => !name.startsWith('QUORATE_')),
+  );
+  const { status, stdout, stderr } = spawnSync(
+    process.execPath,
+    [join(packageRoot(), 'dist/bin/quorate.js'), ...args],
+    {
+      encoding: 'utf8',
+      env: { ...own, ...env },
+    },
+  );
   t.comment(stdout, stderr);
   return { status, stdout, stderr };
 }
 
-t.test('quorate config check refuses what the manager refuses before it touches the network', async (t) => {
-  const prepared = (name: string, api: string): Promise<string> =>
-    prepare(join(folder, name), { key: 'k', founds: null, joins: { clusterId: 'c', addresses: [api] }, follows: null, witness: false });
-  const cases: readonly (readonly [string, RegExp])[] = [
-    [`data: ${await prepared('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`, /belongs to a cluster that requires TLS/],
-    [`data: ${await prepared('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`, /holds no keys for it/],
-    [`data: ${join(folder, 'blank')}`, /belongs to no cluster yet/],
-    [`data: ${join(folder, 'blank')}\nname: m1\nexpect: { m1: 10.0.0.1:7101 }`, /is empty, and this manager listens beyond this machine/],
-  ];
-  for (const [settings, reason] of cases) {
-    const path = file(settings);
-    const started = quorate(t, ['manager', '--config', path]);
-    t.match(started, { status: 2, stderr: reason });
-    const checked = quorate(t, ['config', 'check', path]);
-    t.match(checked, { status: 2, stdout: /^data +\//m }, 'the settings are still shown');
-    t.equal(checked.stderr, started.stderr);
-  }
-});
+t.test(
+  'quorate config check refuses what the manager refuses before it touches the network',
+  async (t) => {
+    const prepared = (name: string, api: string): Promise<string> =>
+      prepare(join(folder, name), {
+        key: 'k',
+        founds: null,
+        joins: { clusterId: 'c', addresses: [api] },
+        follows: null,
+        witness: false,
+      });
+    const cases: readonly (readonly [string, RegExp])[] = [
+      [
+        `data: ${await prepared('open', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402`,
+        /belongs to a cluster that requires TLS/,
+      ],
+      [
+        `data: ${await prepared('keyless', 'https://127.0.0.1:7101')}\nlisten: 127.0.0.1:7402\ntls: true`,
+        /holds no keys for it/,
+      ],
+      [`data: ${join(folder, 'blank')}`, /belongs to no cluster yet/],
+      [
+        `data: ${join(folder, 'blank')}\nname: m1\nexpect: { m1: 10.0.0.1:7101 }`,
+        /is empty, and this manager listens beyond this machine/,
+      ],
+    ];
+    for (const [settings, reason] of cases) {
+      const path = file(settings);
+      const started = quorate(t, ['manager', '--config', path]);
+      t.match(started, { status: 2, stderr: reason });
+      const checked = quorate(t, ['config', 'check', path]);
+      t.match(checked, { status: 2, stdout: /^data +\//m }, 'the settings are still shown');
+      t.equal(checked.stderr, started.stderr);
+    }
+  },
+);
 
 t.test('quorate config check prints the effective settings, and no token', async (t) => {
   const secret = `quorate_manager_01234567_abcdefgh_${'s'.repeat(40)}_${'a'.repeat(32)}`;
-  const path = file(`name: m1\ndata: ${join(folder, 'none')}\nexpect: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`);
-  const good = quorate(t, ['config', 'check', path], { QUORATE_TICK_MS: '40', QUORATE_TOKEN: secret, QUORATE_TICKMS: '1' });
+  const path = file(
+    `name: m1\ndata: ${join(folder, 'none')}\nexpect: { m1: 10.0.0.1:7101 }\nleaseMs: 9000\n`,
+  );
+  const good = quorate(t, ['config', 'check', path], {
+    QUORATE_TICK_MS: '40',
+    QUORATE_TOKEN: secret,
+    QUORATE_TICKMS: '1',
+  });
   t.equal(good.status, 0);
   t.match(good.stdout, new RegExp(`\\nleaseMs +9000 +${path}:4\\n`));
   t.match(good.stdout, /\ntickMs +40 +QUORATE_TICK_MS\n/);
@@ -165,7 +266,9 @@ t.test('quorate config check prints the effective settings, and no token', async
   t.match(good.stderr, /QUORATE_TICKMS has no effect; did you mean QUORATE_TICK_MS\?/);
   t.notMatch(good.stdout + good.stderr, /ssss/);
 
-  const workers = file('managers:\n  - https://10.0.0.1:7101\n  - https://10.0.0.2:7101\nnode: build-1\n');
+  const workers = file(
+    'managers:\n  - https://10.0.0.1:7101\n  - https://10.0.0.2:7101\nnode: build-1\n',
+  );
   t.match(quorate(t, ['config', 'check', workers], { QUORATE_TOKEN: secret }), {
     status: 0,
     stdout: /Worker build-1 connects to https:\/\/10\.0\.0\.1:7101, https:\/\/10\.0\.0\.2:7101,/,
@@ -183,8 +286,17 @@ t.test('quorate config check prints the effective settings, and no token', async
   );
   const mistaken = file(`tokenFile: ${secret}\nmanagers: http://127.0.0.1:7101`);
   const leaking = quorate(t, ['config', 'check', mistaken]);
-  t.match(leaking, { status: 2, stderr: /:1: tokenFile: expected the name of a file, got the token itself/ });
+  t.match(leaking, {
+    status: 2,
+    stderr: /:1: tokenFile: expected the name of a file, got the token itself/,
+  });
   t.notMatch(leaking.stdout + leaking.stderr, /ssss/);
-  const managers = quorate(t, ['config', 'check', '--for', 'manager', file(`tokenFile: ${secret}`)]);
+  const managers = quorate(t, [
+    'config',
+    'check',
+    '--for',
+    'manager',
+    file(`tokenFile: ${secret}`),
+  ]);
   t.notMatch(managers.stdout + managers.stderr, /ssss/);
 });

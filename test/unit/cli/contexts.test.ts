@@ -15,7 +15,10 @@ t.test('a login discovers managers that joined later, but none of another cluste
   });
   keepManagers(['https://10.0.0.1:7101']);
   t.equal(currentContext(), null);
-  writeContexts({ current: 'a', contexts: { a: { managers: ['https://10.0.0.1:7101'], token: 'secret' } } });
+  writeContexts({
+    current: 'a',
+    contexts: { a: { managers: ['https://10.0.0.1:7101'], token: 'secret' } },
+  });
   const all = ['https://10.0.0.1:7101', 'https://10.0.0.2:7101', 'https://10.0.0.3:7101'];
   keepManagers(all);
   t.strictSame(currentContext(), { managers: all, token: 'secret' });

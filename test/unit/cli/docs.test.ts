@@ -82,30 +82,39 @@ function placesOf(verb: string): string {
   return places.join('\n');
 }
 
-const rowsOf = (place: string): string[] => place.split('\n').filter((line) => line.startsWith('| `'));
+const rowsOf = (place: string): string[] =>
+  place.split('\n').filter((line) => line.startsWith('| `'));
 const flagsIn = (words: string): string[] => words.match(/--[a-z]+(?:-[a-z]+)*/g) ?? [];
 const cellsOf = (row: string): string[] => row.split(/(?<!\\)\|/);
-const optionsOf = (command: Command): Option[] => [...command.options, ...command.commands.flatMap(optionsOf)].filter(({ hidden }) => !hidden);
+const optionsOf = (command: Command): Option[] =>
+  [...command.options, ...command.commands.flatMap(optionsOf)].filter(({ hidden }) => !hidden);
 
 for (const verb of VERBS)
-  t.test(`${verb}: docs/cli.md lists every flag with its default, and no unknown flag`, async (t) => {
-    const { command } = (await import(`../../../src/cli/${ROOMS[verb] ?? verb}.js`)) as { command(): Command };
-    const options = optionsOf(command());
-    const place = placesOf(verb);
-    const said = flagsIn(place);
-    for (const { long, short, defaultValue } of options) {
-      t.ok(said.includes(long as string), `${long} is documented`);
-      if (short != null) t.ok(place.includes(`\`${short}\``), `${short} is documented`);
-      if (typeof defaultValue !== 'string' || isAbsolute(defaultValue)) continue;
-      const line =
-        rowsOf(place).find((row) => flagsIn(cellsOf(row)[1] as string).includes(long as string)) ??
-        place.split('\n').find((each) => flagsIn(each).includes(long as string));
-      t.ok(line?.includes(defaultValue), `${long}: its default ${defaultValue} is documented`);
-    }
-    const known = options.map(({ long }) => long);
-    for (const row of rowsOf(section(`### ${verb}`)))
-      for (const flag of flagsIn(cellsOf(row)[1] as string)) t.ok(known.includes(flag), `${flag} is a flag of ${verb}`);
-  });
+  t.test(
+    `${verb}: docs/cli.md lists every flag with its default, and no unknown flag`,
+    async (t) => {
+      const { command } = (await import(`../../../src/cli/${ROOMS[verb] ?? verb}.js`)) as {
+        command(): Command;
+      };
+      const options = optionsOf(command());
+      const place = placesOf(verb);
+      const said = flagsIn(place);
+      for (const { long, short, defaultValue } of options) {
+        t.ok(said.includes(long as string), `${long} is documented`);
+        if (short != null) t.ok(place.includes(`\`${short}\``), `${short} is documented`);
+        if (typeof defaultValue !== 'string' || isAbsolute(defaultValue)) continue;
+        const line =
+          rowsOf(place).find((row) =>
+            flagsIn(cellsOf(row)[1] as string).includes(long as string),
+          ) ?? place.split('\n').find((each) => flagsIn(each).includes(long as string));
+        t.ok(line?.includes(defaultValue), `${long}: its default ${defaultValue} is documented`);
+      }
+      const known = options.map(({ long }) => long);
+      for (const row of rowsOf(section(`### ${verb}`)))
+        for (const flag of flagsIn(cellsOf(row)[1] as string))
+          t.ok(known.includes(flag), `${flag} is a flag of ${verb}`);
+    },
+  );
 
 t.test('the defaults that a manager applies are given in --help and in docs/cli.md', async (t) => {
   const { command } = await import('../../../src/cli/submit.js');
@@ -128,42 +137,59 @@ t.test('the defaults that a manager applies are given in --help and in docs/cli.
     const help = command().options.find(({ long }) => long === flag)?.description ?? '';
     for (const words of [row, help]) {
       const given = /\(default:? (\w+)/.exec(words)?.[1] ?? 'nothing';
-      t.equal(/^\d+$/.test(given) ? Number(given) : durationMs(given, flag), value, `${flag}: ${words}`);
+      t.equal(
+        /^\d+$/.test(given) ? Number(given) : durationMs(given, flag),
+        value,
+        `${flag}: ${words}`,
+      );
     }
   }
   for (const [name, value] of Object.entries({ ...DEFAULT_TIMING, ...DEFAULT_LIMITS })) {
     const flag = `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
-    const row = rowsOf(section('### manager')).find((each) => each.startsWith(`| \`${flag}\``)) ?? '';
+    const row =
+      rowsOf(section('### manager')).find((each) => each.startsWith(`| \`${flag}\``)) ?? '';
     t.equal(/^[\d,]+/.exec((cellsOf(row)[3] ?? '').trim())?.[0], count(value as number), flag);
   }
 });
 
 t.test('docs/cli.md lists every exit code', async (t) => {
   const exits = section('## Exit codes');
-  for (const [name, code] of Object.entries(EXIT)) t.match(exits, new RegExp(`\\b${code}\\b`), name);
+  for (const [name, code] of Object.entries(EXIT))
+    t.match(exits, new RegExp(`\\b${code}\\b`), name);
 });
 
-t.test('docs/errors.md has each code once, with its HTTP status, a cause and a cure, and no other code', async (t) => {
-  const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/errors.md'), 'utf8')).map((row) =>
-    cellsOf(row)
-      .slice(1, -1)
-      .map((cell) => cell.trim()),
-  );
-  const codes = rows.map(([code]) => code?.replaceAll('`', '') as string);
-  t.strictSame([...codes].sort(), [...CLI_CODES].sort());
-  for (const [at, row] of rows.entries()) {
-    const code = codes[at] as string;
-    const status = Object.hasOwn(ERROR_STATUS, code) ? [String(ERROR_STATUS[code as ErrorCode])] : [];
-    t.strictSame(row.slice(1, -2), status, `${code}: its HTTP status`);
-    for (const text of row.slice(-2)) t.ok(text.length > 5, `${code}: a cause and a cure`);
-  }
-});
+t.test(
+  'docs/errors.md has each code once, with its HTTP status, a cause and a cure, and no other code',
+  async (t) => {
+    const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/errors.md'), 'utf8')).map((row) =>
+      cellsOf(row)
+        .slice(1, -1)
+        .map((cell) => cell.trim()),
+    );
+    const codes = rows.map(([code]) => code?.replaceAll('`', '') as string);
+    t.strictSame([...codes].sort(), [...CLI_CODES].sort());
+    for (const [at, row] of rows.entries()) {
+      const code = codes[at] as string;
+      const status = Object.hasOwn(ERROR_STATUS, code)
+        ? [String(ERROR_STATUS[code as ErrorCode])]
+        : [];
+      t.strictSame(row.slice(1, -2), status, `${code}: its HTTP status`);
+      for (const text of row.slice(-2)) t.ok(text.length > 5, `${code}: a cause and a cure`);
+    }
+  },
+);
 
 t.test('docs/tasks.md has every field of a task with its default, and no other', async (t) => {
-  const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8')).map((row) => cellsOf(row).map((cell) => cell.trim()));
-  t.same(rows.map(([, name]) => name?.replaceAll('`', '')).sort(), Object.keys(TaskRequestSchema.properties).sort());
+  const rows = rowsOf(readFileSync(join(packageRoot(), 'docs/tasks.md'), 'utf8')).map((row) =>
+    cellsOf(row).map((cell) => cell.trim()),
+  );
+  t.same(
+    rows.map(([, name]) => name?.replaceAll('`', '')).sort(),
+    Object.keys(TaskRequestSchema.properties).sort(),
+  );
   for (const [, name, usual] of rows) {
     const option = name?.replaceAll('`', '') as keyof typeof TASK_OPTIONS;
-    if (Object.hasOwn(TASK_OPTIONS, option)) t.equal(usual, `\`${JSON.stringify(TASK_OPTIONS[option])}\``, option);
+    if (Object.hasOwn(TASK_OPTIONS, option))
+      t.equal(usual, `\`${JSON.stringify(TASK_OPTIONS[option])}\``, option);
   }
 });

@@ -8,7 +8,11 @@ t.setTimeout(200_000);
 const HOST = join(import.meta.dirname, 'lifetime-host.js');
 
 /** Starts lifetime-host.ts with the given command, and collects its output. */
-async function serve(t: Test, command: string, args: readonly string[]): Promise<{ readonly pid: number; said(): string }> {
+async function serve(
+  t: Test,
+  command: string,
+  args: readonly string[],
+): Promise<{ readonly pid: number; said(): string }> {
   const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'inherit'] });
   let text = '';
   child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
@@ -22,16 +26,23 @@ async function serve(t: Test, command: string, args: readonly string[]): Promise
   return { pid, said: () => text };
 }
 
-t.test('closing a terminal stops a process started in it, unless it runs under nohup', async (t) => {
-  const kept = await serve(t, 'nohup', [process.execPath, HOST]);
-  process.kill(kept.pid, 'SIGHUP');
-  process.kill(kept.pid, 'SIGTERM');
-  await waitUntil('it ends', () => /SIG/.test(kept.said()));
-  t.match(kept.said(), /\nSIGTERM\n/, 'the earlier SIGHUP was ignored');
+t.test(
+  'closing a terminal stops a process started in it, unless it runs under nohup',
+  async (t) => {
+    const kept = await serve(t, 'nohup', [process.execPath, HOST]);
+    process.kill(kept.pid, 'SIGHUP');
+    process.kill(kept.pid, 'SIGTERM');
+    await waitUntil('it ends', () => /SIG/.test(kept.said()));
+    t.match(kept.said(), /\nSIGTERM\n/, 'the earlier SIGHUP was ignored');
 
-  // script(1) gives it a terminal.
-  const onTerminal = await serve(t, 'script', ['-qec', `'${process.execPath}' '${HOST}'`, '/dev/null']);
-  process.kill(onTerminal.pid, 'SIGHUP');
-  await waitUntil('it ends', () => /SIG/.test(onTerminal.said()));
-  t.match(onTerminal.said(), /SIGHUP/);
-});
+    // script(1) gives it a terminal.
+    const onTerminal = await serve(t, 'script', [
+      '-qec',
+      `'${process.execPath}' '${HOST}'`,
+      '/dev/null',
+    ]);
+    process.kill(onTerminal.pid, 'SIGHUP');
+    await waitUntil('it ends', () => /SIG/.test(onTerminal.said()));
+    t.match(onTerminal.said(), /SIGHUP/);
+  },
+);

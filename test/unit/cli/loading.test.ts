@@ -1,6 +1,7 @@
 /**
- * Checks which modules a command loads. Loading is most of the cost of a short command, and a time limit would hold only on a quiet machine. Node lists every
- * loaded script in the NODE_V8_COVERAGE directory.
+ * Checks which modules a command loads. Loading is most of the cost of a short command, and a time
+ * limit would hold only on a quiet machine. Node lists every loaded script in the NODE_V8_COVERAGE
+ * directory.
  */
 import { spawn } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
@@ -26,12 +27,17 @@ interface Loaded {
 async function loadedBy(t: Test, args: readonly string[]): Promise<Loaded> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-loading-'));
   t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-  const child = spawn(process.execPath, [MAIN, ...args], { stdio: 'ignore', env: { ...process.env, NODE_V8_COVERAGE: folder, QUORATE_MANAGERS: NOBODY } });
+  const child = spawn(process.execPath, [MAIN, ...args], {
+    stdio: 'ignore',
+    env: { ...process.env, NODE_V8_COVERAGE: folder, QUORATE_MANAGERS: NOBODY },
+  });
   await new Promise((resolve) => child.once('exit', resolve));
   const files = new Set<string>();
   const packages = new Set<string>();
   for (const name of readdirSync(folder)) {
-    const { result } = JSON.parse(readFileSync(join(folder, name), 'utf8')) as { result: { url: string }[] };
+    const { result } = JSON.parse(readFileSync(join(folder, name), 'utf8')) as {
+      result: { url: string }[];
+    };
     for (const { url } of result) {
       if (!url.startsWith('file:')) continue;
       const path = relative(root, fileURLToPath(url));
@@ -44,12 +50,26 @@ async function loadedBy(t: Test, args: readonly string[]): Promise<Loaded> {
 }
 
 t.test('--version and --help load one file besides the entry point, and no package', async (t) => {
-  for (const flag of ['--version', '-V']) t.strictSame(await loadedBy(t, [flag]), { files: ['src/cli/main.js', 'src/package.js'], packages: [] }, flag);
-  for (const flag of ['--help', 'help']) t.strictSame(await loadedBy(t, [flag]), { files: ['src/cli/main.js', 'src/cli/verbs.js'], packages: [] }, flag);
+  for (const flag of ['--version', '-V'])
+    t.strictSame(
+      await loadedBy(t, [flag]),
+      { files: ['src/cli/main.js', 'src/package.js'], packages: [] },
+      flag,
+    );
+  for (const flag of ['--help', 'help'])
+    t.strictSame(
+      await loadedBy(t, [flag]),
+      { files: ['src/cli/main.js', 'src/cli/verbs.js'], packages: [] },
+      flag,
+    );
 });
 
-/** Modules that a client command does not need: whole folders (except for the signal names), and the request schemas. */
-const NOT_TO_ASK = /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
+/**
+ * Modules that a client command does not need: whole folders (except for the signal names), and the
+ * request schemas.
+ */
+const NOT_TO_ASK =
+  /^(?:src\/(?:manager|worker(?!\/executors\/signals\.js)|scheduler|dashboard)|storage|raft)\/|^src\/protocol\/(?:http|schemas)\.js$/;
 const ASKING: readonly (readonly [args: readonly string[], packages: readonly string[]])[] = [
   [['status'], ['commander']],
   [['tasks'], ['commander']],
@@ -77,12 +97,22 @@ for (const [[verb, ...more], packages] of ASKING)
     );
   });
 
-t.test('showing the flags of manager, worker or dev does not load their implementation', async (t) => {
-  for (const verb of ['manager', 'worker', 'dev'])
-    t.strictSame((await loadedBy(t, [verb, '--help'])).packages, verb === 'dev' ? ['commander'] : ['commander', 'fastest-levenshtein'], verb);
-});
+t.test(
+  'showing the flags of manager, worker or dev does not load their implementation',
+  async (t) => {
+    for (const verb of ['manager', 'worker', 'dev'])
+      t.strictSame(
+        (await loadedBy(t, [verb, '--help'])).packages,
+        verb === 'dev' ? ['commander'] : ['commander', 'fastest-levenshtein'],
+        verb,
+      );
+  },
+);
 
 t.test('the text of --help matches what commander would print', async (t) => {
   const top = await program([]);
-  t.ok(overview().startsWith(top.helpInformation()), `${overview()}\nis not\n${top.helpInformation()}`);
+  t.ok(
+    overview().startsWith(top.helpInformation()),
+    `${overview()}\nis not\n${top.helpInformation()}`,
+  );
 });

@@ -1,5 +1,11 @@
 import t from 'tap';
-import { constraintText, labelText, runText, taskDetail, taskTable } from '../../../src/cli/describe.js';
+import {
+  constraintText,
+  labelText,
+  runText,
+  taskDetail,
+  taskTable,
+} from '../../../src/cli/describe.js';
 import { TASK_OPTIONS } from '../../../src/cluster/words/model.js';
 import { errorLine } from '../../../src/cli/exit.js';
 import { explanationText } from '../../../src/cli/tasks/explain.js';
@@ -12,7 +18,11 @@ import { taskOfLine } from '../../../src/cli/submit.js';
 import { taskId } from '../../../src/cluster/words/ids.js';
 import { type SpecRequest, specFromRequest } from '../../../src/cluster/rules/spec.js';
 import { compileValidator } from '../../../src/manager/api/http/validate.js';
-import { type Explanation, TaskRequestSchema, type TaskView } from '../../../src/protocol/schemas.js';
+import {
+  type Explanation,
+  TaskRequestSchema,
+  type TaskView,
+} from '../../../src/protocol/schemas.js';
 
 const NOW_MS = Date.UTC(2026, 0, 2, 3, 4, 5);
 
@@ -46,7 +56,9 @@ function task(change: Partial<TaskView> = {}): TaskView {
     ...change,
   };
 }
-const result = (change: Partial<NonNullable<TaskView['result']>>): NonNullable<TaskView['result']> => ({
+const result = (
+  change: Partial<NonNullable<TaskView['result']>>,
+): NonNullable<TaskView['result']> => ({
   exitCode: null,
   signal: null,
   output: '',
@@ -60,7 +72,10 @@ const result = (change: Partial<NonNullable<TaskView['result']>>): NonNullable<T
   final: false,
   ...change,
 });
-const attempt = (end: 'failed' | 'timedOut' | 'lost' | 'succeeded', reason: string | null = null): TaskView['attempts'][number] => ({
+const attempt = (
+  end: 'failed' | 'timedOut' | 'lost' | 'succeeded',
+  reason: string | null = null,
+): TaskView['attempts'][number] => ({
   attempt: 1,
   epoch: 7,
   nodeId: 'n1',
@@ -71,43 +86,60 @@ const attempt = (end: 'failed' | 'timedOut' | 'lost' | 'succeeded', reason: stri
   reason,
 });
 
-t.test('a table is aligned, truncated to the terminal width, and free of control characters', async (t) => {
-  const heads = [{ title: 'ID' }, { title: 'N', align: 'right' as const }, { title: 'TEXT', shrinks: true }];
-  t.equal(
-    table(heads, [
-      ['a', '1', 'short'],
-      ['bbb', '22', 'x'],
-    ]),
-    ['ID    N  TEXT', 'a     1  short', 'bbb  22  x'].join('\n'),
-  );
-  const narrow = table(heads, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
-  t.ok(
-    narrow.every((line) => line.length <= 30),
-    narrow.join('|'),
-  );
-  t.match(narrow[1], /…$/);
-  const hostile = table(heads, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
-  t.notOk(hostile.includes('\u0007') || hostile.includes('\u001b[2J'), hostile);
-  t.equal(
-    fields([
-      ['a', '1'],
-      ['long', '2'],
-    ]),
-    'a     1\nlong  2',
-  );
-});
+t.test(
+  'a table is aligned, truncated to the terminal width, and free of control characters',
+  async (t) => {
+    const heads = [
+      { title: 'ID' },
+      { title: 'N', align: 'right' as const },
+      { title: 'TEXT', shrinks: true },
+    ];
+    t.equal(
+      table(heads, [
+        ['a', '1', 'short'],
+        ['bbb', '22', 'x'],
+      ]),
+      ['ID    N  TEXT', 'a     1  short', 'bbb  22  x'].join('\n'),
+    );
+    const narrow = table(heads, [['a', '1', 'x'.repeat(100)]], 30).split('\n');
+    t.ok(
+      narrow.every((line) => line.length <= 30),
+      narrow.join('|'),
+    );
+    t.match(narrow[1], /…$/);
+    const hostile = table(heads, [['a', '1', 'bell\u0007 clear\u001b[2J']]);
+    t.notOk(hostile.includes('\u0007') || hostile.includes('\u001b[2J'), hostile);
+    t.equal(
+      fields([
+        ['a', '1'],
+        ['long', '2'],
+      ]),
+      'a     1\nlong  2',
+    );
+  },
+);
 
 t.test('a long cell does not lengthen other rows, even in a table of 200,000 rows', async (t) => {
   const long = task({ run: { type: 'handler', name: 'big', input: 'x'.repeat(1 << 20) } });
-  const drawn = taskTable([long, ...Array.from({ length: 600 }, (_, at) => task({ id: `job-${at}` }))], NOW_MS);
+  const drawn = taskTable(
+    [long, ...Array.from({ length: 600 }, (_, at) => task({ id: `job-${at}` }))],
+    NOW_MS,
+  );
   t.ok(
     drawn.split('\n').every((line) => line.length < 300),
     'RUN is truncated even without a terminal',
   );
   t.match(drawn.split('\n')[1], /big "x+…$/);
   const heads = [{ title: 'ID' }, { title: 'TEXT', shrinks: true }];
-  t.equal(table(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length, 'ID  '.length + 5000, 'other columns are not truncated without a terminal');
-  const uncut = table(heads, [['a', 'x'.repeat(1 << 20)], ...Array.from({ length: 200_000 }, () => ['b', 'y'])]);
+  t.equal(
+    table(heads, [['a', 'x'.repeat(5000)]]).split('\n')[1]?.length,
+    'ID  '.length + 5000,
+    'other columns are not truncated without a terminal',
+  );
+  const uncut = table(heads, [
+    ['a', 'x'.repeat(1 << 20)],
+    ...Array.from({ length: 200_000 }, () => ['b', 'y']),
+  ]);
   t.ok(uncut.length < 4 << 20, `${uncut.length} characters`);
   t.equal(
     table(heads, [
@@ -120,8 +152,15 @@ t.test('a long cell does not lengthen other rows, even in a table of 200,000 row
   t.equal(table(heads, [['a', '漢'.repeat(20)]], 14).split('\n')[1], 'a   漢漢漢漢…');
   t.equal(table(heads, [['a', '🙂'.repeat(20)]], 14).split('\n')[1], 'a   🙂🙂🙂🙂…');
   for (const emoji of ['👩‍💻', '👍🏽', '✅']) {
-    t.equal(table(heads, [[emoji, 'x']]), table(heads, [['ab', 'x']]).replace('ab', emoji), `${emoji} is two cells wide`);
-    t.equal(table(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1], `a   ${emoji.repeat(4)}…`);
+    t.equal(
+      table(heads, [[emoji, 'x']]),
+      table(heads, [['ab', 'x']]).replace('ab', emoji),
+      `${emoji} is two cells wide`,
+    );
+    t.equal(
+      table(heads, [['a', emoji.repeat(2000)]], 13).split('\n')[1],
+      `a   ${emoji.repeat(4)}…`,
+    );
   }
 });
 
@@ -139,7 +178,11 @@ t.test("control sequences in a task's fields never reach the terminal", async (t
   // biome-ignore lint/suspicious/noControlCharactersInRegex: they are what must not be there
   const control = /[\u0000-\u0009\u000b-\u001f\u007f-\u009f]/;
   t.notMatch(detail, control, JSON.stringify(detail));
-  t.match(detail, /error {8}Error: .*red\n {13} {4}at one\n {13} {4}at two\n/, 'a stack is kept, each line below the first');
+  t.match(
+    detail,
+    /error {8}Error: .*red\n {13} {4}at one\n {13} {4}at two\n/,
+    'a stack is kept, each line below the first',
+  );
   t.match(detail, /run +printf '.*red' 'a b'\n/);
   t.notOk(taskTable([hostile], NOW_MS).includes('\u001b'));
   t.notMatch(situation({ ...hostile, state: 'running' }), control);
@@ -170,7 +213,10 @@ t.test('numbers and times are formatted for people', async (t) => {
     '2 h',
     '2 d',
   ]);
-  t.strictSame([count(1234567), counted(1, 'task'), counted(2, 'task'), counted(2, 'process', 'processes')], ['1,234,567', '1 task', '2 tasks', '2 processes']);
+  t.strictSame(
+    [count(1234567), counted(1, 'task'), counted(2, 'task'), counted(2, 'process', 'processes')],
+    ['1,234,567', '1 task', '2 tasks', '2 processes'],
+  );
 });
 
 t.test('progress is shown as a bar if a width is given, and as text otherwise', async (t) => {
@@ -180,13 +226,28 @@ t.test('progress is shown as a bar if a width is given, and as text otherwise', 
   t.match(line, /^submitted \[#{13,15}-{13,15}\] 50\/100 50% {2}2\.0 s$/);
   t.ok(line.length < 60);
   for (const width of [1, 10, 20, 40, 80, 200])
-    t.ok(progressLine('submitted', { done: 5_000_000, total: 10_000_000, note: 'a long note' }, 1e6, width).length < Math.max(width, 1) + 1, `width ${width}`);
-  t.equal(progressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null), 'read: 7  1.0 s  2 refused');
+    t.ok(
+      progressLine(
+        'submitted',
+        { done: 5_000_000, total: 10_000_000, note: 'a long note' },
+        1e6,
+        width,
+      ).length <
+        Math.max(width, 1) + 1,
+      `width ${width}`,
+    );
+  t.equal(
+    progressLine('read', { done: 7, total: null, note: '2 refused' }, 1000, null),
+    'read: 7  1.0 s  2 refused',
+  );
 });
 
 t.test('tasks are formatted for people', async (t) => {
   t.equal(runText({ type: 'exec', argv: ['sh', '-c', "echo 'x'"] }), "sh -c 'echo '\\''x'\\'''");
-  t.equal(runText({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }), "[alpine:3] echo 'a b'");
+  t.equal(
+    runText({ type: 'container', image: 'alpine:3', command: ['echo', 'a b'] }),
+    "[alpine:3] echo 'a b'",
+  );
   t.equal(runText({ type: 'handler', name: 'resize', input: { w: 1 } }), 'resize {"w":1}');
   t.strictSame(
     [
@@ -198,10 +259,18 @@ t.test('tasks are formatted for people', async (t) => {
   );
   t.equal(
     taskTable([task()], NOW_MS),
-    ['ID     STATE    NODE  ATTEMPT  EPOCH    AGE  RUN', "job-1  running  n1        1/3      7  5.0 s  sha256sum 'a file'"].join('\n'),
+    [
+      'ID     STATE    NODE  ATTEMPT  EPOCH    AGE  RUN',
+      "job-1  running  n1        1/3      7  5.0 s  sha256sum 'a file'",
+    ].join('\n'),
   );
   const detail = taskDetail(
-    task({ state: 'failed', finishedAtMs: NOW_MS, attempts: [attempt('failed', 'exit code 3')], result: result({ exitCode: 3, output: 'no such file\n' }) }),
+    task({
+      state: 'failed',
+      finishedAtMs: NOW_MS,
+      attempts: [attempt('failed', 'exit code 3')],
+      result: result({ exitCode: 3, output: 'no such file\n' }),
+    }),
     NOW_MS,
   );
   t.match(detail, /exit code {2,}3\n/);
@@ -212,8 +281,14 @@ t.test('tasks are formatted for people', async (t) => {
 
 t.test('run describes each state of its task', async (t) => {
   t.equal(situation(task()), 'job-1 running on n1 (attempt 1 of 3, epoch 7)');
-  t.equal(situation(task({ progress: { fraction: 0.5, message: 'half way' } })), 'job-1 running on n1 (attempt 1 of 3, epoch 7) 50% half way');
-  t.match(situation(task({ state: 'pending', nodeId: null, epoch: 0, attempt: 0 })), /pending; 'quorate explain job-1' shows why/);
+  t.equal(
+    situation(task({ progress: { fraction: 0.5, message: 'half way' } })),
+    'job-1 running on n1 (attempt 1 of 3, epoch 7) 50% half way',
+  );
+  t.match(
+    situation(task({ state: 'pending', nodeId: null, epoch: 0, attempt: 0 })),
+    /pending; 'quorate explain job-1' shows why/,
+  );
   t.equal(
     situation(task({ state: 'pending', attempts: [attempt('lost', 'node n1 was lost')] })),
     'job-1 pending again: attempt 1 ended as lost (node n1 was lost)',
@@ -224,32 +299,72 @@ t.test('run describes each state of its task', async (t) => {
     'job-1 pending again: attempt 1 ended as failed (TypeError: no path)',
     'only the first line of a stack is shown',
   );
-  t.equal(failure(task({ state: 'failed', attempts: [attempt('failed', stack)], result: result({ error: stack }) })), 'TypeError: no path');
+  t.equal(
+    failure(
+      task({
+        state: 'failed',
+        attempts: [attempt('failed', stack)],
+        result: result({ error: stack }),
+      }),
+    ),
+    'TypeError: no path',
+  );
 });
 
 t.test("run exits with its task's code", async (t) => {
   const code = (change: Partial<TaskView>): number => exitCodeOfTask(task(change));
   t.equal(code({ state: 'succeeded', result: result({ exitCode: 0 }) }), 0);
-  t.equal(code({ state: 'succeeded', result: result({ value: { a: 1 } }) }), 0, 'a handler has no exit code');
-  t.equal(code({ state: 'failed', result: result({ exitCode: 3 }), attempts: [attempt('failed')] }), 3);
-  t.equal(code({ state: 'failed', result: result({ signal: 'SIGKILL' }), attempts: [attempt('failed')] }), 137);
-  t.equal(code({ state: 'failed', result: result({ signal: 'SIGTERM' }), attempts: [attempt('timedOut')] }), 124);
-  t.equal(code({ state: 'failed', result: result({ error: 'thrown' }), attempts: [attempt('failed')] }), 1);
+  t.equal(
+    code({ state: 'succeeded', result: result({ value: { a: 1 } }) }),
+    0,
+    'a handler has no exit code',
+  );
+  t.equal(
+    code({ state: 'failed', result: result({ exitCode: 3 }), attempts: [attempt('failed')] }),
+    3,
+  );
+  t.equal(
+    code({ state: 'failed', result: result({ signal: 'SIGKILL' }), attempts: [attempt('failed')] }),
+    137,
+  );
+  t.equal(
+    code({
+      state: 'failed',
+      result: result({ signal: 'SIGTERM' }),
+      attempts: [attempt('timedOut')],
+    }),
+    124,
+  );
+  t.equal(
+    code({ state: 'failed', result: result({ error: 'thrown' }), attempts: [attempt('failed')] }),
+    1,
+  );
   t.equal(code({ state: 'failed', result: null, attempts: [attempt('lost')] }), 1);
   t.equal(code({ state: 'cancelled', result: result({ signal: 'SIGTERM' }) }), 130);
 });
 
 t.test('a line of --file becomes a task, with the flags as defaults', async (t) => {
-  t.strictSame(taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', { priority: 1, attemptsMax: 2 }), {
-    id: 'a',
-    run: { type: 'exec', argv: ['true'] },
-    priority: 3,
-    attemptsMax: 2,
-  });
-  t.match(taskOfLine('{"run":{"type":"handler","name":"x"}}', {}).id, /^[0-9a-f-]{36}$/, 'it gets an id, so that retrying is safe');
+  t.strictSame(
+    taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"]},"priority":3}', {
+      priority: 1,
+      attemptsMax: 2,
+    }),
+    {
+      id: 'a',
+      run: { type: 'exec', argv: ['true'] },
+      priority: 3,
+      attemptsMax: 2,
+    },
+  );
+  t.match(
+    taskOfLine('{"run":{"type":"handler","name":"x"}}', {}).id,
+    /^[0-9a-f-]{36}$/,
+    'it gets an id, so that retrying is safe',
+  );
   const defaults = { env: { A: 'flag', B: 'flag' } };
   t.strictSame(
-    taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults).run,
+    taskOfLine('{"id":"a","run":{"type":"exec","argv":["true"],"env":{"B":"line"}}}', {}, defaults)
+      .run,
     { type: 'exec', argv: ['true'], env: { A: 'flag', B: 'line' } },
     '--env is a default for each variable',
   );
@@ -259,41 +374,85 @@ t.test('a line of --file becomes a task, with the flags as defaults', async (t) 
     env: { A: 'flag', B: 'flag' },
   });
   t.strictSame(
-    taskOfLine('{"id":"a","run":{"type":"container","image":"a"}}', {}, { ...defaults, finishMs: 5, stopSignal: 'SIGINT' }).run,
+    taskOfLine(
+      '{"id":"a","run":{"type":"container","image":"a"}}',
+      {},
+      { ...defaults, finishMs: 5, stopSignal: 'SIGINT' },
+    ).run,
     { type: 'container', image: 'a', stopSignal: 'SIGINT', env: { A: 'flag', B: 'flag' } },
     'a container gets the defaults that apply to it',
   );
-  t.strictSame(taskOfLine('{"id":"a","run":{"type":"handler","name":"x"}}', {}, defaults).run, { type: 'handler', name: 'x' }, 'a handler has no environment');
+  t.strictSame(
+    taskOfLine('{"id":"a","run":{"type":"handler","name":"x"}}', {}, defaults).run,
+    { type: 'handler', name: 'x' },
+    'a handler has no environment',
+  );
   for (const run of ['5', 'null', '{"type":"exec","argv":["true"],"env":7}'])
-    t.strictSame(taskOfLine(`{"id":"a","run":${run}}`, {}, defaults).run, JSON.parse(run), 'invalid input is left for the manager to refuse');
+    t.strictSame(
+      taskOfLine(`{"id":"a","run":${run}}`, {}, defaults).run,
+      JSON.parse(run),
+      'invalid input is left for the manager to refuse',
+    );
   for (const text of ['', '{', '[]', '1', 'null', '{}', '{"id":"a b","run":{}}'])
     t.throws(() => taskOfLine(text, {}), { name: 'UsageError' }, JSON.stringify(text));
 });
 
 t.test('--file accepts the output of quorate tasks --json', async (t) => {
   const valid = compileValidator(TaskRequestSchema, 'task');
-  const options = { priority: 7, timeoutMs: 5, labels: { a: 'b' }, unique: { key: 'k', for: 9, onConflict: 'ignore' }, submittedBy: 'ann' } as const;
+  const options = {
+    priority: 7,
+    timeoutMs: 5,
+    labels: { a: 'b' },
+    unique: { key: 'k', for: 9, onConflict: 'ignore' },
+    submittedBy: 'ann',
+  } as const;
   for (const run of [
     { type: 'exec', argv: ['true'], env: { A: '1' }, cwd: null, mergeOutput: true },
     { type: 'exec', argv: ['true'], env: {}, cwd: '/tmp' },
-    { type: 'container', image: 'alpine', command: ['true'], mounts: [{ source: '/a', target: '/b', readOnly: true }] },
+    {
+      type: 'container',
+      image: 'alpine',
+      command: ['true'],
+      mounts: [{ source: '/a', target: '/b', readOnly: true }],
+    },
     { type: 'handler', name: 'x', input: { deep: [1] } },
   ] as const) {
     const view = task({ run, ...options, state: 'failed' });
     const request = taskOfLine(JSON.stringify(view), {});
     t.equal(valid(request), null, 'a manager accepts it');
     const spec = specFromRequest(request as SpecRequest, taskId('job-1'));
-    t.match(spec, { id: 'job-1', priority: 7, timeoutMs: 5, constraints: view.constraints, unique: options.unique, submittedBy: '' });
+    t.match(spec, {
+      id: 'job-1',
+      priority: 7,
+      timeoutMs: 5,
+      constraints: view.constraints,
+      unique: options.unique,
+      submittedBy: '',
+    });
     t.match(spec.run, run.type !== 'handler' ? run : { inputText: '{"deep":[1]}' });
   }
   const hidden = task({ run: { type: 'exec', argv: ['true'], env: { A: '(hidden)' }, cwd: null } });
-  t.throws(() => taskOfLine(JSON.stringify(hidden), {}), { name: 'UsageError', message: /admin token/ });
+  t.throws(() => taskOfLine(JSON.stringify(hidden), {}), {
+    name: 'UsageError',
+    message: /admin token/,
+  });
 });
 
 t.test('the example handlers of quorate dev work', async (t) => {
-  const context = { taskId: 'x', epoch: 1, attempt: 1, signal: new AbortController().signal, progress: () => {}, log: () => {}, devices: {}, secrets: {} };
+  const context = {
+    taskId: 'x',
+    epoch: 1,
+    attempt: 1,
+    signal: new AbortController().signal,
+    progress: () => {},
+    log: () => {},
+    devices: {},
+    secrets: {},
+  };
   t.strictSame(await handlers.echo([1, 2]), [1, 2]);
-  t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), { sha256: /^[0-9a-f]{64}$/ });
+  t.match(await handlers.sha256({ path: new URL(import.meta.url).pathname }, context), {
+    sha256: /^[0-9a-f]{64}$/,
+  });
   await t.rejects(handlers.sha256({}, context), { message: /needs \{"path"/ });
   await t.rejects(handlers.flaky({ times: 1 }, context), { message: /as asked/ });
   t.strictSame(await handlers.flaky({ times: 1 }, { ...context, attempt: 2 }), { succeededAt: 2 });

@@ -6,12 +6,19 @@ import { packageRoot } from '../../package-root.js';
 
 t.test('a command that finds no leader says so while it retries', async (t) => {
   const main = join(packageRoot(), 'dist/bin/quorate.js');
-  const child = spawn(process.execPath, [main, 'tasks', '--within', '1h', '--managers', 'http://127.0.0.1:9'], { stdio: ['ignore', 'ignore', 'pipe'] });
+  const child = spawn(
+    process.execPath,
+    [main, 'tasks', '--within', '1h', '--managers', 'http://127.0.0.1:9'],
+    { stdio: ['ignore', 'ignore', 'pipe'] },
+  );
   t.teardown(() => child.kill('SIGKILL'));
   let told = '';
   for await (const chunk of child.stderr) {
     told += String(chunk);
     if (told.includes('\n')) break;
   }
-  t.match(told, /^no manager leads yet \(http:\/\/127\.0\.0\.1:9: not reached \(.*ECONNREFUSED.*\)\); trying for 1h\. .*--managers\n$/);
+  t.match(
+    told,
+    /^no manager leads yet \(http:\/\/127\.0\.0\.1:9: not reached \(.*ECONNREFUSED.*\)\); trying for 1h\. .*--managers\n$/,
+  );
 });

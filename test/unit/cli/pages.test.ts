@@ -1,4 +1,6 @@
-/** Every `quorate` command (in a code block or inline) and every route in the documentation exists. */
+/**
+ * Every `quorate` command (in a code block or inline) and every route in the documentation exists.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Command } from 'commander';
@@ -8,9 +10,12 @@ import { routes } from '../../../src/protocol/routes.js';
 import { packageRoot } from '../../package-root.js';
 
 const root = packageRoot();
-const documents = ['README.md', 'CONTRIBUTING.md', 'CHANGELOG.md', ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`)].filter((path) =>
-  path.endsWith('.md'),
-);
+const documents = [
+  'README.md',
+  'CONTRIBUTING.md',
+  'CHANGELOG.md',
+  ...readdirSync(join(root, 'docs')).map((name) => `docs/${name}`),
+].filter((path) => path.endsWith('.md'));
 
 const WORD = /(?:'[^']*'|"[^"]*"|[^\s'"|&;>()]+)+/;
 const OPERATOR = /&&|\|\||[|&;>()\n]/;
@@ -35,10 +40,13 @@ function commandsIn(shell: string): string[][] {
   return commands;
 }
 
-const blocksIn = (document: string): string[] => [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text]) => text as string);
+const blocksIn = (document: string): string[] =>
+  [...document.matchAll(/^```sh\n([\s\S]*?)^```/gm)].map(([, text]) => text as string);
 /** Inline code spans, in which `[--flag]` is optional. */
 const spansIn = (document: string): string[] =>
-  [...document.replace(/^```[\s\S]*?^```/gm, '').matchAll(/`(quorate [^`]+)`/g)].map(([, text]) => (text as string).replace(/\[([^\]]*)\]/g, '$1'));
+  [...document.replace(/^```[\s\S]*?^```/gm, '').matchAll(/`(quorate [^`]+)`/g)].map(([, text]) =>
+    (text as string).replace(/\[([^\]]*)\]/g, '$1'),
+  );
 
 /** Returns the usage error of a command, or null if it is valid. */
 async function faultOf(args: readonly string[]): Promise<string | null> {
@@ -67,7 +75,12 @@ t.test('the command line accepts every command in the documentation', async (t) 
     count++;
     const fault = await faultOf(args);
     // Prose may omit required arguments, and use capitals as placeholders.
-    if (whole || !/missing required argument|required option .* not specified|argument '[A-Z]+' is invalid/.test(fault ?? ''))
+    if (
+      whole ||
+      !/missing required argument|required option .* not specified|argument '[A-Z]+' is invalid/.test(
+        fault ?? '',
+      )
+    )
       t.equal(fault, null, `${path}: quorate ${args.join(' ')}`);
   };
   for (const path of documents) {
@@ -79,10 +92,17 @@ t.test('the command line accepts every command in the documentation', async (t) 
 });
 
 t.test('every route in the documentation exists in the API', async (t) => {
-  const shapeOf = (path: string): string => path.replace(/(?<=\/)(?::\w+|\{\w+\}|[A-Z]+)(?=\/|$)/g, '*');
-  const known = new Set(Object.values(routes).map(({ method, path }) => `${method} ${shapeOf(path)}`));
+  const shapeOf = (path: string): string =>
+    path.replace(/(?<=\/)(?::\w+|\{\w+\}|[A-Z]+)(?=\/|$)/g, '*');
+  const known = new Set(
+    Object.values(routes).map(({ method, path }) => `${method} ${shapeOf(path)}`),
+  );
   const named = documents.flatMap((path) =>
-    [...readFileSync(join(root, path), 'utf8').matchAll(/\b(GET|POST|PUT|PATCH|DELETE) (\/v1\/[\w/:{}.-]*[\w}])/g)].map(([, method, route]) => ({
+    [
+      ...readFileSync(join(root, path), 'utf8').matchAll(
+        /\b(GET|POST|PUT|PATCH|DELETE) (\/v1\/[\w/:{}.-]*[\w}])/g,
+      ),
+    ].map(([, method, route]) => ({
       path,
       route: `${method} ${shapeOf(route as string)}`,
     })),

@@ -9,18 +9,32 @@ const read = (path: string): string => readFileSync(join(packageRoot(), path), '
 /** The codes of a TaskFailedError whose cause has none. */
 const OUTCOMES = ['failed', 'timedOut', 'lost', 'cancelled'];
 
-/** No table lists these codes. They are the first argument of `refusal`, or the `code` field of an error class. */
+/**
+ * No table lists these codes. They are the first argument of `refusal`, or the `code` field of an
+ * error class.
+ */
 function codesInSources(): string[] {
   return ['src/worker', 'src/client', 'src/protocol']
-    .flatMap((folder) => readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)))
+    .flatMap((folder) =>
+      readdirSync(join(packageRoot(), folder), { recursive: true, encoding: 'utf8' }).map((name) =>
+        join(folder, name),
+      ),
+    )
     .filter((path) => path.endsWith('.ts'))
-    .flatMap((path) => read(path).match(/\brefusal\(\s*'\w+'|^ {2}readonly code(?::| =) '.*/gm) ?? [])
+    .flatMap(
+      (path) => read(path).match(/\brefusal\(\s*'\w+'|^ {2}readonly code(?::| =) '.*/gm) ?? [],
+    )
     .flatMap((text) => [...text.matchAll(/'(\w+)'/g)].map(([, code]) => code as string));
 }
 
-t.test('docs/task-errors.md gives a cause and a cure for every code of workers and the SDK that docs/errors.md lacks', async (t) => {
-  const documented = [...read('docs/task-errors.md').matchAll(/^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm)].map(([, code]) => code);
-  const expected = new Set([...OUTCOMES, ...codesInSources()]);
-  for (const code of CLI_CODES) expected.delete(code);
-  t.strictSame(documented.sort(), [...expected].sort());
-});
+t.test(
+  'docs/task-errors.md gives a cause and a cure for every code of workers and the SDK that docs/errors.md lacks',
+  async (t) => {
+    const documented = [
+      ...read('docs/task-errors.md').matchAll(/^\| `(\w+)` \| [^|]{6,} \| [^|]{6,} \|$/gm),
+    ].map(([, code]) => code);
+    const expected = new Set([...OUTCOMES, ...codesInSources()]);
+    for (const code of CLI_CODES) expected.delete(code);
+    t.strictSame(documented.sort(), [...expected].sort());
+  },
+);

@@ -4,14 +4,21 @@ import { taskRequest } from '../../../src/cli/task-flags.js';
 import { ANYBODY, roleMissing } from '../../../src/manager/api/access/roles.js';
 
 t.test('--mount takes two absolute paths', async (t) => {
-  const mounts = (text: string): unknown => taskRequest({ image: 'a', mount: [text] }, [], () => 'id').run;
+  const mounts = (text: string): unknown =>
+    taskRequest({ image: 'a', mount: [text] }, [], () => 'id').run;
   t.match(mounts('/data:/in:ro'), { mounts: [{ source: '/data', target: '/in', readOnly: true }] });
-  for (const text of ['data:/in', '/data:in']) t.throws(() => mounts(text), { message: `--mount ${text}: expected two absolute paths, such as /data:/data` });
+  for (const text of ['data:/in', '/data:in'])
+    t.throws(() => mounts(text), {
+      message: `--mount ${text}: expected two absolute paths, such as /data:/data`,
+    });
   t.throws(() => mounts('/data'), { message: /expected SOURCE:TARGET/ });
 });
 
 t.test('a submit with a read-only token reports which role programs need', async (t) => {
   const reader = { ...ANYBODY, name: 'r', role: 'read' as const };
-  t.match(roleMissing(reader, 'submit').message, /this needs submit \(execute for programs and containers\)/);
+  t.match(
+    roleMissing(reader, 'submit').message,
+    /this needs submit \(execute for programs and containers\)/,
+  );
   t.notMatch(roleMissing(reader, 'admin').message, /execute/);
 });

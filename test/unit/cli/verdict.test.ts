@@ -1,7 +1,17 @@
 import t from 'tap';
-import { type Evidence, type JournalLine, judge, longestGap, type TaskRecord, type Verdict } from '../../../bench/demo/verdict.js';
+import {
+  type Evidence,
+  type JournalLine,
+  judge,
+  longestGap,
+  type TaskRecord,
+  type Verdict,
+} from '../../../bench/demo/verdict.js';
 
-/** Evidence from a correct cluster: three tasks, one of them attempted twice because its first worker died. */
+/**
+ * Evidence from a correct cluster: three tasks, one of them attempted twice because its first
+ * worker died.
+ */
 function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
   const good = (id: string, epoch: number): TaskRecord => ({
     id,
@@ -24,7 +34,12 @@ function honest(): { tasks: TaskRecord[]; journal: JournalLine[] } {
   ];
   return {
     tasks: [good('a', 1), good('b', 2), again],
-    journal: [...ran('a', 1), ...ran('b', 2), { taskId: 'c', epoch: 3, what: 'begin', pid: 2 }, ...ran('c', 5)],
+    journal: [
+      ...ran('a', 1),
+      ...ran('b', 2),
+      { taskId: 'c', epoch: 3, what: 'begin', pid: 2 },
+      ...ran('c', 5),
+    ],
   };
 }
 
@@ -32,7 +47,13 @@ function evidence(
   change: (
     tasks: TaskRecord[],
     journal: JournalLine[],
-  ) => { tasks?: TaskRecord[]; journal?: JournalLine[]; second?: TaskRecord[]; before?: TaskRecord[]; succeeded?: number },
+  ) => {
+    tasks?: TaskRecord[];
+    journal?: JournalLine[];
+    second?: TaskRecord[];
+    before?: TaskRecord[];
+    succeeded?: number;
+  },
 ): Evidence {
   const { tasks, journal } = honest();
   const changed = change(structuredClone(tasks), structuredClone(journal));
@@ -44,8 +65,16 @@ function evidence(
     before: changed.before ?? tasks.slice(0, 1),
     journal: changed.journal ?? journal,
     managers: [
-      { serverId: 1, tasks: all, succeeded: changed.succeeded ?? all.filter((task) => task.state === 'succeeded').length },
-      { serverId: 2, tasks: changed.second ?? all, succeeded: (changed.second ?? all).filter((task) => task.state === 'succeeded').length },
+      {
+        serverId: 1,
+        tasks: all,
+        succeeded: changed.succeeded ?? all.filter((task) => task.state === 'succeeded').length,
+      },
+      {
+        serverId: 2,
+        tasks: changed.second ?? all,
+        succeeded: (changed.second ?? all).filter((task) => task.state === 'succeeded').length,
+      },
     ],
   };
 }
@@ -74,8 +103,14 @@ t.test('the evidence of a correct cluster passes', async (t) => {
 t.test('each kind of violation is reported', async (t) => {
   const lies: Record<string, [keyof Verdict, Evidence]> = {
     'a task is gone': ['lost', evidence((tasks) => ({ tasks: tasks.slice(1), before: [] }))],
-    'a task never finished': ['lost', evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'pending', finishedAtMs: null }) }))],
-    'a task failed': ['lost', evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'failed' }) }))],
+    'a task never finished': [
+      'lost',
+      evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'pending', finishedAtMs: null }) })),
+    ],
+    'a task failed': [
+      'lost',
+      evidence((tasks) => ({ tasks: edit(tasks, 'b', { state: 'failed' }) })),
+    ],
     'two attempts both counted': [
       'completedTwice',
       evidence((tasks) => ({
@@ -87,15 +122,35 @@ t.test('each kind of violation is reported', async (t) => {
         }),
       })),
     ],
-    'a task is listed twice': ['completedTwice', evidence((tasks) => ({ tasks: [...tasks, ...tasks.slice(0, 1)], succeeded: 3 }))],
+    'a task is listed twice': [
+      'completedTwice',
+      evidence((tasks) => ({ tasks: [...tasks, ...tasks.slice(0, 1)], succeeded: 3 })),
+    ],
     'more completions counted than tasks': ['completedTwice', evidence(() => ({ succeeded: 4 }))],
-    'a completion changed over the failover': ['completedTwice', evidence((tasks) => ({ before: edit(tasks, 'a', { epoch: 4 }).slice(0, 1) }))],
-    'a completion was taken back and lost': ['completedTwice', evidence((tasks) => ({ tasks: tasks.slice(1) }))],
-    'a digest is wrong': ['wrongDigests', evidence((tasks) => ({ tasks: edit(tasks, 'b', { sha256: 'another' }) }))],
-    'a digest is missing': ['wrongDigests', evidence((tasks) => ({ tasks: edit(tasks, 'b', { sha256: null }) }))],
+    'a completion changed over the failover': [
+      'completedTwice',
+      evidence((tasks) => ({ before: edit(tasks, 'a', { epoch: 4 }).slice(0, 1) })),
+    ],
+    'a completion was taken back and lost': [
+      'completedTwice',
+      evidence((tasks) => ({ tasks: tasks.slice(1) })),
+    ],
+    'a digest is wrong': [
+      'wrongDigests',
+      evidence((tasks) => ({ tasks: edit(tasks, 'b', { sha256: 'another' }) })),
+    ],
+    'a digest is missing': [
+      'wrongDigests',
+      evidence((tasks) => ({ tasks: edit(tasks, 'b', { sha256: null }) })),
+    ],
     'one epoch, two tasks': [
       'brokenEpochs',
-      evidence((tasks) => ({ tasks: edit(tasks, 'b', { epoch: 1, attempts: [{ epoch: 1, nodeId: 'n1', end: 'succeeded' }] }) })),
+      evidence((tasks) => ({
+        tasks: edit(tasks, 'b', {
+          epoch: 1,
+          attempts: [{ epoch: 1, nodeId: 'n1', end: 'succeeded' }],
+        }),
+      })),
     ],
     'epochs shrink': [
       'brokenEpochs',
@@ -108,16 +163,35 @@ t.test('each kind of violation is reported', async (t) => {
         }),
       })),
     ],
-    'an older attempt was accepted': ['brokenEpochs', evidence((tasks) => ({ tasks: edit(tasks, 'c', { epoch: 3 }) }))],
+    'an older attempt was accepted': [
+      'brokenEpochs',
+      evidence((tasks) => ({ tasks: edit(tasks, 'c', { epoch: 3 }) })),
+    ],
     'a manager knows less': ['disagreements', evidence((tasks) => ({ second: tasks.slice(0, 2) }))],
-    'a manager knows more': ['disagreements', evidence((tasks) => ({ second: [...tasks, { ...(tasks[0] as TaskRecord), id: 'd' }] }))],
-    'a manager tells another end': ['disagreements', evidence((tasks) => ({ second: edit(tasks, 'b', { epoch: 9 }) }))],
-    'nobody ran it': ['unaccounted', evidence((_, journal) => ({ journal: journal.filter((line) => line.taskId !== 'b') }))],
+    'a manager knows more': [
+      'disagreements',
+      evidence((tasks) => ({ second: [...tasks, { ...(tasks[0] as TaskRecord), id: 'd' }] })),
+    ],
+    'a manager tells another end': [
+      'disagreements',
+      evidence((tasks) => ({ second: edit(tasks, 'b', { epoch: 9 }) })),
+    ],
+    'nobody ran it': [
+      'unaccounted',
+      evidence((_, journal) => ({ journal: journal.filter((line) => line.taskId !== 'b') })),
+    ],
     'it ran under another epoch': [
       'unaccounted',
-      evidence((_, journal) => ({ journal: journal.map((line) => (line.taskId === 'b' ? { ...line, epoch: 9 } : line)) })),
+      evidence((_, journal) => ({
+        journal: journal.map((line) => (line.taskId === 'b' ? { ...line, epoch: 9 } : line)),
+      })),
     ],
-    'one epoch ran twice': ['unaccounted', evidence((_, journal) => ({ journal: [...journal, { taskId: 'b', epoch: 2, what: 'end', pid: 3 }] }))],
+    'one epoch ran twice': [
+      'unaccounted',
+      evidence((_, journal) => ({
+        journal: [...journal, { taskId: 'b', epoch: 2, what: 'end', pid: 3 }],
+      })),
+    ],
   };
   for (const [lie, [where, given]] of Object.entries(lies)) {
     const verdict = judge(given);
@@ -127,8 +201,13 @@ t.test('each kind of violation is reported', async (t) => {
 });
 
 t.test('the failover time is the longest gap around the kill', async (t) => {
-  const at = (...answered: number[]) => answered.map((answeredMs) => ({ sentMs: answeredMs - 1, answeredMs }));
+  const at = (...answered: number[]) =>
+    answered.map((answeredMs) => ({ sentMs: answeredMs - 1, answeredMs }));
   t.equal(longestGap(at(0, 10, 20, 820, 830), 25, 10_000), 800);
-  t.equal(longestGap(at(0, 500, 510, 910, 920), 512, 10_000), 400, 'a gap before the kill does not count');
+  t.equal(
+    longestGap(at(0, 500, 510, 910, 920), 512, 10_000),
+    400,
+    'a gap before the kill does not count',
+  );
   t.equal(longestGap(at(0, 10, 20), 25, 10_000), null, 'nothing followed the kill');
 });

@@ -1,4 +1,6 @@
-/** `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal. */
+/**
+ * `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal.
+ */
 import t from 'tap';
 import { sparkline, topText } from '../../../src/cli/watch/top.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
@@ -11,61 +13,116 @@ import { NO, Trio } from '../manager/trio.js';
 
 t.setTimeout(300_000);
 
-t.test('the dashboard proxy admits only the browser that opened its link, and survives the loss of managers', async (t) => {
-  const trio = await Trio.make(3, { tokens: true });
-  t.teardown(() => trio.close());
-  const key = readConsoleKey(trio.directoryOf(1));
-  if (key === null) throw new Error('the manager left no key');
-  const call = createHttpCall({ token: key.token });
-  t.teardown(() => call.close());
-  const made = await call.call(key.address, 'makeToken', { ...NO, body: { name: 'ann', role: 'submit' } }, { timeoutMs: 60_000 });
-  if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
-  const doorway = new Doorway(['http://127.0.0.1:1', ...[1, 2, 3].map((id) => trio.addressOf(id))], { token: made.answer.token });
-  await doorway.listen(0);
-  t.teardown(() => doorway.close());
-  const [lasting, once] = [doorway.address('lasting'), doorway.address('once')];
-  const base = new URL(lasting).origin;
-  const enter = (address: string) => ask(base, 'GET', new URL(address).pathname);
-  isProblem(t, await ask(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
-  isProblem(t, await enter(`${base}/enter/letmein`), 'tokenUnknown', /earlier start/);
-  const entered = await enter(once);
-  t.match(entered, { status: 303, headers: { location: '/' } });
-  isProblem(t, await enter(once), 'tokenUnknown', /used already/);
-  t.match(await enter(lasting), { status: 303 });
-  t.match(await enter(lasting), { status: 303 }, 'a lasting link can be used repeatedly');
-  const [set = ''] = entered.headers['set-cookie'] ?? [];
-  t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
-  const headers = { cookie: set.split(';')[0] as string };
-  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }), 'invalidRequest', /header host/);
-  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }), 'tokenMissing', /./);
-  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }), 'tokenMissing', /./);
-  t.match(
-    await ask(base, 'GET', '/', undefined, headers),
-    { status: 200, text: /<title>Quorate/ },
-    'it works although the first address in its list is not a manager',
-  );
-  const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
-  t.match(await ask(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), { status: 200 });
-  const other = await serve();
-  t.teardown(() => other.server.close());
-  for (const prefix of ['http://', '//', '/\\'])
-    isProblem(t, await ask(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers), 'invalidRequest', /must be a path/, prefix);
-  t.equal(other.calls.length, 0, 'no other host receives the token');
-  await trio.stop(1);
-  await trio.leads();
-  // During an election, no manager can answer.
-  await until(async () => (await ask(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200, 'the task, from another manager');
-  isProblem(t, await ask(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers), 'taskNotFound', /./);
-  t.match(await ask(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), { status: 200 });
-  isProblem(t, await ask(base, 'GET', '/v1/tasks', undefined, headers), 'tokenMissing', /open the address/, 'after a logout');
-});
+t.test(
+  'the dashboard proxy admits only the browser that opened its link, and survives the loss of managers',
+  async (t) => {
+    const trio = await Trio.make(3, { tokens: true });
+    t.teardown(() => trio.close());
+    const key = readConsoleKey(trio.directoryOf(1));
+    if (key === null) throw new Error('the manager left no key');
+    const call = createHttpCall({ token: key.token });
+    t.teardown(() => call.close());
+    const made = await call.call(
+      key.address,
+      'makeToken',
+      { ...NO, body: { name: 'ann', role: 'submit' } },
+      { timeoutMs: 60_000 },
+    );
+    if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
+    const doorway = new Doorway(
+      ['http://127.0.0.1:1', ...[1, 2, 3].map((id) => trio.addressOf(id))],
+      { token: made.answer.token },
+    );
+    await doorway.listen(0);
+    t.teardown(() => doorway.close());
+    const [lasting, once] = [doorway.address('lasting'), doorway.address('once')];
+    const base = new URL(lasting).origin;
+    const enter = (address: string) => ask(base, 'GET', new URL(address).pathname);
+    isProblem(t, await ask(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
+    isProblem(t, await enter(`${base}/enter/letmein`), 'tokenUnknown', /earlier start/);
+    const entered = await enter(once);
+    t.match(entered, { status: 303, headers: { location: '/' } });
+    isProblem(t, await enter(once), 'tokenUnknown', /used already/);
+    t.match(await enter(lasting), { status: 303 });
+    t.match(await enter(lasting), { status: 303 }, 'a lasting link can be used repeatedly');
+    const [set = ''] = entered.headers['set-cookie'] ?? [];
+    t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
+    const headers = { cookie: set.split(';')[0] as string };
+    isProblem(
+      t,
+      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }),
+      'invalidRequest',
+      /header host/,
+    );
+    isProblem(
+      t,
+      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }),
+      'tokenMissing',
+      /./,
+    );
+    isProblem(
+      t,
+      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }),
+      'tokenMissing',
+      /./,
+    );
+    t.match(
+      await ask(base, 'GET', '/', undefined, headers),
+      { status: 200, text: /<title>Quorate/ },
+      'it works although the first address in its list is not a manager',
+    );
+    const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
+    t.match(await ask(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), {
+      status: 200,
+    });
+    const other = await serve();
+    t.teardown(() => other.server.close());
+    for (const prefix of ['http://', '//', '/\\'])
+      isProblem(
+        t,
+        await ask(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers),
+        'invalidRequest',
+        /must be a path/,
+        prefix,
+      );
+    t.equal(other.calls.length, 0, 'no other host receives the token');
+    await trio.stop(1);
+    await trio.leads();
+    // During an election, no manager can answer.
+    await until(
+      async () => (await ask(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
+      'the task, from another manager',
+    );
+    isProblem(
+      t,
+      await ask(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers),
+      'taskNotFound',
+      /./,
+    );
+    t.match(await ask(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), {
+      status: 200,
+    });
+    isProblem(
+      t,
+      await ask(base, 'GET', '/v1/tasks', undefined, headers),
+      'tokenMissing',
+      /open the address/,
+      'after a logout',
+    );
+  },
+);
 
 t.test('top shows problems first, then as many of the fullest nodes as fit', async (t) => {
   const none = Array.from({ length: 360 }, () => 0);
   const overview = {
     atMs: 0,
     wants: [{ level: 'bad', text: 'A node is lost: n3.', about: null }],
-    cluster: { clusterId: 'c', leader: 2, managers: [{ serverId: 2, name: 'm2' }], tasks: { running: 40, assigned: 2, pending: 1234 } },
+    cluster: {
+      clusterId: 'c',
+      leader: 2,
+      managers: [{ serverId: 2, name: 'm2' }],
+      tasks: { running: 40, assigned: 2, pending: 1234 },
+    },
     managers: [{ name: 'm2', role: 'leader', behind: 0 }],
     nodes: {
       ids: Array.from({ length: 50 }, (_, at) => `n${at}`),
@@ -73,12 +130,22 @@ t.test('top shows problems first, then as many of the fullest nodes as fit', asy
       tasks: none.slice(0, 50),
       filled: none.slice(0, 50).map((_, at) => (at === 7 ? 90 : 0)),
     },
-    ended: { stepMs: 60_000, fromMs: 0, knownFromMs: 0, succeeded: none.map((_, at) => at), failed: none, cancelled: none },
+    ended: {
+      stepMs: 60_000,
+      fromMs: 0,
+      knownFromMs: 0,
+      succeeded: none.map((_, at) => at),
+      failed: none,
+      cancelled: none,
+    },
   } as unknown as Overview;
   const lines = topText(overview, 80, 24);
   t.equal(lines.length <= 24, true, `${lines.length} lines`);
   const text = lines.join('\n');
-  t.match(text, /c {2}m2 leads.*running 42 {3}waiting 1,234.*!! A node is lost: n3\..*NODE.*\nn7 +ready +0 +90% +█████████░\nn0 .*\nand \d+ more$/s);
+  t.match(
+    text,
+    /c {2}m2 leads.*running 42 {3}waiting 1,234.*!! A node is lost: n3\..*NODE.*\nn7 +ready +0 +90% +█████████░\nn0 .*\nand \d+ more$/s,
+  );
   t.ok(lines.every((line) => line.length <= 80));
 });
 

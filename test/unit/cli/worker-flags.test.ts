@@ -10,10 +10,16 @@ async function checked(...flags: string[]): Promise<string> {
 }
 
 t.test('flags that give containers access to the host are validated', async (t) => {
-  t.match(await checked('--allow', 'container', '--allow-mount', '/', '--allow-user', '1000:www-data'), /runs containers/);
+  t.match(
+    await checked('--allow', 'container', '--allow-mount', '/', '--allow-user', '1000:www-data'),
+    /runs containers/,
+  );
   for (const [flags, error] of [
     [['--allow-mount', 'data'], /^--allow-mount data: expected an absolute path/],
-    [['--allow-mount', '/no/such/folder'], /^--allow-mount \/no\/such\/folder: not on this machine/],
+    [
+      ['--allow-mount', '/no/such/folder'],
+      /^--allow-mount \/no\/such\/folder: not on this machine/,
+    ],
     [['--allow-user', 'a b'], /^--allow-user a b: expected a user such as/],
     [['--allow', 'exec', '--allow-user', '1000'], /goes with --allow container/],
     [['--allow', 'everything'], /expected one of exec, container, handlers/],

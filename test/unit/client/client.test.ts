@@ -10,16 +10,36 @@ import { seededRandom } from '../../seeded-random.js';
 
 const run = { type: 'exec' as const, argv: ['true'] };
 
-function setUp(options: { readonly managers?: readonly string[]; readonly timeoutMs?: number; readonly attemptMs?: number } = {}) {
+function setUp(
+  options: {
+    readonly managers?: readonly string[];
+    readonly timeoutMs?: number;
+    readonly attemptMs?: number;
+  } = {},
+) {
   const clock = new ManualClock();
   const cluster = new FakeCluster(clock);
-  const client = new QuorateClient({ managers: cluster.addresses, call: cluster.port(), clock, random: seededRandom(1), ...options });
+  const client = new QuorateClient({
+    managers: cluster.addresses,
+    call: cluster.port(),
+    clock,
+    random: seededRandom(1),
+    ...options,
+  });
   return { clock, cluster, client };
 }
 
 /** Tracks the outcome of a promise without awaiting it. */
-function outcome<T>(promise: Promise<T>): { value: T | null; error: (Error & { code?: string }) | null; done: boolean } {
-  const seen: { value: T | null; error: (Error & { code?: string }) | null; done: boolean } = { value: null, error: null, done: false };
+function outcome<T>(promise: Promise<T>): {
+  value: T | null;
+  error: (Error & { code?: string }) | null;
+  done: boolean;
+} {
+  const seen: { value: T | null; error: (Error & { code?: string }) | null; done: boolean } = {
+    value: null,
+    error: null,
+    done: false,
+  };
   promise.then(
     (value) => Object.assign(seen, { value, done: true }),
     (error) => Object.assign(seen, { error, done: true }),
@@ -27,130 +47,184 @@ function outcome<T>(promise: Promise<T>): { value: T | null; error: (Error & { c
   return seen;
 }
 
-t.test('submit: a burst becomes one ordered request; a few tasks are sent concurrently, and further ones are batched', async (t) => {
-  const { clock, cluster, client } = setUp();
-  const first = Promise.all(['a', 'b', 'c'].map((id) => client.submit({ id, run })));
-  await settle();
-  t.same(
-    (await first).map(({ id, existing, error }) => [id, existing, error]),
-    [
-      ['a', false, null],
-      ['b', false, null],
-      ['c', false, null],
-    ],
-  );
-  t.equal(cluster.count('submitTasks'), 1);
-  t.same([...cluster.tasks.keys()], ['a', 'b', 'c']);
-
-  cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'wait', 1000) : null);
-  const slow = [client.submit({ id: 'd', run })];
-  await settle();
-  for (const id of ['e', 'f', 'g']) slow.push(client.submit({ id, run }));
-  await settle();
-  t.equal(cluster.count('submitTasks'), 3, 'one task in flight does not delay the next');
-  for (const id of ['h', 'i']) {
-    slow.push(client.submit({ id, run }));
+t.test(
+  'submit: a burst becomes one ordered request; a few tasks are sent concurrently, and further ones are batched',
+  async (t) => {
+    const { clock, cluster, client } = setUp();
+    const first = Promise.all(['a', 'b', 'c'].map((id) => client.submit({ id, run })));
     await settle();
-  }
-  t.equal(cluster.count('submitTasks'), 3, 'four are in flight, so the next ones are batched');
-  cluster.intercept = () => null;
-  await clock.advance(2500);
-  t.same(
-    (await Promise.all(slow)).map((result) => result.id),
-    ['d', 'e', 'f', 'g', 'h', 'i'],
-  );
-  const bodies = cluster.calls.filter((call) => call.name === 'submitTasks').map((call) => (call.input.body as TaskRequest[]).map((task) => task.id).join(''));
-  t.same(bodies.slice(0, 3), ['abc', 'd', 'efg']);
-  t.same(bodies.slice(3).sort(), ['d', 'efg', 'hi'], 'each request is retried separately, and the batch is one request');
-});
+    t.same(
+      (await first).map(({ id, existing, error }) => [id, existing, error]),
+      [
+        ['a', false, null],
+        ['b', false, null],
+        ['c', false, null],
+      ],
+    );
+    t.equal(cluster.count('submitTasks'), 1);
+    t.same([...cluster.tasks.keys()], ['a', 'b', 'c']);
+
+    cluster.intercept = ({ name }) =>
+      name === 'submitTasks' ? refusal('overloaded', 'wait', 1000) : null;
+    const slow = [client.submit({ id: 'd', run })];
+    await settle();
+    for (const id of ['e', 'f', 'g']) slow.push(client.submit({ id, run }));
+    await settle();
+    t.equal(cluster.count('submitTasks'), 3, 'one task in flight does not delay the next');
+    for (const id of ['h', 'i']) {
+      slow.push(client.submit({ id, run }));
+      await settle();
+    }
+    t.equal(cluster.count('submitTasks'), 3, 'four are in flight, so the next ones are batched');
+    cluster.intercept = () => null;
+    await clock.advance(2500);
+    t.same(
+      (await Promise.all(slow)).map((result) => result.id),
+      ['d', 'e', 'f', 'g', 'h', 'i'],
+    );
+    const bodies = cluster.calls
+      .filter((call) => call.name === 'submitTasks')
+      .map((call) => (call.input.body as TaskRequest[]).map((task) => task.id).join(''));
+    t.same(bodies.slice(0, 3), ['abc', 'd', 'efg']);
+    t.same(
+      bodies.slice(3).sort(),
+      ['d', 'efg', 'hi'],
+      'each request is retried separately, and the batch is one request',
+    );
+  },
+);
 
 t.test('submit: callers that submit again immediately are batched again', async (t) => {
   const { cluster, client } = setUp();
   const caller = async (name: string): Promise<void> => {
-    for (let at = 0; at < 20; at++) await (async () => client.submit({ id: `${name}-${at}`, run }))();
+    for (let at = 0; at < 20; at++)
+      await (async () => client.submit({ id: `${name}-${at}`, run }))();
   };
   await Promise.all(Array.from({ length: 32 }, (_, at) => caller(`c${at}`)));
   t.equal(cluster.tasks.size, 640);
-  t.ok(cluster.count('submitTasks') <= 21, `${cluster.count('submitTasks')} requests for 20 rounds of 32 callers`);
-});
-
-t.test('submit: a task without an id gets an increasing one, and keeps it across retries', async (t) => {
-  const { clock, cluster, client } = setUp();
-  let lost = 0;
-  cluster.intercept = ({ name }) => (name === 'submitTasks' && lost++ === 0 ? 'lose' : null);
-  const results = Promise.all(Array.from({ length: 50 }, () => client.submit({ run })));
-  await clock.advance(6000);
-  const ids = (await results).map((result) => result.id);
   t.ok(
-    (await results).every((result) => result.existing),
-    'the first request created the task, and the retry found it',
+    cluster.count('submitTasks') <= 21,
+    `${cluster.count('submitTasks')} requests for 20 rounds of 32 callers`,
   );
-  t.equal(cluster.tasks.size, 50, 'no duplicates');
-  t.same([...ids].sort(), ids);
-  t.match(ids[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab]/);
 });
 
-t.test('submit: each caller gets its own outcome, and an invalid task does not fail the rest of its batch', async (t) => {
-  const { cluster, client } = setUp();
-  await client.submit({ id: 'taken', run });
-  const joined = Array.from({ length: 40 }, (_, at) =>
-    outcome(client.submit(at === 13 ? { id: 't13', run, priority: 9999 } : at === 20 ? { id: 'taken', run, priority: 2 } : { id: `t${at}`, run })),
-  );
-  for (let round = 0; round < 20; round++) await settle();
-  t.equal(joined.filter((each) => each.value !== null).length, 38);
-  t.match(joined[13]?.error, { name: 'QuorateError', code: 'invalidRequest', message: /^task\.priority: expected/ });
-  t.match(joined[20]?.error, { code: 'taskConflict' });
-  t.equal(cluster.tasks.size, 39);
-  t.ok(cluster.count('submitTasks') < 15, `bisecting took ${cluster.count('submitTasks')} requests`);
+t.test(
+  'submit: a task without an id gets an increasing one, and keeps it across retries',
+  async (t) => {
+    const { clock, cluster, client } = setUp();
+    let lost = 0;
+    cluster.intercept = ({ name }) => (name === 'submitTasks' && lost++ === 0 ? 'lose' : null);
+    const results = Promise.all(Array.from({ length: 50 }, () => client.submit({ run })));
+    await clock.advance(6000);
+    const ids = (await results).map((result) => result.id);
+    t.ok(
+      (await results).every((result) => result.existing),
+      'the first request created the task, and the retry found it',
+    );
+    t.equal(cluster.tasks.size, 50, 'no duplicates');
+    t.same([...ids].sort(), ids);
+    t.match(ids[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab]/);
+  },
+);
 
-  const many = client.submitMany([
-    { id: 'm1', run },
-    { id: 'm2', run, priority: 9999 },
-    { id: 'taken', run, priority: 2 },
-    { id: 'm3', run },
-  ]);
-  await t.rejects(many, {
-    name: 'TasksRefusedError',
-    code: 'invalidRequest',
-    message: /^2 of 4 tasks were refused\. The first, m2: task\.priority: expected/,
-    results: [
-      { id: 'm1', error: null },
-      { id: 'm2', state: null, error: { code: 'invalidRequest' } },
-      { id: 'taken', error: { code: 'taskConflict' } },
-      { id: 'm3', error: null },
-    ],
-  });
-  t.ok(cluster.tasks.has('m1') && cluster.tasks.has('m3'), 'the others were accepted');
-  t.same(await client.submitMany([]), []);
-  for (const [given, kind] of [
-    [null, 'null'],
-    [[], 'an array'],
-    [7, 'number'],
-    [undefined, 'undefined'],
-  ] as const) {
-    const error = { name: 'QuorateError', code: 'invalidRequest', message: `task: expected an object, got ${kind}` };
-    await t.rejects(client.submit(given as never), error);
-    const mixed = client.submitMany([{ id: 'm4', run }, given as never]);
-    await t.rejects(mixed, { name: 'TasksRefusedError', results: [{ id: 'm4', error: null }, { error: { code: 'invalidRequest' } }] });
-  }
-  await t.rejects(client.submitMany(null as never), { code: 'invalidRequest', message: 'tasks: expected an array, got null' });
-});
+t.test(
+  'submit: each caller gets its own outcome, and an invalid task does not fail the rest of its batch',
+  async (t) => {
+    const { cluster, client } = setUp();
+    await client.submit({ id: 'taken', run });
+    const joined = Array.from({ length: 40 }, (_, at) =>
+      outcome(
+        client.submit(
+          at === 13
+            ? { id: 't13', run, priority: 9999 }
+            : at === 20
+              ? { id: 'taken', run, priority: 2 }
+              : { id: `t${at}`, run },
+        ),
+      ),
+    );
+    for (let round = 0; round < 20; round++) await settle();
+    t.equal(joined.filter((each) => each.value !== null).length, 38);
+    t.match(joined[13]?.error, {
+      name: 'QuorateError',
+      code: 'invalidRequest',
+      message: /^task\.priority: expected/,
+    });
+    t.match(joined[20]?.error, { code: 'taskConflict' });
+    t.equal(cluster.tasks.size, 39);
+    t.ok(
+      cluster.count('submitTasks') < 15,
+      `bisecting took ${cluster.count('submitTasks')} requests`,
+    );
+
+    const many = client.submitMany([
+      { id: 'm1', run },
+      { id: 'm2', run, priority: 9999 },
+      { id: 'taken', run, priority: 2 },
+      { id: 'm3', run },
+    ]);
+    await t.rejects(many, {
+      name: 'TasksRefusedError',
+      code: 'invalidRequest',
+      message: /^2 of 4 tasks were refused\. The first, m2: task\.priority: expected/,
+      results: [
+        { id: 'm1', error: null },
+        { id: 'm2', state: null, error: { code: 'invalidRequest' } },
+        { id: 'taken', error: { code: 'taskConflict' } },
+        { id: 'm3', error: null },
+      ],
+    });
+    t.ok(cluster.tasks.has('m1') && cluster.tasks.has('m3'), 'the others were accepted');
+    t.same(await client.submitMany([]), []);
+    for (const [given, kind] of [
+      [null, 'null'],
+      [[], 'an array'],
+      [7, 'number'],
+      [undefined, 'undefined'],
+    ] as const) {
+      const error = {
+        name: 'QuorateError',
+        code: 'invalidRequest',
+        message: `task: expected an object, got ${kind}`,
+      };
+      await t.rejects(client.submit(given as never), error);
+      const mixed = client.submitMany([{ id: 'm4', run }, given as never]);
+      await t.rejects(mixed, {
+        name: 'TasksRefusedError',
+        results: [{ id: 'm4', error: null }, { error: { code: 'invalidRequest' } }],
+      });
+    }
+    await t.rejects(client.submitMany(null as never), {
+      code: 'invalidRequest',
+      message: 'tasks: expected an array, got null',
+    });
+  },
+);
 
 t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', async (t) => {
   const { cluster, client } = setUp();
-  const results = await client.submitMany(Array.from({ length: 2500 }, (_, at) => ({ id: `t${at}`, run })));
+  const results = await client.submitMany(
+    Array.from({ length: 2500 }, (_, at) => ({ id: `t${at}`, run })),
+  );
   t.equal(results.length, 2500);
   t.same(
     results.map((result) => result.id),
     Array.from({ length: 2500 }, (_, at) => `t${at}`),
   );
   t.same(
-    cluster.calls.filter((call) => call.name === 'submitTasks').map((call) => (call.input.body as unknown[]).length),
+    cluster.calls
+      .filter((call) => call.name === 'submitTasks')
+      .map((call) => (call.input.body as unknown[]).length),
     [1000, 1000, 500],
   );
   t.same([...cluster.tasks.keys()].slice(998, 1002), ['t998', 't999', 't1000', 't1001']);
   const big = 'x'.repeat(1 << 20);
-  await client.submitMany(Array.from({ length: 7 }, (_, at) => ({ id: `big${at}`, run: { type: 'handler' as const, name: 'h', input: big } })));
+  await client.submitMany(
+    Array.from({ length: 7 }, (_, at) => ({
+      id: `big${at}`,
+      run: { type: 'handler' as const, name: 'h', input: big },
+    })),
+  );
   t.same(
     cluster.calls
       .filter((call) => call.name === 'submitTasks')
@@ -163,35 +237,52 @@ t.test('submitMany: sends requests of at most 1000 tasks and 4 MiB, in order', a
   t.ok(roughBytes(circle) < 10 << 20, 'a circular value is measured only up to the limit');
 });
 
-t.test('failover: after the leader is killed, a call is answered within tens of milliseconds of the election', async (t) => {
-  for (const seed of [1, 2, 3, 4, 5]) {
-    const clock = new ManualClock();
-    const cluster = new FakeCluster(clock);
-    const client = new QuorateClient({ managers: cluster.addresses, call: cluster.port(), clock, random: seededRandom(seed) });
-    await client.submit({ id: 'before', run });
-    cluster.kill('http://m1:1');
-    // The others keep naming the dead leader for a while.
-    cluster.leader = 'http://m1:1';
-    const during = outcome(client.submit({ id: 'during', run }));
-    const reading = outcome(client.getTask('before'));
-    await clock.advance(400);
-    cluster.leader = null;
-    await clock.advance(500);
-    t.notOk(during.done);
-    t.ok(cluster.count('getLeader') < 300, `${cluster.count('getLeader')} leader lookups in 900 ms`);
-    cluster.elect('http://m3:1');
-    const tookMs = await clock.until(() => during.done && reading.done, 'the submit is answered', 1000);
-    t.match(during.value, { id: 'during', error: null });
-    t.match(reading.value, { id: 'before' });
-    t.ok(tookMs <= 40, `${tookMs} ms after the election`);
-    t.equal(
-      cluster.calls.filter((call) => call.address === 'http://m1:1' && call.name === 'submitTasks').length <= 4,
-      true,
-      'the dead leader is rarely retried',
-    );
-    await client.close();
-  }
-});
+t.test(
+  'failover: after the leader is killed, a call is answered within tens of milliseconds of the election',
+  async (t) => {
+    for (const seed of [1, 2, 3, 4, 5]) {
+      const clock = new ManualClock();
+      const cluster = new FakeCluster(clock);
+      const client = new QuorateClient({
+        managers: cluster.addresses,
+        call: cluster.port(),
+        clock,
+        random: seededRandom(seed),
+      });
+      await client.submit({ id: 'before', run });
+      cluster.kill('http://m1:1');
+      // The others keep naming the dead leader for a while.
+      cluster.leader = 'http://m1:1';
+      const during = outcome(client.submit({ id: 'during', run }));
+      const reading = outcome(client.getTask('before'));
+      await clock.advance(400);
+      cluster.leader = null;
+      await clock.advance(500);
+      t.notOk(during.done);
+      t.ok(
+        cluster.count('getLeader') < 300,
+        `${cluster.count('getLeader')} leader lookups in 900 ms`,
+      );
+      cluster.elect('http://m3:1');
+      const tookMs = await clock.until(
+        () => during.done && reading.done,
+        'the submit is answered',
+        1000,
+      );
+      t.match(during.value, { id: 'during', error: null });
+      t.match(reading.value, { id: 'before' });
+      t.ok(tookMs <= 40, `${tookMs} ms after the election`);
+      t.equal(
+        cluster.calls.filter(
+          (call) => call.address === 'http://m1:1' && call.name === 'submitTasks',
+        ).length <= 4,
+        true,
+        'the dead leader is rarely retried',
+      );
+      await client.close();
+    }
+  },
+);
 
 t.test('failover: a half-open connection to a dead leader does not block the call', async (t) => {
   const { clock, cluster, client } = setUp({ attemptMs: 5000 });
@@ -205,33 +296,44 @@ t.test('failover: a half-open connection to a dead leader does not block the cal
   t.match(during.value, { existing: false });
 });
 
-t.test('when the whole cluster is down, a call fails within its time limit and lists what was tried', async (t) => {
-  const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
-  for (const address of cluster.addresses) cluster.down.add(address);
-  const submitted = outcome(client.submit({ id: 'x', run }));
-  const tookMs = await clock.until(() => submitted.done, 'gives up', 10_000);
-  t.ok(tookMs >= 2900 && tookMs <= 3500, `after ${tookMs} ms`);
-  t.match(submitted.error, { code: 'noLeader', message: /POST \/v1\/tasks.*3000 ms.*http:\/\/m1:1.*ECONNREFUSED.*m2.*m3.*majority/ });
+t.test(
+  'when the whole cluster is down, a call fails within its time limit and lists what was tried',
+  async (t) => {
+    const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
+    for (const address of cluster.addresses) cluster.down.add(address);
+    const submitted = outcome(client.submit({ id: 'x', run }));
+    const tookMs = await clock.until(() => submitted.done, 'gives up', 10_000);
+    t.ok(tookMs >= 2900 && tookMs <= 3500, `after ${tookMs} ms`);
+    t.match(submitted.error, {
+      code: 'noLeader',
+      message: /POST \/v1\/tasks.*3000 ms.*http:\/\/m1:1.*ECONNREFUSED.*m2.*m3.*majority/,
+    });
 
-  cluster.down.clear();
-  cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('overloaded', 'full', 100) : null);
-  const shed = outcome(client.submit({ id: 'x', run }));
-  await clock.until(() => shed.done, 'gives up', 10_000);
-  t.match(shed.error, { code: 'overloaded' });
+    cluster.down.clear();
+    cluster.intercept = ({ name }) =>
+      name === 'submitTasks' ? refusal('overloaded', 'full', 100) : null;
+    const shed = outcome(client.submit({ id: 'x', run }));
+    await clock.until(() => shed.done, 'gives up', 10_000);
+    t.match(shed.error, { code: 'overloaded' });
 
-  cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
-  const unknown = outcome(client.submit({ id: 'y', run }));
-  await clock.until(() => unknown.done, 'gives up', 10_000);
-  t.match(unknown.error, { code: 'outcomeUnknown', message: /may have been carried out/ });
-  const read = outcome(client.getTask('y'));
-  await clock.until(() => read.done, 'read', 1000);
-  t.match(read.value, { id: 'y' }, 'the task had been created');
+    cluster.intercept = ({ name }) => (name === 'submitTasks' ? 'lose' : null);
+    const unknown = outcome(client.submit({ id: 'y', run }));
+    await clock.until(() => unknown.done, 'gives up', 10_000);
+    t.match(unknown.error, { code: 'outcomeUnknown', message: /may have been carried out/ });
+    const read = outcome(client.getTask('y'));
+    await clock.until(() => read.done, 'read', 1000);
+    t.match(read.value, { id: 'y' }, 'the task had been created');
 
-  cluster.intercept = () => 'hang';
-  const hung = outcome(client.getTask('y'));
-  await clock.until(() => hung.done, 'gives up', 10_000);
-  t.match(hung.error, { code: 'noLeader' }, 'a read changes nothing, so its outcome is never unknown');
-});
+    cluster.intercept = () => 'hang';
+    const hung = outcome(client.getTask('y'));
+    await clock.until(() => hung.done, 'gives up', 10_000);
+    t.match(
+      hung.error,
+      { code: 'noLeader' },
+      'a read changes nothing, so its outcome is never unknown',
+    );
+  },
+);
 
 t.test('a permanent refusal is not retried', async (t) => {
   const { cluster, client } = setUp();
@@ -251,7 +353,14 @@ t.test('cancel and removeNode succeed when their first answer was lost', async (
   await clock.until(() => cancelled.done, 'cancelled');
   t.match(cancelled.value, { state: 'cancelled' });
   await t.rejects(client.cancel('a'), { code: 'taskFinished' });
-  cluster.nodes.set('n', { id: 'n', incarnation: 'i', session: 1, capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, assigned: new Map(), stops: new Set() });
+  cluster.nodes.set('n', {
+    id: 'n',
+    incarnation: 'i',
+    session: 1,
+    capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+    assigned: new Map(),
+    stops: new Set(),
+  });
   times = 0;
   cluster.intercept = ({ name }) => (name === 'removeNode' && times++ === 0 ? 'lose' : null);
   const removed = outcome(client.removeNode('n'));
@@ -263,112 +372,146 @@ t.test('cancel and removeNode succeed when their first answer was lost', async (
 t.test('removing the leader succeeds even if its answer is lost', async (t) => {
   const { clock, cluster, client } = setUp();
   let times = 0;
-  cluster.intercept = ({ name }) => (name !== 'removeManager' ? null : times++ === 0 ? 'lose' : refusal('managerNotFound', 'no manager is called m1'));
+  cluster.intercept = ({ name }) =>
+    name !== 'removeManager'
+      ? null
+      : times++ === 0
+        ? 'lose'
+        : refusal('managerNotFound', 'no manager is called m1');
   const removed = outcome(client.removeManager('m1'));
   await clock.until(() => removed.done, 'removed');
   t.equal(removed.error, null);
-  await t.rejects(client.removeManager('m1'), { code: 'managerNotFound' }, 'without an earlier try, an unknown manager is an error');
+  await t.rejects(
+    client.removeManager('m1'),
+    { code: 'managerNotFound' },
+    'without an earlier try, an unknown manager is an error',
+  );
 });
 
-t.test('waitFor: waits across a failover until the task finishes, and respects its timeout and signal', async (t) => {
-  const { clock, cluster, client } = setUp();
-  await client.submit({ id: 'a', run });
-  const task = cluster.tasks.get('a');
-  if (task === undefined) throw new Error('not there');
-  const waited = outcome(client.waitFor('a'));
-  const limited = outcome(client.waitFor('a', { timeoutMs: 3000 }));
-  const aborter = new AbortController();
-  const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
-  await clock.advance(2000);
-  aborter.abort();
-  cluster.kill('http://m1:1');
-  await clock.advance(500);
-  t.equal(aborted.error?.name, 'AbortError');
-  cluster.elect('http://m2:1');
-  await clock.advance(3000);
-  t.ok(limited.error instanceof WaitTimeoutError);
-  t.match(limited.error, { code: 'waitTimeout', message: /after 3000 ms/ });
-  t.notOk(waited.done);
-  task.state = 'succeeded';
-  await clock.until(() => waited.done, 'finished', 30_000);
-  t.match(waited.value, { id: 'a', state: 'succeeded' });
-  await t.rejects(client.waitFor('nobody'), { code: 'taskNotFound' });
-});
+t.test(
+  'waitFor: waits across a failover until the task finishes, and respects its timeout and signal',
+  async (t) => {
+    const { clock, cluster, client } = setUp();
+    await client.submit({ id: 'a', run });
+    const task = cluster.tasks.get('a');
+    if (task === undefined) throw new Error('not there');
+    const waited = outcome(client.waitFor('a'));
+    const limited = outcome(client.waitFor('a', { timeoutMs: 3000 }));
+    const aborter = new AbortController();
+    const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
+    await clock.advance(2000);
+    aborter.abort();
+    cluster.kill('http://m1:1');
+    await clock.advance(500);
+    t.equal(aborted.error?.name, 'AbortError');
+    cluster.elect('http://m2:1');
+    await clock.advance(3000);
+    t.ok(limited.error instanceof WaitTimeoutError);
+    t.match(limited.error, { code: 'waitTimeout', message: /after 3000 ms/ });
+    t.notOk(waited.done);
+    task.state = 'succeeded';
+    await clock.until(() => waited.done, 'finished', 30_000);
+    t.match(waited.value, { id: 'a', state: 'succeeded' });
+    await t.rejects(client.waitFor('nobody'), { code: 'taskNotFound' });
+  },
+);
 
 t.test('waitFor: waiters take turns when they outnumber the long polls', async (t) => {
   const { clock, cluster, client } = setUp();
   await client.submitMany(Array.from({ length: 450 }, (_, at) => ({ id: `t${at}`, run })));
-  const waiters = Array.from({ length: 450 }, (_, at) => outcome(client.waitFor(`t${at}`, { timeoutMs: 60_000 })));
+  const waiters = Array.from({ length: 450 }, (_, at) =>
+    outcome(client.waitFor(`t${at}`, { timeoutMs: 60_000 })),
+  );
   await settle();
   t.equal(cluster.polling, 200);
   const last = cluster.tasks.get('t449');
   if (last === undefined) throw new Error('not there');
   last.state = 'succeeded';
-  t.ok((await clock.until(() => waiters[449]?.done === true, 'the last one had its turn', 60_000)) < 25_000);
+  t.ok(
+    (await clock.until(() => waiters[449]?.done === true, 'the last one had its turn', 60_000)) <
+      25_000,
+  );
   for (const task of cluster.tasks.values()) task.state = 'succeeded';
-  await clock.until(() => waiters.every((each) => each.value !== null), 'all have finished', 60_000);
+  await clock.until(
+    () => waiters.every((each) => each.value !== null),
+    'all have finished',
+    60_000,
+  );
   t.equal(cluster.polling, 0);
 });
 
-t.test('waitFor: a queued waiter keeps its timeout and signal, and a shared signal leaks no listeners', async (t) => {
-  const warnings: Error[] = [];
-  const onWarning = (warning: Error) => warnings.push(warning);
-  process.on('warning', onWarning);
-  t.teardown(() => process.off('warning', onWarning));
-  const { clock, cluster, client } = setUp();
-  await client.submit({ id: 'a', run });
-  const many = new AbortController();
-  const polling = Array.from({ length: 200 }, () => outcome(client.waitFor('a', { signal: many.signal })));
-  await settle();
-  t.equal(cluster.polling, 200);
-  const limited = outcome(client.waitFor('a', { timeoutMs: 300 }));
-  const aborter = new AbortController();
-  const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
-  const next = Array.from({ length: 20 }, () => outcome(client.waitFor('a', { signal: many.signal })));
-  await clock.advance(200);
-  aborter.abort(new Error('mine'));
-  await settle();
-  t.match(aborted.error, { message: 'mine' });
-  t.notOk(limited.done);
-  await clock.advance(200);
-  t.match(limited.error, { code: 'waitTimeout', task: null });
-  many.abort();
-  await clock.advance(100);
-  t.ok([...polling, ...next].every((each) => each.error?.name === 'AbortError'));
-  t.equal(cluster.polling, 0);
-  const after = outcome(client.waitFor('a'));
-  await settle();
-  t.equal(cluster.polling, 1, 'no poll slot was leaked');
-  await client.cancel('a');
-  await clock.advance(100);
-  t.match(after.value, { state: 'cancelled' });
-  t.same(warnings, []);
-});
+t.test(
+  'waitFor: a queued waiter keeps its timeout and signal, and a shared signal leaks no listeners',
+  async (t) => {
+    const warnings: Error[] = [];
+    const onWarning = (warning: Error) => warnings.push(warning);
+    process.on('warning', onWarning);
+    t.teardown(() => process.off('warning', onWarning));
+    const { clock, cluster, client } = setUp();
+    await client.submit({ id: 'a', run });
+    const many = new AbortController();
+    const polling = Array.from({ length: 200 }, () =>
+      outcome(client.waitFor('a', { signal: many.signal })),
+    );
+    await settle();
+    t.equal(cluster.polling, 200);
+    const limited = outcome(client.waitFor('a', { timeoutMs: 300 }));
+    const aborter = new AbortController();
+    const aborted = outcome(client.waitFor('a', { signal: aborter.signal }));
+    const next = Array.from({ length: 20 }, () =>
+      outcome(client.waitFor('a', { signal: many.signal })),
+    );
+    await clock.advance(200);
+    aborter.abort(new Error('mine'));
+    await settle();
+    t.match(aborted.error, { message: 'mine' });
+    t.notOk(limited.done);
+    await clock.advance(200);
+    t.match(limited.error, { code: 'waitTimeout', task: null });
+    many.abort();
+    await clock.advance(100);
+    t.ok([...polling, ...next].every((each) => each.error?.name === 'AbortError'));
+    t.equal(cluster.polling, 0);
+    const after = outcome(client.waitFor('a'));
+    await settle();
+    t.equal(cluster.polling, 1, 'no poll slot was leaked');
+    await client.cancel('a');
+    await clock.advance(100);
+    t.match(after.value, { state: 'cancelled' });
+    t.same(warnings, []);
+  },
+);
 
-t.test('cluster() asks the current leader, even if the previous one is still running', async (t) => {
-  const { cluster, client } = setUp();
-  await client.submit({ id: 'a', run });
-  t.match(await client.cluster(), { role: 'leader', serverId: 1 });
-  cluster.elect('http://m2:1');
-  t.match(await client.cluster(), { role: 'leader', serverId: 2, term: 2 });
-  t.match(await client.cluster(), { role: 'leader', serverId: 2 });
-});
+t.test(
+  'cluster() asks the current leader, even if the previous one is still running',
+  async (t) => {
+    const { cluster, client } = setUp();
+    await client.submit({ id: 'a', run });
+    t.match(await client.cluster(), { role: 'leader', serverId: 1 });
+    cluster.elect('http://m2:1');
+    t.match(await client.cluster(), { role: 'leader', serverId: 2, term: 2 });
+    t.match(await client.cluster(), { role: 'leader', serverId: 2 });
+  },
+);
 
-t.test('leader() and cluster() work without a leader, and one address is enough to discover the others', async (t) => {
-  const { clock, cluster, client } = setUp({ managers: ['http://m1:1/'] });
-  await client.submit({ id: 'a', run });
-  await client.getTask('a');
-  await settle();
-  cluster.kill('http://m1:1');
-  cluster.elect('http://m2:1');
-  const after = outcome(client.getTask('a'));
-  await clock.until(() => after.done, 'answered by one of the others', 2000);
-  t.match(after.value, { id: 'a' });
-  t.match(await client.leader(), { leader: { address: 'http://m2:1' }, term: 2 });
-  for (const address of cluster.addresses) cluster.down.add(address);
-  await t.rejects(client.leader(), { code: 'noLeader', message: /m1.*m2.*m3/ });
-  await t.rejects(client.clusterOf('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
-});
+t.test(
+  'leader() and cluster() work without a leader, and one address is enough to discover the others',
+  async (t) => {
+    const { clock, cluster, client } = setUp({ managers: ['http://m1:1/'] });
+    await client.submit({ id: 'a', run });
+    await client.getTask('a');
+    await settle();
+    cluster.kill('http://m1:1');
+    cluster.elect('http://m2:1');
+    const after = outcome(client.getTask('a'));
+    await clock.until(() => after.done, 'answered by one of the others', 2000);
+    t.match(after.value, { id: 'a' });
+    t.match(await client.leader(), { leader: { address: 'http://m2:1' }, term: 2 });
+    for (const address of cluster.addresses) cluster.down.add(address);
+    await t.rejects(client.leader(), { code: 'noLeader', message: /m1.*m2.*m3/ });
+    await t.rejects(client.clusterOf('http://m1:1'), { code: 'noLeader', message: /ECONNREFUSED/ });
+  },
+);
 
 t.test('close: rejects pending calls and stops all activity', async (t) => {
   const { clock, cluster, client } = setUp();
@@ -388,40 +531,67 @@ t.test('close: rejects pending calls and stops all activity', async (t) => {
   t.equal(clock.pending, 0);
 });
 
-t.test('managers: the leader with the newest term is used, and a new cluster is accepted eventually', async (t) => {
-  const clock = new ManualClock();
-  const cluster = new FakeCluster(clock);
-  const managers = new Managers({ addresses: cluster.addresses, call: cluster.port(), clock, random: seededRandom(3) });
-  for (const address of ['foo', '127.0.0.1:7101', 'ftp://h:1', 'http://h:1/v1', 'http://h:1?x', '']) {
-    const error = { code: 'invalidConfig', message: /^managers: .* is not the base URL of a manager/ };
-    t.throws(() => new QuorateClient({ managers: ['http://m1:1', address] }), error, address);
-  }
-  for (const managers of [undefined, null, 'http://m1:1'])
-    t.throws(() => new QuorateClient({ managers } as never), { code: 'invalidConfig', message: /^managers: expected an array of base URLs/ });
-  t.throws(() => new QuorateClient({ managers: ['http://me:secret@m1:1'] }), { code: 'invalidConfig', message: /^managers: [^@]*$/ });
-  t.throws(() => new Managers({ addresses: [], call: cluster.port(), clock, random: seededRandom(3) }), TypeError);
-  cluster.term = 7;
-  t.equal(await managers.find(1000), 'http://m1:1');
-  cluster.elect('http://m2:1');
-  await managers.check();
-  t.equal(managers.target, 'http://m2:1', 'a newer term changes the target');
-  cluster.term = 3;
-  cluster.leader = 'http://m3:1';
-  await managers.check();
-  t.equal(managers.target, 'http://m2:1', 'an older one does not');
-  managers.failed('http://m2:1', 'gone');
-  const found = outcome(managers.find(null));
-  await clock.advance(4000);
-  t.notOk(found.done);
-  await clock.advance(3000);
-  t.equal(found.value, 'http://m3:1');
-  managers.failed('http://m3:1', 'gone');
-  cluster.elect(null);
-  const nobody = outcome(managers.find(2000));
-  await clock.advance(2000);
-  t.equal(nobody.done && nobody.value, null);
-  t.match(managers.summary(), /m1:1: knows no leader in term 4; .*m3:1/);
-});
+t.test(
+  'managers: the leader with the newest term is used, and a new cluster is accepted eventually',
+  async (t) => {
+    const clock = new ManualClock();
+    const cluster = new FakeCluster(clock);
+    const managers = new Managers({
+      addresses: cluster.addresses,
+      call: cluster.port(),
+      clock,
+      random: seededRandom(3),
+    });
+    for (const address of [
+      'foo',
+      '127.0.0.1:7101',
+      'ftp://h:1',
+      'http://h:1/v1',
+      'http://h:1?x',
+      '',
+    ]) {
+      const error = {
+        code: 'invalidConfig',
+        message: /^managers: .* is not the base URL of a manager/,
+      };
+      t.throws(() => new QuorateClient({ managers: ['http://m1:1', address] }), error, address);
+    }
+    for (const managers of [undefined, null, 'http://m1:1'])
+      t.throws(() => new QuorateClient({ managers } as never), {
+        code: 'invalidConfig',
+        message: /^managers: expected an array of base URLs/,
+      });
+    t.throws(() => new QuorateClient({ managers: ['http://me:secret@m1:1'] }), {
+      code: 'invalidConfig',
+      message: /^managers: [^@]*$/,
+    });
+    t.throws(
+      () => new Managers({ addresses: [], call: cluster.port(), clock, random: seededRandom(3) }),
+      TypeError,
+    );
+    cluster.term = 7;
+    t.equal(await managers.find(1000), 'http://m1:1');
+    cluster.elect('http://m2:1');
+    await managers.check();
+    t.equal(managers.target, 'http://m2:1', 'a newer term changes the target');
+    cluster.term = 3;
+    cluster.leader = 'http://m3:1';
+    await managers.check();
+    t.equal(managers.target, 'http://m2:1', 'an older one does not');
+    managers.failed('http://m2:1', 'gone');
+    const found = outcome(managers.find(null));
+    await clock.advance(4000);
+    t.notOk(found.done);
+    await clock.advance(3000);
+    t.equal(found.value, 'http://m3:1');
+    managers.failed('http://m3:1', 'gone');
+    cluster.elect(null);
+    const nobody = outcome(managers.find(2000));
+    await clock.advance(2000);
+    t.equal(nobody.done && nobody.value, null);
+    t.match(managers.summary(), /m1:1: knows no leader in term 4; .*m3:1/);
+  },
+);
 
 t.test('a frozen manager does not slow down the search for the leader', async (t) => {
   const { clock, cluster, client } = setUp();
@@ -436,68 +606,110 @@ t.test('a frozen manager does not slow down the search for the leader', async (t
 
 t.test('joiner: outcomes that do not match their tasks are given to no caller', async (t) => {
   const { clock, cluster } = setUp();
-  cluster.intercept = ({ name }) => (name === 'submitTasks' ? { kind: 'ok', answer: { results: [] } as never } : null);
-  const managers = new Managers({ addresses: cluster.addresses, call: cluster.port(), clock, random: seededRandom(3) });
-  const joiner = new SubmitBatcher({ caller: { call: cluster.port(), managers, clock, random: seededRandom(4) }, timeoutMs: 1000, attemptMs: 1000 });
+  cluster.intercept = ({ name }) =>
+    name === 'submitTasks' ? { kind: 'ok', answer: { results: [] } as never } : null;
+  const managers = new Managers({
+    addresses: cluster.addresses,
+    call: cluster.port(),
+    clock,
+    random: seededRandom(3),
+  });
+  const joiner = new SubmitBatcher({
+    caller: { call: cluster.port(), managers, clock, random: seededRandom(4) },
+    timeoutMs: 1000,
+    attemptMs: 1000,
+  });
   const seen: unknown[] = [];
-  joiner.add({ task: { id: 'a', run }, bytes: 10, settle: (result: SubmitResult) => seen.push(result), fail: (error) => seen.push(error) });
+  joiner.add({
+    task: { id: 'a', run },
+    bytes: 10,
+    settle: (result: SubmitResult) => seen.push(result),
+    fail: (error) => seen.push(error),
+  });
   await settle();
   t.equal(seen.length, 1);
   t.ok(seen[0] instanceof QuorateError && seen[0].code === 'internal');
 });
 
-t.test('a client stays with its cluster: it refuses other clusters and older eras, and accepts a newer era', async (t) => {
-  const { clock, cluster, client } = setUp();
-  await client.submit({ id: 'a', run });
-  // The old leader restarts from a disk of the previous era, and claims to lead.
-  cluster.cluster = { id: 'fake', era: '2.b' };
-  cluster.kill('http://m1:1');
-  cluster.elect('http://m2:1');
-  const after = outcome(client.submit({ id: 'b', run }));
-  await clock.until(() => after.done, 'the new era is followed', 5000);
-  for (const era of [
-    { id: 'fake', era: '1.a' },
-    { id: 'other', era: '9.z' },
-    { id: 'fake', era: '2.c' },
-  ]) {
-    for (const address of cluster.addresses) cluster.strangers.set(address, era);
-    cluster.intercept = ({ name }) => (name === 'submitTasks' ? refusal('noLeader', 'moved') : null);
-    const lost = outcome(client.submit({ id: `${era.id}-${era.era}`, run }));
-    await clock.until(() => lost.done, 'it gives up', 60_000);
-    t.match(lost.error, { code: 'noLeader', message: new RegExp(`belongs to cluster ${era.id} in era ${era.era}, not to fake in era 2.b`) });
-    cluster.intercept = () => null;
-    cluster.strangers.clear();
-  }
-});
+t.test(
+  'a client stays with its cluster: it refuses other clusters and older eras, and accepts a newer era',
+  async (t) => {
+    const { clock, cluster, client } = setUp();
+    await client.submit({ id: 'a', run });
+    // The old leader restarts from a disk of the previous era, and claims to lead.
+    cluster.cluster = { id: 'fake', era: '2.b' };
+    cluster.kill('http://m1:1');
+    cluster.elect('http://m2:1');
+    const after = outcome(client.submit({ id: 'b', run }));
+    await clock.until(() => after.done, 'the new era is followed', 5000);
+    for (const era of [
+      { id: 'fake', era: '1.a' },
+      { id: 'other', era: '9.z' },
+      { id: 'fake', era: '2.c' },
+    ]) {
+      for (const address of cluster.addresses) cluster.strangers.set(address, era);
+      cluster.intercept = ({ name }) =>
+        name === 'submitTasks' ? refusal('noLeader', 'moved') : null;
+      const lost = outcome(client.submit({ id: `${era.id}-${era.era}`, run }));
+      await clock.until(() => lost.done, 'it gives up', 60_000);
+      t.match(lost.error, {
+        code: 'noLeader',
+        message: new RegExp(
+          `belongs to cluster ${era.id} in era ${era.era}, not to fake in era 2.b`,
+        ),
+      });
+      cluster.intercept = () => null;
+      cluster.strangers.clear();
+    }
+  },
+);
 
-t.test('an error that a retry cannot fix ends the operation at once, unless another manager answers', async (t) => {
-  const { clock, cluster, client } = setUp();
-  const lasting = problem('certificateForeign', 'it is of another cluster');
-  const foreign = new Set(cluster.addresses);
-  cluster.intercept = ({ address }) => (foreign.has(address) ? { kind: 'unreachable', sent: false, reason: lasting.detail, lasting } : null);
-  cluster.down.add('http://m3:1');
-  const tasks: readonly (() => Promise<unknown>)[] = [() => client.submit({ id: 'a', run }), () => client.getTask('a', { consistency: 'stale' })];
-  for (const ask of tasks) {
-    const asked = outcome(ask());
-    const tookMs = await clock.until(() => asked.done, 'it ends', 60_000);
-    t.ok(tookMs < 500, `${tookMs} ms`);
-    t.match(asked.error, { code: 'certificateForeign', message: /of another cluster/ });
-  }
-  cluster.down.delete('http://m3:1');
-  foreign.delete('http://m3:1');
-  cluster.elect('http://m3:1');
-  const taken = outcome(client.submit({ id: 'a', run }));
-  await clock.until(() => taken.done, 'the one that answers takes it', 2000);
-  t.equal(taken.error, null);
-});
+t.test(
+  'an error that a retry cannot fix ends the operation at once, unless another manager answers',
+  async (t) => {
+    const { clock, cluster, client } = setUp();
+    const lasting = problem('certificateForeign', 'it is of another cluster');
+    const foreign = new Set(cluster.addresses);
+    cluster.intercept = ({ address }) =>
+      foreign.has(address)
+        ? { kind: 'unreachable', sent: false, reason: lasting.detail, lasting }
+        : null;
+    cluster.down.add('http://m3:1');
+    const tasks: readonly (() => Promise<unknown>)[] = [
+      () => client.submit({ id: 'a', run }),
+      () => client.getTask('a', { consistency: 'stale' }),
+    ];
+    for (const ask of tasks) {
+      const asked = outcome(ask());
+      const tookMs = await clock.until(() => asked.done, 'it ends', 60_000);
+      t.ok(tookMs < 500, `${tookMs} ms`);
+      t.match(asked.error, { code: 'certificateForeign', message: /of another cluster/ });
+    }
+    cluster.down.delete('http://m3:1');
+    foreign.delete('http://m3:1');
+    cluster.elect('http://m3:1');
+    const taken = outcome(client.submit({ id: 'a', run }));
+    await clock.until(() => taken.done, 'the one that answers takes it', 2000);
+    t.equal(taken.error, null);
+  },
+);
 
-t.test('the error gives the last real cause, not the timeout of a try that had no time left', async (t) => {
-  const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
-  cluster.elect(null);
-  cluster.intercept = () => (clock.nowMs() < startedMs + 2900 ? { kind: 'unreachable', sent: false, reason: 'connect ECONNREFUSED' } : 'hang');
-  const startedMs = clock.nowMs();
-  const asked = outcome(client.cancel('a'));
-  await clock.until(() => asked.done, 'it gives up', 10_000);
-  t.match(asked.error, { code: 'noLeader', message: /Last: \S+ connect ECONNREFUSED\. Managers: .*ECONNREFUSED/ });
-  t.notMatch(asked.error?.message, /no answer\b(?! that counts)/);
-});
+t.test(
+  'the error gives the last real cause, not the timeout of a try that had no time left',
+  async (t) => {
+    const { clock, cluster, client } = setUp({ timeoutMs: 3000 });
+    cluster.elect(null);
+    cluster.intercept = () =>
+      clock.nowMs() < startedMs + 2900
+        ? { kind: 'unreachable', sent: false, reason: 'connect ECONNREFUSED' }
+        : 'hang';
+    const startedMs = clock.nowMs();
+    const asked = outcome(client.cancel('a'));
+    await clock.until(() => asked.done, 'it gives up', 10_000);
+    t.match(asked.error, {
+      code: 'noLeader',
+      message: /Last: \S+ connect ECONNREFUSED\. Managers: .*ECONNREFUSED/,
+    });
+    t.notMatch(asked.error?.message, /no answer\b(?! that counts)/);
+  },
+);

@@ -5,7 +5,12 @@ import { type ErrorCode, problem } from '../../../src/protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../../src/protocol/schemas.js';
-import type { Assignment, AssignmentLine, RegisterBody, ReportsBody } from '../../../src/protocol/worker-schemas.js';
+import type {
+  Assignment,
+  AssignmentLine,
+  RegisterBody,
+  ReportsBody,
+} from '../../../src/protocol/worker-schemas.js';
 import { LineQueue } from '../../../src/client/lines.js';
 
 type Item = ReportsBody['items'][number];
@@ -39,10 +44,16 @@ export interface Call {
   readonly name: string;
   readonly input: { readonly params: unknown; readonly query: unknown; readonly body: unknown };
 }
-/** How a test intercepts a call: a replacement result, 'hang' (no answer), 'lose' (executed, but the answer is lost), or null (no interference). */
+/**
+ * How a test intercepts a call: a replacement result, 'hang' (no answer), 'lose' (executed, but the
+ * answer is lost), or null (no interference).
+ */
 export type Interceptor = (call: Call) => CallResult<RouteName> | 'hang' | 'lose' | null;
 
-/** Three fake managers with shared state and fault injection, for tests of clients and workers. There is no Raft: the test chooses the leader. */
+/**
+ * Three fake managers with shared state and fault injection, for tests of clients and workers.
+ * There is no Raft: the test chooses the leader.
+ */
 export class FakeCluster {
   readonly addresses = ['http://m1:1', 'http://m2:1', 'http://m3:1'];
   readonly tasks = new Map<string, FakeTask>();
@@ -104,12 +115,33 @@ export class FakeCluster {
   }
 
   /** Gives the node a new attempt. */
-  assign(nodeId: string, taskId: string, run: Assignment['run'], more: Partial<Assignment> = {}): number {
+  assign(
+    nodeId: string,
+    taskId: string,
+    run: Assignment['run'],
+    more: Partial<Assignment> = {},
+  ): number {
     const node = this.node(nodeId);
-    const assignment: Assignment = { taskId, epoch: ++this.epoch, attempt: 1, run, timeoutMs: 0, graceMs: 1000, attemptsMax: 3, keepLog: 0, ...more };
+    const assignment: Assignment = {
+      taskId,
+      epoch: ++this.epoch,
+      attempt: 1,
+      run,
+      timeoutMs: 0,
+      graceMs: 1000,
+      attemptsMax: 3,
+      keepLog: 0,
+      ...more,
+    };
     node.assigned.set(assignment.epoch, assignment);
     this.revision++;
-    this.send(nodeId, { type: 'change', term: this.term, revision: this.revision, start: [assignment], stop: [] });
+    this.send(nodeId, {
+      type: 'change',
+      term: this.term,
+      revision: this.revision,
+      start: [assignment],
+      stop: [],
+    });
     return assignment.epoch;
   }
 
@@ -119,13 +151,29 @@ export class FakeCluster {
     if (reason === 'superseded') node.assigned.delete(epoch);
     else node.stops.add(epoch);
     this.revision++;
-    this.send(nodeId, { type: 'change', term: this.term, revision: this.revision, start: [], stop: [{ taskId, epoch, reason }] });
+    this.send(nodeId, {
+      type: 'change',
+      term: this.term,
+      revision: this.revision,
+      start: [],
+      stop: [{ taskId, epoch, reason }],
+    });
   }
 
   set(nodeId: string): AssignmentLine {
     const node = this.node(nodeId);
-    const stop = [...node.stops].map((epoch) => ({ taskId: node.assigned.get(epoch)?.taskId ?? '', epoch, reason: 'cancelled' as const }));
-    return { type: 'set', term: this.term, revision: this.revision, assignments: [...node.assigned.values()], stop };
+    const stop = [...node.stops].map((epoch) => ({
+      taskId: node.assigned.get(epoch)?.taskId ?? '',
+      epoch,
+      reason: 'cancelled' as const,
+    }));
+    return {
+      type: 'set',
+      term: this.term,
+      revision: this.revision,
+      assignments: [...node.assigned.values()],
+      stop,
+    };
   }
 
   node(id: string): FakeNode {
@@ -135,7 +183,9 @@ export class FakeCluster {
   }
 
   ends(taskId?: string): Item[] {
-    return this.accepted.filter((item) => item.state !== 'running' && (taskId === undefined || item.taskId === taskId));
+    return this.accepted.filter(
+      (item) => item.state !== 'running' && (taskId === undefined || item.taskId === taskId),
+    );
   }
 
   port(): CallPort {
@@ -161,7 +211,9 @@ export class FakeCluster {
     if (intercept === 'lose') this.serve(address, name, input);
     if (intercept === 'hang' || intercept === 'lose') {
       return new Promise((resolve) => {
-        const timer = this.clock.after(options.timeoutMs, () => resolve({ kind: 'unreachable', sent: true, reason: 'no answer' }));
+        const timer = this.clock.after(options.timeoutMs, () =>
+          resolve({ kind: 'unreachable', sent: true, reason: 'no answer' }),
+        );
         options.signal?.addEventListener('abort', () => {
           timer.cancel();
           resolve({ kind: 'unreachable', sent: true, reason: 'aborted' });
@@ -183,16 +235,25 @@ export class FakeCluster {
     address: string,
     { params, query }: CallInput<'getTask'>,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
-  ): Promise<{ readonly kind: 'unreachable'; readonly sent: boolean; readonly reason: string } | null> {
+  ): Promise<{
+    readonly kind: 'unreachable';
+    readonly sent: boolean;
+    readonly reason: string;
+  } | null> {
     const untilMs = this.clock.nowMs() + (query.waitMs ?? 0);
     const deadlineMs = this.clock.nowMs() + options.timeoutMs;
     this.polling++;
     try {
       while (this.tasks.get(params.id)?.state === 'pending' && this.clock.nowMs() < untilMs) {
-        await new Promise<void>((resolve) => this.clock.after(Math.min(20, untilMs - this.clock.nowMs()), resolve));
-        if (this.down.has(address)) return { kind: 'unreachable', sent: true, reason: 'ECONNRESET' };
-        if (this.clock.nowMs() >= deadlineMs) return { kind: 'unreachable', sent: true, reason: 'no answer' };
-        if (options.signal?.aborted === true) return { kind: 'unreachable', sent: true, reason: 'aborted' };
+        await new Promise<void>((resolve) =>
+          this.clock.after(Math.min(20, untilMs - this.clock.nowMs()), resolve),
+        );
+        if (this.down.has(address))
+          return { kind: 'unreachable', sent: true, reason: 'ECONNRESET' };
+        if (this.clock.nowMs() >= deadlineMs)
+          return { kind: 'unreachable', sent: true, reason: 'no answer' };
+        if (options.signal?.aborted === true)
+          return { kind: 'unreachable', sent: true, reason: 'aborted' };
       }
     } finally {
       this.polling--;
@@ -200,28 +261,50 @@ export class FakeCluster {
     return null;
   }
 
-  private serve<Name extends RouteName>(address: string, name: Name, input: CallInput<Name>): CallResult<Name> {
-    const answer = (value: unknown): CallResult<Name> => ({ kind: 'ok', answer: value as AnswerOf<Name> });
-    const refuse = (code: ErrorCode, detail: string): CallResult<Name> => ({ kind: 'refused', problem: problem(code, detail) });
-    const { params, body } = input as { readonly params: { readonly id: string }; readonly body: unknown };
+  private serve<Name extends RouteName>(
+    address: string,
+    name: Name,
+    input: CallInput<Name>,
+  ): CallResult<Name> {
+    const answer = (value: unknown): CallResult<Name> => ({
+      kind: 'ok',
+      answer: value as AnswerOf<Name>,
+    });
+    const refuse = (code: ErrorCode, detail: string): CallResult<Name> => ({
+      kind: 'refused',
+      problem: problem(code, detail),
+    });
+    const { params, body } = input as {
+      readonly params: { readonly id: string };
+      readonly body: unknown;
+    };
     if (name === 'getLeader')
       return answer({
-        leader: this.leader === null ? null : { serverId: this.addresses.indexOf(this.leader) + 1, address: this.leader },
+        leader:
+          this.leader === null
+            ? null
+            : { serverId: this.addresses.indexOf(this.leader) + 1, address: this.leader },
         term: this.term,
         cluster: this.clusterOf(address),
       });
     // Every manager forwards calls to the leader.
-    if (this.leader === null || this.down.has(this.leader)) return refuse('noLeader', `manager at ${address} knows no leader`);
+    if (this.leader === null || this.down.has(this.leader))
+      return refuse('noLeader', `manager at ${address} knows no leader`);
     switch (name) {
       case 'submitTasks': {
         const requests = (Array.isArray(body) ? body : [body]) as TaskRequest[];
         if (requests.some((request) => request.priority === 9999))
-          return refuse('invalidRequest', 'body[0].priority: expected an integer from -1000 to 1000, got 9999');
+          return refuse(
+            'invalidRequest',
+            'body[0].priority: expected an integer from -1000 to 1000, got 9999',
+          );
         return answer({ results: requests.map((request) => this.submit(request)) });
       }
       case 'getTask': {
         const task = this.tasks.get(params.id);
-        return task === undefined ? refuse('taskNotFound', params.id) : answer({ id: params.id, state: task.state });
+        return task === undefined
+          ? refuse('taskNotFound', params.id)
+          : answer({ id: params.id, state: task.state });
       }
       case 'cancelTask': {
         const task = this.tasks.get(params.id);
@@ -232,16 +315,21 @@ export class FakeCluster {
       }
       case 'getNode': {
         const node = this.nodes.get(params.id);
-        return node === undefined ? refuse('nodeNotFound', params.id) : answer({ id: node.id, incarnation: node.incarnation, session: node.session });
+        return node === undefined
+          ? refuse('nodeNotFound', params.id)
+          : answer({ id: node.id, incarnation: node.incarnation, session: node.session });
       }
       case 'leaveNode':
         return answer({ revision: ++this.revision });
       case 'removeNode':
-        return this.nodes.delete(params.id) ? answer({ revision: ++this.revision }) : refuse('nodeNotFound', params.id);
+        return this.nodes.delete(params.id)
+          ? answer({ revision: ++this.revision })
+          : refuse('nodeNotFound', params.id);
       case 'registerNode': {
         const { id, incarnation, session } = body as RegisterBody;
         const known = this.nodes.get(id);
-        if (session !== undefined && known !== undefined && known.incarnation !== incarnation) return refuse('sessionSuperseded', id);
+        if (session !== undefined && known !== undefined && known.incarnation !== incarnation)
+          return refuse('sessionSuperseded', id);
         return answer(this.register(body as RegisterBody));
       }
       case 'reportNode':
@@ -251,7 +339,13 @@ export class FakeCluster {
           serverId: this.addresses.indexOf(address) + 1,
           role: address === this.leader ? 'leader' : 'follower',
           term: this.term,
-          managers: this.addresses.map((each, at) => ({ serverId: at + 1, address: each, role: 'x', match: null, active: null })),
+          managers: this.addresses.map((each, at) => ({
+            serverId: at + 1,
+            address: each,
+            role: 'x',
+            match: null,
+            active: null,
+          })),
         });
       default:
         return refuse('internal', `the fake does not know ${name}`);
@@ -262,16 +356,39 @@ export class FakeCluster {
     const id = request.id as string;
     const known = this.tasks.get(id);
     if (known !== undefined && JSON.stringify(known.request) !== JSON.stringify(request)) {
-      return { id, state: null, existing: false, revision: this.revision, error: { code: 'taskConflict', detail: `${id} is another task` } };
+      return {
+        id,
+        state: null,
+        existing: false,
+        revision: this.revision,
+        error: { code: 'taskConflict', detail: `${id} is another task` },
+      };
     }
-    if (known === undefined) this.tasks.set(id, { request, state: 'pending', revision: ++this.revision, epoch: 0, nodeId: null, cancelRequested: false });
-    return { id, state: 'pending', existing: known !== undefined, revision: this.revision, error: null };
+    if (known === undefined)
+      this.tasks.set(id, {
+        request,
+        state: 'pending',
+        revision: ++this.revision,
+        epoch: 0,
+        nodeId: null,
+        cancelRequested: false,
+      });
+    return {
+      id,
+      state: 'pending',
+      existing: known !== undefined,
+      revision: this.revision,
+      error: null,
+    };
   }
 
   private register(body: RegisterBody): AnswerOf<'registerNode'> {
     const known = this.nodes.get(body.id);
     const same = known?.incarnation === body.incarnation;
-    const keep = known === undefined ? [] : body.held.filter(({ taskId, epoch }) => known.assigned.get(epoch)?.taskId === taskId);
+    const keep =
+      known === undefined
+        ? []
+        : body.held.filter(({ taskId, epoch }) => known.assigned.get(epoch)?.taskId === taskId);
     const node: FakeNode = {
       id: body.id,
       incarnation: body.incarnation,
@@ -280,10 +397,13 @@ export class FakeCluster {
       assigned: new Map(),
       stops: new Set(),
     };
-    for (const [epoch, assignment] of known?.assigned ?? []) if (same || keep.some((held) => held.epoch === epoch)) node.assigned.set(epoch, assignment);
+    for (const [epoch, assignment] of known?.assigned ?? [])
+      if (same || keep.some((held) => held.epoch === epoch)) node.assigned.set(epoch, assignment);
     this.nodes.set(body.id, node);
     this.revision++;
-    for (const stream of this.streams.filter((each) => each.nodeId === body.id && each.session !== node.session)) {
+    for (const stream of this.streams.filter(
+      (each) => each.nodeId === body.id && each.session !== node.session,
+    )) {
       stream.lines.push({ type: 'end', reason: 'sessionSuperseded', leader: null });
       stream.end();
     }
@@ -305,11 +425,14 @@ export class FakeCluster {
   private report(id: string, body: ReportsBody): CallResult<'reportNode'> {
     const node = this.nodes.get(id);
     if (node === undefined) return { kind: 'refused', problem: problem('nodeNotFound', id) };
-    if (node.session !== body.session) return { kind: 'refused', problem: problem('sessionSuperseded', id) };
+    if (node.session !== body.session)
+      return { kind: 'refused', problem: problem('sessionSuperseded', id) };
     if (body.items.length > 0) this.revision++;
     const verdicts = body.items.map((item) => {
       if (!node.assigned.has(item.epoch))
-        return this.accepted.some((each) => each.epoch === item.epoch && each.state === item.state) ? ('accepted' as const) : ('superseded' as const);
+        return this.accepted.some((each) => each.epoch === item.epoch && each.state === item.state)
+          ? ('accepted' as const)
+          : ('superseded' as const);
       this.accepted.push(structuredClone(item));
       if (item.state !== 'running') {
         node.assigned.delete(item.epoch);
@@ -330,12 +453,19 @@ export class FakeCluster {
     if (options.signal.aborted) return { kind: 'unreachable', sent: false, reason: 'aborted' };
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
     const intercept = this.intercept({ address, name: 'watchAssignments', input });
-    if (intercept !== null && typeof intercept === 'object' && intercept.kind !== 'ok') return intercept;
+    if (intercept !== null && typeof intercept === 'object' && intercept.kind !== 'ok')
+      return intercept;
     if (this.leader !== address) return { kind: 'refused', problem: problem('noLeader', address) };
     const node = this.nodes.get(input.params.id);
-    if (node === undefined) return { kind: 'refused', problem: problem('nodeNotFound', input.params.id) };
-    if (node.session !== input.query.session) return { kind: 'refused', problem: problem('sessionSuperseded', input.params.id) };
-    const lines = new LineQueue<AssignmentLine>({ onFull: () => {}, onDrained: () => {}, onLeft: () => stream.end() });
+    if (node === undefined)
+      return { kind: 'refused', problem: problem('nodeNotFound', input.params.id) };
+    if (node.session !== input.query.session)
+      return { kind: 'refused', problem: problem('sessionSuperseded', input.params.id) };
+    const lines = new LineQueue<AssignmentLine>({
+      onFull: () => {},
+      onDrained: () => {},
+      onLeft: () => stream.end(),
+    });
     const stream: Stream = {
       address,
       nodeId: input.params.id,
@@ -353,7 +483,11 @@ export class FakeCluster {
   }
 }
 
-export const refusal = (code: ErrorCode, detail = 'as the test wants it', retryAfterMs?: number): CallResult<RouteName> => ({
+export const refusal = (
+  code: ErrorCode,
+  detail = 'as the test wants it',
+  retryAfterMs?: number,
+): CallResult<RouteName> => ({
   kind: 'refused',
   problem: problem(code, detail, retryAfterMs),
 });

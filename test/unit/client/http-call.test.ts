@@ -19,7 +19,10 @@ const PATIENCE_MS = 90_000;
 
 type Serve = (request: IncomingMessage, response: ServerResponse, body: string) => void;
 
-async function listen(t: Test, serve: Serve): Promise<{ readonly address: string; readonly server: Server; readonly sockets: Set<Socket> }> {
+async function listen(
+  t: Test,
+  serve: Serve,
+): Promise<{ readonly address: string; readonly server: Server; readonly sockets: Set<Socket> }> {
   const sockets = new Set<Socket>();
   const server = createServer((request, response) => {
     let body = '';
@@ -47,12 +50,21 @@ const open = (t: Test, options: Parameters<typeof createHttpCall>[0] = {}) => {
   t.teardown(() => call.close());
   return call;
 };
-const json = (response: ServerResponse, status: number, value: unknown, type = 'application/json'): void => {
+const json = (
+  response: ServerResponse,
+  status: number,
+  value: unknown,
+  type = 'application/json',
+): void => {
   response.writeHead(status, { 'content-type': type });
   response.end(JSON.stringify(value));
 };
 const leaderInput = { params: {}, query: {}, body: null } as const;
-async function condition(what: string, holds: () => boolean, withinMs = PATIENCE_MS): Promise<void> {
+async function condition(
+  what: string,
+  holds: () => boolean,
+  withinMs = PATIENCE_MS,
+): Promise<void> {
   const untilMs = performance.now() + withinMs;
   while (!holds()) {
     if (performance.now() > untilMs) throw new Error(`not within ${withinMs} ms: ${what}`);
@@ -61,37 +73,90 @@ async function condition(what: string, holds: () => boolean, withinMs = PATIENCE
 }
 
 t.test('the URL of a call is built from the route table, and encoded', async (t) => {
-  t.equal(targetOf('getTask', { params: { id: 'a/b ?#é' }, query: { waitMs: 5, consistency: undefined } }), '/v1/tasks/a%2Fb%20%3F%23%C3%A9?waitMs=5');
+  t.equal(
+    targetOf('getTask', {
+      params: { id: 'a/b ?#é' },
+      query: { waitMs: 5, consistency: undefined },
+    }),
+    '/v1/tasks/a%2Fb%20%3F%23%C3%A9?waitMs=5',
+  );
   t.equal(targetOf('cancelTask', { params: { id: 'x' }, query: {} }), '/v1/tasks/x/cancel');
-  t.equal(targetOf('watchAssignments', { params: { id: 'n' }, query: { session: 3 } }), '/v1/nodes/n/assignments?session=3');
-  t.equal(targetOf('listTasks', { params: {}, query: { cursor: 'a&b=c', limit: 2 } }), '/v1/tasks?cursor=a%26b%3Dc&limit=2');
+  t.equal(
+    targetOf('watchAssignments', { params: { id: 'n' }, query: { session: 3 } }),
+    '/v1/nodes/n/assignments?session=3',
+  );
+  t.equal(
+    targetOf('listTasks', { params: {}, query: { cursor: 'a&b=c', limit: 2 } }),
+    '/v1/tasks?cursor=a%26b%3Dc&limit=2',
+  );
   t.equal(targetOf('submitTasks', { params: {}, query: {} }), '/v1/tasks');
 });
 
-t.test('input that cannot be put in a URL is refused at once, and no manager is blamed', async (t) => {
-  const call = open(t);
-  const input = { params: { id: 'a\ud800' }, query: {}, body: null };
-  const refused = { kind: 'refused', problem: { code: 'invalidRequest', detail: /^GET \/v1\/tasks\/:id: .*half of a surrogate pair/ } };
-  t.match(await call.call('http://127.0.0.1:1', 'getTask', input, { timeoutMs: 1000 }), refused);
-});
+t.test(
+  'input that cannot be put in a URL is refused at once, and no manager is blamed',
+  async (t) => {
+    const call = open(t);
+    const input = { params: { id: 'a\ud800' }, query: {}, body: null };
+    const refused = {
+      kind: 'refused',
+      problem: {
+        code: 'invalidRequest',
+        detail: /^GET \/v1\/tasks\/:id: .*half of a surrogate pair/,
+      },
+    };
+    t.match(await call.call('http://127.0.0.1:1', 'getTask', input, { timeoutMs: 1000 }), refused);
+  },
+);
 
 t.test('method, headers and body reach the server, and its answer is returned', async (t) => {
   const seen: unknown[] = [];
   const { address } = await listen(t, (request, response, body) => {
-    seen.push([request.method, request.url, request.headers['content-type'], request.headers['x-quorate-forwarded'], body]);
+    seen.push([
+      request.method,
+      request.url,
+      request.headers['content-type'],
+      request.headers['x-quorate-forwarded'],
+      body,
+    ]);
     json(response, 200, { ok: request.url });
   });
   const call = open(t);
   const task = { id: 'a', run: { type: 'exec' as const, argv: ['true', 'ü'] } };
-  t.match(await call.call(address, 'submitTasks', { params: {}, query: {}, body: [task] }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
+  t.match(
+    await call.call(
+      address,
+      'submitTasks',
+      { params: {}, query: {}, body: [task] },
+      { timeoutMs: PATIENCE_MS, forwarded: true },
+    ),
+    {
+      kind: 'ok',
+      answer: { ok: '/v1/tasks' },
+    },
+  );
+  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
     kind: 'ok',
-    answer: { ok: '/v1/tasks' },
   });
-  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
-  t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
-  t.match(await call.call(address, 'removeNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS, forwarded: true }), {
-    kind: 'ok',
-  });
+  t.match(
+    await call.call(
+      address,
+      'drainNode',
+      { params: { id: 'n' }, query: {}, body: null },
+      { timeoutMs: PATIENCE_MS },
+    ),
+    { kind: 'ok' },
+  );
+  t.match(
+    await call.call(
+      address,
+      'removeNode',
+      { params: { id: 'n' }, query: {}, body: null },
+      { timeoutMs: PATIENCE_MS, forwarded: true },
+    ),
+    {
+      kind: 'ok',
+    },
+  );
   t.same(seen, [
     ['POST', '/v1/tasks', 'application/json', '1', JSON.stringify([task])],
     ['GET', '/v1/leader', undefined, undefined, ''],
@@ -102,7 +167,11 @@ t.test('method, headers and body reach the server, and its answer is returned', 
 
 t.test('a refusal is returned as a problem, and any other answer is described', async (t) => {
   const answers: [number, string, string][] = [
-    [429, 'application/problem+json; charset=utf-8', JSON.stringify(problem('overloaded', 'full', 70))],
+    [
+      429,
+      'application/problem+json; charset=utf-8',
+      JSON.stringify(problem('overloaded', 'full', 70)),
+    ],
     [502, 'text/html', '<html>bad gateway</html>'],
     [404, 'application/json', '{"message":"nothing here"}'],
     [500, 'application/problem+json', '{"code":"toString","detail":"x"}'],
@@ -117,7 +186,13 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
   const call = open(t);
   const ask = () => call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
   t.same(await ask(), { kind: 'refused', problem: problem('overloaded', 'full', 70) });
-  for (const expected of [/status 502.*bad gateway/, /status 404.*nothing here/, /status 500/, /not JSON.*hello/, /not JSON/]) {
+  for (const expected of [
+    /status 502.*bad gateway/,
+    /status 404.*nothing here/,
+    /status 500/,
+    /not JSON.*hello/,
+    /not JSON/,
+  ]) {
     t.match(await ask(), { kind: 'refused', problem: { code: 'internal', detail: expected } });
   }
   const circle: Record<string, unknown> = {};
@@ -128,39 +203,71 @@ t.test('a refusal is returned as a problem, and any other answer is described', 
     { params: {}, query: {}, body: { run: { type: 'handler', name: 'h', input: circle } } },
     { timeoutMs: PATIENCE_MS },
   );
-  t.match(bad, { kind: 'refused', problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ } });
+  t.match(bad, {
+    kind: 'refused',
+    problem: { code: 'invalidRequest', detail: /cannot be written as JSON/ },
+  });
 });
 
 t.test('an unreachable result says whether the request may have arrived', async (t) => {
   const call = open(t);
-  t.match(await call.call(`http://127.0.0.1:${await freePort()}`, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
+  t.match(
+    await call.call(`http://127.0.0.1:${await freePort()}`, 'getLeader', leaderInput, {
+      timeoutMs: PATIENCE_MS,
+    }),
+    {
+      kind: 'unreachable',
+      sent: false,
+      reason: /ECONNREFUSED/,
+    },
+  );
+  t.match(await call.call('not a url', 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
     kind: 'unreachable',
     sent: false,
-    reason: /ECONNREFUSED/,
   });
-  t.match(await call.call('not a url', 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false });
 
   let received = 0;
   const { address, server } = await listen(t, (request, _response) => {
     received++;
     if (request.method === 'POST') request.socket.resetAndDestroy();
   });
-  t.match(await call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs: PATIENCE_MS }), {
-    kind: 'unreachable',
-    sent: true,
-  });
+  t.match(
+    await call.call(
+      address,
+      'drainNode',
+      { params: { id: 'n' }, query: {}, body: null },
+      { timeoutMs: PATIENCE_MS },
+    ),
+    {
+      kind: 'unreachable',
+      sent: true,
+    },
+  );
   const clock = new ManualClock();
   const late = open(t, { clock }).call(address, 'getLeader', leaderInput, { timeoutMs: 200 });
   await condition('received', () => received === 2);
   await clock.advance(200);
-  t.match(await late, { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ }, 'each call has its own deadline');
+  t.match(
+    await late,
+    { kind: 'unreachable', sent: true, reason: /no answer within 200 ms/ },
+    'each call has its own deadline',
+  );
 
   const aborter = new AbortController();
-  const aborted = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal });
+  const aborted = call.call(address, 'getLeader', leaderInput, {
+    timeoutMs: PATIENCE_MS,
+    signal: aborter.signal,
+  });
   await condition('received', () => received === 3);
   aborter.abort();
   t.match(await aborted, { kind: 'unreachable', sent: true, reason: 'aborted' });
-  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS, signal: aborter.signal }), { kind: 'unreachable', sent: false });
+  t.match(
+    await call.call(address, 'getLeader', leaderInput, {
+      timeoutMs: PATIENCE_MS,
+      signal: aborter.signal,
+    }),
+    { kind: 'unreachable', sent: false },
+  );
 
   // kill -9 resets a manager's sockets, so waiting callers notice at once.
   const waiting = call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS });
@@ -168,7 +275,11 @@ t.test('an unreachable result says whether the request may have arrived', async 
   server.closeAllConnections();
   t.match(await waiting, { kind: 'unreachable', sent: true });
   await call.close();
-  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'unreachable', sent: false, reason: 'closed' });
+  t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
+    kind: 'unreachable',
+    sent: false,
+    reason: 'closed',
+  });
 });
 
 t.test('connections are reused, and connecting ends on a timeout or an abort', async (t) => {
@@ -176,7 +287,10 @@ t.test('connections are reused, and connecting ends on a timeout or an abort', a
   const { address, server } = await listen(t, (_request, response) => json(response, 200, {}));
   server.on('connection', () => connections++);
   const call = open(t);
-  for (let at = 0; at < 3; at++) t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), { kind: 'ok' });
+  for (let at = 0; at < 3; at++)
+    t.match(await call.call(address, 'getLeader', leaderInput, { timeoutMs: PATIENCE_MS }), {
+      kind: 'ok',
+    });
   t.equal(connections, 1);
 
   // Accepts connections and stays silent, so a TLS handshake never completes.
@@ -204,7 +318,8 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   });
   server.on('connection', () => connections++);
   const call = open(t, { connections: 4 });
-  const post = (timeoutMs: number) => call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs });
+  const post = (timeoutMs: number) =>
+    call.call(address, 'drainNode', { params: { id: 'n' }, query: {}, body: null }, { timeoutMs });
   const first = [post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS), post(PATIENCE_MS)];
   await condition('four side by side, not one after the other', () => held.length === 4);
   t.match(await Promise.all([post(50), post(50)]), [
@@ -213,7 +328,12 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   ]);
   const queued = Array.from({ length: 20 }, () => post(PATIENCE_MS));
   // Long polls use separate connections.
-  const poll = call.call(address, 'getTask', { params: { id: 'x' }, query: { waitMs: 1000 }, body: null }, { timeoutMs: PATIENCE_MS });
+  const poll = call.call(
+    address,
+    'getTask',
+    { params: { id: 'x' }, query: { waitMs: 1000 }, body: null },
+    { timeoutMs: PATIENCE_MS },
+  );
   await condition('the waiting call arrives beside the full pool', () => held.length === 5);
   hold = false;
   for (const response of held) json(response, 200, {});
@@ -221,104 +341,118 @@ t.test('connections are limited and reused, and aborting a queued call closes no
   t.equal(connections, 5);
 });
 
-t.test('watch: yields whole lines in order, however they are chunked, until the stream ends', async (t) => {
-  const lines: AssignmentLine[] = [
-    { type: 'set', term: 1, revision: 5, assignments: [], stop: [] },
-    {
-      type: 'change',
-      term: 1,
-      revision: 6,
-      start: [
-        {
-          taskId: 'grüße-漢字-🎉',
-          epoch: 1,
-          attempt: 1,
-          run: { type: 'handler', name: 'h', input: 'x'.repeat(100_000) },
-          timeoutMs: 0,
-          graceMs: 0,
-          attemptsMax: 3,
-          keepLog: 0,
-        },
-      ],
-      stop: [],
-    },
-    { type: 'beat', term: 1, revision: 7 },
-    { type: 'end', reason: 'shuttingDown', leader: null },
-  ];
-  const { address } = await listen(t, (request, response) => {
-    t.equal(request.url, '/v1/nodes/n/assignments?session=9');
-    const bytes = Buffer.from(`${lines.map((line) => JSON.stringify(line)).join('\n')}\n`);
-    let at = 0;
-    const next = (): void => {
-      if (at >= bytes.length) {
-        response.end();
-        return;
-      }
-      const size = at < 400 ? 1 : 9973;
-      response.write(bytes.subarray(at, at + size));
-      at += size;
-      setImmediate(next);
-    };
-    next();
-  });
-  const call = open(t);
-  const opened = await call.watch(
-    address,
-    { params: { id: 'n' }, query: { session: 9 }, body: null },
-    { silenceMs: PATIENCE_MS, signal: new AbortController().signal },
-  );
-  const seen: AssignmentLine[] = [];
-  if (opened.kind === 'ok') for await (const line of opened.lines) seen.push(line);
-  t.same(seen, lines);
-});
+t.test(
+  'watch: yields whole lines in order, however they are chunked, until the stream ends',
+  async (t) => {
+    const lines: AssignmentLine[] = [
+      { type: 'set', term: 1, revision: 5, assignments: [], stop: [] },
+      {
+        type: 'change',
+        term: 1,
+        revision: 6,
+        start: [
+          {
+            taskId: 'grüße-漢字-🎉',
+            epoch: 1,
+            attempt: 1,
+            run: { type: 'handler', name: 'h', input: 'x'.repeat(100_000) },
+            timeoutMs: 0,
+            graceMs: 0,
+            attemptsMax: 3,
+            keepLog: 0,
+          },
+        ],
+        stop: [],
+      },
+      { type: 'beat', term: 1, revision: 7 },
+      { type: 'end', reason: 'shuttingDown', leader: null },
+    ];
+    const { address } = await listen(t, (request, response) => {
+      t.equal(request.url, '/v1/nodes/n/assignments?session=9');
+      const bytes = Buffer.from(`${lines.map((line) => JSON.stringify(line)).join('\n')}\n`);
+      let at = 0;
+      const next = (): void => {
+        if (at >= bytes.length) {
+          response.end();
+          return;
+        }
+        const size = at < 400 ? 1 : 9973;
+        response.write(bytes.subarray(at, at + size));
+        at += size;
+        setImmediate(next);
+      };
+      next();
+    });
+    const call = open(t);
+    const opened = await call.watch(
+      address,
+      { params: { id: 'n' }, query: { session: 9 }, body: null },
+      { silenceMs: PATIENCE_MS, signal: new AbortController().signal },
+    );
+    const seen: AssignmentLine[] = [];
+    if (opened.kind === 'ok') for await (const line of opened.lines) seen.push(line);
+    t.same(seen, lines);
+  },
+);
 
-t.test('watch: handles refusal, an unreachable server, silence, abort, early exit and invalid data', async (t) => {
-  const came: (string | null)[] = [];
-  const { address, sockets } = await listen(t, (request, response) => {
-    const session = new URL(request.url as string, 'http://x').searchParams.get('session');
-    came.push(session);
-    if (session === '1') json(response, 409, problem('sessionSuperseded', 'another'), 'application/problem+json');
-    else if (session === '2') return;
-    else {
-      response.writeHead(200);
-      response.write('{"type":"beat","term":1,"revision":1}\n');
-      if (session === '4') response.write('this is no JSON\n');
-      if (session === '5') response.write(`"${'x'.repeat(5000)}`);
-    }
-  });
-  const clock = new ManualClock();
-  const call = open(t, { lineBytesMax: 4096, clock });
-  const watch = (session: number, signal = new AbortController().signal, at = address) =>
-    call.watch(at, { params: { id: 'n' }, query: { session }, body: null }, { silenceMs: 300, signal });
-  t.same(await watch(1), { kind: 'refused', problem: problem('sessionSuperseded', 'another') });
-  const unheard = watch(2);
-  await condition('the request arrives', () => came.includes('2'));
-  await clock.advance(300);
-  t.match(await unheard, { kind: 'unreachable', sent: true, reason: /no answer within 300 ms/ });
-  t.match(await watch(3, undefined, `http://127.0.0.1:${await freePort()}`), { kind: 'unreachable', sent: false });
-  let count = 0;
-  const read = async (opened: Awaited<ReturnType<typeof watch>>): Promise<number> => {
-    count = 0;
-    if (opened.kind === 'ok') for await (const _ of opened.lines) count++;
-    return count;
-  };
-  const silent = read(await watch(3));
-  await condition('a line is read', () => count === 1);
-  await clock.advance(300);
-  t.equal(await silent, 1, 'silence ends it');
-  t.equal(await read(await watch(4)), 1, 'invalid JSON ends it');
-  t.equal(await read(await watch(5)), 1, 'an overlong line ends it');
-  const aborter = new AbortController();
-  const opened = await watch(3, aborter.signal);
-  aborter.abort();
-  t.equal(await read(opened), 1, 'what came before the abort can still be read');
-  const left = await watch(3);
-  if (left.kind === 'ok') for await (const _ of left.lines) break;
-  await condition('no connection is left open', () => sockets.size === 0);
-  const last = await watch(3);
-  await call.close();
-  t.equal(await read(last), 1);
-});
+t.test(
+  'watch: handles refusal, an unreachable server, silence, abort, early exit and invalid data',
+  async (t) => {
+    const came: (string | null)[] = [];
+    const { address, sockets } = await listen(t, (request, response) => {
+      const session = new URL(request.url as string, 'http://x').searchParams.get('session');
+      came.push(session);
+      if (session === '1')
+        json(response, 409, problem('sessionSuperseded', 'another'), 'application/problem+json');
+      else if (session === '2') return;
+      else {
+        response.writeHead(200);
+        response.write('{"type":"beat","term":1,"revision":1}\n');
+        if (session === '4') response.write('this is no JSON\n');
+        if (session === '5') response.write(`"${'x'.repeat(5000)}`);
+      }
+    });
+    const clock = new ManualClock();
+    const call = open(t, { lineBytesMax: 4096, clock });
+    const watch = (session: number, signal = new AbortController().signal, at = address) =>
+      call.watch(
+        at,
+        { params: { id: 'n' }, query: { session }, body: null },
+        { silenceMs: 300, signal },
+      );
+    t.same(await watch(1), { kind: 'refused', problem: problem('sessionSuperseded', 'another') });
+    const unheard = watch(2);
+    await condition('the request arrives', () => came.includes('2'));
+    await clock.advance(300);
+    t.match(await unheard, { kind: 'unreachable', sent: true, reason: /no answer within 300 ms/ });
+    t.match(await watch(3, undefined, `http://127.0.0.1:${await freePort()}`), {
+      kind: 'unreachable',
+      sent: false,
+    });
+    let count = 0;
+    const read = async (opened: Awaited<ReturnType<typeof watch>>): Promise<number> => {
+      count = 0;
+      if (opened.kind === 'ok') for await (const _ of opened.lines) count++;
+      return count;
+    };
+    const silent = read(await watch(3));
+    await condition('a line is read', () => count === 1);
+    await clock.advance(300);
+    t.equal(await silent, 1, 'silence ends it');
+    t.equal(await read(await watch(4)), 1, 'invalid JSON ends it');
+    t.equal(await read(await watch(5)), 1, 'an overlong line ends it');
+    const aborter = new AbortController();
+    const opened = await watch(3, aborter.signal);
+    aborter.abort();
+    t.equal(await read(opened), 1, 'what came before the abort can still be read');
+    const left = await watch(3);
+    if (left.kind === 'ok') for await (const _ of left.lines) break;
+    await condition('no connection is left open', () => sockets.size === 0);
+    const last = await watch(3);
+    await call.close();
+    t.equal(await read(last), 1);
+  },
+);
 
 t.test('watch: a stalled reader causes back pressure instead of buffering', async (t) => {
   let written = 0;
@@ -360,34 +494,51 @@ t.test('watch: a stalled reader causes back pressure instead of buffering', asyn
   t.ok(count > 8000, `a slow reader does not trigger the silence timeout: ${count} lines in total`);
 });
 
-t.test('the line splitter joins chunks, skips empty lines and limits the line length', async (t) => {
-  const bytes = Buffer.from(`\ufeff1\n\n \r\n"漢🎉"\n${'x'.repeat(17)}\n${'y'.repeat(16)}\n${'z'.repeat(40)}\nlast`);
-  for (let size = 1; size <= bytes.length; size++) {
-    const splitter = new LineSplitter(16);
-    const lines = [];
-    for (let at = 0; at < bytes.length; at += size) lines.push(...splitter.push(bytes.subarray(at, at + size)));
-    t.same(
-      [...lines, ...splitter.end()].map(({ number, text }) => `${number} ${text}`),
-      ['1 1', '4 "漢🎉"', '5 null', `6 ${'y'.repeat(16)}`, '7 null', '8 last'],
+t.test(
+  'the line splitter joins chunks, skips empty lines and limits the line length',
+  async (t) => {
+    const bytes = Buffer.from(
+      `\ufeff1\n\n \r\n"漢🎉"\n${'x'.repeat(17)}\n${'y'.repeat(16)}\n${'z'.repeat(40)}\nlast`,
     );
-  }
-});
+    for (let size = 1; size <= bytes.length; size++) {
+      const splitter = new LineSplitter(16);
+      const lines = [];
+      for (let at = 0; at < bytes.length; at += size)
+        lines.push(...splitter.push(bytes.subarray(at, at + size)));
+      t.same(
+        [...lines, ...splitter.end()].map(({ number, text }) => `${number} ${text}`),
+        ['1 1', '4 "漢🎉"', '5 null', `6 ${'y'.repeat(16)}`, '7 null', '8 last'],
+      );
+    }
+  },
+);
 
-t.test('close ends the first contact with a silent manager, which would keep a command from exiting', async (t) => {
-  const { text: token } = newToken(
-    systemRandom,
-    { clusterId: 'c'.repeat(20), authority: 'a'.repeat(32) },
-    { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
-  );
-  const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(0, '127.0.0.1');
-  t.teardown(() => void server.close());
-  await once(server, 'listening');
-  const call = createHttpCall({ token, clock: new ManualClock() });
-  const result = call.call(`https://127.0.0.1:${(server.address() as AddressInfo).port}`, 'getLeader', { params: {}, query: {}, body: null }, { timeoutMs: 1 });
-  await once(server, 'connection');
-  await call.close();
-  t.match(await result, { kind: 'unreachable', sent: false, reason: /abort/i });
-});
+t.test(
+  'close ends the first contact with a silent manager, which would keep a command from exiting',
+  async (t) => {
+    const { text: token } = newToken(
+      systemRandom,
+      { clusterId: 'c'.repeat(20), authority: 'a'.repeat(32) },
+      { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
+    );
+    const server = createTcpServer((socket) => socket.on('error', () => {}).resume()).listen(
+      0,
+      '127.0.0.1',
+    );
+    t.teardown(() => void server.close());
+    await once(server, 'listening');
+    const call = createHttpCall({ token, clock: new ManualClock() });
+    const result = call.call(
+      `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+      'getLeader',
+      { params: {}, query: {}, body: null },
+      { timeoutMs: 1 },
+    );
+    await once(server, 'connection');
+    await call.close();
+    t.match(await result, { kind: 'unreachable', sent: false, reason: /abort/i });
+  },
+);
 
 t.test('a failed request frees its connection, however it fails', async (t) => {
   const { address } = await listen(t, (request, response) => {
@@ -397,11 +548,29 @@ t.test('a failed request frees its connection, however it fails', async (t) => {
   });
   const call = open(t, { connections: 1, answerBytesMax: 100 });
   const get = (id: string, options = {}, at = address) =>
-    call.call(at, 'getTask', { params: { id }, query: {}, body: null }, { timeoutMs: PATIENCE_MS, ...options });
+    call.call(
+      at,
+      'getTask',
+      { params: { id }, query: {}, body: null },
+      { timeoutMs: PATIENCE_MS, ...options },
+    );
   const aborter = new AbortController();
-  const results = Promise.all([get('a', { signal: aborter.signal }), get('large'), get('cut'), get('a', { authorization: 'a\nb' }), get('a')]);
+  const results = Promise.all([
+    get('a', { signal: aborter.signal }),
+    get('large'),
+    get('cut'),
+    get('a', { authorization: 'a\nb' }),
+    get('a'),
+  ]);
   aborter.abort();
-  t.match(await results, [{ sent: false }, { problem: { detail: /larger than 100 bytes/ } }, { sent: true }, { sent: false }, { kind: 'ok' }]);
+  t.match(await results, [
+    { sent: false },
+    { problem: { detail: /larger than 100 bytes/ } },
+    { sent: true },
+    { sent: false },
+    { kind: 'ok' },
+  ]);
   const nobody = `http://127.0.0.1:${await freePort()}`;
-  for (const result of await Promise.all([get('a', {}, nobody), get('a', {}, nobody)])) t.match(result, { sent: false, reason: /ECONNREFUSED/ });
+  for (const result of await Promise.all([get('a', {}, nobody), get('a', {}, nobody)]))
+    t.match(result, { sent: false, reason: /ECONNREFUSED/ });
 });

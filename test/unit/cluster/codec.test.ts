@@ -3,7 +3,14 @@ import t from 'tap';
 import { takeChanges } from '../../../src/cluster/state/changes.js';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
 import type { CodecError } from '../../../src/cluster/format/bytes.js';
-import { aliveIds, decodeMeta, decodeNode, encodeAlivePack, finishedHeader, tasksInPack } from '../../../src/cluster/format/records.js';
+import {
+  aliveIds,
+  decodeMeta,
+  decodeNode,
+  encodeAlivePack,
+  finishedHeader,
+  tasksInPack,
+} from '../../../src/cluster/format/records.js';
 import type { Block, Command } from '../../../src/cluster/words/command.js';
 import { epoch, nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
 import { jsonProblem } from '../../../src/cluster/format/json.js';
@@ -32,8 +39,14 @@ const NASTY = [
 ];
 
 t.test('a block round-trips, including unusual strings', async (t) => {
-  const env = Object.fromEntries(NASTY.map((value, i) => [i === 11 ? '__proto__' : `V${i}`, value]));
-  const input = JSON.parse(JSON.stringify(NASTY).replace(/^/, '{"__proto__":{"x":1},"constructor":null,"list":').replace(/$/, '}')) as Json;
+  const env = Object.fromEntries(
+    NASTY.map((value, i) => [i === 11 ? '__proto__' : `V${i}`, value]),
+  );
+  const input = JSON.parse(
+    JSON.stringify(NASTY)
+      .replace(/^/, '{"__proto__":{"x":1},"constructor":null,"list":')
+      .replace(/$/, '}'),
+  ) as Json;
   const result = {
     exitCode: -1,
     signal: 'SIGKILL',
@@ -66,10 +79,25 @@ t.test('a block round-trips, including unusual strings', async (t) => {
       session: session(3),
       items: [
         { taskId: taskId('a'), epoch: epoch(5), state: 'succeeded', result },
-        { taskId: taskId('a'), epoch: epoch(5), state: 'failed', result: { ...result, value: null, signal: null, error: null } },
+        {
+          taskId: taskId('a'),
+          epoch: epoch(5),
+          state: 'failed',
+          result: { ...result, value: null, signal: null, error: null },
+        },
         { taskId: taskId('a'), epoch: epoch(5), state: 'running', progress: null },
-        { taskId: taskId('a'), epoch: epoch(5), state: 'running', progress: { fraction: 0.1, message: null } },
-        { taskId: taskId('a'), epoch: epoch(5), state: 'running', progress: { fraction: null, message: NASTY.join('') } },
+        {
+          taskId: taskId('a'),
+          epoch: epoch(5),
+          state: 'running',
+          progress: { fraction: 0.1, message: null },
+        },
+        {
+          taskId: taskId('a'),
+          epoch: epoch(5),
+          state: 'running',
+          progress: { fraction: null, message: NASTY.join('') },
+        },
       ],
     },
     { type: 'report', nodeId: nodeId('n'), session: session(3), items: [] },
@@ -106,7 +134,11 @@ t.test('a block round-trips, including unusual strings', async (t) => {
   const block: Block = { atMs: 1_700_000_000_123, commands };
   const bytes = encodeBlock(block);
   t.equal(bytes[0], 11);
-  t.strictSame(JSON.stringify(decodeBlock(bytes)), JSON.stringify(block), 'including the order of keys');
+  t.strictSame(
+    JSON.stringify(decodeBlock(bytes)),
+    JSON.stringify(block),
+    'including the order of keys',
+  );
   t.same(decodeBlock(encodeBlock({ atMs: 0, commands: [] })), { atMs: 0, commands: [] });
 
   const { state, apply } = bare();
@@ -114,18 +146,29 @@ t.test('a block round-trips, including unusual strings', async (t) => {
     type: 'assign',
     pairs: [{ taskId: taskId('c'), nodeId: nodeId('n') }],
   });
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [{ taskId: taskId('c'), epoch: epoch(1), state: 'succeeded', result }] });
+  apply({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(1),
+    items: [{ taskId: taskId('c'), epoch: epoch(1), state: 'succeeded', result }],
+  });
   const checked: string[] = [];
   for (const { key, value } of takeChanges(state).changes) {
     if (/^[tf]/.test(key)) {
       for (const task of tasksInPack(value as Uint8Array)) {
         const known = findTask(state, task.spec.id, () => undefined);
-        t.equal(JSON.stringify(taskView(task)), JSON.stringify(taskView(known as never)), `${key} ${task.spec.id}`);
+        t.equal(
+          JSON.stringify(taskView(task)),
+          JSON.stringify(taskView(known as never)),
+          `${key} ${task.spec.id}`,
+        );
         checked.push(task.spec.id);
       }
     }
-    if (key.startsWith('n/')) t.same(decodeNode(value as Uint8Array).labels, { zone: NASTY.join('') });
-    if (key === 'm') t.match(decodeMeta(value as Uint8Array), { revision: 2, epoch: 1, counts: { succeeded: 1 } });
+    if (key.startsWith('n/'))
+      t.same(decodeNode(value as Uint8Array).labels, { zone: NASTY.join('') });
+    if (key === 'm')
+      t.match(decodeMeta(value as Uint8Array), { revision: 2, epoch: 1, counts: { succeeded: 1 } });
   }
   t.same(checked.sort(), ['a', 'b', 'c', 'd']);
 });
@@ -168,13 +211,27 @@ t.test('default options are encoded in one character, and other options by name'
     thrown: [],
     final: false,
   };
-  const results = [plain, { exitCode: 0 }, { signal: 'SIGTERM' }, { output: 'x' }, { outputTruncated: true }, { value: 0 }, { value: false }, { error: '' }];
+  const results = [
+    plain,
+    { exitCode: 0 },
+    { signal: 'SIGTERM' },
+    { output: 'x' },
+    { outputTruncated: true },
+    { value: 0 },
+    { value: false },
+    { error: '' },
+  ];
   const submits = odd.map((one, at) => submit(`t${at}`, { run: handler, ...one }));
   const reports: Command = {
     type: 'report',
     nodeId: nodeId('n'),
     session: session(1),
-    items: results.map((one, at) => ({ taskId: taskId(`r${at}`), epoch: epoch(at + 1), state: 'succeeded', result: { ...plain, ...one } })),
+    items: results.map((one, at) => ({
+      taskId: taskId(`r${at}`),
+      epoch: epoch(at + 1),
+      state: 'succeeded',
+      result: { ...plain, ...one },
+    })),
   };
   const block: Block = { atMs: 5, commands: [...submits, reports] };
   t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
@@ -187,10 +244,19 @@ t.test('default options are encoded in one character, and other options by name'
   // One of each ends with each result; one stays without any.
   const ran = results.map((_, at) => submit(`r${at}`, { run: handler }));
   apply(register('n', { capacity: { slots: 100 } }), ...submits, ...ran);
-  apply({ type: 'assign', pairs: results.map((_, at) => ({ taskId: taskId(`r${at}`), nodeId: nodeId('n') })) });
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [{ taskId: taskId('r0'), epoch: epoch(1), state: 'running', progress: null }] });
+  apply({
+    type: 'assign',
+    pairs: results.map((_, at) => ({ taskId: taskId(`r${at}`), nodeId: nodeId('n') })),
+  });
+  apply({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(1),
+    items: [{ taskId: taskId('r0'), epoch: epoch(1), state: 'running', progress: null }],
+  });
   const views = new Map<string, string>();
-  const look = (id: string) => views.set(id, JSON.stringify(taskView(findTask(state, taskId(id), () => undefined) as never)));
+  const look = (id: string) =>
+    views.set(id, JSON.stringify(taskView(findTask(state, taskId(id), () => undefined) as never)));
   for (const id of [...submits.keys()].map((at) => `t${at}`)) look(id);
   apply(reports);
   for (const id of results.keys()) look(`r${id}`);
@@ -206,7 +272,12 @@ t.test('default options are encoded in one character, and other options by name'
 });
 
 t.test('a field that an untyped caller omits is written to the log as null', async (t) => {
-  const loose = { type: 'report', nodeId: 'n', session: 1, items: [{ taskId: 'a', epoch: 1, state: 'failed', result: {} }] } as unknown as Command;
+  const loose = {
+    type: 'report',
+    nodeId: 'n',
+    session: 1,
+    items: [{ taskId: 'a', epoch: 1, state: 'failed', result: {} }],
+  } as unknown as Command;
   t.same(decodeBlock(encodeBlock({ atMs: 1, commands: [loose] })).commands[0], {
     type: 'report',
     nodeId: 'n',
@@ -246,79 +317,110 @@ t.test('a value that could not be encoded again is kept out of the log', async (
   t.throws(() => encodeBlock(block(submit('a', { run }))), { code });
   t.throws(() => encodeBlock(block(submit('a', { priority: Number.NaN }))), { code });
   t.throws(() => encodeBlock(block(submit('a', { resources: { slots: Infinity } }))), { code });
-  const report = (result: object): Command => ({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'failed', result)] });
+  const report = (result: object): Command => ({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(1),
+    items: [item('a', 1, 'failed', result)],
+  });
   t.throws(() => encodeBlock(block(report({ value: deep }))), { code });
   t.throws(() => encodeBlock(block(report({ value: { x: JSON.parse('-1e999') } }))), { code });
   t.throws(() => encodeBlock(block(report({ exitCode: Number.NaN }))), { code });
 });
 
-t.test('decoding refuses another format version, an unknown command and damaged bytes', async (t) => {
-  const codeOf = (work: () => unknown) => {
-    try {
-      work();
-      return null;
-    } catch (error) {
-      return (error as CodecError).code;
-    }
-  };
-  const good = encodeBlock({ atMs: 1, commands: [submit('a')] });
-  const newer = Uint8Array.from(good);
-  newer[0] = 12;
-  const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
-  t.equal(
-    codeOf(() => decodeBlock(newer)),
-    'unknownVersion',
-  );
-  t.equal(
-    codeOf(() => decodeBlock(new Uint8Array())),
-    'unknownVersion',
-  );
-  t.equal(
-    codeOf(() => finishedHeader(newer.fill(12, 0, 1))),
-    'unknownVersion',
-  );
-  t.equal(
-    codeOf(() => tasksInPack(newer)),
-    'unknownVersion',
-  );
-  t.equal(
-    codeOf(() => decodeBlock(good.subarray(0, good.length - 1))),
-    'damaged',
-  );
-  for (const json of ['null', '{}', '[1]', '["1",[]]', '[1,{}]'])
+t.test(
+  'decoding refuses another format version, an unknown command and damaged bytes',
+  async (t) => {
+    const codeOf = (work: () => unknown) => {
+      try {
+        work();
+        return null;
+      } catch (error) {
+        return (error as CodecError).code;
+      }
+    };
+    const good = encodeBlock({ atMs: 1, commands: [submit('a')] });
+    const newer = Uint8Array.from(good);
+    newer[0] = 12;
+    const text = (json: string) => Buffer.from(`${String.fromCharCode(good[0] as number)}${json}`);
     t.equal(
-      codeOf(() => decodeBlock(text(json))),
+      codeOf(() => decodeBlock(newer)),
+      'unknownVersion',
+    );
+    t.equal(
+      codeOf(() => decodeBlock(new Uint8Array())),
+      'unknownVersion',
+    );
+    t.equal(
+      codeOf(() => finishedHeader(newer.fill(12, 0, 1))),
+      'unknownVersion',
+    );
+    t.equal(
+      codeOf(() => tasksInPack(newer)),
+      'unknownVersion',
+    );
+    t.equal(
+      codeOf(() => decodeBlock(good.subarray(0, good.length - 1))),
       'damaged',
-      json,
     );
-  for (const json of ['[1,[{"type":"explode"}]]', '[1,[["z",1]]]', '[1,[null]]', '[1,[7]]', '[1,[{}]]', '[1,[{"type":"submit"}]]'])
-    t.equal(
-      codeOf(() => decodeBlock(text(json))),
-      'unknownCommand',
-      json,
-    );
-  t.throws(() => new Restore().add('x/a', good), { code: 'invariant' });
-});
+    for (const json of ['null', '{}', '[1]', '["1",[]]', '[1,{}]'])
+      t.equal(
+        codeOf(() => decodeBlock(text(json))),
+        'damaged',
+        json,
+      );
+    for (const json of [
+      '[1,[{"type":"explode"}]]',
+      '[1,[["z",1]]]',
+      '[1,[null]]',
+      '[1,[7]]',
+      '[1,[{}]]',
+      '[1,[{"type":"submit"}]]',
+    ])
+      t.equal(
+        codeOf(() => decodeBlock(text(json))),
+        'unknownCommand',
+        json,
+      );
+    t.throws(() => new Restore().add('x/a', good), { code: 'invariant' });
+  },
+);
 
 /** Without the fields that the state adds, in record order. */
 const taskOf = (entry: Task): Task => tasksInPack(encodeAlivePack([entry]))[0] as Task;
 
-t.test('inputs are stored verbatim after the JSON, for any text and order, and mixed with tasks without input', async (t) => {
-  const inputs: Json[] = [null, '', '\t', 'a\tb\nc\u0000\u007f', '\ud800 alone', 'äöü 漢字 🚀', { 'k\t"': ['\\', 1e-7] }, 'x'.repeat(70_000), []];
-  const commands = inputs.flatMap((input, at) => [
-    submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
-    submit(`e${at}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
-  ]);
-  const block: Block = { atMs: 7, commands };
-  t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
-  const without: Block = { atMs: 7, commands: commands.filter((_, at) => at % 2 === 1) };
-  t.equal(JSON.stringify(decodeBlock(encodeBlock(without))), JSON.stringify(without));
+t.test(
+  'inputs are stored verbatim after the JSON, for any text and order, and mixed with tasks without input',
+  async (t) => {
+    const inputs: Json[] = [
+      null,
+      '',
+      '\t',
+      'a\tb\nc\u0000\u007f',
+      '\ud800 alone',
+      'äöü 漢字 🚀',
+      { 'k\t"': ['\\', 1e-7] },
+      'x'.repeat(70_000),
+      [],
+    ];
+    const commands = inputs.flatMap((input, at) => [
+      submit(`h${at}`, { run: { type: 'handler', name: `n\t${at}`, input } }),
+      submit(`e${at}`, { run: { type: 'exec', argv: ['echo', 'a\tb'] } }),
+    ]);
+    const block: Block = { atMs: 7, commands };
+    t.equal(JSON.stringify(decodeBlock(encodeBlock(block))), JSON.stringify(block));
+    const without: Block = { atMs: 7, commands: commands.filter((_, at) => at % 2 === 1) };
+    t.equal(JSON.stringify(decodeBlock(encodeBlock(without))), JSON.stringify(without));
 
-  const { state, apply } = bare();
-  apply(...commands);
-  const tasks = [...state.tasks.values()] as Task[];
-  t.same(JSON.stringify(tasksInPack(encodeAlivePack(tasks)).map(({ spec }) => spec)), JSON.stringify(tasks.map(({ spec }) => spec)));
-});
+    const { state, apply } = bare();
+    apply(...commands);
+    const tasks = [...state.tasks.values()] as Task[];
+    t.same(
+      JSON.stringify(tasksInPack(encodeAlivePack(tasks)).map(({ spec }) => spec)),
+      JSON.stringify(tasks.map(({ spec }) => spec)),
+    );
+  },
+);
 
 t.test('a truncated or overlong block or record is never decoded as a valid one', async (t) => {
   const commands = [
@@ -328,25 +430,47 @@ t.test('a truncated or overlong block or record is never decoded as a valid one'
   ];
   const bytes = encodeBlock({ atMs: 1, commands });
   for (let length = 1; length < bytes.length; length++)
-    t.throws(() => decodeBlock(bytes.subarray(0, length)), { code: 'damaged' }, `${length} of ${bytes.length}`);
-  t.throws(() => decodeBlock(Buffer.concat([bytes, Buffer.from('1\t')])), { code: 'damaged', message: /more inputs than tasks/ });
+    t.throws(
+      () => decodeBlock(bytes.subarray(0, length)),
+      { code: 'damaged' },
+      `${length} of ${bytes.length}`,
+    );
+  t.throws(() => decodeBlock(Buffer.concat([bytes, Buffer.from('1\t')])), {
+    code: 'damaged',
+    message: /more inputs than tasks/,
+  });
 
   const { state, apply } = bare();
   apply(commands[2] as Command);
   const fresh = [...state.tasks.values()] as Task[];
   const pack = encodeAlivePack(fresh);
   for (let length = 1; length < pack.length; length++)
-    t.throws(() => tasksInPack(pack.subarray(0, length)), { code: 'damaged' }, `${length} of ${pack.length}`);
-  t.throws(() => tasksInPack(Buffer.concat([pack, Buffer.from('1\t')])), { code: 'damaged', message: /more texts than tasks/ });
+    t.throws(
+      () => tasksInPack(pack.subarray(0, length)),
+      { code: 'damaged' },
+      `${length} of ${pack.length}`,
+    );
+  t.throws(() => tasksInPack(Buffer.concat([pack, Buffer.from('1\t')])), {
+    code: 'damaged',
+    message: /more texts than tasks/,
+  });
 
   const lines = encodeAlivePack(fresh.map((task) => ({ ...task, attempt: 1 })));
   const line = lines.indexOf(10) + 1;
   for (let length = line + 1; length < lines.length; length++)
-    t.throws(() => tasksInPack(lines.subarray(0, length)), { code: 'damaged' }, `${length} of ${lines.length}`);
+    t.throws(
+      () => tasksInPack(lines.subarray(0, length)),
+      { code: 'damaged' },
+      `${length} of ${lines.length}`,
+    );
 });
 
 t.test('submits round-trip in a block, with any options and any neighbours', async (t) => {
-  const odd: Partial<SpecRequest>[] = [{ run: { type: 'handler', name: 'other', input: 1 } }, { run: { type: 'exec', argv: ['true'] } }, ...UNUSUAL];
+  const odd: Partial<SpecRequest>[] = [
+    { run: { type: 'handler', name: 'other', input: 1 } },
+    { run: { type: 'exec', argv: ['true'] } },
+    ...UNUSUAL,
+  ];
   const blockOf = (commands: Command[]): Block => ({ atMs: 7, commands });
   const comesBack = (commands: Command[], what: string) => {
     const bytes = encodeBlock(blockOf(commands));
@@ -362,107 +486,168 @@ t.test('submits round-trip in a block, with any options and any neighbours', asy
     comesBack([...before, differs], `last: ${what}`);
   }
   for (const id of ['a\tb', 'a b', 'ümläut', '\u007f', '"', '\n', ''])
-    comesBack([submit('a', { run: handler }), submit(id, { run: handler }), submit('c', { run: handler })], `the id ${JSON.stringify(id)}`);
-  comesBack([{ type: 'tick' }, submit('a', { run: handler }), submit('b', { run: handler }), { type: 'tick' }, submit('c', { run: handler })], 'two groups');
-  const grouped = encodeBlock(blockOf([submit('a', { run: handler }), submit('b', { run: handler }), submit('c', { run: { type: 'exec', argv: ['x'] } })]));
-  for (let length = 1; length < grouped.length; length++)
-    t.throws(() => decodeBlock(grouped.subarray(0, length)), { code: 'damaged' }, `${length} of ${grouped.length}`);
-});
-
-t.test('tasks that never ran share their common fields in a pack, with one run per block', async (t) => {
-  const { state, apply } = bare();
-  apply(submit('a', { run: handler }), submit('b', { run: handler }), submit('c', { run: handler, priority: 3 }));
-  apply(submit('d', { run: handler }), submit('e', { run: handler }));
-  apply(submit('f', { run: handler }));
-  const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as Task[];
-  const runsIn = (of: readonly Task[]): unknown[] => {
-    const bytes = Buffer.from(encodeAlivePack(of));
-    const text = bytes.toString('utf8', 1, bytes.indexOf(9));
-    return (JSON.parse(text) as [number, ...unknown[]][]).map(([count]) => count);
-  };
-  const back = (of: readonly Task[]) => JSON.stringify(tasksInPack(encodeAlivePack(of)).map((task) => taskView(task)));
-  const views = (of: readonly Task[]) => JSON.stringify(of.map((task) => taskView(task)));
-  t.same(runsIn(tasks), [2, 1, 2, 1]);
-  t.equal(back(tasks), views(tasks));
-  t.same(aliveIds(encodeAlivePack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
-  t.equal(tasksInPack(encodeAlivePack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision, 2);
-  const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
-  t.same(runsIn(gap), [2, 1, 1]);
-  t.equal(back(gap), views(gap), 'a pack with a gap');
-  const apart = [tasks[0], tasks[4]] as Task[];
-  t.same(runsIn(apart), [1, 1]);
-  t.equal(back(apart), views(apart));
-  for (const mixed of [
-    tasks.map((task) => ({ ...task, attempt: task.spec.id === 'b' ? 1 : 0 })),
-    tasks.map((task) => (task.spec.id === 'e' ? { ...task, spec: { ...task.spec, id: taskId('e\te') } } : task)),
-    tasks.map((task) => (task.spec.id === 'e' ? { ...task, spec: { ...task.spec, run: { type: 'exec' as const, argv: ['x'], env: {}, cwd: null } } } : task)),
-  ]) {
-    t.equal(encodeAlivePack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
-    t.equal(back(mixed), views(mixed));
-    t.same(
-      aliveIds(encodeAlivePack(mixed)),
-      mixed.map(({ spec }) => spec.id),
+    comesBack(
+      [submit('a', { run: handler }), submit(id, { run: handler }), submit('c', { run: handler })],
+      `the id ${JSON.stringify(id)}`,
     );
-  }
+  comesBack(
+    [
+      { type: 'tick' },
+      submit('a', { run: handler }),
+      submit('b', { run: handler }),
+      { type: 'tick' },
+      submit('c', { run: handler }),
+    ],
+    'two groups',
+  );
+  const grouped = encodeBlock(
+    blockOf([
+      submit('a', { run: handler }),
+      submit('b', { run: handler }),
+      submit('c', { run: { type: 'exec', argv: ['x'] } }),
+    ]),
+  );
+  for (let length = 1; length < grouped.length; length++)
+    t.throws(
+      () => decodeBlock(grouped.subarray(0, length)),
+      { code: 'damaged' },
+      `${length} of ${grouped.length}`,
+    );
 });
 
-t.test('tasks that never ran or succeeded on the first attempt have a short encoding that loses nothing', async (t) => {
-  const { state, apply } = bare();
-  apply(submit('a', { run: handler }), register('n', {}));
-  const fresh = taskOf(state.tasks.get(taskId('a')) as Task);
-  const first: Attempt = { attempt: 1, epoch: epoch(9), nodeId: nodeId('n'), assignedAtMs: 2, startedAtMs: 3, endedAtMs: 5, end: 'succeeded', reason: null };
-  const done: Task = {
-    ...fresh,
-    state: 'succeeded',
-    attempt: 1,
-    epoch: epoch(9),
-    nodeId: nodeId('n'),
-    finishedAtMs: 5,
-    revision: revision(7),
-    finishedSeq: 4,
-    attempts: [first],
-    result: NO_RESULT,
-  };
-  const odd: Partial<Task>[] = [
-    { state: 'failed' },
-    { attempt: 2 },
-    { epoch: epoch(8) },
-    { nodeId: nodeId('m') },
-    { nodeId: null },
-    { cancelRequested: true },
-    { backoffUntilMs: 10 },
-    { submittedAtMs: 2 },
-    { finishedAtMs: 6 },
-    { finishedAtMs: null },
-    { submittedRevision: revision(3) },
-    { revision: revision(8) },
-    { queuedSeq: 77 },
-    { finishedSeq: 9 },
-    { attempts: [first, first] },
-    { attempts: [] },
-    { progress: { fraction: 0.5, message: null } },
-    { result: null },
-    { result: { ...NO_RESULT, value: { x: 1 } } },
-    ...(
-      [
-        { attempt: 2 },
-        { epoch: epoch(8) },
-        { nodeId: nodeId('m') },
-        { assignedAtMs: 1 },
-        { startedAtMs: null },
-        { endedAtMs: 6 },
-        { endedAtMs: null },
-      ] as Partial<Attempt>[]
-    )
-      .concat([{ end: 'lost' }, { end: null }, { reason: 'x' }])
-      .map((one) => ({ attempts: [{ ...first, ...one }] })),
-  ];
-  const tasks = [fresh, done].flatMap((one) => [one, ...odd.map((but) => ({ ...one, ...but }))]);
-  const read = tasksInPack(encodeAlivePack(tasks));
-  t.equal(read.length, tasks.length);
-  for (let at = 0; at < tasks.length; at++)
-    t.equal(JSON.stringify(read[at]), JSON.stringify(tasks[at]), JSON.stringify(odd[(at % (odd.length + 1)) - 1] ?? 'as usual'));
-  const sizeOf = (task: Task): number => encodeAlivePack([task]).length;
-  t.ok(sizeOf(fresh) + 30 < sizeOf({ ...fresh, cancelRequested: true }), 'short');
-  t.ok(sizeOf(done) + 30 < sizeOf({ ...done, cancelRequested: true }), 'short');
-});
+t.test(
+  'tasks that never ran share their common fields in a pack, with one run per block',
+  async (t) => {
+    const { state, apply } = bare();
+    apply(
+      submit('a', { run: handler }),
+      submit('b', { run: handler }),
+      submit('c', { run: handler, priority: 3 }),
+    );
+    apply(submit('d', { run: handler }), submit('e', { run: handler }));
+    apply(submit('f', { run: handler }));
+    const tasks = [...state.tasks.values()].sort((a, b) => a.queuedSeq - b.queuedSeq) as Task[];
+    const runsIn = (of: readonly Task[]): unknown[] => {
+      const bytes = Buffer.from(encodeAlivePack(of));
+      const text = bytes.toString('utf8', 1, bytes.indexOf(9));
+      return (JSON.parse(text) as [number, ...unknown[]][]).map(([count]) => count);
+    };
+    const back = (of: readonly Task[]) =>
+      JSON.stringify(tasksInPack(encodeAlivePack(of)).map((task) => taskView(task)));
+    const views = (of: readonly Task[]) => JSON.stringify(of.map((task) => taskView(task)));
+    t.same(runsIn(tasks), [2, 1, 2, 1]);
+    t.equal(back(tasks), views(tasks));
+    t.same(aliveIds(encodeAlivePack(tasks)), ['a', 'b', 'c', 'd', 'e', 'f']);
+    t.equal(
+      tasksInPack(encodeAlivePack(tasks)).find(({ spec }) => spec.id === 'd')?.submittedRevision,
+      2,
+    );
+    const gap = tasks.filter(({ spec }) => spec.id !== 'd' && spec.id !== 'c');
+    t.same(runsIn(gap), [2, 1, 1]);
+    t.equal(back(gap), views(gap), 'a pack with a gap');
+    const apart = [tasks[0], tasks[4]] as Task[];
+    t.same(runsIn(apart), [1, 1]);
+    t.equal(back(apart), views(apart));
+    for (const mixed of [
+      tasks.map((task) => ({ ...task, attempt: task.spec.id === 'b' ? 1 : 0 })),
+      tasks.map((task) =>
+        task.spec.id === 'e' ? { ...task, spec: { ...task.spec, id: taskId('e\te') } } : task,
+      ),
+      tasks.map((task) =>
+        task.spec.id === 'e'
+          ? {
+              ...task,
+              spec: {
+                ...task.spec,
+                run: { type: 'exec' as const, argv: ['x'], env: {}, cwd: null },
+              },
+            }
+          : task,
+      ),
+    ]) {
+      t.equal(encodeAlivePack(mixed).indexOf(10) > 0, true, 'a mixed pack is encoded as lines');
+      t.equal(back(mixed), views(mixed));
+      t.same(
+        aliveIds(encodeAlivePack(mixed)),
+        mixed.map(({ spec }) => spec.id),
+      );
+    }
+  },
+);
+
+t.test(
+  'tasks that never ran or succeeded on the first attempt have a short encoding that loses nothing',
+  async (t) => {
+    const { state, apply } = bare();
+    apply(submit('a', { run: handler }), register('n', {}));
+    const fresh = taskOf(state.tasks.get(taskId('a')) as Task);
+    const first: Attempt = {
+      attempt: 1,
+      epoch: epoch(9),
+      nodeId: nodeId('n'),
+      assignedAtMs: 2,
+      startedAtMs: 3,
+      endedAtMs: 5,
+      end: 'succeeded',
+      reason: null,
+    };
+    const done: Task = {
+      ...fresh,
+      state: 'succeeded',
+      attempt: 1,
+      epoch: epoch(9),
+      nodeId: nodeId('n'),
+      finishedAtMs: 5,
+      revision: revision(7),
+      finishedSeq: 4,
+      attempts: [first],
+      result: NO_RESULT,
+    };
+    const odd: Partial<Task>[] = [
+      { state: 'failed' },
+      { attempt: 2 },
+      { epoch: epoch(8) },
+      { nodeId: nodeId('m') },
+      { nodeId: null },
+      { cancelRequested: true },
+      { backoffUntilMs: 10 },
+      { submittedAtMs: 2 },
+      { finishedAtMs: 6 },
+      { finishedAtMs: null },
+      { submittedRevision: revision(3) },
+      { revision: revision(8) },
+      { queuedSeq: 77 },
+      { finishedSeq: 9 },
+      { attempts: [first, first] },
+      { attempts: [] },
+      { progress: { fraction: 0.5, message: null } },
+      { result: null },
+      { result: { ...NO_RESULT, value: { x: 1 } } },
+      ...(
+        [
+          { attempt: 2 },
+          { epoch: epoch(8) },
+          { nodeId: nodeId('m') },
+          { assignedAtMs: 1 },
+          { startedAtMs: null },
+          { endedAtMs: 6 },
+          { endedAtMs: null },
+        ] as Partial<Attempt>[]
+      )
+        .concat([{ end: 'lost' }, { end: null }, { reason: 'x' }])
+        .map((one) => ({ attempts: [{ ...first, ...one }] })),
+    ];
+    const tasks = [fresh, done].flatMap((one) => [one, ...odd.map((but) => ({ ...one, ...but }))]);
+    const read = tasksInPack(encodeAlivePack(tasks));
+    t.equal(read.length, tasks.length);
+    for (let at = 0; at < tasks.length; at++)
+      t.equal(
+        JSON.stringify(read[at]),
+        JSON.stringify(tasks[at]),
+        JSON.stringify(odd[(at % (odd.length + 1)) - 1] ?? 'as usual'),
+      );
+    const sizeOf = (task: Task): number => encodeAlivePack([task]).length;
+    t.ok(sizeOf(fresh) + 30 < sizeOf({ ...fresh, cancelRequested: true }), 'short');
+    t.ok(sizeOf(done) + 30 < sizeOf({ ...done, cancelRequested: true }), 'short');
+  },
+);

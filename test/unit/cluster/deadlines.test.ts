@@ -1,4 +1,7 @@
-/** Delays and deadlines take effect at the time of a block, identically on every replica and across restarts. */
+/**
+ * Delays and deadlines take effect at the time of a block, identically on every replica and across
+ * restarts.
+ */
 import t from 'tap';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
 import { checkInvariants } from '../../invariants.js';
@@ -22,75 +25,103 @@ t.test('delay: counts from the submit, and a repeated submit is the same task', 
   t.equal(nextDueMs(c.state), c.atMs + 1000, 'a second attempt waits for its backoff only');
 });
 
-t.test('startBefore: a task that has not started fails, and one that has may be retried later', async (t) => {
-  const c = new Cluster();
-  const startBefore = c.atMs + 100;
-  c.register('n', { capacity: { slots: 1 } });
-  c.submit('begun', { startBefore, backoffMs: 0 });
-  c.submit('waits', { startBefore });
-  c.place();
-  c.report('begun', 'running');
-  t.equal(nextDueMs(c.state), startBefore);
-  c.wait(99).one(tick, 'ok');
-  t.equal(c.stateOf('waits'), 'pending');
-  c.wait(1).one(tick, 'ok');
-  t.match(c.task('waits'), { state: 'failed', attempts: [], result: { error: /^startBefore: it had not begun/ } });
-  t.match(c.events, [{ type: 'finished', taskId: 'waits', outcome: 'failed', ranMs: null }]);
-  c.wait(50).report('begun', 'failed');
-  t.equal(c.stateOf('begun'), 'pending');
-  t.same(c.place(), { begun: 'n' });
-  t.equal(nextDueMs(c.state), null);
-});
+t.test(
+  'startBefore: a task that has not started fails, and one that has may be retried later',
+  async (t) => {
+    const c = new Cluster();
+    const startBefore = c.atMs + 100;
+    c.register('n', { capacity: { slots: 1 } });
+    c.submit('begun', { startBefore, backoffMs: 0 });
+    c.submit('waits', { startBefore });
+    c.place();
+    c.report('begun', 'running');
+    t.equal(nextDueMs(c.state), startBefore);
+    c.wait(99).one(tick, 'ok');
+    t.equal(c.stateOf('waits'), 'pending');
+    c.wait(1).one(tick, 'ok');
+    t.match(c.task('waits'), {
+      state: 'failed',
+      attempts: [],
+      result: { error: /^startBefore: it had not begun/ },
+    });
+    t.match(c.events, [{ type: 'finished', taskId: 'waits', outcome: 'failed', ranMs: null }]);
+    c.wait(50).report('begun', 'failed');
+    t.equal(c.stateOf('begun'), 'pending');
+    t.same(c.place(), { begun: 'n' });
+    t.equal(nextDueMs(c.state), null);
+  },
+);
 
-t.test('a task that started in time is retried, even if its worker reported only the end of the first attempt', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { startBefore: c.atMs + 100, backoffMs: 200 });
-  c.place();
-  c.report('a', 'failed');
-  t.equal(nextDueMs(c.state), c.atMs + 200);
-  c.wait(200).one(tick, 'ok');
-  t.same(c.place(), { a: 'n' });
-});
+t.test(
+  'a task that started in time is retried, even if its worker reported only the end of the first attempt',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', { startBefore: c.atMs + 100, backoffMs: 200 });
+    c.place();
+    c.report('a', 'failed');
+    t.equal(nextDueMs(c.state), c.atMs + 200);
+    c.wait(200).one(tick, 'ok');
+    t.same(c.place(), { a: 'n' });
+  },
+);
 
-t.test('startBefore: an attempt that was assigned but never ran does not count as a start', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { startBefore: c.atMs + 100 });
-  c.place();
-  c.wait(150).one(tick, 'ok');
-  t.equal(c.stateOf('a'), 'assigned', 'its worker may be starting it');
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' }, 'ok');
-  c.register('m');
-  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('m') }] }, 'assigned').epochs, [0], 'it can no longer be assigned');
-  t.match(c.task('a'), { state: 'failed', result: { error: /^startBefore/ } });
-});
+t.test(
+  'startBefore: an attempt that was assigned but never ran does not count as a start',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', { startBefore: c.atMs + 100 });
+    c.place();
+    c.wait(150).one(tick, 'ok');
+    t.equal(c.stateOf('a'), 'assigned', 'its worker may be starting it');
+    c.one(
+      { type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' },
+      'ok',
+    );
+    c.register('m');
+    t.same(
+      c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('m') }] }, 'assigned')
+        .epochs,
+      [0],
+      'it can no longer be assigned',
+    );
+    t.match(c.task('a'), { state: 'failed', result: { error: /^startBefore/ } });
+  },
+);
 
-t.test('endBefore: at the deadline the task fails in any state, and its worker stops it', async (t) => {
-  const c = new Cluster();
-  const endBefore = c.atMs + 100;
-  c.register('n', { capacity: { slots: 2 } });
-  for (const id of ['runs', 'unwanted', 'waits']) c.submit(id, { endBefore });
-  c.place();
-  c.report('runs', 'running');
-  const { epoch } = c.task('runs');
-  c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'changed my mind' }, 'ok');
-  c.wait(100).one(tick, 'ok');
-  t.match(c.task('runs'), {
-    state: 'failed',
-    attempt: 1,
-    attempts: [{ end: 'timedOut', reason: /^endBefore: it had not ended/ }],
-    result: { error: /^endBefore/ },
-  });
-  t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
-  t.match(c.task('waits'), { state: 'failed', result: { error: /^endBefore/ } });
-  t.match(
-    c.events.filter(({ type }) => type === 'stop'),
-    [{ taskId: 'runs', reason: 'superseded' }, { taskId: 'unwanted' }],
-  );
-  t.equal(c.reportAs('n', c.node('n').session, 'runs', epoch, 'succeeded'), 'superseded', 'the report came too late');
-  t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
-});
+t.test(
+  'endBefore: at the deadline the task fails in any state, and its worker stops it',
+  async (t) => {
+    const c = new Cluster();
+    const endBefore = c.atMs + 100;
+    c.register('n', { capacity: { slots: 2 } });
+    for (const id of ['runs', 'unwanted', 'waits']) c.submit(id, { endBefore });
+    c.place();
+    c.report('runs', 'running');
+    const { epoch } = c.task('runs');
+    c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'changed my mind' }, 'ok');
+    c.wait(100).one(tick, 'ok');
+    t.match(c.task('runs'), {
+      state: 'failed',
+      attempt: 1,
+      attempts: [{ end: 'timedOut', reason: /^endBefore: it had not ended/ }],
+      result: { error: /^endBefore/ },
+    });
+    t.equal(c.stateOf('unwanted'), 'cancelled', 'a requested cancellation takes precedence');
+    t.match(c.task('waits'), { state: 'failed', result: { error: /^endBefore/ } });
+    t.match(
+      c.events.filter(({ type }) => type === 'stop'),
+      [{ taskId: 'runs', reason: 'superseded' }, { taskId: 'unwanted' }],
+    );
+    t.equal(
+      c.reportAs('n', c.node('n').session, 'runs', epoch, 'succeeded'),
+      'superseded',
+      'the report came too late',
+    );
+    t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
+  },
+);
 
 t.test('a success exactly at the deadline is too late, and an earlier one counts', async (t) => {
   const c = new Cluster();
@@ -104,30 +135,40 @@ t.test('a success exactly at the deadline is too late, and an earlier one counts
   t.same([c.stateOf('in-time'), c.stateOf('late')], ['succeeded', 'failed']);
 });
 
-t.test('thousands of tasks that expire together fail in batches, and none is placed meanwhile', async (t) => {
-  const { state, apply } = bare(10);
-  const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startBefore: 3 }));
-  apply(register('n', { capacity: { slots: 10_000 } }), ...submits);
-  apply(tick);
-  t.equal(state.counts.failed, 0);
-  for (const failed of [2000, 4000, 4500]) {
-    const last = { taskId: taskId('t4499'), nodeId: nodeId('n') };
-    t.same(apply({ type: 'assign', pairs: [last] }).outcomes, [{ code: 'assigned', epochs: [0] }]);
-    t.equal(state.counts.failed, failed);
-  }
-  t.equal(nextDueMs(state), null);
-});
+t.test(
+  'thousands of tasks that expire together fail in batches, and none is placed meanwhile',
+  async (t) => {
+    const { state, apply } = bare(10);
+    const submits = Array.from({ length: 4500 }, (_, at) => submit(`t${at}`, { startBefore: 3 }));
+    apply(register('n', { capacity: { slots: 10_000 } }), ...submits);
+    apply(tick);
+    t.equal(state.counts.failed, 0);
+    for (const failed of [2000, 4000, 4500]) {
+      const last = { taskId: taskId('t4499'), nodeId: nodeId('n') };
+      t.same(apply({ type: 'assign', pairs: [last] }).outcomes, [
+        { code: 'assigned', epochs: [0] },
+      ]);
+      t.equal(state.counts.failed, failed);
+    }
+    t.equal(nextDueMs(state), null);
+  },
+);
 
 t.test('when more tasks become due than one block handles, the next block continues', async (t) => {
   const { state, apply } = bare();
   const many = 2 * RELEASED_PER_BLOCK_MAX + 5;
-  apply(...Array.from({ length: many }, (_, at) => submit(`t${at}`, { delay: 1 })), register('n', {}));
+  apply(
+    ...Array.from({ length: many }, (_, at) => submit(`t${at}`, { delay: 1 })),
+    register('n', {}),
+  );
   apply(tick);
   t.equal(state.queues.delayed.items.length, RELEASED_PER_BLOCK_MAX + 5);
   checkInvariants(state);
   t.equal(nextDueMs(state), 2, 'a tick is due at once');
   const last = taskId(`t${many - 1}`);
-  t.match(apply({ type: 'assign', pairs: [{ taskId: last, nodeId: nodeId('n') }] }), { outcomes: [{ epochs: [1] }] });
+  t.match(apply({ type: 'assign', pairs: [{ taskId: last, nodeId: nodeId('n') }] }), {
+    outcomes: [{ epochs: [1] }],
+  });
   t.equal(state.queues.delayed.items.length, 4, 'it can be assigned before it has been moved');
   checkInvariants(state);
 });

@@ -1,6 +1,7 @@
 /**
- * A field is declared in one table (words/model.ts) and nowhere else. This file adds a new field to each table, then loads the rest of src/cluster, and
- * checks that the field appears wherever tasks, attempts, results and nodes do.
+ * A field is declared in one table (words/model.ts) and nowhere else. This file adds a new field to
+ * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
+ * attempts, results and nodes do.
  */
 import t from 'tap';
 import type { NodeEntry, TaskEntry } from '../../../src/cluster/state/entries.js';
@@ -18,8 +19,19 @@ import {
   TIME_OPTIONS,
 } from '../../../src/cluster/words/model.js';
 
-for (const table of [TASK_OPTIONS, RUN_OPTIONS, NEW_TASK, NEW_ATTEMPT, NO_RESULT, NODE_OFFER, BLANK_SPEC, BLANK_TASK]) Object.assign(table, { probe: 'usual' });
-for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(table, { rack: 'any' });
+for (const table of [
+  TASK_OPTIONS,
+  RUN_OPTIONS,
+  NEW_TASK,
+  NEW_ATTEMPT,
+  NO_RESULT,
+  NODE_OFFER,
+  BLANK_SPEC,
+  BLANK_TASK,
+])
+  Object.assign(table, { probe: 'usual' });
+for (const table of [PLACEMENT_OPTIONS, TASK_OPTIONS, BLANK_SPEC])
+  Object.assign(table, { rack: 'any' });
 for (const table of [TIME_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(table, { remindAt: 0 });
 (TIME_OPTION_NAMES as string[]).push('remindAt');
 
@@ -29,7 +41,9 @@ const { taskWithDates } = await import('../../../src/cluster/rules/dates.js');
 const { givenOptions } = await import('../../../src/manager/api/handlers/options-given.js');
 const { markTask } = await import('../../../src/cluster/state/changes.js');
 const { nodeId, taskId } = await import('../../../src/cluster/words/ids.js');
-const { assignmentOf, findTask, nodeView, taskView } = await import('../../../src/cluster/rules/views.js');
+const { assignmentOf, findTask, nodeView, taskView } = await import(
+  '../../../src/cluster/rules/views.js'
+);
 
 /** Untyped, because no options type knows the field. */
 const OWN: object = { probe: 'own' };
@@ -41,10 +55,16 @@ t.test('a field added only to its table reaches every replica, record and view',
   const everywhere = (what: (replica: typeof c.leader) => unknown, expected: object): void => {
     for (const [name, replica] of Object.entries(replicas)) t.match(what(replica), expected, name);
   };
-  const task = (id: string) => (replica: typeof c.leader) => findTask(replica.state, taskId(id), replica.finished);
+  const task = (id: string) => (replica: typeof c.leader) =>
+    findTask(replica.state, taskId(id), replica.finished);
 
   // Task options: among tasks that differ only in this field, alone, and on a program.
-  c.apply(submit('usual'), submit('a', OWN), submit('b', OWN), submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }));
+  c.apply(
+    submit('usual'),
+    submit('a', OWN),
+    submit('b', OWN),
+    submit('exec', { run: { type: 'exec', argv: ['true'] }, ...OWN }),
+  );
   everywhere(task('usual'), { spec: USUAL });
   for (const id of ['a', 'b', 'exec']) everywhere(task(id), { spec: OWN });
   c.one(submit('a', OWN), 'existing');
@@ -54,9 +74,13 @@ t.test('a field added only to its table reaches every replica, record and view',
   // Fields that a worker registers for its node.
   c.one({ ...register('n', {}), ...OWN } as ReturnType<typeof register>, 'registered');
   c.one(register('m', { capacity: { slots: 0 } }), 'registered');
-  everywhere((replica) => ['n', 'm'].map((id) => nodeView(replica.state.nodes.get(nodeId(id)) as NodeEntry)), [OWN, USUAL]);
+  everywhere(
+    (replica) => ['n', 'm'].map((id) => nodeView(replica.state.nodes.get(nodeId(id)) as NodeEntry)),
+    [OWN, USUAL],
+  );
 
-  // Status fields of a task and its attempt. No command sets them, so the test sets them in every replica.
+  // Status fields of a task and its attempt. No command sets them, so the test sets them in every
+  // replica.
   c.place();
   for (const { state } of Object.values(replicas)) {
     const entry = state.tasks.getForUpdate(taskId('a')) as TaskEntry;
@@ -76,17 +100,31 @@ t.test('a field added only to its table reaches every replica, record and view',
   c.report('a', 'succeeded', OWN);
   c.report('b', 'succeeded');
   everywhere(task('a'), { state: 'succeeded', ...OWN, attempts: [OWN], result: OWN, spec: OWN });
-  everywhere(task('b'), { state: 'succeeded', ...USUAL, attempts: [USUAL], result: USUAL, spec: OWN });
+  everywhere(task('b'), {
+    state: 'succeeded',
+    ...USUAL,
+    attempts: [USUAL],
+    result: USUAL,
+    spec: OWN,
+  });
   t.match(taskView(c.task('a')), { result: OWN });
 });
 
 t.test('an added option survives in a long, dehydrated backlog', async (t) => {
   const c = new Cluster();
-  c.apply(...Array.from({ length: 40 }, (_, at) => submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) })));
+  c.apply(
+    ...Array.from({ length: 40 }, (_, at) =>
+      submit(`t${at}`, { run: handler, ...(at % 7 === 0 ? OWN : {}) }),
+    ),
+  );
   c.register('n', { capacity: { slots: 40 } });
   c.place();
   for (const replica of [c.leader, c.follower, c.restarted])
-    for (let at = 0; at < 40; at++) t.match(findTask(replica.state, taskId(`t${at}`), replica.finished)?.spec, at % 7 === 0 ? OWN : USUAL);
+    for (let at = 0; at < 40; at++)
+      t.match(
+        findTask(replica.state, taskId(`t${at}`), replica.finished)?.spec,
+        at % 7 === 0 ? OWN : USUAL,
+      );
 });
 
 t.test('an added placement option separates queues', async (t) => {
@@ -101,15 +139,19 @@ t.test('an added placement option separates queues', async (t) => {
   );
 });
 
-t.test('an added time option is taken and shown as a date, also across a date correction', async (t) => {
-  const c = new Cluster();
-  const request = { remindAt: 2e12 };
-  const submitNow = () => submit('a', givenOptions(request as never, c.state.stretches) as object);
-  c.apply({ type: 'setClock', offMs: 0, aheadMs: 5000 });
-  c.one(submitNow(), 'submitted');
-  const task = c.state.tasks.get(taskId('a')) as TaskEntry;
-  t.match(task.spec, { remindAt: 2e12 - 5000 });
-  t.match(taskWithDates(taskView(task), c.state.stretches), request);
-  c.apply({ type: 'setClock', offMs: 0, aheadMs: 9000 });
-  c.one(submitNow(), 'existing');
-});
+t.test(
+  'an added time option is taken and shown as a date, also across a date correction',
+  async (t) => {
+    const c = new Cluster();
+    const request = { remindAt: 2e12 };
+    const submitNow = () =>
+      submit('a', givenOptions(request as never, c.state.stretches) as object);
+    c.apply({ type: 'setClock', offMs: 0, aheadMs: 5000 });
+    c.one(submitNow(), 'submitted');
+    const task = c.state.tasks.get(taskId('a')) as TaskEntry;
+    t.match(task.spec, { remindAt: 2e12 - 5000 });
+    t.match(taskWithDates(taskView(task), c.state.stretches), request);
+    c.apply({ type: 'setClock', offMs: 0, aheadMs: 9000 });
+    c.one(submitNow(), 'existing');
+  },
+);

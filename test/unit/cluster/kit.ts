@@ -3,16 +3,41 @@ import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import { changesDurable, liveRecords, takeChanges } from '../../../src/cluster/state/changes.js';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
 import { FINISHED_RANGE, tasksInPack } from '../../../src/cluster/format/records.js';
-import type { Block, Command, HeldAttempt, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
-import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/cluster/words/ids.js';
+import type {
+  Block,
+  Command,
+  HeldAttempt,
+  Outcome,
+  ReportItem,
+} from '../../../src/cluster/words/command.js';
+import {
+  epoch,
+  nodeId,
+  revision,
+  session,
+  type TaskId,
+  taskId,
+} from '../../../src/cluster/words/ids.js';
 import { checkInvariants } from '../../invariants.js';
-import type { Abilities, AttemptResult, NodeOffer, Resources, Task } from '../../../src/cluster/words/model.js';
+import type {
+  Abilities,
+  AttemptResult,
+  NodeOffer,
+  Resources,
+  Task,
+} from '../../../src/cluster/words/model.js';
 import { Restore, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
 import type { ChangeLog } from '../../../src/cluster/state/change-log.js';
 import { type ChangeFilter, ChangeTail } from '../../../src/cluster/rules/record.js';
 import type { Change } from '../../../src/cluster/words/change.js';
 import type { SpecRequest } from '../../../src/cluster/rules/spec.js';
-import { type Applied, type ClusterEvent, type ClusterState, type FinishedLookup, newState } from '../../../src/cluster/state/state.js';
+import {
+  type Applied,
+  type ClusterEvent,
+  type ClusterState,
+  type FinishedLookup,
+  newState,
+} from '../../../src/cluster/state/state.js';
 import { findTask, specFromRequest } from '../../../src/cluster/rules/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
 
@@ -21,7 +46,10 @@ export class Replica {
   readonly #hotTasks: number | undefined;
   state: ClusterState;
   readonly records = new Map<string, Uint8Array>();
-  #writes: { readonly mark: number; readonly changes: ReturnType<typeof takeChanges>['changes'] }[] = [];
+  #writes: {
+    readonly mark: number;
+    readonly changes: ReturnType<typeof takeChanges>['changes'];
+  }[] = [];
 
   constructor(hotTasks?: number) {
     this.#hotTasks = hotTasks;
@@ -60,7 +88,8 @@ export class Replica {
     const restore = new Restore(newState(this.#hotTasks));
     const keys = [...this.records.keys()].sort();
     for (const { gte, lt } of RESTORE_RANGES) {
-      for (const key of keys) if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
+      for (const key of keys)
+        if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
     }
     this.state = restore.finish();
     checkInvariants(this.state);
@@ -68,10 +97,15 @@ export class Replica {
 
   /** The whole state as text, including finished tasks. Has no side effects. */
   dump(): string {
-    const text = liveRecords(this.state).map(({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`);
-    const ids = new Set<TaskId>([...this.state.finished.unread.values()].flatMap((pack) => pack.ids));
+    const text = liveRecords(this.state).map(
+      ({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`,
+    );
+    const ids = new Set<TaskId>(
+      [...this.state.finished.unread.values()].flatMap((pack) => pack.ids),
+    );
     for (const [key, value] of this.records)
-      if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt) for (const task of tasksInPack(value)) ids.add(task.spec.id);
+      if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
+        for (const task of tasksInPack(value)) ids.add(task.spec.id);
     for (const id of [...ids].sort()) {
       if (this.state.tasks.has(id)) continue;
       const task = findTask(this.state, id, this.finished);
@@ -82,7 +116,11 @@ export class Replica {
 }
 
 /** Reads a whole record of changes, in small steps. */
-export function changesIn(log: ChangeLog, lookup: FinishedLookup, filter: ChangeFilter = {}): Change[] {
+export function changesIn(
+  log: ChangeLog,
+  lookup: FinishedLookup,
+  filter: ChangeFilter = {},
+): Change[] {
   const tail = new ChangeTail(log, log.begin, filter, lookup);
   const changes: Change[] = [];
   for (let steps = 0; !tail.atEnd; steps++) {
@@ -98,7 +136,9 @@ export const bare = (hotTasks?: number) => {
   let index = 0;
   const records = new Map<string, Uint8Array>();
   const apply = (...commands: Command[]): Applied => {
-    const applied = applyBlock(state, { atMs: ++index, commands }, revision(index), (key) => records.get(key));
+    const applied = applyBlock(state, { atMs: ++index, commands }, revision(index), (key) =>
+      records.get(key),
+    );
     state.tasks.compact();
     return applied;
   };
@@ -118,8 +158,9 @@ export const bareAt = () => {
 };
 
 /**
- * Applies commands to three replicas, which must agree after every step: a leader, a follower that decodes each block from bytes, and a replica that restarts
- * after every block. The last two dehydrate waiting tasks (task-store.ts); the leader does not.
+ * Applies commands to three replicas, which must agree after every step: a leader, a follower that
+ * decodes each block from bytes, and a replica that restarts after every block. The last two
+ * dehydrate waiting tasks (task-store.ts); the leader does not.
  */
 export class Cluster {
   static readonly codes = new Set<Outcome['code']>();
@@ -140,7 +181,11 @@ export class Cluster {
     const { outcomes, events } = this.leader.apply(block, this.index);
     const bytes = encodeBlock(block);
     for (const replica of [this.follower, this.restarted]) {
-      assert.deepEqual(replica.apply(decodeBlock(bytes), this.index), { outcomes, events }, 'every replica comes to the same outcomes and events');
+      assert.deepEqual(
+        replica.apply(decodeBlock(bytes), this.index),
+        { outcomes, events },
+        'every replica comes to the same outcomes and events',
+      );
     }
     this.restarted.restart();
     const dump = this.leader.dump();
@@ -151,7 +196,10 @@ export class Cluster {
     return outcomes;
   }
 
-  one<Code extends Outcome['code']>(command: Command, code: Code): Extract<Outcome, { code: Code }> {
+  one<Code extends Outcome['code']>(
+    command: Command,
+    code: Code,
+  ): Extract<Outcome, { code: Code }> {
     const [outcome] = this.apply(command);
     assert.equal(outcome?.code, code, JSON.stringify(outcome));
     return outcome as Extract<Outcome, { code: Code }>;
@@ -189,8 +237,23 @@ export class Cluster {
     return this.reportAs(node.id, node.session, id, task.epoch, state, result);
   }
 
-  reportAs(node: string, under: number, id: string, ofEpoch: number, state: ReportItem['state'], result: Partial<AttemptResult> = {}): string {
-    const outcome = this.one({ type: 'report', nodeId: nodeId(node), session: session(under), items: [item(id, ofEpoch, state, result)] }, 'reported');
+  reportAs(
+    node: string,
+    under: number,
+    id: string,
+    ofEpoch: number,
+    state: ReportItem['state'],
+    result: Partial<AttemptResult> = {},
+  ): string {
+    const outcome = this.one(
+      {
+        type: 'report',
+        nodeId: nodeId(node),
+        session: session(under),
+        items: [item(id, ofEpoch, state, result)],
+      },
+      'reported',
+    );
     return outcome.verdicts[0] as string;
   }
 
@@ -265,7 +328,12 @@ export const NOTHING: AttemptResult = {
   final: false,
 };
 
-export const item = (id: string, ofEpoch: number, state: ReportItem['state'], result: Partial<AttemptResult> = {}): ReportItem =>
+export const item = (
+  id: string,
+  ofEpoch: number,
+  state: ReportItem['state'],
+  result: Partial<AttemptResult> = {},
+): ReportItem =>
   state === 'running'
     ? { taskId: taskId(id), epoch: epoch(ofEpoch), state, progress: null }
     : { taskId: taskId(id), epoch: epoch(ofEpoch), state, result: { ...NOTHING, ...result } };

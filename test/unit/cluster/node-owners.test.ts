@@ -9,19 +9,29 @@ const putToken = (id: string, more: Partial<Token> = {}): Command => ({
   type: 'putToken',
   token: { id, name: id, role: 'worker', hash: 'h', madeAtMs: 0, endsAtMs: null, ...more },
 });
-const issue = (tokenId: string, key: string, renewsKey: string | null = null, name = 'n'): Command => ({
+const issue = (
+  tokenId: string,
+  key: string,
+  renewsKey: string | null = null,
+  name = 'n',
+): Command => ({
   type: 'issueCertificate',
   id: `worker/${name}/1`,
   worker: { nodeId: nodeId(name), tokenId, key, renewsKey },
 });
-const registerAs = (tokenId: string, key: string | null): Command => ({ ...register('n', { labels: { own: 'x' } }), credential: { tokenId, key } }) as Command;
+const registerAs = (tokenId: string, key: string | null): Command =>
+  ({ ...register('n', { labels: { own: 'x' } }), credential: { tokenId, key } }) as Command;
 
 t.test('a name belongs to its key, then to its token, until an operator removes it', async (t) => {
   const c = new Cluster();
   c.apply(putToken('a'), putToken('b'));
   c.one(issue('a', 'k1'), 'ok');
   c.one(issue('a', 'k1'), 'ok');
-  t.match(c.one(issue('a', 'k2'), 'nodeOwned'), { reason: 'inUse' }, 'reserved until its worker registers');
+  t.match(
+    c.one(issue('a', 'k2'), 'nodeOwned'),
+    { reason: 'inUse' },
+    'reserved until its worker registers',
+  );
   c.wait(5000).one(issue('a', 'k2'), 'ok');
   c.one(registerAs('a', 'k1'), 'credentialRevoked');
   const { session } = c.one(registerAs('a', 'k2'), 'registered');
@@ -29,7 +39,11 @@ t.test('a name belongs to its key, then to its token, until an operator removes 
   c.one({ type: 'loseNode', nodeId: n, session, reason: 'silent' }, 'ok');
   t.match(c.one(issue('b', 'k3'), 'nodeOwned'), { reason: 'otherToken' });
   c.one({ type: 'removeNode', nodeId: n, session }, 'ok');
-  t.match(c.one(issue('b', 'k3'), 'nodeOwned'), { reason: 'otherToken' }, 'only an operator frees the name');
+  t.match(
+    c.one(issue('b', 'k3'), 'nodeOwned'),
+    { reason: 'otherToken' },
+    'only an operator frees the name',
+  );
   c.one(issue('a', 'k3'), 'ok');
   c.one(issue('a', 'k2', 'k2'), 'credentialRevoked');
   c.one({ type: 'removeNode', nodeId: n }, 'ok');
@@ -59,10 +73,24 @@ t.test('without TLS a name belongs to its token', async (t) => {
   ]);
 });
 
-t.test('a flood of names is bounded, and evicts neither living nodes nor those of other tokens', async (t) => {
-  const { state, apply } = bare();
-  apply(putToken('a'), putToken('b'), issue('a', 'k', null, 'away'), issue('b', 'k'), registerAs('b', 'k'));
-  apply(...Array.from({ length: MAX_NODE_OWNERS }, (_, index) => issue('b', 'k', null, `x${index}`)));
-  const { nodeOwners } = state.access;
-  t.same([nodeOwners.size, ...['away', 'n', 'x0'].map((name) => nodeOwners.has(nodeId(name)))], [MAX_NODE_OWNERS, true, true, false]);
-});
+t.test(
+  'a flood of names is bounded, and evicts neither living nodes nor those of other tokens',
+  async (t) => {
+    const { state, apply } = bare();
+    apply(
+      putToken('a'),
+      putToken('b'),
+      issue('a', 'k', null, 'away'),
+      issue('b', 'k'),
+      registerAs('b', 'k'),
+    );
+    apply(
+      ...Array.from({ length: MAX_NODE_OWNERS }, (_, index) => issue('b', 'k', null, `x${index}`)),
+    );
+    const { nodeOwners } = state.access;
+    t.same(
+      [nodeOwners.size, ...['away', 'n', 'x0'].map((name) => nodeOwners.has(nodeId(name)))],
+      [MAX_NODE_OWNERS, true, true, false],
+    );
+  },
+);

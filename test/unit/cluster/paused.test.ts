@@ -23,28 +23,45 @@ t.test('pausing a handler holds its tasks, and others still run', async (t) => {
   c.submit('a', resize);
   c.submit('b');
   t.same(c.place(), { b: 'n' });
-  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
-  t.match(explain(c.state, c.task('a')), { summary: /Its handler is paused since 1000000/, unblock: [/quorate resume --handler resize/] });
-  t.equal(longestWaitSinceMs(c.state.queues, c.state.paused), null, 'a paused task does not count as waiting for a node');
+  t.same(
+    c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned')
+      .epochs,
+    [0],
+  );
+  t.match(explain(c.state, c.task('a')), {
+    summary: /Its handler is paused since 1000000/,
+    unblock: [/quorate resume --handler resize/],
+  });
+  t.equal(
+    longestWaitSinceMs(c.state.queues, c.state.paused),
+    null,
+    'a paused task does not count as waiting for a node',
+  );
   c.report('before', 'succeeded');
   c.one(resume('resize'), 'ok');
   t.same(c.events, [{ type: 'placeable' }]);
   t.same(c.place(), { a: 'n' });
 });
 
-t.test('pausing everything includes programs, and a handler paused by name stays paused', async (t) => {
-  const c = new Cluster();
-  c.register('n', { capacity: { slots: 9 } });
-  c.submit('program', { run: { type: 'exec', argv: ['true'] } });
-  c.submit('a', resize);
-  c.apply(pause('resize'), pause());
-  t.same(c.place(), {});
-  t.match(explain(c.state, c.task('program')), { summary: /The whole cluster is paused/, unblock: [/quorate resume\./] });
-  c.one(resume(), 'ok');
-  t.same(c.place(), { program: 'n' });
-  c.one(resume('resize'), 'ok');
-  t.same(c.place(), { a: 'n' });
-});
+t.test(
+  'pausing everything includes programs, and a handler paused by name stays paused',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n', { capacity: { slots: 9 } });
+    c.submit('program', { run: { type: 'exec', argv: ['true'] } });
+    c.submit('a', resize);
+    c.apply(pause('resize'), pause());
+    t.same(c.place(), {});
+    t.match(explain(c.state, c.task('program')), {
+      summary: /The whole cluster is paused/,
+      unblock: [/quorate resume\./],
+    });
+    c.one(resume(), 'ok');
+    t.same(c.place(), { program: 'n' });
+    c.one(resume('resize'), 'ok');
+    t.same(c.place(), { a: 'n' });
+  },
+);
 
 t.test('a paused suspect is not retried', async (t) => {
   const c = new Cluster();

@@ -1,11 +1,21 @@
-/** Random commands with fixed seeds: every guarantee holds in any order, and a restart changes nothing. */
+/**
+ * Random commands with fixed seeds: every guarantee holds in any order, and a restart changes
+ * nothing.
+ */
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
 import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
 import { type Change, isBefore } from '../../../src/cluster/words/change.js';
 import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
-import { epoch, type NodeId, nodeId, session, type TaskId, taskId } from '../../../src/cluster/words/ids.js';
+import {
+  epoch,
+  type NodeId,
+  nodeId,
+  session,
+  type TaskId,
+  taskId,
+} from '../../../src/cluster/words/ids.js';
 import { FINISHED, type Task } from '../../../src/cluster/words/model.js';
 import { findTask } from '../../../src/cluster/rules/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
@@ -15,25 +25,79 @@ const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
 
-/** An abstract step, which is turned into a command that fits the current state. Purely random commands would almost all be refused. */
+/**
+ * An abstract step, which is turned into a command that fits the current state. Purely random
+ * commands would almost all be refused.
+ */
 const step = fc.oneof(
-  { weight: 6, arbitrary: fc.record({ do: fc.constant('submit' as const), task: fc.nat(6), kind: fc.nat(11) }) },
-  { weight: 8, arbitrary: fc.record({ do: fc.constant('place' as const), pairs: fc.integer({ min: 1, max: 5 }) }) },
-  { weight: 10, arbitrary: fc.record({ do: fc.constant('report' as const), pick: fc.nat(20), end: fc.nat(6), stale: fc.nat(9) }) },
+  {
+    weight: 6,
+    arbitrary: fc.record({ do: fc.constant('submit' as const), task: fc.nat(6), kind: fc.nat(11) }),
+  },
+  {
+    weight: 8,
+    arbitrary: fc.record({
+      do: fc.constant('place' as const),
+      pairs: fc.integer({ min: 1, max: 5 }),
+    }),
+  },
+  {
+    weight: 10,
+    arbitrary: fc.record({
+      do: fc.constant('report' as const),
+      pick: fc.nat(20),
+      end: fc.nat(6),
+      stale: fc.nat(9),
+    }),
+  },
   {
     weight: 3,
-    arbitrary: fc.record({ do: fc.constant('register' as const), node: fc.nat(2), again: fc.boolean(), slots: fc.nat(4), hold: fc.nat(3), zone: fc.nat(1) }),
+    arbitrary: fc.record({
+      do: fc.constant('register' as const),
+      node: fc.nat(2),
+      again: fc.boolean(),
+      slots: fc.nat(4),
+      hold: fc.nat(3),
+      zone: fc.nat(1),
+    }),
   },
   { weight: 3, arbitrary: fc.record({ do: fc.constant('restart' as const), node: fc.nat(2) }) },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('cancel' as const), task: fc.nat(6) }) },
   { weight: 3, arbitrary: fc.record({ do: fc.constant('retry' as const), task: fc.nat(6) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('pause' as const), handler: fc.constantFrom('work', null), wanted: fc.nat(2) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('lose' as const), node: fc.nat(2), stale: fc.nat(3) }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({
+      do: fc.constant('pause' as const),
+      handler: fc.constantFrom('work', null),
+      wanted: fc.nat(2),
+    }),
+  },
+  {
+    weight: 1,
+    arbitrary: fc.record({ do: fc.constant('lose' as const), node: fc.nat(2), stale: fc.nat(3) }),
+  },
   { weight: 1, arbitrary: fc.record({ do: fc.constant('remove' as const), node: fc.nat(2) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('drain' as const), node: fc.nat(2), draining: fc.boolean() }) },
-  { weight: 2, arbitrary: fc.record({ do: fc.constant('timeout' as const), task: fc.nat(6), stale: fc.nat(3) }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({
+      do: fc.constant('drain' as const),
+      node: fc.nat(2),
+      draining: fc.boolean(),
+    }),
+  },
+  {
+    weight: 2,
+    arbitrary: fc.record({
+      do: fc.constant('timeout' as const),
+      task: fc.nat(6),
+      stale: fc.nat(3),
+    }),
+  },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('forget' as const), task: fc.nat(6) }) },
-  { weight: 1, arbitrary: fc.record({ do: fc.constant('assign' as const), task: fc.nat(6), node: fc.nat(2) }) },
+  {
+    weight: 1,
+    arbitrary: fc.record({ do: fc.constant('assign' as const), task: fc.nat(6), node: fc.nat(2) }),
+  },
   { weight: 2, arbitrary: fc.record({ do: fc.constant('tick' as const) }) },
 );
 type Step = typeof step extends fc.Arbitrary<infer Value> ? Value : never;
@@ -66,24 +130,36 @@ function commandOf(replica: Replica, what: Step): Command {
         { unique: { key: 'k', for: 90, onConflict: 'ignore' as const }, attemptsMax: 1 },
         { unique: { key: 'k', for: 30, onConflict: 'replace' as const }, attemptsMax: 2, delay: 5 },
       ];
-      return submit(TASKS[what.task] as string, { run: handler, backoffMs: 30, timeoutMs: 9, ...kinds[what.kind] });
+      return submit(TASKS[what.task] as string, {
+        run: handler,
+        backoffMs: 30,
+        timeoutMs: 9,
+        ...kinds[what.kind],
+      });
     }
     case 'place':
       return { type: 'assign', pairs: plan(state, what.pairs) };
     case 'assign':
       return { type: 'assign', pairs: [{ taskId: task(what.task), nodeId: node(what.node) }] };
     case 'report': {
-      const on = [...state.tasks.values()].filter(({ nodeId: at }) => at !== null).sort((a, b) => a.epoch - b.epoch);
+      const on = [...state.tasks.values()]
+        .filter(({ nodeId: at }) => at !== null)
+        .sort((a, b) => a.epoch - b.epoch);
       const current = on[what.pick % Math.max(1, on.length)];
       const of = current?.spec.id ?? taskId(TASKS[what.pick % 7] as string);
-      const at = state.nodes.get(what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)));
+      const at = state.nodes.get(
+        what.stale === 1 ? node(what.pick % 3) : (current?.nodeId ?? node(what.pick % 3)),
+      );
       const said = ENDS[what.end] ?? 'running';
       const given = (current?.epoch ?? 1) - (what.stale === 2 ? 1 : 0) + (what.stale === 3 ? 1 : 0);
       return {
         type: 'report',
         nodeId: at?.id ?? node(0),
         session: session((at?.session ?? 1) - (what.stale === 0 ? 1 : 0)),
-        items: [item(of, given, said), ...(what.stale === 4 ? [item(of, given, said), item(of, given, 'succeeded')] : [])],
+        items: [
+          item(of, given, said),
+          ...(what.stale === 4 ? [item(of, given, said), item(of, given, 'succeeded')] : []),
+        ],
       };
     }
     case 'register': {
@@ -101,7 +177,12 @@ function commandOf(replica: Replica, what: Step): Command {
     }
     case 'restart': {
       const name = NODES[what.node] as string;
-      return register(name, { incarnation: `worker.${state.session}`, capacity: { slots: 4 }, labels: { zone: 'z1' }, held: [] });
+      return register(name, {
+        incarnation: `worker.${state.session}`,
+        capacity: { slots: 4 },
+        labels: { zone: 'z1' },
+        held: [],
+      });
     }
     case 'cancel':
       return { type: 'cancel', taskId: task(what.task), reason: 'random', by: 'alice' };
@@ -113,7 +194,9 @@ function commandOf(replica: Replica, what: Step): Command {
       return {
         type: 'loseNode',
         nodeId: node(what.node),
-        session: session((state.nodes.get(node(what.node))?.session ?? 1) - (what.stale === 0 ? 1 : 0)),
+        session: session(
+          (state.nodes.get(node(what.node))?.session ?? 1) - (what.stale === 0 ? 1 : 0),
+        ),
         reason: 'random',
       };
     case 'remove':
@@ -124,7 +207,9 @@ function commandOf(replica: Replica, what: Step): Command {
       return {
         type: 'timeoutAttempt',
         taskId: task(what.task),
-        epoch: epoch((state.tasks.getForUpdate(task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0)),
+        epoch: epoch(
+          (state.tasks.getForUpdate(task(what.task))?.epoch ?? 1) - (what.stale === 0 ? 1 : 0),
+        ),
       };
     case 'forget':
       return { type: 'forget', upTo: state.finished.forgottenSeq + what.task };
@@ -152,18 +237,30 @@ class Promises {
         this.#done.delete(command.taskId);
         this.#hurried.add(command.taskId);
       }
-      if (outcome.code === 'assigned') for (const given of outcome.epochs) if (given !== 0) this.#lastEpoch = this.#grows(given, this.#lastEpoch, 'epochs');
-      if (outcome.code === 'registered') this.#lastSession = this.#grows(outcome.session, this.#lastSession, 'sessions');
-      if (outcome.code === 'reported') for (const verdict of outcome.verdicts) this.#count(`report ${verdict}`);
+      if (outcome.code === 'assigned')
+        for (const given of outcome.epochs)
+          if (given !== 0) this.#lastEpoch = this.#grows(given, this.#lastEpoch, 'epochs');
+      if (outcome.code === 'registered')
+        this.#lastSession = this.#grows(outcome.session, this.#lastSession, 'sessions');
+      if (outcome.code === 'reported')
+        for (const verdict of outcome.verdicts) this.#count(`report ${verdict}`);
     });
-    const forgotten = Math.max(0, ...block.commands.map((command) => (command.type === 'forget' ? command.upTo : 0)));
+    const forgotten = Math.max(
+      0,
+      ...block.commands.map((command) => (command.type === 'forget' ? command.upTo : 0)),
+    );
     for (const name of TASKS) {
       const id = taskId(name);
       const task = findTask(replica.state, id, replica.finished);
       const before = this.#done.get(id);
       if (before !== undefined && before.seq > forgotten)
-        assert.equal(task === null ? null : wordOf(task), before.word, 'a finished task stays as it finished');
-      if (task !== null && FINISHED.has(task.state)) this.#done.set(id, { word: wordOf(task), seq: task.finishedSeq });
+        assert.equal(
+          task === null ? null : wordOf(task),
+          before.word,
+          'a finished task stays as it finished',
+        );
+      if (task !== null && FINISHED.has(task.state))
+        this.#done.set(id, { word: wordOf(task), seq: task.finishedSeq });
       else this.#done.delete(id);
       if (task !== null) this.#checkTask(task);
     }
@@ -172,26 +269,54 @@ class Promises {
   #checkTask(task: Task): void {
     this.#count(task.state);
     const succeeded = task.attempts.filter(({ end }) => end === 'succeeded').length;
-    assert.equal(succeeded, task.state === 'succeeded' ? 1 : 0, 'one accepted completion, and only of a task that succeeded');
+    assert.equal(
+      succeeded,
+      task.state === 'succeeded' ? 1 : 0,
+      'one accepted completion, and only of a task that succeeded',
+    );
     const poisonous = task.result?.error?.startsWith('poisonous: ') === true;
     if (poisonous) {
       this.#count('poisonous');
       const ends = task.attempts.map(({ end }) => end).filter((end) => end !== 'returned');
-      assert.deepEqual(ends.slice(-2), ['lost', 'lost'], 'nothing but the death of workers makes a task poisonous');
+      assert.deepEqual(
+        ends.slice(-2),
+        ['lost', 'lost'],
+        'nothing but the death of workers makes a task poisonous',
+      );
     } else if (/^(start|end)Before: /.test(task.result?.error ?? '')) {
       const missed = task.result?.error?.startsWith('start') === true ? 'startBefore' : 'endBefore';
       this.#count(missed);
-      assert.ok((task.finishedAtMs as number) >= task.spec[missed], 'a deadline ends nothing before its time');
-      if (missed === 'startBefore') assert.ok(!task.attempts.some(({ startedAtMs }) => startedAtMs !== null), 'a task that started in time continues');
-    } else if (task.state === 'failed') assert.equal(task.attempt, task.spec.attemptsMax, 'a task fails when its attempts are used up');
+      assert.ok(
+        (task.finishedAtMs as number) >= task.spec[missed],
+        'a deadline ends nothing before its time',
+      );
+      if (missed === 'startBefore')
+        assert.ok(
+          !task.attempts.some(({ startedAtMs }) => startedAtMs !== null),
+          'a task that started in time continues',
+        );
+    } else if (task.state === 'failed')
+      assert.equal(
+        task.attempt,
+        task.spec.attemptsMax,
+        'a task fails when its attempts are used up',
+      );
     const { endBefore } = task.spec;
-    if (task.state === 'succeeded' && endBefore !== 0) assert.ok((task.finishedAtMs as number) < endBefore, 'a successful task finished in time');
+    if (task.state === 'succeeded' && endBefore !== 0)
+      assert.ok((task.finishedAtMs as number) < endBefore, 'a successful task finished in time');
     const last = task.attempts.at(-1);
     if (task.state !== 'pending') this.#hurried.delete(task.spec.id);
-    if (task.state === 'pending' && !this.#hurried.has(task.spec.id) && (last?.end === 'failed' || last?.end === 'timedOut')) {
+    if (
+      task.state === 'pending' &&
+      !this.#hurried.has(task.spec.id) &&
+      (last?.end === 'failed' || last?.end === 'timedOut')
+    ) {
       assert.equal(
         task.backoffUntilMs,
-        task.spec.backoffMs === 0 ? 0 : (last.endedAtMs as number) + Math.min(task.spec.backoffMs * 2 ** (task.attempt - 1), task.spec.backoffMaxMs),
+        task.spec.backoffMs === 0
+          ? 0
+          : (last.endedAtMs as number) +
+              Math.min(task.spec.backoffMs * 2 ** (task.attempt - 1), task.spec.backoffMaxMs),
       );
     }
   }
@@ -206,7 +331,8 @@ class Promises {
   }
 }
 
-const wordOf = ({ state, finishedSeq, epoch: of, finishedAtMs }: Task): string => `${state} ${finishedSeq} ${of} ${finishedAtMs}`;
+const wordOf = ({ state, finishedSeq, epoch: of, finishedAtMs }: Task): string =>
+  `${state} ${finishedSeq} ${of} ${finishedAtMs}`;
 
 /** The record of changes alone must give the state of every task and node. */
 function checkRecord(record: readonly Change[], { state, finished }: Replica): void {
@@ -218,14 +344,20 @@ function checkRecord(record: readonly Change[], { state, finished }: Replica): v
     if (change.before === null && change.after === null) return;
     const thing = `${change.kind} ${change.id}`;
     const start = change.kind === 'handler' || change.kind === 'cluster' ? 'active' : undefined;
-    if (change.before !== null) assert.equal(change.before, states.get(thing) ?? start, `${thing}: a change begins where the one before it ended`);
+    if (change.before !== null)
+      assert.equal(
+        change.before,
+        states.get(thing) ?? start,
+        `${thing}: a change begins where the one before it ended`,
+      );
     states.set(thing, change.after);
   });
   for (const name of TASKS) {
     const task = findTask(state, taskId(name), finished);
     if (task !== null) assert.equal(states.get(`task ${name}`), task.state);
   }
-  for (const name of NODES) assert.equal(states.get(`node ${name}`) ?? null, state.nodes.get(nodeId(name))?.state ?? null);
+  for (const name of NODES)
+    assert.equal(states.get(`node ${name}`) ?? null, state.nodes.get(nodeId(name))?.state ?? null);
 }
 
 const seen = new Map<string, number>();
@@ -238,29 +370,49 @@ function run(turns: readonly Turn[]): void {
   let atMs = 1000;
   turns.forEach((now, i) => {
     atMs = Math.max(0, atMs + now.waitMs);
-    // Commands are built from the same state and applied as one block, so the later ones meet a state that has changed.
+    // Commands are built from the same state and applied as one block, so the later ones meet a
+    // state that has changed.
     const block: Block = { atMs, commands: now.steps.map((what) => commandOf(leader, what)) };
     const applied = leader.apply(block, i + 1);
     const bytes = encodeBlock(block);
-    assert.deepEqual(follower.apply(decodeBlock(bytes), i + 1), applied, 'a follower comes to the same outcomes and events');
-    assert.deepEqual(restarted.apply(decodeBlock(bytes), i + 1), applied, 'a restarted replica comes to the same outcomes and events');
+    assert.deepEqual(
+      follower.apply(decodeBlock(bytes), i + 1),
+      applied,
+      'a follower comes to the same outcomes and events',
+    );
+    assert.deepEqual(
+      restarted.apply(decodeBlock(bytes), i + 1),
+      applied,
+      'a restarted replica comes to the same outcomes and events',
+    );
     if (now.leader === 'take') leader.take();
     if (now.leader === 'durable') leader.durable();
     if (now.restart === 0) restarted.restart();
     promises.check(block, applied.outcomes, leader);
     assert.equal(follower.dump(), leader.dump(), 'a follower has the same state');
     assert.equal(restarted.dump(), leader.dump(), 'a restarted replica has the same state');
-    assert.deepEqual(plan(restarted.state, 100), plan(leader.state, 100), 'a restarted leader would place the same');
+    assert.deepEqual(
+      plan(restarted.state, 100),
+      plan(leader.state, 100),
+      'a restarted leader would place the same',
+    );
   });
   const record = changesIn(leader.state.history.all, leader.finished);
   for (const [what, replica] of Object.entries({ follower, restarted }))
-    assert.deepEqual(changesIn(replica.state.history.all, replica.finished), record, `the record of changes of a ${what} replica is the same`);
+    assert.deepEqual(
+      changesIn(replica.state.history.all, replica.finished),
+      record,
+      `the record of changes of a ${what} replica is the same`,
+    );
   checkRecord(record, leader);
   for (const [what, times] of promises.seen) seen.set(what, (seen.get(what) ?? 0) + times);
 }
 
 t.test('random histories keep every guarantee, with and without restarts', async (t) => {
-  fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), { seed: 20_240_611, numRuns: 200 });
+  fc.assert(fc.property(fc.array(turn, { minLength: 1, maxLength: 60, size: 'max' }), run), {
+    seed: 20_240_611,
+    numRuns: 200,
+  });
   const wanted = [
     'submit submitted',
     'submit existing',
@@ -304,16 +456,22 @@ t.test('random histories keep every guarantee, with and without restarts', async
     'poisonous',
     'cancelled',
   ];
-  for (const what of wanted) t.ok((seen.get(what) ?? 0) >= 20, `${what}: occurred ${seen.get(what) ?? 0} times`);
+  for (const what of wanted)
+    t.ok((seen.get(what) ?? 0) >= 20, `${what}: occurred ${seen.get(what) ?? 0} times`);
 });
 
 t.test('any command that decodes gets an outcome', async (t) => {
   const id = fc.constantFrom('a', 'b', '', '__proto__', 'constructor');
-  const number = fc.oneof(fc.integer({ min: -2, max: 4 }), fc.constantFrom(Number.MAX_SAFE_INTEGER, -0, 0.5, 1e300));
+  const number = fc.oneof(
+    fc.integer({ min: -2, max: 4 }),
+    fc.constantFrom(Number.MAX_SAFE_INTEGER, -0, 0.5, 1e300),
+  );
   // Sums of these have to be exact.
   const amount = fc.integer({ min: -2, max: 9 });
   const resources = fc.record({ cpuMillis: amount, memoryMiB: amount, slots: amount });
-  const labels = fc.dictionary(fc.constantFrom('x', 'constructor', '__proto__', '1'), fc.string(), { maxKeys: 3 });
+  const labels = fc.dictionary(fc.constantFrom('x', 'constructor', '__proto__', '1'), fc.string(), {
+    maxKeys: 3,
+  });
   const constraint = fc.record({
     label: fc.constantFrom('x', 'constructor', '__proto__'),
     operator: fc.constantFrom('in', 'notIn', 'exists', 'notExists'),
@@ -339,7 +497,9 @@ t.test('any command that decodes gets an outcome', async (t) => {
         image: fc.string(),
         command: fc.array(fc.string()),
         env: labels,
-        mounts: fc.array(fc.record({ source: fc.string(), target: fc.string(), readOnly: fc.boolean() })),
+        mounts: fc.array(
+          fc.record({ source: fc.string(), target: fc.string(), readOnly: fc.boolean() }),
+        ),
         user: fc.option(fc.string()),
         pull: fc.constantFrom('missing', 'always'),
       },
@@ -362,7 +522,12 @@ t.test('any command that decodes gets an outcome', async (t) => {
       taskId: id,
       epoch: number,
       state: fc.constant('running'),
-      progress: fc.option(fc.record({ fraction: fc.option(fc.double({ noNaN: true, noDefaultInfinity: true })), message: fc.option(fc.string()) })),
+      progress: fc.option(
+        fc.record({
+          fraction: fc.option(fc.double({ noNaN: true, noDefaultInfinity: true })),
+          message: fc.option(fc.string()),
+        }),
+      ),
     }),
     fc.record({ taskId: id, epoch: number, state: fc.constantFrom(...ENDS), result }),
   );
@@ -393,8 +558,16 @@ t.test('any command that decodes gets an outcome', async (t) => {
       incarnation: fc.string(),
       held: fc.array(fc.record({ taskId: id, epoch: number })),
     }),
-    fc.record({ type: fc.constant('report'), nodeId: id, session: number, items: fc.array(reported, { maxLength: 3 }) }),
-    fc.record({ type: fc.constant('assign'), pairs: fc.array(fc.record({ taskId: id, nodeId: id }), { maxLength: 3 }) }),
+    fc.record({
+      type: fc.constant('report'),
+      nodeId: id,
+      session: number,
+      items: fc.array(reported, { maxLength: 3 }),
+    }),
+    fc.record({
+      type: fc.constant('assign'),
+      pairs: fc.array(fc.record({ taskId: id, nodeId: id }), { maxLength: 3 }),
+    }),
     fc.record({ type: fc.constant('setDraining'), nodeId: id, draining: fc.boolean() }),
     fc.record({ type: fc.constant('loseNode'), nodeId: id, session: number, reason: fc.string() }),
     fc.record({ type: fc.constant('removeNode'), nodeId: id }),
@@ -404,18 +577,26 @@ t.test('any command that decodes gets an outcome', async (t) => {
   );
   let outcomes = 0;
   fc.assert(
-    fc.property(fc.array(fc.tuple(fc.array(command, { maxLength: 4 }), number), { maxLength: 20, size: 'max' }), (blocks) => {
-      const one = new Replica();
-      const other = new Replica(0);
-      blocks.forEach(([commands, atMs], i) => {
-        const block = decodeBlock(encodeBlock({ atMs, commands: commands as unknown as Command[] }));
-        const applied = one.apply(block, i + 1);
-        outcomes += applied.outcomes.length;
-        assert.deepEqual(other.apply(decodeBlock(encodeBlock(block)), i + 1), applied);
-        other.restart();
-        assert.equal(other.dump(), one.dump());
-      });
-    }),
+    fc.property(
+      fc.array(fc.tuple(fc.array(command, { maxLength: 4 }), number), {
+        maxLength: 20,
+        size: 'max',
+      }),
+      (blocks) => {
+        const one = new Replica();
+        const other = new Replica(0);
+        blocks.forEach(([commands, atMs], i) => {
+          const block = decodeBlock(
+            encodeBlock({ atMs, commands: commands as unknown as Command[] }),
+          );
+          const applied = one.apply(block, i + 1);
+          outcomes += applied.outcomes.length;
+          assert.deepEqual(other.apply(decodeBlock(encodeBlock(block)), i + 1), applied);
+          other.restart();
+          assert.equal(other.dump(), one.dump());
+        });
+      },
+    ),
     { seed: 7, numRuns: 150 },
   );
   t.ok(outcomes > 2000, `${outcomes} outcomes`);

@@ -2,7 +2,12 @@
 import t from 'tap';
 import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/changes.js';
-import { finishedHeader, finishedKey, packKey, tasksInPack } from '../../../src/cluster/format/records.js';
+import {
+  finishedHeader,
+  finishedKey,
+  packKey,
+  tasksInPack,
+} from '../../../src/cluster/format/records.js';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
 import { TASK_OPTIONS } from '../../../src/cluster/words/model.js';
@@ -12,7 +17,10 @@ import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
 import { hashOf } from '../../../src/cluster/state/id-hash.js';
 import type { newState } from '../../../src/cluster/state/state.js';
 import { findTask, specFromRequest, taskView } from '../../../src/cluster/rules/views.js';
-import type { NodeView as ProtocolNodeView, TaskView as ProtocolTaskView } from '../../../src/protocol/schemas.js';
+import type {
+  NodeView as ProtocolNodeView,
+  TaskView as ProtocolTaskView,
+} from '../../../src/protocol/schemas.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import { assignmentOf, nodeView } from '../../../src/cluster/rules/views.js';
 import type { SpecRequest } from '../../../src/cluster/rules/spec.js';
@@ -32,25 +40,30 @@ const F = (first: number): string => finishedKey(first);
 const forget = (upTo: number): Command => ({ type: 'forget', upTo });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
-t.test('the size of the next write counts the alive tasks of changed packs, and the finished tasks', async (t) => {
-  const { state, apply } = bare();
-  apply(submit('a'), submit('b'), submit('c'), register('n', {}));
-  takeChanges(state);
-  t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
-  apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
-  t.equal(dirtyCount(state).alive, 3, 'they share one pack');
-  apply(cancel('a'));
-  t.match(dirtyCount(state), { alive: 2, finished: 1 });
-  apply(submit('d'));
-  t.match(dirtyCount(state), { alive: 3, finished: 1 });
-  const { changes } = takeChanges(state);
-  t.same(
-    changes.map((change) => change.key).filter((key) => key.startsWith('t/') || key.startsWith('f/')),
-    [T0, F(1)],
-  );
-  apply(cancel('c'), cancel('d'));
-  t.match(dirtyCount(state), { alive: 1, finished: 2 });
-});
+t.test(
+  'the size of the next write counts the alive tasks of changed packs, and the finished tasks',
+  async (t) => {
+    const { state, apply } = bare();
+    apply(submit('a'), submit('b'), submit('c'), register('n', {}));
+    takeChanges(state);
+    t.same(dirtyCount(state), { alive: 0, finished: 0, nodes: 0 });
+    apply({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] });
+    t.equal(dirtyCount(state).alive, 3, 'they share one pack');
+    apply(cancel('a'));
+    t.match(dirtyCount(state), { alive: 2, finished: 1 });
+    apply(submit('d'));
+    t.match(dirtyCount(state), { alive: 3, finished: 1 });
+    const { changes } = takeChanges(state);
+    t.same(
+      changes
+        .map((change) => change.key)
+        .filter((key) => key.startsWith('t/') || key.startsWith('f/')),
+      [T0, F(1)],
+    );
+    apply(cancel('c'), cancel('d'));
+    t.match(dirtyCount(state), { alive: 1, finished: 2 });
+  },
+);
 
 t.test('each record is written once, however often it changed', async (t) => {
   const { state, apply } = bare();
@@ -63,9 +76,19 @@ t.test('each record is written once, however often it changed', async (t) => {
   t.same(keys(state), []);
   apply({ type: 'tick' });
   t.same(keys(state), ['m'], 'the revision advanced');
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'running')] });
+  apply({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(1),
+    items: [item('a', 1, 'running')],
+  });
   t.same(keys(state), ['m', T0]);
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'succeeded')] });
+  apply({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(1),
+    items: [item('a', 1, 'succeeded')],
+  });
   t.same(keys(state), [F(1), 'm', T0], 'the remaining task is written again');
   apply(cancel('b'));
   t.same(keys(state), [`-${T0}`, F(2), 'm']);
@@ -73,29 +96,47 @@ t.test('each record is written once, however often it changed', async (t) => {
   t.same(keys(state), [`-${F(1)}`, '-n/n', 'm']);
 });
 
-t.test('a task submitted and finished between two writes is written only as a finished task', async (t) => {
-  const { state, apply } = bare();
-  apply(register('n', {}), submit('a'));
-  apply({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] });
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items: [item('a', 1, 'succeeded')] });
-  t.same(keys(state), [F(1), 'm', 'n/n']);
-});
+t.test(
+  'a task submitted and finished between two writes is written only as a finished task',
+  async (t) => {
+    const { state, apply } = bare();
+    apply(register('n', {}), submit('a'));
+    apply({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] });
+    apply({
+      type: 'report',
+      nodeId: nodeId('n'),
+      session: session(1),
+      items: [item('a', 1, 'succeeded')],
+    });
+    t.same(keys(state), [F(1), 'm', 'n/n']);
+  },
+);
 
-t.test('a record holds sixteen alive tasks, a large task gets its own, and a late task recreates a deleted record', async (t) => {
-  const { state, apply } = bare();
-  const large = { type: 'handler', name: 'x', input: 'x'.repeat(3000) } as const;
-  apply(...Array.from({ length: 40 }, (_, at) => submit(`t${at + 1}`, at === 4 ? { run: large } : {})));
-  t.same(keys(state), ['m', packKey(0, false), packKey(5, true), packKey(16, false), packKey(32, false)].sort());
-  apply(cancel('t5'));
-  t.same(keys(state), [`-${packKey(5, true)}`, F(1), 'm']);
-  apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
-  t.same(keys(state), [`-${packKey(32, false)}`, F(2), 'm']);
-  apply(submit('late'));
-  t.same(keys(state), ['m', packKey(32, false)], 'the record is written again');
-  apply(cancel('late'));
-  apply(submit('later'));
-  t.same(keys(state), [F(11), 'm', packKey(32, false)]);
-});
+t.test(
+  'a record holds sixteen alive tasks, a large task gets its own, and a late task recreates a deleted record',
+  async (t) => {
+    const { state, apply } = bare();
+    const large = { type: 'handler', name: 'x', input: 'x'.repeat(3000) } as const;
+    apply(
+      ...Array.from({ length: 40 }, (_, at) =>
+        submit(`t${at + 1}`, at === 4 ? { run: large } : {}),
+      ),
+    );
+    t.same(
+      keys(state),
+      ['m', packKey(0, false), packKey(5, true), packKey(16, false), packKey(32, false)].sort(),
+    );
+    apply(cancel('t5'));
+    t.same(keys(state), [`-${packKey(5, true)}`, F(1), 'm']);
+    apply(...Array.from({ length: 9 }, (_, at) => cancel(`t${at + 32}`)));
+    t.same(keys(state), [`-${packKey(32, false)}`, F(2), 'm']);
+    apply(submit('late'));
+    t.same(keys(state), ['m', packKey(32, false)], 'the record is written again');
+    apply(cancel('late'));
+    apply(submit('later'));
+    t.same(keys(state), [F(11), 'm', packKey(32, false)]);
+  },
+);
 
 t.test('a task counts as large by the size of what it runs', async (t) => {
   const { state, apply } = bare();
@@ -107,12 +148,18 @@ t.test('a task counts as large by the size of what it runs', async (t) => {
     { type: 'exec', argv: ['echo'], env: { A: 'x'.repeat(2100) } },
     { type: 'exec', argv: ['echo'], env: { A: 'x' }, cwd: '/' },
     { type: 'container', image: 'alpine', command: ['echo', 'x'.repeat(2100)] },
-    { type: 'container', image: 'alpine', mounts: [{ source: `/${'x'.repeat(2100)}`, target: '/x' }] },
+    {
+      type: 'container',
+      image: 'alpine',
+      mounts: [{ source: `/${'x'.repeat(2100)}`, target: '/x' }],
+    },
     { type: 'container', image: 'alpine' },
   ] as const;
   apply(...runs.map((run, at) => submit(`t${at}`, { run })));
   t.same(
-    runs.map((_, at) => (state.tasks.getForUpdate(taskId(`t${at}`))?.pack as TaskPack | undefined)?.large),
+    runs.map(
+      (_, at) => (state.tasks.getForUpdate(taskId(`t${at}`))?.pack as TaskPack | undefined)?.large,
+    ),
     [true, true, false, true, true, false, true, true, false],
   );
 });
@@ -127,30 +174,40 @@ t.test('an id reused between two writes gets a new record, which is deleted late
   t.same(keys(state), [`-${T0}`, F(3), 'm']);
 });
 
-t.test('a finished task can be found before, during and after the write of its record', async (t) => {
-  const { state, records, apply } = bare();
-  const lookup = (key: string) => records.get(key);
-  const found = (id = 'a') => findTask(state, taskId(id), lookup)?.state ?? null;
-  apply(submit('a'), submit('b'));
-  apply(cancel('a'));
-  t.equal(found(), 'cancelled');
-  const first = takeChanges(state);
-  apply(cancel('b'));
-  const second = takeChanges(state);
-  t.equal(found(), 'cancelled', 'while it is written');
-  changesDurable(state, first.mark);
-  t.throws(() => found(), { code: 'invariant' }, 'it is now read from its record, and a missing record is an error, not an unknown task');
-  for (const { key, value } of first.changes) if (value !== null) records.set(key, value);
-  t.equal(found(), 'cancelled');
-  t.equal(found('b'), 'cancelled');
-  t.equal(found('c'), null);
-  t.equal(state.finished.unread.size, 1);
-  apply(forget(2));
-  t.equal(found('b'), null, 'forgotten while its record was being written');
-  changesDurable(state, second.mark);
-  t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
-  t.equal(state.finished.unread.size + state.finished.taken.length + state.finished.index.size, 0);
-});
+t.test(
+  'a finished task can be found before, during and after the write of its record',
+  async (t) => {
+    const { state, records, apply } = bare();
+    const lookup = (key: string) => records.get(key);
+    const found = (id = 'a') => findTask(state, taskId(id), lookup)?.state ?? null;
+    apply(submit('a'), submit('b'));
+    apply(cancel('a'));
+    t.equal(found(), 'cancelled');
+    const first = takeChanges(state);
+    apply(cancel('b'));
+    const second = takeChanges(state);
+    t.equal(found(), 'cancelled', 'while it is written');
+    changesDurable(state, first.mark);
+    t.throws(
+      () => found(),
+      { code: 'invariant' },
+      'it is now read from its record, and a missing record is an error, not an unknown task',
+    );
+    for (const { key, value } of first.changes) if (value !== null) records.set(key, value);
+    t.equal(found(), 'cancelled');
+    t.equal(found('b'), 'cancelled');
+    t.equal(found('c'), null);
+    t.equal(state.finished.unread.size, 1);
+    apply(forget(2));
+    t.equal(found('b'), null, 'forgotten while its record was being written');
+    changesDurable(state, second.mark);
+    t.same(keys(state), [`-${F(1)}`, `-${F(2)}`, 'm']);
+    t.equal(
+      state.finished.unread.size + state.finished.taken.length + state.finished.index.size,
+      0,
+    );
+  },
+);
 
 t.test('of two writes in flight, each makes only its own records readable', async (t) => {
   const { state, apply } = bare();
@@ -165,66 +222,86 @@ t.test('of two writes in flight, each makes only its own records readable', asyn
   t.same([...state.finished.unread.keys()], []);
 });
 
-t.test('finished tasks are stored in finishing order, up to 64 or about 32 KiB per record', async (t) => {
-  const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
-  t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
-  const { state, apply } = bare();
-  const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
-  apply(...ids.map((id) => submit(id)));
-  apply(...[...ids].reverse().map(cancel));
-  const packs = takeChanges(state).changes.filter(({ key }) => key.startsWith('f/'));
-  t.same(
-    packs.map(({ key }) => key),
-    [F(1), F(65), F(129)],
-  );
-  const headers = packs.map(({ value }) => finishedHeader(value as Uint8Array));
-  t.same(
-    headers.flatMap((header) => header.ids),
-    [...ids].reverse(),
-  );
-  t.same(headers[2], {
-    first: 129,
-    ids: ids.slice(0, 22).reverse(),
-    states: Array(22).fill('cancelled'),
-    finishedAtMs: Array(22).fill(2),
-    marks: [handlerMark('work')],
-  });
-  for (const { value } of packs) for (const task of tasksInPack(value as Uint8Array)) t.equal(task.spec.id, ids[150 - task.finishedSeq]);
+t.test(
+  'finished tasks are stored in finishing order, up to 64 or about 32 KiB per record',
+  async (t) => {
+    const seqs = [1, 9, 10, 15, 16, 255, 256, 2 ** 32, Number.MAX_SAFE_INTEGER];
+    t.same(seqs.map(finishedKey).sort(), seqs.map(finishedKey));
+    const { state, apply } = bare();
+    const ids = Array.from({ length: 150 }, (_, at) => `t${at}`);
+    apply(...ids.map((id) => submit(id)));
+    apply(...[...ids].reverse().map(cancel));
+    const packs = takeChanges(state).changes.filter(({ key }) => key.startsWith('f/'));
+    t.same(
+      packs.map(({ key }) => key),
+      [F(1), F(65), F(129)],
+    );
+    const headers = packs.map(({ value }) => finishedHeader(value as Uint8Array));
+    t.same(
+      headers.flatMap((header) => header.ids),
+      [...ids].reverse(),
+    );
+    t.same(headers[2], {
+      first: 129,
+      ids: ids.slice(0, 22).reverse(),
+      states: Array(22).fill('cancelled'),
+      finishedAtMs: Array(22).fill(2),
+      marks: [handlerMark('work')],
+    });
+    for (const { value } of packs)
+      for (const task of tasksInPack(value as Uint8Array))
+        t.equal(task.spec.id, ids[150 - task.finishedSeq]);
 
-  apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
-  apply({ type: 'assign', pairs: ids.map((id) => ({ taskId: taskId(`large-${id}`), nodeId: nodeId('n') })) });
-  const output = 'ü'.repeat(5000);
-  const items = ids.map((id, at) => item(`large-${id}`, at + 1, 'succeeded', { output: at === 3 ? output.repeat(20) : output }));
-  apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
-  const sizes = takeChanges(state).changes.flatMap(({ key, value }) => (key.startsWith('f/') && value !== null ? [tasksInPack(value).length] : []));
-  t.equal(sizes[0], 4, 'a very large one ends its pack');
-  t.ok(
-    sizes.slice(1, -1).every((size) => size === 4),
-    `${sizes}`,
-  );
-});
+    apply(...ids.map((id) => submit(`large-${id}`)), register('n', { capacity: { slots: 1000 } }));
+    apply({
+      type: 'assign',
+      pairs: ids.map((id) => ({ taskId: taskId(`large-${id}`), nodeId: nodeId('n') })),
+    });
+    const output = 'ü'.repeat(5000);
+    const items = ids.map((id, at) =>
+      item(`large-${id}`, at + 1, 'succeeded', { output: at === 3 ? output.repeat(20) : output }),
+    );
+    apply({ type: 'report', nodeId: nodeId('n'), session: session(1), items });
+    const sizes = takeChanges(state).changes.flatMap(({ key, value }) =>
+      key.startsWith('f/') && value !== null ? [tasksInPack(value).length] : [],
+    );
+    t.equal(sizes[0], 4, 'a very large one ends its pack');
+    t.ok(
+      sizes.slice(1, -1).every((size) => size === 4),
+      `${sizes}`,
+    );
+  },
+);
 
-t.test('the index of finished tasks finds added ids and not removed ones, even when slots collide', async (t) => {
-  const index = new FinishedIndex();
-  const first = (at: number): number => 1 + (at >> 6) * 64;
-  const held = (at: number): number | null => index.find(taskId(`id-${at}`), (of) => (of === first(at) ? of : null));
-  const size = 5000;
-  for (let at = 0; at < size; at++) index.add(taskId(`id-${at}`), first(at));
-  for (let at = 0; at < size; at++) if (held(at) !== first(at)) t.fail(`id-${at} is not found`);
-  for (let at = 0; at < size; at += 3) if (!index.remove(taskId(`id-${at}`), first(at))) t.fail(`id-${at} was there`);
-  t.equal(index.remove(taskId('id-0'), 1), false);
-  for (let at = 0; at < size; at++) if ((held(at) === null) !== (at % 3 === 0)) t.fail(`id-${at} after the removal`);
-  t.equal(index.size, size - Math.ceil(size / 3));
-  for (let at = 0; at < size; at++) if (at % 3 !== 0) index.remove(taskId(`id-${at}`), first(at));
-  t.equal(index.size, 0);
-  for (let at = 0; at < size; at++) if (held(at) !== null) t.fail(`id-${at} is still found`);
-  t.not(hashOf('a'), hashOf('b'));
-});
+t.test(
+  'the index of finished tasks finds added ids and not removed ones, even when slots collide',
+  async (t) => {
+    const index = new FinishedIndex();
+    const first = (at: number): number => 1 + (at >> 6) * 64;
+    const held = (at: number): number | null =>
+      index.find(taskId(`id-${at}`), (of) => (of === first(at) ? of : null));
+    const size = 5000;
+    for (let at = 0; at < size; at++) index.add(taskId(`id-${at}`), first(at));
+    for (let at = 0; at < size; at++) if (held(at) !== first(at)) t.fail(`id-${at} is not found`);
+    for (let at = 0; at < size; at += 3)
+      if (!index.remove(taskId(`id-${at}`), first(at))) t.fail(`id-${at} was there`);
+    t.equal(index.remove(taskId('id-0'), 1), false);
+    for (let at = 0; at < size; at++)
+      if ((held(at) === null) !== (at % 3 === 0)) t.fail(`id-${at} after the removal`);
+    t.equal(index.size, size - Math.ceil(size / 3));
+    for (let at = 0; at < size; at++) if (at % 3 !== 0) index.remove(taskId(`id-${at}`), first(at));
+    t.equal(index.size, 0);
+    for (let at = 0; at < size; at++) if (held(at) !== null) t.fail(`id-${at} is still found`);
+    t.not(hashOf('a'), hashOf('b'));
+  },
+);
 
 t.test('a block is applied once, in order', async (t) => {
   const { state, apply } = bare();
   apply({ type: 'tick' });
-  t.throws(() => applyBlock(state, { atMs: 9, commands: [] }, revision(1), () => undefined), { code: 'invariant' });
+  t.throws(() => applyBlock(state, { atMs: 9, commands: [] }, revision(1), () => undefined), {
+    code: 'invariant',
+  });
   applyBlock(state, { atMs: 9, commands: [] }, revision(5), () => undefined);
   t.equal(state.revision, 5, 'other log entries may lie between blocks');
 });
@@ -237,13 +314,27 @@ t.test('a request gets its defaults, and its maps are sorted', async (t) => {
   });
   const env = JSON.parse('{"b":"2","__proto__":"x","a":"1"}') as Record<string, string>;
   const spec = specFromRequest(
-    { run: { type: 'exec', argv: ['true'], env }, constraints: [{ label: 'gpu', operator: 'exists' }], resources: { cpuMillis: 5 } },
+    {
+      run: { type: 'exec', argv: ['true'], env },
+      constraints: [{ label: 'gpu', operator: 'exists' }],
+      resources: { cpuMillis: 5 },
+    },
     taskId('a'),
   );
-  t.equal(JSON.stringify(spec.run), '{"type":"exec","argv":["true"],"env":{"__proto__":"x","a":"1","b":"2"},"cwd":null}');
+  t.equal(
+    JSON.stringify(spec.run),
+    '{"type":"exec","argv":["true"],"env":{"__proto__":"x","a":"1","b":"2"},"cwd":null}',
+  );
   t.same(spec.constraints, [{ label: 'gpu', operator: 'exists', values: [] }]);
   t.same(spec.resources, { cpuMillis: 5, memoryMiB: 0, slots: 1 });
-  t.equal((specFromRequest({ run: { type: 'handler', name: 'x' } }, taskId('a')).run as { inputText: string }).inputText, 'null');
+  t.equal(
+    (
+      specFromRequest({ run: { type: 'handler', name: 'x' } }, taskId('a')).run as {
+        inputText: string;
+      }
+    ).inputText,
+    'null',
+  );
 });
 
 t.test('views match the protocol schemas, and do not change with the state', async (t) => {
@@ -262,33 +353,45 @@ t.test('views match the protocol schemas, and do not change with the state', asy
   t.equal(JSON.stringify([task, node, assignment]), before);
 });
 
-t.test('paging through the tasks on nodes returns each once, in submission order or in reverse', async (t) => {
-  const { state, apply } = bare();
-  const ids = Array.from({ length: 57 }, (_, i) => `t${(i * 37) % 57}`);
-  apply(...ids.map((id) => submit(id)), register('n', { capacity: { slots: 20 } }), register('m', {}));
-  apply({ type: 'assign', pairs: ids.slice(0, 9).map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(i < 5 ? 'n' : 'm') })) });
-  const walk = (filter: Partial<TaskFilter>, limit: number, newestFirst = false) => {
-    const seen: string[] = [];
-    for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
-      const page = pageOfKnown(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
-      if (page === null) return null;
-      t.ok(page.length <= limit);
-      seen.push(...page.map((task) => task.spec.id));
-      if (page.length === 0) break;
-      from = state.tasks.get(taskId(seen.at(-1) as string))?.queuedSeq as number;
+t.test(
+  'paging through the tasks on nodes returns each once, in submission order or in reverse',
+  async (t) => {
+    const { state, apply } = bare();
+    const ids = Array.from({ length: 57 }, (_, i) => `t${(i * 37) % 57}`);
+    apply(
+      ...ids.map((id) => submit(id)),
+      register('n', { capacity: { slots: 20 } }),
+      register('m', {}),
+    );
+    apply({
+      type: 'assign',
+      pairs: ids
+        .slice(0, 9)
+        .map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(i < 5 ? 'n' : 'm') })),
+    });
+    const walk = (filter: Partial<TaskFilter>, limit: number, newestFirst = false) => {
+      const seen: string[] = [];
+      for (let from = newestFirst ? Number.MAX_SAFE_INTEGER : 0; seen.length <= ids.length; ) {
+        const page = pageOfKnown(state, { ...ANY_TASK, ...filter }, from, limit, newestFirst);
+        if (page === null) return null;
+        t.ok(page.length <= limit);
+        seen.push(...page.map((task) => task.spec.id));
+        if (page.length === 0) break;
+        from = state.tasks.get(taskId(seen.at(-1) as string))?.queuedSeq as number;
+      }
+      return seen;
+    };
+    for (const limit of [1, 7, 57, 100]) {
+      t.same(walk({ state: 'assigned' }, limit), ids.slice(0, 9));
+      t.same(walk({ state: 'assigned' }, limit, true), ids.slice(0, 9).reverse());
+      t.same(walk({ nodeId: 'n' }, limit), ids.slice(0, 5));
+      t.same(walk({ state: 'running', nodeId: 'n' }, limit), []);
+      t.same(walk({ state: 'succeeded' }, limit), []);
+      t.same(walk({ nodeId: 'nowhere' }, limit), []);
+      t.same(walk({ handler: 'nobody has it' }, limit), [], 'the backlog is not scanned');
+      t.equal(walk({}, limit), null, 'the backlog is listed from the records');
+      t.equal(walk({ state: 'pending' }, limit), null);
     }
-    return seen;
-  };
-  for (const limit of [1, 7, 57, 100]) {
-    t.same(walk({ state: 'assigned' }, limit), ids.slice(0, 9));
-    t.same(walk({ state: 'assigned' }, limit, true), ids.slice(0, 9).reverse());
-    t.same(walk({ nodeId: 'n' }, limit), ids.slice(0, 5));
-    t.same(walk({ state: 'running', nodeId: 'n' }, limit), []);
-    t.same(walk({ state: 'succeeded' }, limit), []);
-    t.same(walk({ nodeId: 'nowhere' }, limit), []);
-    t.same(walk({ handler: 'nobody has it' }, limit), [], 'the backlog is not scanned');
-    t.equal(walk({}, limit), null, 'the backlog is listed from the records');
-    t.equal(walk({ state: 'pending' }, limit), null);
-  }
-  t.same(pageOfKnown(state, { ...ANY_TASK, state: 'assigned' }, 0, 0), []);
-});
+    t.same(pageOfKnown(state, { ...ANY_TASK, state: 'assigned' }, 0, 0), []);
+  },
+);

@@ -1,4 +1,7 @@
-/** Manual retries of finished tasks. If an id has finished twice, the newer result counts, wherever it is stored. */
+/**
+ * Manual retries of finished tasks. If an id has finished twice, the newer result counts, wherever
+ * it is stored.
+ */
 import t from 'tap';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
@@ -14,83 +17,101 @@ function failed(c: Cluster, id: string): void {
   c.report(id, 'failed', { error: `${id} went wrong` });
 }
 
-t.test('a retried task gets all its attempts again, queues after waiting tasks, and keeps its history', async (t) => {
-  const c = new Cluster();
-  c.register('n', { capacity: { slots: 1 } });
-  c.submit('a', { attemptsMax: 2, backoffMs: 0 });
-  for (let attempt = 1; attempt <= 2; attempt++) {
-    c.place();
-    c.report('a', 'failed');
-  }
-  const { submittedAtMs, submittedRevision } = c.task('a');
-  c.submit('b');
-  c.wait(60_000).one(retry('a'), 'ok');
-  t.match(c.task('a'), {
-    state: 'pending',
-    attempt: 0,
-    submittedAtMs,
-    submittedRevision,
-    retriedAtMs: c.atMs,
-    result: null,
-    finishedAtMs: null,
-    finishedSeq: 0,
-  });
-  t.equal(c.task('a').attempts.length, 2, 'the earlier attempts are still visible');
-  t.match(c.state.counts, { pending: 2, failed: 0 });
-  c.one(retry('a'), 'ok');
-  t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
-  t.match(c.one(submit('a', { attemptsMax: 2, backoffMs: 0 }), 'existing'), { state: 'pending', revision: submittedRevision });
-  t.same(c.place(), { b: 'n' });
-  c.report('b', 'succeeded');
-  c.wait(10).place();
-  t.match(c.events, [{ type: 'assigned', taskId: 'a', waitedMs: 10 }], 'its wait counts from the retry request');
-  c.report('a', 'failed');
-  c.place();
-  t.match(c.task('a'), { state: 'assigned', attempt: 2 });
-  c.report('a', 'succeeded');
-  t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 2 });
-  c.one(retry('a'), 'taskFinished');
-  c.one(retry('never'), 'taskNotFound');
-});
-
-t.test('the older result is forgotten completely and counted once, whether or not it shares a pack with the newer one', async (t) => {
-  for (const between of [0, 70]) {
+t.test(
+  'a retried task gets all its attempts again, queues after waiting tasks, and keeps its history',
+  async (t) => {
     const c = new Cluster();
-    c.register('n');
-    failed(c, 'a');
-    c.apply(...Array.from({ length: between }, (_, at) => [submit(`x${at}`), cancel(`x${at}`)]).flat());
+    c.register('n', { capacity: { slots: 1 } });
+    c.submit('a', { attemptsMax: 2, backoffMs: 0 });
+    for (let attempt = 1; attempt <= 2; attempt++) {
+      c.place();
+      c.report('a', 'failed');
+    }
+    const { submittedAtMs, submittedRevision } = c.task('a');
+    c.submit('b');
+    c.wait(60_000).one(retry('a'), 'ok');
+    t.match(c.task('a'), {
+      state: 'pending',
+      attempt: 0,
+      submittedAtMs,
+      submittedRevision,
+      retriedAtMs: c.atMs,
+      result: null,
+      finishedAtMs: null,
+      finishedSeq: 0,
+    });
+    t.equal(c.task('a').attempts.length, 2, 'the earlier attempts are still visible');
+    t.match(c.state.counts, { pending: 2, failed: 0 });
     c.one(retry('a'), 'ok');
-    c.one({ type: 'forget', upTo: 1 }, 'ok');
-    t.match(c.state.counts, { pending: 1, failed: 0, cancelled: between });
-    c.place();
+    t.equal(c.state.counts.pending, 2, 'two requests cause one retry');
+    t.match(c.one(submit('a', { attemptsMax: 2, backoffMs: 0 }), 'existing'), {
+      state: 'pending',
+      revision: submittedRevision,
+    });
+    t.same(c.place(), { b: 'n' });
+    c.report('b', 'succeeded');
+    c.wait(10).place();
+    t.match(
+      c.events,
+      [{ type: 'assigned', taskId: 'a', waitedMs: 10 }],
+      'its wait counts from the retry request',
+    );
     c.report('a', 'failed');
-    c.one(retry('a'), 'ok');
     c.place();
+    t.match(c.task('a'), { state: 'assigned', attempt: 2 });
     c.report('a', 'succeeded');
-    t.equal(c.stateOf('a'), 'succeeded');
-    c.one({ type: 'forget', upTo: between + 2 }, 'ok');
-    t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 1, cancelled: 0 });
-    t.equal(c.stateOf('a'), 'succeeded');
-    c.one({ type: 'forget', upTo: between + 3 }, 'ok');
-    t.same(Object.values(c.state.counts), [0, 0, 0, 0, 0, 0]);
-    c.one(retry('a'), 'taskNotFound');
-    t.equal(c.state.finished.index.size, 0);
-  }
-});
+    t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 2 });
+    c.one(retry('a'), 'taskFinished');
+    c.one(retry('never'), 'taskNotFound');
+  },
+);
 
-t.test('retry handles a cancelled task, one that never ran, and one that missed its deadline', async (t) => {
-  const c = new Cluster();
-  c.submit('unwanted');
-  c.submit('late', { startBefore: c.atMs + 10 });
-  c.submit('too-slow', { endBefore: c.atMs + 10 });
-  c.one(cancel('unwanted'), 'ok');
-  c.one(retry('unwanted'), 'ok');
-  t.equal(c.stateOf('unwanted'), 'pending');
-  c.wait(10).one({ type: 'tick' }, 'ok');
-  t.match(c.one(retry('late'), 'deadlinePassed'), { deadline: 'startBefore' });
-  t.match(c.one(retry('too-slow'), 'deadlinePassed'), { deadline: 'endBefore' });
-  t.equal(c.state.counts.failed, 2);
-});
+t.test(
+  'the older result is forgotten completely and counted once, whether or not it shares a pack with the newer one',
+  async (t) => {
+    for (const between of [0, 70]) {
+      const c = new Cluster();
+      c.register('n');
+      failed(c, 'a');
+      c.apply(
+        ...Array.from({ length: between }, (_, at) => [submit(`x${at}`), cancel(`x${at}`)]).flat(),
+      );
+      c.one(retry('a'), 'ok');
+      c.one({ type: 'forget', upTo: 1 }, 'ok');
+      t.match(c.state.counts, { pending: 1, failed: 0, cancelled: between });
+      c.place();
+      c.report('a', 'failed');
+      c.one(retry('a'), 'ok');
+      c.place();
+      c.report('a', 'succeeded');
+      t.equal(c.stateOf('a'), 'succeeded');
+      c.one({ type: 'forget', upTo: between + 2 }, 'ok');
+      t.match(c.state.counts, { pending: 0, failed: 0, succeeded: 1, cancelled: 0 });
+      t.equal(c.stateOf('a'), 'succeeded');
+      c.one({ type: 'forget', upTo: between + 3 }, 'ok');
+      t.same(Object.values(c.state.counts), [0, 0, 0, 0, 0, 0]);
+      c.one(retry('a'), 'taskNotFound');
+      t.equal(c.state.finished.index.size, 0);
+    }
+  },
+);
+
+t.test(
+  'retry handles a cancelled task, one that never ran, and one that missed its deadline',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('unwanted');
+    c.submit('late', { startBefore: c.atMs + 10 });
+    c.submit('too-slow', { endBefore: c.atMs + 10 });
+    c.one(cancel('unwanted'), 'ok');
+    c.one(retry('unwanted'), 'ok');
+    t.equal(c.stateOf('unwanted'), 'pending');
+    c.wait(10).one({ type: 'tick' }, 'ok');
+    t.match(c.one(retry('late'), 'deadlinePassed'), { deadline: 'startBefore' });
+    t.match(c.one(retry('too-slow'), 'deadlinePassed'), { deadline: 'endBefore' });
+    t.equal(c.state.counts.failed, 2);
+  },
+);
 
 t.test('retrying a task in backoff ends the backoff', async (t) => {
   const c = new Cluster();
@@ -107,28 +128,43 @@ t.test('retrying a task in backoff ends the backoff', async (t) => {
   t.same(c.events, [], 'retrying a running task changes nothing');
 });
 
-t.test('jitter: tasks that fail together are retried at different times, the same on every replica', async (t) => {
-  const c = new Cluster();
-  const ids = Array.from({ length: 200 }, (_, at) => `t${at}`);
-  c.register('n', { capacity: { slots: 400 } });
-  c.apply(...ids.map((id) => submit(id, { backoffMs: 1000, backoffMaxMs: 0, backoffJitter: 0.5 })));
-  c.place();
-  const epochs = ids.map((id) => c.task(id).epoch);
-  c.one(
-    { type: 'report', nodeId: nodeId('n'), session: c.node('n').session, items: ids.map((id, at) => item(id, epochs[at] as number, 'failed')) },
-    'reported',
-  );
-  const pauses = ids.map((id) => c.task(id).backoffUntilMs - c.atMs);
-  t.ok(
-    Math.min(...pauses) < 520 && Math.min(...pauses) >= 500 && Math.max(...pauses) > 980 && Math.max(...pauses) <= 1000,
-    `${Math.min(...pauses)} to ${Math.max(...pauses)} ms`,
-  );
-  const quarters = [500, 625, 750, 875].map((from) => pauses.filter((ms) => ms >= from && ms < from + 125).length);
-  t.ok(
-    quarters.every((many) => many > 30),
-    `evenly: ${quarters.join()}`,
-  );
-});
+t.test(
+  'jitter: tasks that fail together are retried at different times, the same on every replica',
+  async (t) => {
+    const c = new Cluster();
+    const ids = Array.from({ length: 200 }, (_, at) => `t${at}`);
+    c.register('n', { capacity: { slots: 400 } });
+    c.apply(
+      ...ids.map((id) => submit(id, { backoffMs: 1000, backoffMaxMs: 0, backoffJitter: 0.5 })),
+    );
+    c.place();
+    const epochs = ids.map((id) => c.task(id).epoch);
+    c.one(
+      {
+        type: 'report',
+        nodeId: nodeId('n'),
+        session: c.node('n').session,
+        items: ids.map((id, at) => item(id, epochs[at] as number, 'failed')),
+      },
+      'reported',
+    );
+    const pauses = ids.map((id) => c.task(id).backoffUntilMs - c.atMs);
+    t.ok(
+      Math.min(...pauses) < 520 &&
+        Math.min(...pauses) >= 500 &&
+        Math.max(...pauses) > 980 &&
+        Math.max(...pauses) <= 1000,
+      `${Math.min(...pauses)} to ${Math.max(...pauses)} ms`,
+    );
+    const quarters = [500, 625, 750, 875].map(
+      (from) => pauses.filter((ms) => ms >= from && ms < from + 125).length,
+    );
+    t.ok(
+      quarters.every((many) => many > 30),
+      `evenly: ${quarters.join()}`,
+    );
+  },
+);
 
 t.test('the backoff is constant if its maximum is no larger than its first value', async (t) => {
   const c = new Cluster();
@@ -156,17 +192,20 @@ t.test('a report from an attempt before the retry does not count', async (t) => 
   t.equal(c.stateOf('a'), 'failed', 'its only attempt is lost');
 });
 
-t.test('a final exit code prevents further attempts, and other failures are retried as usual', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { finalExitCodes: [64, 78], backoffMs: 0 });
-  c.place();
-  c.report('a', 'failed', { exitCode: 1 });
-  c.place();
-  c.report('a', 'timedOut', { exitCode: 78 });
-  t.equal(c.stateOf('a'), 'pending');
-  c.submit('b', { finalExitCodes: [64, 78] });
-  c.place();
-  c.report('b', 'failed', { exitCode: 78 });
-  t.match(c.task('b'), { state: 'failed', attempt: 1 });
-});
+t.test(
+  'a final exit code prevents further attempts, and other failures are retried as usual',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', { finalExitCodes: [64, 78], backoffMs: 0 });
+    c.place();
+    c.report('a', 'failed', { exitCode: 1 });
+    c.place();
+    c.report('a', 'timedOut', { exitCode: 78 });
+    t.equal(c.stateOf('a'), 'pending');
+    c.submit('b', { finalExitCodes: [64, 78] });
+    c.place();
+    c.report('b', 'failed', { exitCode: 78 });
+    t.match(c.task('b'), { state: 'failed', attempt: 1 });
+  },
+);

@@ -15,10 +15,14 @@ t.test('the log entry and the records in docs/state.md match what is written', a
   const page = readFileSync(join(packageRoot(), 'docs/state.md'), 'utf8');
   const shown = [...page.matchAll(/^```\n([\s\S]*?)^```$/gm)].map(([, text]) => text);
   // Skips the version byte.
-  const textOf = (bytes: Uint8Array): string => Buffer.from(bytes.subarray(1)).toString().replaceAll('\t', '⇥');
+  const textOf = (bytes: Uint8Array): string =>
+    Buffer.from(bytes.subarray(1)).toString().replaceAll('\t', '⇥');
 
   const id = taskId('t1');
-  const task = specFromRequest({ run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 5 }, id);
+  const task = specFromRequest(
+    { run: { type: 'handler', name: 'resize', input: { path: 'a.jpg' } }, priority: 5 },
+    id,
+  );
   const state = newState();
   const write = (index: number, atMs: number, command: Command): string => {
     applyBlock(state, { atMs, commands: [command] }, revision(index), () => undefined);
@@ -29,6 +33,8 @@ t.test('the log entry and the records in docs/state.md match what is written', a
   };
   const submit: Command = { type: 'submit', task };
   const entry = `${textOf(encodeBlock({ atMs: 1_767_000_000_000, commands: [submit] }))}\n`;
-  const records = write(7, 1_767_000_000_000, submit) + write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });
+  const records =
+    write(7, 1_767_000_000_000, submit) +
+    write(8, 1_767_000_001_000, { type: 'cancel', taskId: id, reason: 'x' });
   t.strictSame(shown, [entry, records]);
 });

@@ -1,4 +1,7 @@
-/** The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after every block; see kit.ts. */
+/**
+ * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
+ * every block; see kit.ts.
+ */
 import t from 'tap';
 import { type Token, TOKENS_MAX } from '../../../src/cluster/words/access.js';
 import type { Command, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
@@ -9,8 +12,13 @@ import { assignmentOf, taskView } from '../../../src/cluster/rules/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, item, submit } from './kit.js';
 
-const cancel = (id: string, reason = 'not needed any more'): Command => ({ type: 'cancel', taskId: taskId(id), reason });
-const ended = (c: Cluster, id: string) => c.task(id).attempts.map(({ epoch: of, nodeId: on, end }) => [of, on, end]);
+const cancel = (id: string, reason = 'not needed any more'): Command => ({
+  type: 'cancel',
+  taskId: taskId(id),
+  reason,
+});
+const ended = (c: Cluster, id: string) =>
+  c.task(id).attempts.map(({ epoch: of, nodeId: on, end }) => [of, on, end]);
 
 t.test('a task is submitted, assigned, run and finished, and each step is visible', async (t) => {
   const c = new Cluster();
@@ -37,7 +45,9 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
   t.same(c.events, [{ type: 'started', taskId: 'a', epoch: 1, timeoutMs: 0, graceMs: 5000 }]);
   c.wait(5);
   t.equal(c.report('a', 'succeeded', { value: { rows: 3 } }), 'accepted');
-  t.same(c.events, [{ type: 'finished', taskId: 'a', outcome: 'succeeded', handler: 'work', ranMs: 5 }]);
+  t.same(c.events, [
+    { type: 'finished', taskId: 'a', outcome: 'succeeded', handler: 'work', ranMs: 5 },
+  ]);
   t.same(c.node('n').used, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
   t.same(taskView(c.task('a')), {
     id: 'a',
@@ -56,7 +66,18 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
     revision: 5,
     submittedRevision: 1,
     progress: null,
-    attempts: [{ attempt: 1, epoch: 1, nodeId: 'n', assignedAtMs: 1_000_005, startedAtMs: 1_000_010, endedAtMs: 1_000_015, end: 'succeeded', reason: null }],
+    attempts: [
+      {
+        attempt: 1,
+        epoch: 1,
+        nodeId: 'n',
+        assignedAtMs: 1_000_005,
+        startedAtMs: 1_000_010,
+        endedAtMs: 1_000_015,
+        end: 'succeeded',
+        reason: null,
+      },
+    ],
     result: {
       exitCode: null,
       signal: null,
@@ -71,7 +92,14 @@ t.test('a task is submitted, assigned, run and finished, and each step is visibl
       final: false,
     },
   });
-  t.same(c.state.counts, { pending: 0, assigned: 0, running: 0, succeeded: 1, failed: 0, cancelled: 0 });
+  t.same(c.state.counts, {
+    pending: 0,
+    assigned: 0,
+    running: 0,
+    succeeded: 1,
+    failed: 0,
+    cancelled: 0,
+  });
 });
 
 t.test('a fast handler reports only the end', async (t) => {
@@ -83,89 +111,111 @@ t.test('a fast handler reports only the end', async (t) => {
   t.equal(c.task('a').attempts[0]?.startedAtMs, null);
 });
 
-t.test('progress is kept while the attempt runs, and a repeated report changes nothing', async (t) => {
-  const c = new Cluster();
-  c.submit('a');
-  c.register('n');
-  c.place();
-  const progress = (fraction: number | null, message: string | null): Command => ({
-    type: 'report',
-    nodeId: nodeId('n'),
-    session: session(1),
-    items: [{ taskId: taskId('a'), epoch: epoch(1), state: 'running', progress: { fraction, message } }],
-  });
-  c.one(progress(0.5, 'half'), 'reported');
-  t.equal(c.stateOf('a'), 'running');
-  t.same(c.task('a').progress, { fraction: 0.5, message: 'half' });
-  const { revision } = c.task('a');
-  c.one(progress(0.5, 'half'), 'reported');
-  t.equal(c.report('a', 'running'), 'accepted');
-  t.equal(c.task('a').revision, revision, 'repeating it changes nothing');
-  c.one(progress(null, 'unsure'), 'reported');
-  t.same(c.task('a').progress, { fraction: null, message: 'unsure' });
-});
+t.test(
+  'progress is kept while the attempt runs, and a repeated report changes nothing',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a');
+    c.register('n');
+    c.place();
+    const progress = (fraction: number | null, message: string | null): Command => ({
+      type: 'report',
+      nodeId: nodeId('n'),
+      session: session(1),
+      items: [
+        { taskId: taskId('a'), epoch: epoch(1), state: 'running', progress: { fraction, message } },
+      ],
+    });
+    c.one(progress(0.5, 'half'), 'reported');
+    t.equal(c.stateOf('a'), 'running');
+    t.same(c.task('a').progress, { fraction: 0.5, message: 'half' });
+    const { revision } = c.task('a');
+    c.one(progress(0.5, 'half'), 'reported');
+    t.equal(c.report('a', 'running'), 'accepted');
+    t.equal(c.task('a').revision, revision, 'repeating it changes nothing');
+    c.one(progress(null, 'unsure'), 'reported');
+    t.same(c.task('a').progress, { fraction: null, message: 'unsure' });
+  },
+);
 
-t.test('a repeated submit returns the same task, and a different task with its id is refused (P2)', async (t) => {
-  const request = {
-    run: { type: 'exec', argv: ['sh', '-c', 'true'], env: { B: '2', A: '1' }, cwd: '/tmp' },
-    priority: 5,
-    resources: { cpuMillis: 100, memoryMiB: 10, slots: 2 },
-    constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
-    attemptsMax: 2,
-    backoffMs: 10,
-    backoffMaxMs: 20,
-    timeoutMs: 30,
-    graceMs: 40,
-  } as const;
-  const others = [
-    { run: { ...request.run, argv: ['sh', '-c', 'false'] } },
-    { run: { ...request.run, argv: ['sh', '-c'] } },
-    { run: { ...request.run, env: { A: '1' } } },
-    { run: { ...request.run, env: { A: '1', B: '3' } } },
-    { run: { ...request.run, env: { A: '1', C: '2' } } },
-    { run: { type: 'exec', argv: request.run.argv, env: request.run.env } },
-    { run: { ...request.run, stopSignal: 'SIGINT' } },
-    { run: { ...request.run, mergeOutput: true } },
-    { run: { ...request.run, finishMs: 0 } },
-    { run: { type: 'handler', name: 'sh' } },
-    { priority: 4 },
-    { resources: { ...request.resources, cpuMillis: 101 } },
-    { resources: { ...request.resources, memoryMiB: 11 } },
-    { resources: { ...request.resources, slots: 1 } },
-    { constraints: [] },
-    { constraints: [{ label: 'zone', operator: 'in', values: ['a'] }] },
-    { constraints: [{ label: 'zone', operator: 'notIn', values: ['a', 'b'] }] },
-    { constraints: [{ label: 'zones', operator: 'in', values: ['a', 'b'] }] },
-    { attemptsMax: 3 },
-    { backoffMs: 11 },
-    { backoffMaxMs: 21 },
-    { timeoutMs: 31 },
-    { graceMs: 41 },
-  ] as const;
-  const c = new Cluster();
-  c.submit('a', request);
-  const again = (state: string, where: string) => {
-    const reordered = { ...request, run: { ...request.run, env: { A: '1', B: '2' } } };
-    t.same(c.one(submit('a', reordered), 'existing'), { code: 'existing', taskId: 'a', state, revision: 1 }, where);
-    for (const other of others)
-      t.same(c.one(submit('a', { ...request, ...other }), 'taskConflict'), { code: 'taskConflict', taskId: 'a' }, `${where}: ${JSON.stringify(other)}`);
-  };
-  again('pending', 'while alive');
-  c.one(cancel('a'), 'ok');
-  again('cancelled', 'finished, not yet written down');
-  c.leader.take();
-  again('cancelled', 'finished, being written');
-  c.leader.durable();
-  t.equal(c.state.finished.unread.size, 0);
-  again('cancelled', 'finished, found in its record');
-});
+t.test(
+  'a repeated submit returns the same task, and a different task with its id is refused (P2)',
+  async (t) => {
+    const request = {
+      run: { type: 'exec', argv: ['sh', '-c', 'true'], env: { B: '2', A: '1' }, cwd: '/tmp' },
+      priority: 5,
+      resources: { cpuMillis: 100, memoryMiB: 10, slots: 2 },
+      constraints: [{ label: 'zone', operator: 'in', values: ['a', 'b'] }],
+      attemptsMax: 2,
+      backoffMs: 10,
+      backoffMaxMs: 20,
+      timeoutMs: 30,
+      graceMs: 40,
+    } as const;
+    const others = [
+      { run: { ...request.run, argv: ['sh', '-c', 'false'] } },
+      { run: { ...request.run, argv: ['sh', '-c'] } },
+      { run: { ...request.run, env: { A: '1' } } },
+      { run: { ...request.run, env: { A: '1', B: '3' } } },
+      { run: { ...request.run, env: { A: '1', C: '2' } } },
+      { run: { type: 'exec', argv: request.run.argv, env: request.run.env } },
+      { run: { ...request.run, stopSignal: 'SIGINT' } },
+      { run: { ...request.run, mergeOutput: true } },
+      { run: { ...request.run, finishMs: 0 } },
+      { run: { type: 'handler', name: 'sh' } },
+      { priority: 4 },
+      { resources: { ...request.resources, cpuMillis: 101 } },
+      { resources: { ...request.resources, memoryMiB: 11 } },
+      { resources: { ...request.resources, slots: 1 } },
+      { constraints: [] },
+      { constraints: [{ label: 'zone', operator: 'in', values: ['a'] }] },
+      { constraints: [{ label: 'zone', operator: 'notIn', values: ['a', 'b'] }] },
+      { constraints: [{ label: 'zones', operator: 'in', values: ['a', 'b'] }] },
+      { attemptsMax: 3 },
+      { backoffMs: 11 },
+      { backoffMaxMs: 21 },
+      { timeoutMs: 31 },
+      { graceMs: 41 },
+    ] as const;
+    const c = new Cluster();
+    c.submit('a', request);
+    const again = (state: string, where: string) => {
+      const reordered = { ...request, run: { ...request.run, env: { A: '1', B: '2' } } };
+      t.same(
+        c.one(submit('a', reordered), 'existing'),
+        { code: 'existing', taskId: 'a', state, revision: 1 },
+        where,
+      );
+      for (const other of others)
+        t.same(
+          c.one(submit('a', { ...request, ...other }), 'taskConflict'),
+          { code: 'taskConflict', taskId: 'a' },
+          `${where}: ${JSON.stringify(other)}`,
+        );
+    };
+    again('pending', 'while alive');
+    c.one(cancel('a'), 'ok');
+    again('cancelled', 'finished, not yet written down');
+    c.leader.take();
+    again('cancelled', 'finished, being written');
+    c.leader.durable();
+    t.equal(c.state.finished.unread.size, 0);
+    again('cancelled', 'finished, found in its record');
+  },
+);
 
 t.test('handler input is compared by value, whatever the order of its keys', async (t) => {
   const c = new Cluster();
   const run = (input: unknown) => ({ run: { type: 'handler', name: 'x', input } as const });
   const input = JSON.parse('{"a":[1,{"b":null,"c":"d"}],"e":{"__proto__":1,"f":false}}');
   c.submit('a', run(input));
-  t.equal(c.one(submit('a', run(JSON.parse('{"e":{"f":false,"__proto__":1},"a":[1,{"c":"d","b":null}]}'))), 'existing').state, 'pending');
+  t.equal(
+    c.one(
+      submit('a', run(JSON.parse('{"e":{"f":false,"__proto__":1},"a":[1,{"c":"d","b":null}]}'))),
+      'existing',
+    ).state,
+    'pending',
+  );
   for (const other of [
     '{"a":[1,{"b":null,"c":"d"}],"e":{"f":false}}',
     '{"a":[{"b":null,"c":"d"},1],"e":{"__proto__":1,"f":false}}',
@@ -181,87 +231,145 @@ t.test('handler input is compared by value, whatever the order of its keys', asy
 
 t.test('a key called __proto__ is a key like any other', async (t) => {
   const c = new Cluster();
-  const run = (input: string) => ({ run: { type: 'handler', name: 'x', input: JSON.parse(input) as unknown } as const });
+  const run = (input: string) => ({
+    run: { type: 'handler', name: 'x', input: JSON.parse(input) as unknown } as const,
+  });
   c.submit('a', run('{"__proto__":{}}'));
   t.equal(c.one(submit('a', run('{"x":1}')), 'taskConflict').taskId, 'a');
   t.equal(c.one(submit('a', run('{"__proto__":{}}')), 'existing').taskId, 'a');
 });
 
-t.test('cancel ends a pending task at once, and an assigned or running task through its worker', async (t) => {
-  const c = new Cluster();
-  t.same(c.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
-  c.submit('a');
-  c.one(cancel('a'), 'ok');
-  t.match(c.events, [{ type: 'finished', taskId: 'a' }]);
-  t.equal(c.task('a').result?.error, 'not needed any more');
-  t.equal(c.task('a').nodeId, null);
-  t.same(c.one(cancel('a'), 'taskFinished'), { code: 'taskFinished', taskId: 'a', state: 'cancelled' });
-  for (const reportFirst of [false, true]) {
-    const id = `running-${reportFirst}`;
-    c.submit(id);
-    c.register('n');
-    c.place();
-    if (reportFirst) c.report(id, 'running');
-    c.one(cancel(id), 'ok');
-    const of = c.task(id).epoch;
-    t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: id, epoch: of, reason: 'cancelled' }]);
-    t.equal(c.stateOf(id), reportFirst ? 'running' : 'assigned', 'it ends only when its worker reports');
-    c.one(cancel(id), 'ok');
-    t.same(c.events, [], 'a second cancel changes nothing');
-    c.report(id, 'cancelled');
-    t.equal(c.stateOf(id), 'cancelled');
-    t.same(ended(c, id), [[of, 'n', 'cancelled']]);
-    t.equal(c.task(id).attempts[0]?.reason, 'not needed any more');
-  }
-});
+t.test(
+  'cancel ends a pending task at once, and an assigned or running task through its worker',
+  async (t) => {
+    const c = new Cluster();
+    t.same(c.one(cancel('a'), 'taskNotFound'), { code: 'taskNotFound', taskId: 'a' });
+    c.submit('a');
+    c.one(cancel('a'), 'ok');
+    t.match(c.events, [{ type: 'finished', taskId: 'a' }]);
+    t.equal(c.task('a').result?.error, 'not needed any more');
+    t.equal(c.task('a').nodeId, null);
+    t.same(c.one(cancel('a'), 'taskFinished'), {
+      code: 'taskFinished',
+      taskId: 'a',
+      state: 'cancelled',
+    });
+    for (const reportFirst of [false, true]) {
+      const id = `running-${reportFirst}`;
+      c.submit(id);
+      c.register('n');
+      c.place();
+      if (reportFirst) c.report(id, 'running');
+      c.one(cancel(id), 'ok');
+      const of = c.task(id).epoch;
+      t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: id, epoch: of, reason: 'cancelled' }]);
+      t.equal(
+        c.stateOf(id),
+        reportFirst ? 'running' : 'assigned',
+        'it ends only when its worker reports',
+      );
+      c.one(cancel(id), 'ok');
+      t.same(c.events, [], 'a second cancel changes nothing');
+      c.report(id, 'cancelled');
+      t.equal(c.stateOf(id), 'cancelled');
+      t.same(ended(c, id), [[of, 'n', 'cancelled']]);
+      t.equal(c.task(id).attempts[0]?.reason, 'not needed any more');
+    }
+  },
+);
 
-t.test('an attempt that its worker returns does not count and causes no backoff, but uses up its epoch', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { attemptsMax: 2, backoffMs: 1000 });
-  c.register('n');
-  for (let round = 1; round <= 12; round++) {
+t.test(
+  'an attempt that its worker returns does not count and causes no backoff, but uses up its epoch',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { attemptsMax: 2, backoffMs: 1000 });
+    c.register('n');
+    for (let round = 1; round <= 12; round++) {
+      t.same(c.place(), { a: 'n' });
+      if (round % 2 === 0) c.report('a', 'running');
+      t.equal(c.task('a').attempt, 1, 'still the first attempt');
+      t.equal(c.report('a', 'returned'), 'accepted');
+      t.match(c.task('a'), {
+        state: 'pending',
+        attempt: 0,
+        backoffUntilMs: 0,
+        nodeId: null,
+        epoch: round,
+      });
+      t.equal(
+        c.reportAs('n', c.node('n').session, 'a', round, 'returned'),
+        'accepted',
+        'a repeated report',
+      );
+      t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'succeeded'), 'superseded');
+    }
+    t.equal(
+      c.reportAs('n', c.node('n').session, 'a', 1, 'returned'),
+      'superseded',
+      'no longer in the attempt history',
+    );
     t.same(c.place(), { a: 'n' });
-    if (round % 2 === 0) c.report('a', 'running');
-    t.equal(c.task('a').attempt, 1, 'still the first attempt');
-    t.equal(c.report('a', 'returned'), 'accepted');
-    t.match(c.task('a'), { state: 'pending', attempt: 0, backoffUntilMs: 0, nodeId: null, epoch: round });
-    t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'returned'), 'accepted', 'a repeated report');
-    t.equal(c.reportAs('n', c.node('n').session, 'a', round, 'succeeded'), 'superseded');
-  }
-  t.equal(c.reportAs('n', c.node('n').session, 'a', 1, 'returned'), 'superseded', 'no longer in the attempt history');
-  t.same(c.place(), { a: 'n' });
-  c.report('a', 'failed');
-  t.match(c.task('a'), { state: 'pending', attempt: 1, backoffUntilMs: c.state.nowMs + 1000 }, 'a failure counts as usual');
-  c.wait(1000).one({ type: 'tick' }, 'ok');
-  t.same(c.place(), { a: 'n' });
-  t.equal(c.task('a').attempt, 2);
-  c.report('a', 'returned');
-  t.same(c.place(), { a: 'n' });
-  c.report('a', 'failed');
-  t.equal(c.stateOf('a'), 'failed');
-  t.same(
-    c
-      .task('a')
-      .attempts.slice(-4)
-      .map(({ attempt, end }) => [attempt, end]),
-    [
-      [1, 'returned'],
-      [1, 'failed'],
-      [2, 'returned'],
-      [2, 'failed'],
-    ],
-  );
-});
+    c.report('a', 'failed');
+    t.match(
+      c.task('a'),
+      { state: 'pending', attempt: 1, backoffUntilMs: c.state.nowMs + 1000 },
+      'a failure counts as usual',
+    );
+    c.wait(1000).one({ type: 'tick' }, 'ok');
+    t.same(c.place(), { a: 'n' });
+    t.equal(c.task('a').attempt, 2);
+    c.report('a', 'returned');
+    t.same(c.place(), { a: 'n' });
+    c.report('a', 'failed');
+    t.equal(c.stateOf('a'), 'failed');
+    t.same(
+      c
+        .task('a')
+        .attempts.slice(-4)
+        .map(({ attempt, end }) => [attempt, end]),
+      [
+        [1, 'returned'],
+        [1, 'failed'],
+        [2, 'returned'],
+        [2, 'failed'],
+      ],
+    );
+  },
+);
 
 t.test('the final state of a cancelled task depends on how its attempt ends', async (t) => {
   const cases: [string, (c: Cluster) => void, string, string][] = [
     ['failed while it was stopped', (c) => void c.report('a', 'failed'), 'cancelled', 'failed'],
     ['its timeout came first', (c) => void c.report('a', 'timedOut'), 'cancelled', 'timedOut'],
     ['its worker returned it', (c) => void c.report('a', 'returned'), 'cancelled', 'returned'],
-    ['its work was done before the stop came', (c) => void c.report('a', 'succeeded', { value: 7 }), 'succeeded', 'succeeded'],
-    ['its node is lost', (c) => void c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok'), 'cancelled', 'lost'],
-    ['its node is removed', (c) => void c.one({ type: 'removeNode', nodeId: nodeId('n') }, 'ok'), 'cancelled', 'lost'],
-    ['its worker restarts', (c) => void c.register('n', { incarnation: 'second' }), 'cancelled', 'lost'],
+    [
+      'its work was done before the stop came',
+      (c) => void c.report('a', 'succeeded', { value: 7 }),
+      'succeeded',
+      'succeeded',
+    ],
+    [
+      'its node is lost',
+      (c) =>
+        void c.one(
+          { type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' },
+          'ok',
+        ),
+      'cancelled',
+      'lost',
+    ],
+    [
+      'its node is removed',
+      (c) => void c.one({ type: 'removeNode', nodeId: nodeId('n') }, 'ok'),
+      'cancelled',
+      'lost',
+    ],
+    [
+      'its worker restarts',
+      (c) => void c.register('n', { incarnation: 'second' }),
+      'cancelled',
+      'lost',
+    ],
   ];
   for (const [name, then, state, end] of cases) {
     const c = new Cluster();
@@ -276,66 +384,87 @@ t.test('the final state of a cancelled task depends on how its attempt ends', as
   }
 });
 
-t.test('a report that is not for the current attempt gets the right verdict and has no effect (P3)', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { backoffMs: 0, attemptsMax: 1000 });
-  c.submit('b');
-  c.register('m');
-  c.register('n', { capacity: { slots: 0 } });
-  t.same(c.place(), { a: 'm', b: 'm' });
-  const say = (state: ReportItem['state'], of: number, node = 'm', id = 'a') => c.reportAs(node, c.node(node).session, id, of, state);
-  t.equal(say('running', 1, 'n'), 'unknown', 'the attempt of another node');
-  t.equal(say('running', 3), 'unknown', 'an epoch that was never issued');
-  t.equal(say('running', 2), 'unknown', 'the epoch of another task');
-  t.equal(say('running', 1, 'm', 'nobody'), 'unknown', 'an unknown task');
-  t.equal(say('failed', 1), 'accepted');
-  t.equal(c.stateOf('a'), 'pending');
-  t.equal(say('failed', 1), 'accepted', 'a report repeated because its answer was lost');
-  t.equal(say('succeeded', 1), 'superseded', 'a result other than the accepted one');
-  t.equal(say('running', 1), 'superseded', 'a late report for a finished attempt');
-  t.equal(say('failed', 1, 'n'), 'unknown', 'the same report from another node');
-  t.equal(c.task('a').attempt, 1, 'none of these counted as an attempt');
-  c.place();
-  t.equal(say('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
-  for (let tries = 2; tries <= 12; tries++) {
-    t.equal(c.report('a', 'failed'), 'accepted');
+t.test(
+  'a report that is not for the current attempt gets the right verdict and has no effect (P3)',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { backoffMs: 0, attemptsMax: 1000 });
+    c.submit('b');
+    c.register('m');
+    c.register('n', { capacity: { slots: 0 } });
+    t.same(c.place(), { a: 'm', b: 'm' });
+    const say = (state: ReportItem['state'], of: number, node = 'm', id = 'a') =>
+      c.reportAs(node, c.node(node).session, id, of, state);
+    t.equal(say('running', 1, 'n'), 'unknown', 'the attempt of another node');
+    t.equal(say('running', 3), 'unknown', 'an epoch that was never issued');
+    t.equal(say('running', 2), 'unknown', 'the epoch of another task');
+    t.equal(say('running', 1, 'm', 'nobody'), 'unknown', 'an unknown task');
+    t.equal(say('failed', 1), 'accepted');
+    t.equal(c.stateOf('a'), 'pending');
+    t.equal(say('failed', 1), 'accepted', 'a report repeated because its answer was lost');
+    t.equal(say('succeeded', 1), 'superseded', 'a result other than the accepted one');
+    t.equal(say('running', 1), 'superseded', 'a late report for a finished attempt');
+    t.equal(say('failed', 1, 'n'), 'unknown', 'the same report from another node');
+    t.equal(c.task('a').attempt, 1, 'none of these counted as an attempt');
     c.place();
-  }
-  t.equal(c.task('a').attempt, 13);
-  t.equal(c.task('a').attempts.length, 10);
-  t.equal(say('failed', 1), 'superseded', 'an attempt that is no longer in the history is superseded');
-  const last = c.task('a').epoch;
-  t.equal(say('succeeded', last), 'accepted');
-  for (const where of ['in memory', 'being written', 'in its record']) {
-    t.equal(say('succeeded', last), 'accepted', `the accepted result again, ${where}`);
-    t.equal(say('failed', last), 'superseded', where);
-    t.equal(say('succeeded', last - 1), 'superseded', where);
-    t.equal(say('succeeded', last, 'n'), 'unknown', where);
-    if (where === 'in memory') c.leader.take();
-    else c.leader.durable();
-  }
-  t.equal(c.state.counts.succeeded, 1, 'completed once');
-});
+    t.equal(say('succeeded', 1), 'superseded', 'while the next attempt is on the same node');
+    for (let tries = 2; tries <= 12; tries++) {
+      t.equal(c.report('a', 'failed'), 'accepted');
+      c.place();
+    }
+    t.equal(c.task('a').attempt, 13);
+    t.equal(c.task('a').attempts.length, 10);
+    t.equal(
+      say('failed', 1),
+      'superseded',
+      'an attempt that is no longer in the history is superseded',
+    );
+    const last = c.task('a').epoch;
+    t.equal(say('succeeded', last), 'accepted');
+    for (const where of ['in memory', 'being written', 'in its record']) {
+      t.equal(say('succeeded', last), 'accepted', `the accepted result again, ${where}`);
+      t.equal(say('failed', last), 'superseded', where);
+      t.equal(say('succeeded', last - 1), 'superseded', where);
+      t.equal(say('succeeded', last, 'n'), 'unknown', where);
+      if (where === 'in memory') c.leader.take();
+      else c.leader.durable();
+    }
+    t.equal(c.state.counts.succeeded, 1, 'completed once');
+  },
+);
 
-t.test('an attempt whose node was lost does not count when the node comes back with it', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { attemptsMax: 1 });
-  c.register('n');
-  c.place();
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
-  t.equal(c.stateOf('a'), 'failed');
-  t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was lost: silent' });
-  t.match(c.task('a').result, { error: 'node n was lost: silent', exitCode: null }, 'an unsuccessful task has an error');
-  const { session: now, keep } = c.register('n', { held: [['a', 1]] });
-  t.same(keep, []);
-  t.equal(c.reportAs('n', now, 'a', 1, 'succeeded'), 'superseded');
-  t.equal(c.stateOf('a'), 'failed');
-});
+t.test(
+  'an attempt whose node was lost does not count when the node comes back with it',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { attemptsMax: 1 });
+    c.register('n');
+    c.place();
+    c.one({ type: 'loseNode', nodeId: nodeId('n'), session: session(1), reason: 'silent' }, 'ok');
+    t.equal(c.stateOf('a'), 'failed');
+    t.match(c.task('a').attempts[0], { end: 'lost', reason: 'node n was lost: silent' });
+    t.match(
+      c.task('a').result,
+      { error: 'node n was lost: silent', exitCode: null },
+      'an unsuccessful task has an error',
+    );
+    const { session: now, keep } = c.register('n', { held: [['a', 1]] });
+    t.same(keep, []);
+    t.equal(c.reportAs('n', now, 'a', 1, 'succeeded'), 'superseded');
+    t.equal(c.stateOf('a'), 'failed');
+  },
+);
 
 t.test('every unsuccessful task has an error, even if no result was reported', async (t) => {
   const c = new Cluster();
   const timed = { timeoutMs: 10, attemptsMax: 1 };
-  c.apply(submit('timed', timed), submit('silent', { attemptsMax: 1 }), submit('stopped'), submit('waits'), submit('unwanted'));
+  c.apply(
+    submit('timed', timed),
+    submit('silent', { attemptsMax: 1 }),
+    submit('stopped'),
+    submit('waits'),
+    submit('unwanted'),
+  );
   c.register('n', { capacity: { slots: 3 } });
   c.place();
   for (const id of ['timed', 'silent', 'stopped']) c.report(id, 'running');
@@ -346,7 +475,10 @@ t.test('every unsuccessful task has an error, even if no result was reported', a
   c.one({ type: 'cancel', taskId: taskId('waits'), reason: '' }, 'ok');
   c.one({ type: 'cancel', taskId: taskId('unwanted'), reason: 'not needed' }, 'ok');
   t.strictSame(
-    ['timed', 'silent', 'stopped', 'waits', 'unwanted'].map((id) => [c.stateOf(id), c.task(id).result?.error]),
+    ['timed', 'silent', 'stopped', 'waits', 'unwanted'].map((id) => [
+      c.stateOf(id),
+      c.task(id).result?.error,
+    ]),
     [
       ['failed', 'ran longer than 10 ms'],
       ['failed', 'failed'],
@@ -369,7 +501,12 @@ t.test('a failure marked as final is not retried', async (t) => {
 t.test('reports count only with the current session of a node that is not lost', async (t) => {
   const c = new Cluster();
   c.submit('a');
-  const say = (under: number): Command => ({ type: 'report', nodeId: nodeId('n'), session: session(under), items: [item('a', 1, 'succeeded')] });
+  const say = (under: number): Command => ({
+    type: 'report',
+    nodeId: nodeId('n'),
+    session: session(under),
+    items: [item('a', 1, 'succeeded')],
+  });
   t.same(c.one(say(1), 'nodeNotFound'), { code: 'nodeNotFound', nodeId: 'n' });
   c.register('n');
   c.place();
@@ -381,87 +518,111 @@ t.test('reports count only with the current session of a node that is not lost',
   t.equal(c.stateOf('a'), 'pending', 'a lost node must register before it can report');
 });
 
-t.test('the backoff after attempt n is min(backoff x 2^(n-1), max), and never less than the first backoff', async (t) => {
-  const table: [number, number, number[]][] = [
-    [1000, 60_000, [1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]],
-    [0, 60_000, [0, 0, 0]],
-    [500, 100, [500, 500]],
-    [7, 0, [7, 7]],
-    [1, 86_400_000, [1, 2, 4]],
-  ];
-  for (const [backoffMs, backoffMaxMs, waits] of table) {
-    for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
-      const c = new Cluster();
-      c.register('n');
-      c.submit('a', { backoffMs, backoffMaxMs, attemptsMax: waits.length + 1 });
-      for (const wait of waits) {
-        t.same(c.place(), { a: 'n' });
-        c.report('a', end);
-        t.equal(c.task('a').backoffUntilMs, wait === 0 ? 0 : c.atMs + wait, `${backoffMs}..${backoffMaxMs} after ${end}`);
-        t.equal(c.task('a').nodeId, null);
-        if (wait === 0) continue;
-        t.same(c.wait(wait - 1).place(), {}, 'not a millisecond before');
-        t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0], 'an explicit assign is refused too');
-        c.wait(1).one({ type: 'tick' }, 'ok');
-        t.same(c.events, [{ type: 'placeable' }]);
+t.test(
+  'the backoff after attempt n is min(backoff x 2^(n-1), max), and never less than the first backoff',
+  async (t) => {
+    const table: [number, number, number[]][] = [
+      [1000, 60_000, [1000, 2000, 4000, 8000, 16_000, 32_000, 60_000, 60_000]],
+      [0, 60_000, [0, 0, 0]],
+      [500, 100, [500, 500]],
+      [7, 0, [7, 7]],
+      [1, 86_400_000, [1, 2, 4]],
+    ];
+    for (const [backoffMs, backoffMaxMs, waits] of table) {
+      for (const end of ['failed', 'timedOut', 'cancelled'] as const) {
+        const c = new Cluster();
+        c.register('n');
+        c.submit('a', { backoffMs, backoffMaxMs, attemptsMax: waits.length + 1 });
+        for (const wait of waits) {
+          t.same(c.place(), { a: 'n' });
+          c.report('a', end);
+          t.equal(
+            c.task('a').backoffUntilMs,
+            wait === 0 ? 0 : c.atMs + wait,
+            `${backoffMs}..${backoffMaxMs} after ${end}`,
+          );
+          t.equal(c.task('a').nodeId, null);
+          if (wait === 0) continue;
+          t.same(c.wait(wait - 1).place(), {}, 'not a millisecond before');
+          t.same(
+            c.one(
+              { type: 'assign', pairs: [{ taskId: taskId('a'), nodeId: nodeId('n') }] },
+              'assigned',
+            ).epochs,
+            [0],
+            'an explicit assign is refused too',
+          );
+          c.wait(1).one({ type: 'tick' }, 'ok');
+          t.same(c.events, [{ type: 'placeable' }]);
+        }
+        c.place();
+        c.report('a', end, { error: 'broken' });
+        t.equal(c.stateOf('a'), 'failed', 'no attempts left');
+        t.equal(c.task('a').result?.error, 'broken');
+        t.equal(c.task('a').attempts.at(-1)?.reason, 'broken');
       }
-      c.place();
-      c.report('a', end, { error: 'broken' });
-      t.equal(c.stateOf('a'), 'failed', 'no attempts left');
-      t.equal(c.task('a').result?.error, 'broken');
-      t.equal(c.task('a').attempts.at(-1)?.reason, 'broken');
     }
-  }
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', { backoffMs: 86_400_000, backoffMaxMs: 86_400_000, attemptsMax: 1000 });
-  for (let n = 1; n < 40; n++) {
-    c.place();
-    c.report('a', 'failed', { exitCode: n });
-    t.equal(c.task('a').backoffUntilMs, c.atMs + 86_400_000);
-    c.wait(86_400_000).one({ type: 'tick' }, 'ok');
-  }
-  t.same(
-    c
-      .task('a')
-      .attempts.map(({ reason }) => reason)
-      .slice(0, 2),
-    ['exit code 30', 'exit code 31'],
-  );
-});
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', { backoffMs: 86_400_000, backoffMaxMs: 86_400_000, attemptsMax: 1000 });
+    for (let n = 1; n < 40; n++) {
+      c.place();
+      c.report('a', 'failed', { exitCode: n });
+      t.equal(c.task('a').backoffUntilMs, c.atMs + 86_400_000);
+      c.wait(86_400_000).one({ type: 'tick' }, 'ok');
+    }
+    t.same(
+      c
+        .task('a')
+        .attempts.map(({ reason }) => reason)
+        .slice(0, 2),
+      ['exit code 30', 'exit code 31'],
+    );
+  },
+);
 
-t.test('a lost attempt counts and is retried at once, but a second loss in a row causes a backoff', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { attemptsMax: 5, backoffMs: 100 });
-  const lose = (state: string, n: number, waitMs: number): void => {
-    const { session: of } = c.register('n');
-    t.same(c.place(), { a: 'n' });
-    c.one({ type: 'loseNode', nodeId: nodeId('n'), session: of, reason: 'silent' }, 'ok');
-    t.equal(c.stateOf('a'), state);
-    t.equal(c.task('a').attempt, n);
-    t.equal(c.task('a').backoffUntilMs, waitMs === 0 ? 0 : c.atMs + waitMs);
-    c.wait(waitMs).one({ type: 'tick' }, 'ok');
-  };
-  lose('pending', 1, 0);
-  lose('pending', 2, 200);
-  c.register('n');
-  c.place();
-  c.report('a', 'failed');
-  c.wait(400).one({ type: 'tick' }, 'ok');
-  lose('pending', 4, 0);
-  lose('failed', 5, 0);
-});
-
-t.test('two workers competing for one node do not quickly use up the attempts of its tasks', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { attemptsMax: 4, backoffMs: 1000 });
-  for (let at = 0; at < 50; at++) {
-    c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
+t.test(
+  'a lost attempt counts and is retried at once, but a second loss in a row causes a backoff',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { attemptsMax: 5, backoffMs: 100 });
+    const lose = (state: string, n: number, waitMs: number): void => {
+      const { session: of } = c.register('n');
+      t.same(c.place(), { a: 'n' });
+      c.one({ type: 'loseNode', nodeId: nodeId('n'), session: of, reason: 'silent' }, 'ok');
+      t.equal(c.stateOf('a'), state);
+      t.equal(c.task('a').attempt, n);
+      t.equal(c.task('a').backoffUntilMs, waitMs === 0 ? 0 : c.atMs + waitMs);
+      c.wait(waitMs).one({ type: 'tick' }, 'ok');
+    };
+    lose('pending', 1, 0);
+    lose('pending', 2, 200);
+    c.register('n');
     c.place();
-  }
-  t.match(c.task('a'), { state: 'pending', attempt: 2, attempts: [{ reason: 'the worker was restarted' }, { reason: 'the worker was restarted' }] });
-  t.ok(c.task('a').backoffUntilMs > c.atMs, 'it waits out the flapping');
-});
+    c.report('a', 'failed');
+    c.wait(400).one({ type: 'tick' }, 'ok');
+    lose('pending', 4, 0);
+    lose('failed', 5, 0);
+  },
+);
+
+t.test(
+  'two workers competing for one node do not quickly use up the attempts of its tasks',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { attemptsMax: 4, backoffMs: 1000 });
+    for (let at = 0; at < 50; at++) {
+      c.wait(10).register('n', { incarnation: at % 2 === 0 ? 'one' : 'two' });
+      c.place();
+    }
+    t.match(c.task('a'), {
+      state: 'pending',
+      attempt: 2,
+      attempts: [{ reason: 'the worker was restarted' }, { reason: 'the worker was restarted' }],
+    });
+    t.ok(c.task('a').backoffUntilMs > c.atMs, 'it waits out the flapping');
+  },
+);
 
 t.test('a requeued task keeps its age, and is placed before tasks submitted later', async (t) => {
   const c = new Cluster();
@@ -480,7 +641,11 @@ t.test('a requeued task keeps its age, and is placed before tasks submitted late
 
 t.test('a timeout ends the attempt it was meant for, and no other', async (t) => {
   const c = new Cluster();
-  const over = (id: string, of: number): Command => ({ type: 'timeoutAttempt', taskId: taskId(id), epoch: epoch(of) });
+  const over = (id: string, of: number): Command => ({
+    type: 'timeoutAttempt',
+    taskId: taskId(id),
+    epoch: epoch(of),
+  });
   c.one(over('a', 1), 'stale');
   c.submit('a', { timeoutMs: 50, backoffMs: 0, attemptsMax: 2 });
   c.submit('endless');
@@ -491,7 +656,10 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
   c.one(over('endless', 2), 'stale');
   c.one(over('a', 2), 'stale');
   c.one(over('a', 1), 'ok');
-  t.same(c.events, [{ type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'superseded' }, { type: 'placeable' }]);
+  t.same(c.events, [
+    { type: 'stop', nodeId: 'n', taskId: 'a', epoch: 1, reason: 'superseded' },
+    { type: 'placeable' },
+  ]);
   t.equal(c.reportAs('n', 1, 'a', 1, 'succeeded'), 'superseded', 'too late');
   c.one(over('a', 1), 'stale');
   c.place();
@@ -501,74 +669,89 @@ t.test('a timeout ends the attempt it was meant for, and no other', async (t) =>
   t.match(c.task('a').attempts.at(-1), { end: 'timedOut', reason: 'ran longer than 50 ms' });
 });
 
-t.test('an assign is checked again when applied: a pair that no longer fits gets epoch 0, and the others succeed', async (t) => {
-  const c = new Cluster();
-  for (const id of ['a', 'b', 'c', 'd']) c.submit(id);
-  c.submit('wide', { resources: { slots: 3 } });
-  c.submit('picky', { constraints: [{ label: 'gpu', operator: 'exists' }] });
-  c.register('n', { capacity: { slots: 2 } });
-  c.register('drained');
-  c.register('lost');
-  c.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
-  c.one({ type: 'loseNode', nodeId: nodeId('lost'), session: session(3), reason: 'silent' }, 'ok');
-  const pairs = [
-    ['a', 'n'],
-    ['a', 'n'],
-    ['nobody', 'n'],
-    ['b', 'nowhere'],
-    ['b', 'drained'],
-    ['b', 'lost'],
-    ['wide', 'n'],
-    ['picky', 'n'],
-    ['c', 'n'],
-    ['d', 'n'],
-  ] as const;
-  const { epochs } = c.one({ type: 'assign', pairs: pairs.map(([task, node]) => ({ taskId: taskId(task), nodeId: nodeId(node) })) }, 'assigned');
-  t.same(epochs, [1, 0, 0, 0, 0, 0, 0, 0, 2, 0]);
-});
+t.test(
+  'an assign is checked again when applied: a pair that no longer fits gets epoch 0, and the others succeed',
+  async (t) => {
+    const c = new Cluster();
+    for (const id of ['a', 'b', 'c', 'd']) c.submit(id);
+    c.submit('wide', { resources: { slots: 3 } });
+    c.submit('picky', { constraints: [{ label: 'gpu', operator: 'exists' }] });
+    c.register('n', { capacity: { slots: 2 } });
+    c.register('drained');
+    c.register('lost');
+    c.one({ type: 'setDraining', nodeId: nodeId('drained'), draining: true }, 'ok');
+    c.one(
+      { type: 'loseNode', nodeId: nodeId('lost'), session: session(3), reason: 'silent' },
+      'ok',
+    );
+    const pairs = [
+      ['a', 'n'],
+      ['a', 'n'],
+      ['nobody', 'n'],
+      ['b', 'nowhere'],
+      ['b', 'drained'],
+      ['b', 'lost'],
+      ['wide', 'n'],
+      ['picky', 'n'],
+      ['c', 'n'],
+      ['d', 'n'],
+    ] as const;
+    const { epochs } = c.one(
+      {
+        type: 'assign',
+        pairs: pairs.map(([task, node]) => ({ taskId: taskId(task), nodeId: nodeId(node) })),
+      },
+      'assigned',
+    );
+    t.same(epochs, [1, 0, 0, 0, 0, 0, 0, 0, 2, 0]);
+  },
+);
 
-t.test('finished tasks are forgotten in finishing order, and their ids can then be reused', async (t) => {
-  const c = new Cluster();
-  const forget = (upTo: number): Command => ({ type: 'forget', upTo });
-  for (const id of ['alive', 'fresh', 'written', 'underway']) c.submit(id);
-  c.one(cancel('written'), 'ok');
-  c.leader.take();
-  c.leader.durable();
-  c.one(cancel('underway'), 'ok');
-  c.leader.take();
-  c.one(cancel('fresh'), 'ok');
-  t.equal(c.state.counts.cancelled, 3);
-  c.one(forget(1), 'ok');
-  t.equal(c.state.counts.cancelled, 2, 'the oldest only');
-  c.one(cancel('written'), 'taskNotFound');
-  c.one(cancel('underway'), 'taskFinished');
-  c.one(forget(1), 'ok');
-  t.equal(c.state.counts.cancelled, 2, 'once');
-  c.one(forget(99), 'ok');
-  t.equal(c.state.counts.cancelled, 0);
-  t.equal(c.stateOf('alive'), 'pending');
-  c.leader.durable();
-  for (const id of ['fresh', 'written', 'underway']) {
-    c.one(cancel(id), 'taskNotFound');
-    c.submit(id, { priority: 9 });
-    c.one(cancel(id), 'ok');
-  }
-  c.leader.restart();
-  t.equal(c.state.counts.cancelled, 3, 'tasks that finish later are not affected');
-  t.equal(c.task('fresh').spec.priority, 9);
-  c.one(forget(5), 'ok');
-  c.leader.restart();
-  t.equal(c.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
-  c.one(cancel('written'), 'taskNotFound');
-  t.equal(c.task('underway').spec.priority, 9);
-  c.one(forget(6), 'ok');
-  c.leader.restart();
-  t.same(
-    [...c.leader.records.keys()].filter((key) => /^f/.test(key)),
-    [],
-    'the records are gone',
-  );
-});
+t.test(
+  'finished tasks are forgotten in finishing order, and their ids can then be reused',
+  async (t) => {
+    const c = new Cluster();
+    const forget = (upTo: number): Command => ({ type: 'forget', upTo });
+    for (const id of ['alive', 'fresh', 'written', 'underway']) c.submit(id);
+    c.one(cancel('written'), 'ok');
+    c.leader.take();
+    c.leader.durable();
+    c.one(cancel('underway'), 'ok');
+    c.leader.take();
+    c.one(cancel('fresh'), 'ok');
+    t.equal(c.state.counts.cancelled, 3);
+    c.one(forget(1), 'ok');
+    t.equal(c.state.counts.cancelled, 2, 'the oldest only');
+    c.one(cancel('written'), 'taskNotFound');
+    c.one(cancel('underway'), 'taskFinished');
+    c.one(forget(1), 'ok');
+    t.equal(c.state.counts.cancelled, 2, 'once');
+    c.one(forget(99), 'ok');
+    t.equal(c.state.counts.cancelled, 0);
+    t.equal(c.stateOf('alive'), 'pending');
+    c.leader.durable();
+    for (const id of ['fresh', 'written', 'underway']) {
+      c.one(cancel(id), 'taskNotFound');
+      c.submit(id, { priority: 9 });
+      c.one(cancel(id), 'ok');
+    }
+    c.leader.restart();
+    t.equal(c.state.counts.cancelled, 3, 'tasks that finish later are not affected');
+    t.equal(c.task('fresh').spec.priority, 9);
+    c.one(forget(5), 'ok');
+    c.leader.restart();
+    t.equal(c.state.counts.cancelled, 1, 'a task in a partly forgotten pack');
+    c.one(cancel('written'), 'taskNotFound');
+    t.equal(c.task('underway').spec.priority, 9);
+    c.one(forget(6), 'ok');
+    c.leader.restart();
+    t.same(
+      [...c.leader.records.keys()].filter((key) => /^f/.test(key)),
+      [],
+      'the records are gone',
+    );
+  },
+);
 
 t.test('time never runs backwards', async (t) => {
   const c = new Cluster();
@@ -582,87 +765,141 @@ t.test('time never runs backwards', async (t) => {
   t.same(Object.keys(c.place()), ['a', 'b'], 'an expired backoff stays expired');
 });
 
-t.test('tokens: names are unique, their number is limited, and expired ones make room', async (t) => {
-  const c = new Cluster();
-  const put = (id: string, more: Partial<Token> = {}): Command => ({
-    type: 'putToken',
-    token: { id, name: `name-${id}`, role: 'read', hash: `hash-${id}`, madeAtMs: c.atMs, endsAtMs: null, ...more },
-  });
-  c.one(put('a'), 'ok');
-  c.one(put('a'), 'ok');
-  c.one(put('b', { name: 'name-a' }), 'tokenNameTaken');
-  c.one(put('short', { endsAtMs: c.atMs + 1 }), 'ok');
-  for (let n = c.state.access.tokens.size; n < TOKENS_MAX; n += 1) c.one(put(`t${n}`), 'ok');
-  c.one(put('c'), 'tooManyTokens');
-  c.wait(1).one(put('c'), 'ok');
-  c.one({ type: 'removeToken', id: 'a' }, 'ok');
-  c.one({ type: 'removeToken', id: 'a' }, 'tokenNotFound');
-  const before = [...c.state.access.tokens];
-  c.leader.restart();
-  t.same([...c.state.access.tokens], before, 'a restart changes nothing');
-});
+t.test(
+  'tokens: names are unique, their number is limited, and expired ones make room',
+  async (t) => {
+    const c = new Cluster();
+    const put = (id: string, more: Partial<Token> = {}): Command => ({
+      type: 'putToken',
+      token: {
+        id,
+        name: `name-${id}`,
+        role: 'read',
+        hash: `hash-${id}`,
+        madeAtMs: c.atMs,
+        endsAtMs: null,
+        ...more,
+      },
+    });
+    c.one(put('a'), 'ok');
+    c.one(put('a'), 'ok');
+    c.one(put('b', { name: 'name-a' }), 'tokenNameTaken');
+    c.one(put('short', { endsAtMs: c.atMs + 1 }), 'ok');
+    for (let n = c.state.access.tokens.size; n < TOKENS_MAX; n += 1) c.one(put(`t${n}`), 'ok');
+    c.one(put('c'), 'tooManyTokens');
+    c.wait(1).one(put('c'), 'ok');
+    c.one({ type: 'removeToken', id: 'a' }, 'ok');
+    c.one({ type: 'removeToken', id: 'a' }, 'tokenNotFound');
+    const before = [...c.state.access.tokens];
+    c.leader.restart();
+    t.same([...c.state.access.tokens], before, 'a restart changes nothing');
+  },
+);
 
-t.test('the last admin token cannot be revoked; one that expires within a day replaces it only if it lasts as long', async (t) => {
-  const c = new Cluster();
-  const day = 86_400_000;
-  const put = (id: string, endsAtMs: number | null, role: Token['role'] = 'admin') =>
-    c.one({ type: 'putToken', token: { id, name: `name-${id}`, role, hash: '', madeAtMs: c.atMs, endsAtMs } }, 'ok');
-  const remove = (id: string, code: Outcome['code']) => c.one({ type: 'removeToken', id }, code);
-  put('first', null);
-  put('operator', null, 'operate');
-  t.match(remove('first', 'lastAdmin'), { name: 'name-first' });
-  put('short', c.atMs + day - 1);
-  remove('first', 'lastAdmin');
-  put('long', c.atMs + day);
-  remove('first', 'ok');
-  remove('long', 'lastAdmin');
-  remove('short', 'ok');
-  c.wait(day);
-  remove('long', 'ok');
-  remove('operator', 'ok');
-});
+t.test(
+  'the last admin token cannot be revoked; one that expires within a day replaces it only if it lasts as long',
+  async (t) => {
+    const c = new Cluster();
+    const day = 86_400_000;
+    const put = (id: string, endsAtMs: number | null, role: Token['role'] = 'admin') =>
+      c.one(
+        {
+          type: 'putToken',
+          token: { id, name: `name-${id}`, role, hash: '', madeAtMs: c.atMs, endsAtMs },
+        },
+        'ok',
+      );
+    const remove = (id: string, code: Outcome['code']) => c.one({ type: 'removeToken', id }, code);
+    put('first', null);
+    put('operator', null, 'operate');
+    t.match(remove('first', 'lastAdmin'), { name: 'name-first' });
+    put('short', c.atMs + day - 1);
+    remove('first', 'lastAdmin');
+    put('long', c.atMs + day);
+    remove('first', 'ok');
+    remove('long', 'lastAdmin');
+    remove('short', 'ok');
+    c.wait(day);
+    remove('long', 'ok');
+    remove('operator', 'ok');
+  },
+);
 
-t.test('a task that cannot meet its deadline is refused, but a repeated submit still returns the same task', async (t) => {
-  const c = new Cluster();
-  const soon = c.atMs + 100;
-  for (const deadline of ['startBefore', 'endBefore'] as const) {
-    t.match(c.one(submit('late', { [deadline]: c.atMs }), 'deadlinePassed'), { taskId: 'late', deadline });
-    c.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlinePassed');
-    c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
-  }
-  c.wait(100);
-  for (const deadline of ['startBefore', 'endBefore']) t.match(c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'existing'), { state: 'failed' });
-  t.equal(c.state.tasks.size, 0);
-});
+t.test(
+  'a task that cannot meet its deadline is refused, but a repeated submit still returns the same task',
+  async (t) => {
+    const c = new Cluster();
+    const soon = c.atMs + 100;
+    for (const deadline of ['startBefore', 'endBefore'] as const) {
+      t.match(c.one(submit('late', { [deadline]: c.atMs }), 'deadlinePassed'), {
+        taskId: 'late',
+        deadline,
+      });
+      c.one(submit('late', { [deadline]: soon, delay: 100 }), 'deadlinePassed');
+      c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'submitted');
+    }
+    c.wait(100);
+    for (const deadline of ['startBefore', 'endBefore'])
+      t.match(c.one(submit(deadline, { [deadline]: soon, delay: 99 }), 'existing'), {
+        state: 'failed',
+      });
+    t.equal(c.state.tasks.size, 0);
+  },
+);
 
 t.test('a taken unique key and too many pauses have their own outcomes', async (t) => {
   const c = new Cluster();
   const unique = { key: 'k', for: 0, onConflict: 'reject' } as const;
   c.submit('a', { unique });
   c.one(submit('b', { unique }), 'uniqueTaken');
-  const pauses = Array.from({ length: PAUSES_MAX + 1 }, (_, at): Command => ({ type: 'pause', handler: `h${at}` }));
+  const pauses = Array.from(
+    { length: PAUSES_MAX + 1 },
+    (_, at): Command => ({ type: 'pause', handler: `h${at}` }),
+  );
   t.equal(c.apply(...pauses).at(-1)?.code, 'tooManyPauses');
 });
 
-t.test('a caller limited to handlers cannot cancel a program, even one submitted in the same log entry', async (t) => {
-  const program = submit('a', { run: { type: 'exec', argv: ['true'] } });
-  const outcomes = new Cluster().apply(program, { type: 'cancel', taskId: taskId('a'), reason: '', handlersOnly: true });
-  t.match(outcomes, [{ code: 'submitted' }, { code: 'permissionDenied' }]);
-});
+t.test(
+  'a caller limited to handlers cannot cancel a program, even one submitted in the same log entry',
+  async (t) => {
+    const program = submit('a', { run: { type: 'exec', argv: ['true'] } });
+    const outcomes = new Cluster().apply(program, {
+      type: 'cancel',
+      taskId: taskId('a'),
+      reason: '',
+      handlersOnly: true,
+    });
+    t.match(outcomes, [{ code: 'submitted' }, { code: 'permissionDenied' }]);
+  },
+);
 
 t.test('schedule commands have their own outcomes', async (t) => {
   const c = new Cluster();
   const id = scheduleId('nightly');
   c.one({ type: 'pauseSchedule', id }, 'scheduleNotFound');
-  const schedule = { id, timetable: { type: 'once', atMs: c.atMs + 5 }, overlap: 'allow', missed: 'one', task: { ...BLANK_SPEC } } as const;
+  const schedule = {
+    id,
+    timetable: { type: 'once', atMs: c.atMs + 5 },
+    overlap: 'allow',
+    missed: 'one',
+    task: { ...BLANK_SPEC },
+  } as const;
   const { revision } = c.one({ type: 'putSchedule', schedule, dueAtMs: c.atMs + 5 }, 'ok');
   const runs = [{ dueAtMs: c.atMs + 5, taskId: taskId('nightly:1') }];
-  t.match(c.wait(5).one({ type: 'runSchedule', id, revision, runs, leftOut: 0, nextMs: null }, 'scheduleRun'), { submitted: [{ id: 'nightly:1' }] });
+  t.match(
+    c
+      .wait(5)
+      .one({ type: 'runSchedule', id, revision, runs, leftOut: 0, nextMs: null }, 'scheduleRun'),
+    { submitted: [{ id: 'nightly:1' }] },
+  );
 });
 
 t.test('the tests have covered every outcome code', async (t) => {
   // node-owners.test.ts and usage.test.ts cover the excluded ones.
-  const all: Record<Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked' | 'stateFull'>, true> = {
+  const all: Record<
+    Exclude<Outcome['code'], 'nodeOwned' | 'credentialRevoked' | 'stateFull'>,
+    true
+  > = {
     submitted: true,
     existing: true,
     taskConflict: true,
@@ -689,25 +926,34 @@ t.test('the tests have covered every outcome code', async (t) => {
   t.same([...Cluster.codes].sort(), Object.keys(all).sort());
 });
 
-t.test('notBefore: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff', async (t) => {
-  const c = new Cluster();
-  c.register('n', { capacity: { slots: 1 } });
-  const notBefore = c.atMs + 1000;
-  c.submit('late', { notBefore, attemptsMax: 2 });
-  t.same(c.events, [], 'nothing to place');
-  c.submit('past', { notBefore: c.atMs - 1 });
-  t.same(c.place(), { past: 'n' }, 'a time in the past causes no wait');
-  c.report('past', 'succeeded');
-  c.one(submit('late', { notBefore, attemptsMax: 2 }), 'existing');
-  c.one(submit('late', { notBefore: notBefore + 1, attemptsMax: 2 }), 'taskConflict');
-  c.wait(999).one({ type: 'tick' }, 'ok');
-  t.equal(nextDueMs(c.state), notBefore, 'the leader knows when the task is due');
-  t.same(c.place(), {});
-  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('late'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
-  c.submit('younger');
-  c.wait(1).one({ type: 'tick' }, 'ok');
-  t.same(c.events, [{ type: 'placeable' }]);
-  t.same(c.place(), { late: 'n' }, 'in submission order, as usual');
-  c.report('late', 'failed');
-  t.equal(nextDueMs(c.state), c.atMs + 1000, 'the end of its backoff');
-});
+t.test(
+  'notBefore: a task is neither placed nor assigned early, even after restarts, and a retry also waits for its backoff',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n', { capacity: { slots: 1 } });
+    const notBefore = c.atMs + 1000;
+    c.submit('late', { notBefore, attemptsMax: 2 });
+    t.same(c.events, [], 'nothing to place');
+    c.submit('past', { notBefore: c.atMs - 1 });
+    t.same(c.place(), { past: 'n' }, 'a time in the past causes no wait');
+    c.report('past', 'succeeded');
+    c.one(submit('late', { notBefore, attemptsMax: 2 }), 'existing');
+    c.one(submit('late', { notBefore: notBefore + 1, attemptsMax: 2 }), 'taskConflict');
+    c.wait(999).one({ type: 'tick' }, 'ok');
+    t.equal(nextDueMs(c.state), notBefore, 'the leader knows when the task is due');
+    t.same(c.place(), {});
+    t.same(
+      c.one(
+        { type: 'assign', pairs: [{ taskId: taskId('late'), nodeId: nodeId('n') }] },
+        'assigned',
+      ).epochs,
+      [0],
+    );
+    c.submit('younger');
+    c.wait(1).one({ type: 'tick' }, 'ok');
+    t.same(c.events, [{ type: 'placeable' }]);
+    t.same(c.place(), { late: 'n' }, 'in submission order, as usual');
+    c.report('late', 'failed');
+    t.equal(nextDueMs(c.state), c.atMs + 1000, 'the end of its backoff');
+  },
+);

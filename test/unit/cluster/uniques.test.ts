@@ -6,7 +6,11 @@ import type { Unique } from '../../../src/cluster/words/model.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { Cluster, submit } from './kit.js';
 
-const unique = (onConflict: Unique['onConflict'] = 'reject', forMs = 0, key = 'k'): { unique: Unique } => ({ unique: { key, for: forMs, onConflict } });
+const unique = (
+  onConflict: Unique['onConflict'] = 'reject',
+  forMs = 0,
+  key = 'k',
+): { unique: Unique } => ({ unique: { key, for: forMs, onConflict } });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });
 
 t.test('reject: a second task is refused until the first has finished', async (t) => {
@@ -33,62 +37,88 @@ t.test('ignore: the answer names the task that holds the key', async (t) => {
   c.register('n');
   const { revision } = c.submit('a', unique());
   c.place();
-  t.same(c.one(submit('b', unique('ignore')), 'existing'), { code: 'existing', taskId: 'a', state: 'assigned', revision });
+  t.same(c.one(submit('b', unique('ignore')), 'existing'), {
+    code: 'existing',
+    taskId: 'a',
+    state: 'assigned',
+    revision,
+  });
   t.equal(c.state.tasks.size, 1);
 });
 
-t.test('replace: a waiting task is replaced at once; a running one is stopped first, and only the newest task follows it', async (t) => {
-  const c = new Cluster();
-  c.submit('a', unique());
-  c.submit('b', unique('replace'));
-  t.match(c.task('a'), { state: 'cancelled', result: { error: /replaced by task b/ } });
-  c.register('n');
-  c.place();
-  c.report('b', 'running');
-  c.submit('c', unique('replace'));
-  t.match(c.events, [{ type: 'stop', taskId: 'b', reason: 'cancelled' }]);
-  t.same(c.place(), {}, 'c waits for b to finish');
-  t.match(explain(c.state, c.task('c')).summary, /It waits until task b has ended, which has its unique key/);
-  t.match(c.one(submit('x', unique()), 'uniqueTaken'), { holder: 'c' });
-  c.submit('d', { ...unique('replace'), delay: 50 });
-  t.equal(c.stateOf('c'), 'cancelled');
-  c.report('b', 'cancelled');
-  t.equal(c.stateOf('b'), 'cancelled');
-  t.same(c.place(), {}, 'd has a delay of its own');
-  c.wait(50).one({ type: 'tick' }, 'ok');
-  t.same(c.place(), { d: 'n' });
-});
+t.test(
+  'replace: a waiting task is replaced at once; a running one is stopped first, and only the newest task follows it',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', unique());
+    c.submit('b', unique('replace'));
+    t.match(c.task('a'), { state: 'cancelled', result: { error: /replaced by task b/ } });
+    c.register('n');
+    c.place();
+    c.report('b', 'running');
+    c.submit('c', unique('replace'));
+    t.match(c.events, [{ type: 'stop', taskId: 'b', reason: 'cancelled' }]);
+    t.same(c.place(), {}, 'c waits for b to finish');
+    t.match(
+      explain(c.state, c.task('c')).summary,
+      /It waits until task b has ended, which has its unique key/,
+    );
+    t.match(c.one(submit('x', unique()), 'uniqueTaken'), { holder: 'c' });
+    c.submit('d', { ...unique('replace'), delay: 50 });
+    t.equal(c.stateOf('c'), 'cancelled');
+    c.report('b', 'cancelled');
+    t.equal(c.stateOf('b'), 'cancelled');
+    t.same(c.place(), {}, 'd has a delay of its own');
+    c.wait(50).one({ type: 'tick' }, 'ok');
+    t.same(c.place(), { d: 'n' });
+  },
+);
 
-t.test('replace: cancelling the waiting replacement leaves the key with the first task', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  c.submit('a', unique());
-  c.place();
-  c.submit('b', unique('replace'));
-  c.one(cancel('b'), 'ok');
-  t.match(c.one(submit('c', unique()), 'uniqueTaken'), { holder: 'a' });
-  c.report('a', 'succeeded');
-  c.submit('c', unique());
-});
+t.test(
+  'replace: cancelling the waiting replacement leaves the key with the first task',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n');
+    c.submit('a', unique());
+    c.place();
+    c.submit('b', unique('replace'));
+    c.one(cancel('b'), 'ok');
+    t.match(c.one(submit('c', unique()), 'uniqueTaken'), { holder: 'a' });
+    c.report('a', 'succeeded');
+    c.submit('c', unique());
+  },
+);
 
-t.test('a key with a duration outlives its task, survives restarts, and then expires', async (t) => {
-  const c = new Cluster();
-  c.register('n');
-  const { revision } = c.submit('a', unique('reject', 1000));
-  c.place();
-  c.wait(10).report('a', 'succeeded');
-  t.match(c.one(submit('b', unique()), 'uniqueTaken'), { holder: 'a' });
-  t.same(c.one(submit('b', unique('ignore')), 'existing'), { code: 'existing', taskId: 'a', state: 'succeeded', revision });
-  c.one({ type: 'forget', upTo: 1 }, 'ok');
-  c.wait(989).one(submit('b', unique()), 'uniqueTaken');
-  c.wait(1).submit('b', unique('reject', 1000));
-  c.place();
-  c.report('b', 'succeeded');
-  c.submit('c', unique('replace'));
-  t.equal(c.stateOf('b'), 'succeeded', 'a finished task is not replaced, but its key is taken over');
-  c.one(cancel('c'), 'ok');
-  t.equal(c.state.uniques.size, 0);
-});
+t.test(
+  'a key with a duration outlives its task, survives restarts, and then expires',
+  async (t) => {
+    const c = new Cluster();
+    c.register('n');
+    const { revision } = c.submit('a', unique('reject', 1000));
+    c.place();
+    c.wait(10).report('a', 'succeeded');
+    t.match(c.one(submit('b', unique()), 'uniqueTaken'), { holder: 'a' });
+    t.same(c.one(submit('b', unique('ignore')), 'existing'), {
+      code: 'existing',
+      taskId: 'a',
+      state: 'succeeded',
+      revision,
+    });
+    c.one({ type: 'forget', upTo: 1 }, 'ok');
+    c.wait(989).one(submit('b', unique()), 'uniqueTaken');
+    c.wait(1).submit('b', unique('reject', 1000));
+    c.place();
+    c.report('b', 'succeeded');
+    c.submit('c', unique('replace'));
+    t.equal(
+      c.stateOf('b'),
+      'succeeded',
+      'a finished task is not replaced, but its key is taken over',
+    );
+    c.one(cancel('c'), 'ok');
+    t.equal(c.state.uniques.size, 0);
+  },
+);
 
 t.test('a failed task cannot be retried while another task holds its key', async (t) => {
   const c = new Cluster();

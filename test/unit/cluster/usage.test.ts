@@ -1,4 +1,6 @@
-/** The size limit of the state. Each step runs on a leader, a follower and a replica that restarts. */
+/**
+ * The size limit of the state. Each step runs on a leader, a follower and a replica that restarts.
+ */
 import t from 'tap';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
 import { nodeId, scheduleId, taskId } from '../../../src/cluster/words/ids.js';
@@ -6,27 +8,32 @@ import { BLANK_SPEC } from '../../../src/cluster/words/model.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
 import { Cluster, handler, register, submit } from './kit.js';
 
-const leaveSpace = (c: Cluster, bytes: number) => c.one({ type: 'updateSettings', settings: { maxStateBytes: stateBytes(c.state) + bytes } }, 'ok');
-const cancel = (c: Cluster, id: string) => c.one({ type: 'cancel', taskId: taskId(id), reason: '' }, 'ok');
+const leaveSpace = (c: Cluster, bytes: number) =>
+  c.one({ type: 'updateSettings', settings: { maxStateBytes: stateBytes(c.state) + bytes } }, 'ok');
+const cancel = (c: Cluster, id: string) =>
+  c.one({ type: 'cancel', taskId: taskId(id), reason: '' }, 'ok');
 
-t.test('a full state rejects submits and retries; repeats, cancels, registrations and reports go on', async (t) => {
-  const c = new Cluster();
-  c.submit('a', { unique: { key: 'k', for: 0, onConflict: 'reject' } });
-  c.submit('b');
-  leaveSpace(c, 0);
-  c.one(submit('c'), 'stateFull');
-  c.one(submit('b'), 'existing');
-  c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'ignore' } }), 'existing');
-  c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'replace' } }), 'stateFull');
-  t.equal(c.stateOf('a'), 'pending', 'a rejected task replaces nothing');
-  cancel(c, 'b');
-  c.submit('c');
-  c.one({ type: 'retry', taskId: taskId('b') }, 'stateFull');
-  c.register('n');
-  for (const id of Object.keys(c.place())) c.report(id, 'succeeded');
-  t.equal(stateBytes(c.state), 0);
-  c.one({ type: 'retry', taskId: taskId('b') }, 'ok');
-});
+t.test(
+  'a full state rejects submits and retries; repeats, cancels, registrations and reports go on',
+  async (t) => {
+    const c = new Cluster();
+    c.submit('a', { unique: { key: 'k', for: 0, onConflict: 'reject' } });
+    c.submit('b');
+    leaveSpace(c, 0);
+    c.one(submit('c'), 'stateFull');
+    c.one(submit('b'), 'existing');
+    c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'ignore' } }), 'existing');
+    c.one(submit('c', { unique: { key: 'k', for: 0, onConflict: 'replace' } }), 'stateFull');
+    t.equal(c.stateOf('a'), 'pending', 'a rejected task replaces nothing');
+    cancel(c, 'b');
+    c.submit('c');
+    c.one({ type: 'retry', taskId: taskId('b') }, 'stateFull');
+    c.register('n');
+    for (const id of Object.keys(c.place())) c.report(id, 'succeeded');
+    t.equal(stateBytes(c.state), 0);
+    c.one({ type: 'retry', taskId: taskId('b') }, 'ok');
+  },
+);
 
 t.test('text counts in bytes, wherever it is in a task', async () => {
   const c = new Cluster();
@@ -36,7 +43,10 @@ t.test('text counts in bytes, wherever it is in a task', async () => {
     c.one(submit('a', { run: { type: 'exec', argv: [text] } }), 'stateFull');
     c.one(submit('a', { run: { type: 'container', image: 'i', env: { A: text } } }), 'stateFull');
     c.one(submit('a', { labels: { text } }), 'stateFull');
-    c.one(submit('a', { constraints: [{ label: 'l', operator: 'in', values: [text] }] }), 'stateFull');
+    c.one(
+      submit('a', { constraints: [{ label: 'l', operator: 'in', values: [text] }] }),
+      'stateFull',
+    );
   }
   c.submit('a', { run: { ...handler, input: 'x'.repeat(5000) } });
 });
@@ -67,14 +77,37 @@ t.test('failed attempts do not make a full state grow', async (t) => {
 t.test('schedules count, and runs that do not fit stay due', async (t) => {
   const c = new Cluster();
   const id = scheduleId('s');
-  const schedule = { id, timetable: { type: 'every', everyMs: 1000 }, overlap: 'allow', missed: 'all', task: BLANK_SPEC } as const;
+  const schedule = {
+    id,
+    timetable: { type: 'every', everyMs: 1000 },
+    overlap: 'allow',
+    missed: 'all',
+    task: BLANK_SPEC,
+  } as const;
   const runs = [0, 1].map((n) => ({ dueAtMs: c.atMs + 1000 * n, taskId: taskId(`s:${n}`) }));
   const { revision } = c.one({ type: 'putSchedule', schedule, dueAtMs: c.atMs }, 'ok');
   leaveSpace(c, 0);
   c.one({ type: 'putSchedule', schedule, dueAtMs: null }, 'ok');
-  c.one({ type: 'putSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAtMs: c.atMs }, 'stateFull');
-  c.one({ type: 'putSchedule', schedule: { ...schedule, task: { ...BLANK_SPEC, labels: { a: 'b' } } }, dueAtMs: null }, 'stateFull');
-  const run = { type: 'runSchedule', id, revision, runs, leftOut: 0, nextMs: c.atMs + 2000 } as const;
+  c.one(
+    { type: 'putSchedule', schedule: { ...schedule, id: scheduleId('t') }, dueAtMs: c.atMs },
+    'stateFull',
+  );
+  c.one(
+    {
+      type: 'putSchedule',
+      schedule: { ...schedule, task: { ...BLANK_SPEC, labels: { a: 'b' } } },
+      dueAtMs: null,
+    },
+    'stateFull',
+  );
+  const run = {
+    type: 'runSchedule',
+    id,
+    revision,
+    runs,
+    leftOut: 0,
+    nextMs: c.atMs + 2000,
+  } as const;
   c.wait(1000).one(run, 'stateFull');
   leaveSpace(c, 2000);
   c.one(run, 'scheduleRun');
@@ -92,14 +125,25 @@ t.test('nodes have a limit of their own, and a known node can always return', as
   c.register('b', large);
 });
 
-t.test('finished tasks are purged early if their index outgrows the heap, but not because of a low setting', async (t) => {
-  const c = new Cluster();
-  const host = { storage: { getState: c.leader.finished }, config: { limits: { finishedCountMax: 100, finishedAgeMs: 1e9 } } };
-  const due = () => [...taskRetentionController({ host } as never).reconcile(c.state, { cluster: c.atMs, monotonic: 0 })];
-  c.submit('a');
-  cancel(c, 'a');
-  leaveSpace(c, 100);
-  t.same(due(), []);
-  c.one({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }, 'ok');
-  t.same(due(), [{ commands: [{ type: 'forget', upTo: 1 }] }]);
-});
+t.test(
+  'finished tasks are purged early if their index outgrows the heap, but not because of a low setting',
+  async (t) => {
+    const c = new Cluster();
+    const host = {
+      storage: { getState: c.leader.finished },
+      config: { limits: { finishedCountMax: 100, finishedAgeMs: 1e9 } },
+    };
+    const due = () => [
+      ...taskRetentionController({ host } as never).reconcile(c.state, {
+        cluster: c.atMs,
+        monotonic: 0,
+      }),
+    ];
+    c.submit('a');
+    cancel(c, 'a');
+    leaveSpace(c, 100);
+    t.same(due(), []);
+    c.one({ type: 'updateSettings', settings: { heapCapacityBytes: 100 } }, 'ok');
+    t.same(due(), [{ commands: [{ type: 'forget', upTo: 1 }] }]);
+  },
+);

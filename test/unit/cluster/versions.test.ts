@@ -7,28 +7,61 @@ import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/cluster/wor
 import { packageVersion } from '../../../src/package.js';
 import { Cluster } from './kit.js';
 
-const NEXT: Versions = { releases: ['0.1.0', '0.2.0'], options: { keepLog: 2 }, offers: { metrics: 2 }, results: {} };
+const NEXT: Versions = {
+  releases: ['0.1.0', '0.2.0'],
+  options: { keepLog: 2 },
+  offers: { metrics: 2 },
+  results: {},
+};
 const DAY = 86_400_000;
 const managers = (...known: (number | null | 'away')[]): Known[] =>
-  known.map((each) => (each === 'away' ? { version: 2, isHere: false } : { version: each, isHere: true }));
+  known.map((each) =>
+    each === 'away' ? { version: 2, isHere: false } : { version: each, isHere: true },
+  );
 
-t.test('a newer version takes effect a day after all managers support it, if all are reachable', async (t) => {
-  const due = (version: typeof FIRST_VERSION, nowMs: number, ...known: (number | null | 'away')[]) => versionDue(version, managers(...known), NEXT, nowMs, DAY);
-  const planned = { ...FIRST_VERSION, next: { number: 2, atMs: DAY + 5 } };
-  t.equal(due(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
-  t.equal(due(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
-  t.same(due(FIRST_VERSION, 5, 2, 2, 2), { type: 'planVersion', next: { number: 2, atMs: DAY + 5 } });
-  t.equal(due(planned, DAY, 2, 2, 2), null, 'not yet');
-  t.equal(due(planned, DAY + 5, 2, 2, 'away'), null, 'an absent manager may return with the previous release');
-  t.equal(due(planned, DAY + 5, 2, 2, null), null, 'a new leader first waits for all others to report');
-  t.same(due(planned, 6, 2, 1, 2), { type: 'planVersion', next: null }, 'one manager was downgraded');
-  t.same(due(planned, DAY + 5, 2, 2, 2), { type: 'setVersion', number: 2, release: '0.2.0' });
-  t.equal(due({ number: 2, release: '0.2.0', next: null }, 9 * DAY, 2, 2, 2), null);
-});
+t.test(
+  'a newer version takes effect a day after all managers support it, if all are reachable',
+  async (t) => {
+    const due = (
+      version: typeof FIRST_VERSION,
+      nowMs: number,
+      ...known: (number | null | 'away')[]
+    ) => versionDue(version, managers(...known), NEXT, nowMs, DAY);
+    const planned = { ...FIRST_VERSION, next: { number: 2, atMs: DAY + 5 } };
+    t.equal(due(FIRST_VERSION, 5, 2, 2, 1), null, 'one manager does not support it');
+    t.equal(due(FIRST_VERSION, 5, 2, 2, null), null, 'one manager has not reported yet');
+    t.same(due(FIRST_VERSION, 5, 2, 2, 2), {
+      type: 'planVersion',
+      next: { number: 2, atMs: DAY + 5 },
+    });
+    t.equal(due(planned, DAY, 2, 2, 2), null, 'not yet');
+    t.equal(
+      due(planned, DAY + 5, 2, 2, 'away'),
+      null,
+      'an absent manager may return with the previous release',
+    );
+    t.equal(
+      due(planned, DAY + 5, 2, 2, null),
+      null,
+      'a new leader first waits for all others to report',
+    );
+    t.same(
+      due(planned, 6, 2, 1, 2),
+      { type: 'planVersion', next: null },
+      'one manager was downgraded',
+    );
+    t.same(due(planned, DAY + 5, 2, 2, 2), { type: 'setVersion', number: 2, release: '0.2.0' });
+    t.equal(due({ number: 2, release: '0.2.0', next: null }, 9 * DAY, 2, 2, 2), null);
+  },
+);
 
 t.test('newer features are not written before their version takes effect', async (t) => {
   t.same(tooEarly({ keepLog: 5 }, 1, NEXT), { option: 'keepLog', version: 2 });
-  t.equal(tooEarly({ keepLog: 0 }, 1, NEXT), null, 'a default value is not written, so it is allowed');
+  t.equal(
+    tooEarly({ keepLog: 0 }, 1, NEXT),
+    null,
+    'a default value is not written, so it is allowed',
+  );
   t.equal(tooEarly({ priority: 5 }, 1, NEXT), null);
   t.equal(tooEarly({ keepLog: 5 }, 2, NEXT), null);
   const offer = { ...NODE_OFFER, metrics: 'a:1', limits: true };
@@ -36,20 +69,27 @@ t.test('newer features are not written before their version takes effect', async
   t.equal(allowed(NODE_OFFER, offer, NEXT.offers, 2), offer);
 });
 
-t.test('the version is part of the state, is changed by a command, and never decreases', async (t) => {
-  const c = new Cluster();
-  c.one({ type: 'planVersion', next: { number: 2, atMs: 7 } }, 'ok');
-  t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, atMs: 7 } });
-  c.one({ type: 'setVersion', number: 2, release: '0.2.0' }, 'ok');
-  c.one({ type: 'setVersion', number: 1, release: '0.1.0' }, 'ok');
-  c.one({ type: 'planVersion', next: { number: 2, atMs: 9 } }, 'ok');
-  for (const { state } of [c.leader, c.follower, c.restarted]) t.same(state.version, { number: 2, release: '0.2.0', next: null });
-});
+t.test(
+  'the version is part of the state, is changed by a command, and never decreases',
+  async (t) => {
+    const c = new Cluster();
+    c.one({ type: 'planVersion', next: { number: 2, atMs: 7 } }, 'ok');
+    t.same(c.state.version, { ...FIRST_VERSION, next: { number: 2, atMs: 7 } });
+    c.one({ type: 'setVersion', number: 2, release: '0.2.0' }, 'ok');
+    c.one({ type: 'setVersion', number: 1, release: '0.1.0' }, 'ok');
+    c.one({ type: 'planVersion', next: { number: 2, atMs: 9 } }, 'ok');
+    for (const { state } of [c.leader, c.follower, c.restarted])
+      t.same(state.version, { number: 2, release: '0.2.0', next: null });
+  },
+);
 
-t.test('records of the first version are the same as those of builds without versions', async (t) => {
-  const state = newState();
-  t.notMatch(Buffer.from(encodeMeta({ ...state, forgottenSeq: 0 })).toString(), /version/);
-});
+t.test(
+  'records of the first version are the same as those of builds without versions',
+  async (t) => {
+    const state = newState();
+    t.notMatch(Buffer.from(encodeMeta({ ...state, forgottenSeq: 0 })).toString(), /version/);
+  },
+);
 
 t.test('the newest version belongs to this release or an earlier one', async (t) => {
   const parts = (release: string): number[] => release.split('.').map(Number);

@@ -1,11 +1,17 @@
-/** Checks which code compiles against the package. All snippets are in one file, so the compiler runs once. */
+/**
+ * Checks which code compiles against the package. All snippets are in one file, so the compiler
+ * runs once.
+ */
 import { spawn } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { packageRoot } from '../../package-root.js';
 
-/** A line that ends with a compiler error code must have that error. No other line may have an error. */
+/**
+ * A line that ends with a compiler error code must have that error. No other line may have an
+ * error.
+ */
 const SNIPPETS = `
 import { defineHandlers, QuorateClient, type HandlerContext, type JobRequest, type TaskRequest } from 'quorate';
 import * as v from 'valibot';
@@ -94,8 +100,14 @@ defineHandlers({ bad: { input: 7, run: () => {} } }); // TS2322
 
 async function compile(file: string): Promise<string> {
   const options =
-    '--noEmit --ignoreConfig --pretty false --strict --exactOptionalPropertyTypes --skipLibCheck --target es2023 --module nodenext --types node'.split(' ');
-  const child = spawn(process.execPath, [join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, file], { cwd: packageRoot() });
+    '--noEmit --ignoreConfig --pretty false --strict --exactOptionalPropertyTypes --skipLibCheck --target es2023 --module nodenext --types node'.split(
+      ' ',
+    );
+  const child = spawn(
+    process.execPath,
+    [join(packageRoot(), 'node_modules/typescript/bin/tsc'), ...options, file],
+    { cwd: packageRoot() },
+  );
   let said = '';
   child.stdout.on('data', (text) => {
     said += text;
@@ -112,7 +124,11 @@ t.test('handler names, inputs and results are typed, and misuse does not compile
   writeFileSync(file, SNIPPETS);
   const said = await compile(file);
   const lines = SNIPPETS.split('\n');
-  const wanted = lines.flatMap((line, at) => (/\/\/ (TS\d+)$/.test(line) ? [`${line.replace(/.*\/\/ /, '')} in ${line.trim()} (${at + 1})`] : []));
+  const wanted = lines.flatMap((line, at) =>
+    /\/\/ (TS\d+)$/.test(line)
+      ? [`${line.replace(/.*\/\/ /, '')} in ${line.trim()} (${at + 1})`]
+      : [],
+  );
   const found = [...said.matchAll(/snippets\.ts\((\d+),\d+\): error (TS\d+)/g)].map(
     ([, line, code]) => `${code} in ${lines[Number(line) - 1]?.trim()} (${line})`,
   );

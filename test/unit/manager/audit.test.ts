@@ -1,4 +1,7 @@
-/** Every change that a person can make through the API is in the record of changes, with its author. Uses virtual time. */
+/**
+ * Every change that a person can make through the API is in the record of changes, with its author.
+ * Uses virtual time.
+ */
 import t from 'tap';
 import { systemRandom } from '../../../src/random.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
@@ -9,8 +12,17 @@ import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
 /** Routes that are called by processes, not by people. */
-type Machine = 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'joinCluster' | 'certify' | 'recordCertificate';
-type Change = { [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name }[AnsweringRoute];
+type Machine =
+  | 'registerNode'
+  | 'reportNode'
+  | 'leaveNode'
+  | 'beatNodes'
+  | 'joinCluster'
+  | 'certify'
+  | 'recordCertificate';
+type Change = {
+  [Name in AnsweringRoute]: (typeof routes)[Name]['method'] extends 'GET' ? never : Name;
+}[AnsweringRoute];
 type ByPeople = Exclude<Change, Machine | 'createLogin' | 'deleteLogin'>;
 
 interface Step {
@@ -24,15 +36,24 @@ const named = (id: string) => ({ params: { id } });
 
 /** The routes are called in this order. Omitting one is a compile error. */
 const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
-  submitTasks: { input: { body: { id: 'a', run: work, delay: '1h' } }, told: 'submit task.pending a' },
+  submitTasks: {
+    input: { body: { id: 'a', run: work, delay: '1h' } },
+    told: 'submit task.pending a',
+  },
   cancelTask: { input: { ...named('a'), body: {} }, told: 'cancel task.cancelled a' },
   retryTask: { input: named('a'), told: 'retry task.pending a' },
   forgetTasks: { input: { body: { olderMs: 0 } }, told: 'forget cluster.changed ' },
-  updateSettings: { input: { body: { maxStateBytes: 2 ** 28 } }, told: 'updateSettings settings.changed ' },
+  updateSettings: {
+    input: { body: { maxStateBytes: 2 ** 28 } },
+    told: 'updateSettings settings.changed ',
+  },
   finishUpgrade: { input: {}, told: 'setVersion version.changed 1' },
   pause: { input: { body: { handler: 'work' } }, told: 'pause handler.paused work' },
   resume: { input: { body: { handler: 'work' } }, told: 'resume handler.active work' },
-  putSchedule: { input: { body: { id: 's', every: '1h', task: { run: work } } }, told: 'putSchedule schedule.active s' },
+  putSchedule: {
+    input: { body: { id: 's', every: '1h', task: { run: work } } },
+    told: 'putSchedule schedule.active s',
+  },
   pauseSchedule: { input: named('s'), told: 'pauseSchedule schedule.paused s' },
   resumeSchedule: { input: named('s'), told: 'resumeSchedule schedule.active s' },
   removeSchedule: { input: named('s'), told: 'removeSchedule schedule.removed s' },
@@ -50,35 +71,76 @@ const STEPS: (tokenId: () => string) => Record<ByPeople, Step> = (tokenId) => ({
   },
   changeAuthority: { input: {}, told: 'putAuthority authority.changed ' },
   dropAuthorities: { input: {}, told: 'dropAuthorities authorities.changed ' },
-  setRecoveryKey: { input: { body: { publicKey: makeRecoveryKey().publicKey } }, told: 'setRecoveryKey recoveryKey.changed ' },
+  setRecoveryKey: {
+    input: { body: { publicKey: makeRecoveryKey().publicKey } },
+    told: 'setRecoveryKey recoveryKey.changed ',
+  },
   demoteManager: { input: named('m3'), told: 'demoteManager manager.changed m3' },
   promoteManager: { input: named('m3'), told: 'promoteManager manager.changed m3' },
-  moveManager: { input: { ...named('m3'), body: { peer: 'm3:1', api: 'http://m3:2' } }, told: 'moveManager manager.changed m3' },
+  moveManager: {
+    input: { ...named('m3'), body: { peer: 'm3:1', api: 'http://m3:2' } },
+    told: 'moveManager manager.changed m3',
+  },
   removeManager: { input: named('m3'), told: 'removeManager manager.changed m3' },
   transferLeadership: { input: named('m2'), told: 'transferLeadership manager.changed m2' },
 });
 
-const boss: Caller = { name: 'boss', role: 'admin', boundTo: null, token: 'k', authorization: null };
+const boss: Caller = {
+  name: 'boss',
+  role: 'admin',
+  boundTo: null,
+  token: 'k',
+  authorization: null,
+};
 
 t.test('each route that changes something is recorded with its caller', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
   const leader = sim.leading as VirtualManager;
   await sim.wait(sim.register(leader, 'n1'));
   await sim.wait(
-    leader.replica.propose([{ type: 'putAuthority', authority: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null), after: null }], 1),
+    leader.replica.propose(
+      [
+        {
+          type: 'putAuthority',
+          authority: makeAuthority(systemRandom, 'virtual', 1_700_000_000_000, null),
+          after: null,
+        },
+      ],
+      1,
+    ),
   );
   const steps = STEPS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
   for (const [route, { input, told }] of Object.entries(steps) as [ByPeople, Step][]) {
-    // It does not matter whether the membership change is allowed now: the request is recorded before it is carried out.
+    // It does not matter whether the membership change is allowed now: the request is recorded
+    // before it is carried out.
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
     if (!route.endsWith('Manager') && route !== 'transferLeadership') t.equal(code, 'ok', route);
-    const { changes } = await sim.wait(sim.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }));
+    const { changes } = await sim.wait(
+      sim.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }),
+    );
     t.equal(changes.map(({ verb, type, id }) => `${verb} ${type} ${id}`)[0], told, route);
   }
-  const { changes } = await sim.wait(sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }));
-  for (const { type, verb } of changes) t.ok(CHANGE_TYPES.includes(type) && CHANGE_VERBS.includes(verb), `${verb} ${type} is a valid filter`);
-  t.equal(changes.length, Object.keys(steps).length - 1, 'everything except submits is in the record of changes by people');
-  const { changes: seen } = await sim.wait(sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: { ...boss, role: 'operate' } }));
+  const { changes } = await sim.wait(
+    sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }),
+  );
+  for (const { type, verb } of changes)
+    t.ok(
+      CHANGE_TYPES.includes(type) && CHANGE_VERBS.includes(verb),
+      `${verb} ${type} is a valid filter`,
+    );
+  t.equal(
+    changes.length,
+    Object.keys(steps).length - 1,
+    'everything except submits is in the record of changes by people',
+  );
+  const { changes: seen } = await sim.wait(
+    sim.call(
+      leader,
+      'listChanges',
+      { query: { of: 'people' } },
+      { caller: { ...boss, role: 'operate' } },
+    ),
+  );
   t.notOk(
     seen.some(({ kind }) => /token|authorit|Key/.test(kind)),
     'changes of access rights are visible to admins only',

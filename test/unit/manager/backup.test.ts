@@ -51,7 +51,12 @@ async function folder(t: Test): Promise<string> {
 
 t.test('a backup file round-trips, and is valid gzip', async (t) => {
   const file = join(await folder(t), 'b');
-  const chunks = [Buffer.from('one'), Buffer.alloc(700_000, 'x'), Buffer.alloc(0), Buffer.from('\n')];
+  const chunks = [
+    Buffer.from('one'),
+    Buffer.alloc(700_000, 'x'),
+    Buffer.alloc(0),
+    Buffer.from('\n'),
+  ];
   const size = await saveBackup(file, packBackup(HEAD, from(chunks)));
   t.equal(size, statSync(file).size);
   t.equal(statSync(file).mode & 0o777, 0o600, 'only its owner can read it');
@@ -77,7 +82,8 @@ t.test('a backup file that is truncated or has a flipped bit is refused', async 
   };
   t.ok(holds(whole));
   const missed: string[] = [];
-  for (let length = 0; length < whole.length; length += 1) if (holds(whole.subarray(0, length))) missed.push(`cut at ${length}`);
+  for (let length = 0; length < whole.length; length += 1)
+    if (holds(whole.subarray(0, length))) missed.push(`cut at ${length}`);
   for (let bit = 0; bit < whole.length * 8; bit += 1) {
     const bytes = Buffer.from(whole);
     bytes[bit >> 3] = (bytes[bit >> 3] as number) ^ (1 << (bit & 7));
@@ -107,50 +113,55 @@ t.test('an incomplete backup leaves no file, and the previous file is kept', asy
   t.same(readFileSync(file), before);
 });
 
-t.test('the database snapshot is closed at its timeout, even if the reader has stalled', async (t) => {
-  const closed: string[] = [];
-  const clock = new ManualClock();
-  const picture = (name: string) => ({
-    meta: HEAD.meta,
-    get: () => undefined,
-    async *chunks() {
-      try {
-        for (;;) yield randomBytes(60_000);
-      } finally {
-        closed.push(`${name}: what reads`);
-      }
-    },
-    close: async () => void closed.push(name),
-  });
-  const backupOf = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
-    const replica = {
-      isWitness: false,
-      config: { clusterId: 'c', name: 'm1' },
-      read: async () => {},
-      flush: async () => {},
-      storagePort: { openSnapshot: async () => picture(name) },
+t.test(
+  'the database snapshot is closed at its timeout, even if the reader has stalled',
+  async (t) => {
+    const closed: string[] = [];
+    const clock = new ManualClock();
+    const picture = (name: string) => ({
+      meta: HEAD.meta,
+      get: () => undefined,
+      async *chunks() {
+        try {
+          for (;;) yield randomBytes(60_000);
+        } finally {
+          closed.push(`${name}: what reads`);
+        }
+      },
+      close: async () => void closed.push(name),
+    });
+    const backupOf = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
+      const replica = {
+        isWitness: false,
+        config: { clusterId: 'c', name: 'm1' },
+        read: async () => {},
+        flush: async () => {},
+        storagePort: { openSnapshot: async () => picture(name) },
+      };
+      return (await makeBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[
+        Symbol.asyncIterator
+      ]();
     };
-    return (await makeBackup({ replica: replica as unknown as Replica, clock, version: '1' }))[Symbol.asyncIterator]();
-  };
-  const left = await backupOf('left');
-  await left.next();
-  await left.return?.();
-  await until(() => closed.length === 2, 'both are closed');
-  t.same(closed.splice(0), ['left: what reads', 'left']);
-  await backupOf('unread');
-  const slow = await backupOf('slow');
-  await slow.next();
-  await clock.advance(HELD_MS_MAX - 1);
-  t.same(closed, []);
-  await clock.advance(1);
-  await t.rejects(
-    async () => {
-      while ((await slow.next()).done !== true);
-    },
-    { code: 'overloaded', message: /10 minutes/ },
-  );
-  t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
-});
+    const left = await backupOf('left');
+    await left.next();
+    await left.return?.();
+    await until(() => closed.length === 2, 'both are closed');
+    t.same(closed.splice(0), ['left: what reads', 'left']);
+    await backupOf('unread');
+    const slow = await backupOf('slow');
+    await slow.next();
+    await clock.advance(HELD_MS_MAX - 1);
+    t.same(closed, []);
+    await clock.advance(1);
+    await t.rejects(
+      async () => {
+        while ((await slow.next()).done !== true);
+      },
+      { code: 'overloaded', message: /10 minutes/ },
+    );
+    t.ok(closed.includes('unread') && closed.includes('slow'), closed.join());
+  },
+);
 
 t.test('a backup from any manager contains everything acknowledged before it', async (t) => {
   const trio = await Trio.make(3);
@@ -163,76 +174,103 @@ t.test('a backup from any manager contains everything acknowledged before it', a
     const file = join(directory, `b${id}`);
     await saveBackup(file, answer.bytes);
     const { head, chunks } = await openBackup(file);
-    t.match(head, { clusterId: trio.at(id).config.clusterId, madeBy: `m${id}`, tasks: { pending: 300 }, tls: false });
+    t.match(head, {
+      clusterId: trio.at(id).config.clusterId,
+      madeBy: `m${id}`,
+      tasks: { pending: 300 },
+      tls: false,
+    });
     const reader = new ChunkReader(head.clusterId, head.meta);
     const keys: string[] = [];
     for await (const chunk of chunks()) for (const [key] of reader.read(chunk)) keys.push(key);
     t.ok(reader.complete, 'the state is complete');
     t.ok(keys.includes('m'));
   }
-  t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), { kind: 'unreachable', reason: /ECONNREFUSED/ });
+  t.match(await download('http://127.0.0.1:1', 'getBackup', 1000), {
+    kind: 'unreachable',
+    reason: /ECONNREFUSED/,
+  });
   t.notOk(existsSync(join(directory, 'b1.part')));
 });
 
-t.test('the leader makes backups on schedule, keeps the newest, and takes existing files into account', async (t) => {
-  const directory = join(await folder(t), 'shared');
-  const clock = new ManualClock();
-  const logger = memoryLogger();
-  const plan = { everyMs: 3_600_000, keep: 2, directory };
-  let fails = false;
-  const replica = {
-    isWitness: false,
-    leadership: null as object | null,
-    config: { clusterId: 'c', name: 'm1' },
-    read: async () => {
-      if (fails) throw new Error('no majority');
-    },
-    flush: async () => {},
-    storagePort: { openSnapshot: async () => ({ meta: HEAD.meta, get: () => undefined, chunks: () => from([Buffer.from('x')]), close: async () => {} }) },
-  };
-  const start = () => scheduleBackups({ replica: replica as unknown as Replica, clock, version: '1', logger }, plan);
-  const first = start();
-  await clock.advance(60_000);
-  t.notOk(existsSync(directory), 'a follower makes no backups');
-  replica.leadership = {};
-  const names: string[] = [];
-  const times: number[] = [];
-  for (let made = 1; made <= 3; made += 1) {
-    const due = async (): Promise<boolean> => {
-      await clock.advance(10_000);
-      return first.stats.made === made;
+t.test(
+  'the leader makes backups on schedule, keeps the newest, and takes existing files into account',
+  async (t) => {
+    const directory = join(await folder(t), 'shared');
+    const clock = new ManualClock();
+    const logger = memoryLogger();
+    const plan = { everyMs: 3_600_000, keep: 2, directory };
+    let fails = false;
+    const replica = {
+      isWitness: false,
+      leadership: null as object | null,
+      config: { clusterId: 'c', name: 'm1' },
+      read: async () => {
+        if (fails) throw new Error('no majority');
+      },
+      flush: async () => {},
+      storagePort: {
+        openSnapshot: async () => ({
+          meta: HEAD.meta,
+          get: () => undefined,
+          chunks: () => from([Buffer.from('x')]),
+          close: async () => {},
+        }),
+      },
     };
-    await until(due, `backup ${made}`);
-    names.push((await readdir(directory)).sort().at(-1) as string);
-    times.push(first.stats.newestMs as number);
-  }
-  for (const at of [1, 2]) t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
-  await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
-  t.same((await readdir(directory)).sort(), names.slice(1));
-  t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
-  t.same((await openBackup(join(directory, names[2] as string))).head.madeBy, 'm1');
-  await first.stop();
-
-  const second = start();
-  await until(() => second.stats.newestMs !== null, 'it has seen them');
-  t.equal(second.stats.made, 0, "a new leader continues the previous leader's schedule");
-  fails = true;
-  // Advance in steps, because the next check is scheduled only after disk I/O.
-  await until(async () => {
+    const start = () =>
+      scheduleBackups(
+        { replica: replica as unknown as Replica, clock, version: '1', logger },
+        plan,
+      );
+    const first = start();
     await clock.advance(60_000);
-    return second.stats.failed > 0;
-  }, 'a failure');
-  t.match(logger.lines.at(-1), { level: 'error', message: /no majority/ });
-  fails = false;
-  await until(async () => {
-    await clock.advance(60_000);
-    return second.stats.made === 1;
-  }, 'it is tried again');
-  await second.stop();
+    t.notOk(existsSync(directory), 'a follower makes no backups');
+    replica.leadership = {};
+    const names: string[] = [];
+    const times: number[] = [];
+    for (let made = 1; made <= 3; made += 1) {
+      const due = async (): Promise<boolean> => {
+        await clock.advance(10_000);
+        return first.stats.made === made;
+      };
+      await until(due, `backup ${made}`);
+      names.push((await readdir(directory)).sort().at(-1) as string);
+      times.push(first.stats.newestMs as number);
+    }
+    for (const at of [1, 2])
+      t.ok((times[at] as number) - (times[at - 1] as number) >= plan.everyMs, 'no backup is early');
+    await until(async () => (await readdir(directory)).length === 2, 'the oldest goes');
+    t.same((await readdir(directory)).sort(), names.slice(1));
+    t.match(names[0], /^c-2023-11-14T\d\d-\d\d-\d\dZ\.backup$/);
+    t.same((await openBackup(join(directory, names[2] as string))).head.madeBy, 'm1');
+    await first.stop();
 
-  clock.wallOffsetMs -= 365 * 86_400_000;
-  const third = start();
-  await until(() => third.stats.made === 1, 'a backup after the clock was set back');
-  await third.stop();
-  t.match((await readdir(directory)).sort()[0], /^c-2022-/, 'backups that are dated in the future do not displace it');
-});
+    const second = start();
+    await until(() => second.stats.newestMs !== null, 'it has seen them');
+    t.equal(second.stats.made, 0, "a new leader continues the previous leader's schedule");
+    fails = true;
+    // Advance in steps, because the next check is scheduled only after disk I/O.
+    await until(async () => {
+      await clock.advance(60_000);
+      return second.stats.failed > 0;
+    }, 'a failure');
+    t.match(logger.lines.at(-1), { level: 'error', message: /no majority/ });
+    fails = false;
+    await until(async () => {
+      await clock.advance(60_000);
+      return second.stats.made === 1;
+    }, 'it is tried again');
+    await second.stop();
+
+    clock.wallOffsetMs -= 365 * 86_400_000;
+    const third = start();
+    await until(() => third.stats.made === 1, 'a backup after the clock was set back');
+    await third.stop();
+    t.match(
+      (await readdir(directory)).sort()[0],
+      /^c-2022-/,
+      'backups that are dated in the future do not displace it',
+    );
+  },
+);

@@ -17,20 +17,39 @@ const keys = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 const holder = { clusterId: 'c1', kind: 'manager', name: '3', token: '' } as const;
-const by = (authority: Authority): string => certify(systemRandom, authority, { holder, publicKey: keys.publicKey, hosts: ['m3.example', '10.0.0.3'], nowMs });
+const by = (authority: Authority): string =>
+  certify(systemRandom, authority, {
+    holder,
+    publicKey: keys.publicKey,
+    hosts: ['m3.example', '10.0.0.3'],
+    nowMs,
+  });
 
 const first = makeAuthority(systemRandom, 'c1', nowMs, null);
 const second = makeAuthority(systemRandom, 'c1', nowMs, first);
 const third = makeAuthority(systemRandom, 'c1', nowMs, second);
 
-/** Returns the error that a client trusting `ca` gets from a server with these certificates, or null if it accepts them. */
-async function judged(certificates: readonly string[], ca: readonly Authority[]): Promise<string | null> {
-  const server = createServer({ cert: certificates.join('\n'), key: keys.privateKey }, (socket) => socket.end());
+/**
+ * Returns the error that a client trusting `ca` gets from a server with these certificates, or null
+ * if it accepts them.
+ */
+async function judged(
+  certificates: readonly string[],
+  ca: readonly Authority[],
+): Promise<string | null> {
+  const server = createServer({ cert: certificates.join('\n'), key: keys.privateKey }, (socket) =>
+    socket.end(),
+  );
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
   try {
     return await new Promise((resolve) => {
       const { port } = server.address() as AddressInfo;
-      const socket = connect({ port, host: '127.0.0.1', servername: 'm3.example', ca: ca.map(({ certificate }) => certificate) });
+      const socket = connect({
+        port,
+        host: '127.0.0.1',
+        servername: 'm3.example',
+        ca: ca.map(({ certificate }) => certificate),
+      });
       socket.on('secureConnect', () => {
         resolve(null);
         socket.destroy();
@@ -42,36 +61,64 @@ async function judged(certificates: readonly string[], ca: readonly Authority[])
   }
 }
 
-t.test('two certificate authorities with the same name are both trusted, in either order', async (t) => {
-  t.equal(new X509Certificate(first.certificate).subject, new X509Certificate(second.certificate).subject);
-  for (const signer of [first, second]) {
-    t.equal(await judged([by(signer)], [first, second]), null);
-    t.equal(await judged([by(signer)], [second, first]), null);
-  }
-  t.equal(await judged([by(second)], [first]), 'UNABLE_TO_VERIFY_LEAF_SIGNATURE', 'an unknown certificate authority is not trusted');
-});
+t.test(
+  'two certificate authorities with the same name are both trusted, in either order',
+  async (t) => {
+    t.equal(
+      new X509Certificate(first.certificate).subject,
+      new X509Certificate(second.certificate).subject,
+    );
+    for (const signer of [first, second]) {
+      t.equal(await judged([by(signer)], [first, second]), null);
+      t.equal(await judged([by(signer)], [second, first]), null);
+    }
+    t.equal(
+      await judged([by(second)], [first]),
+      'UNABLE_TO_VERIFY_LEAF_SIGNATURE',
+      'an unknown certificate authority is not trusted',
+    );
+  },
+);
 
-t.test('a client that knows only the first certificate authority trusts the third, because each is signed by its predecessor', async (t) => {
-  t.equal(await judged([by(third), ...chainOf([first, second, third])], [first]), null);
-  t.equal(await judged([by(third), ...chainOf([first, second, third])], [second]), null);
-});
+t.test(
+  'a client that knows only the first certificate authority trusts the third, because each is signed by its predecessor',
+  async (t) => {
+    t.equal(await judged([by(third), ...chainOf([first, second, third])], [first]), null);
+    t.equal(await judged([by(third), ...chainOf([first, second, third])], [second]), null);
+  },
+);
 
 t.test('a certificate covers the requested IPv6 addresses, in any notation', async (t) => {
   for (const host of ['::1', 'fd00::a', '::ffff:10.0.0.3', '64:ff9b::192.0.2.1']) {
-    const certificate = new X509Certificate(certify(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }));
+    const certificate = new X509Certificate(
+      certify(systemRandom, first, { holder, publicKey: keys.publicKey, hosts: [host], nowMs }),
+    );
     t.equal(certificate.checkIP(host), host);
   }
 });
 
-t.test('a certificate names its holder, and is valid from a day before it was issued', async (t) => {
-  const certificate = new X509Certificate(by(first));
-  t.same(certifiedAs(certificate.subjectAltName), holder);
-  t.equal(certificate.checkHost('m3.example'), 'm3.example');
-  t.equal(certificate.checkIP('10.0.0.3'), '10.0.0.3');
-  t.equal(certificate.ca, false);
-  t.ok(Math.abs(Date.parse(certificate.validFrom) - (nowMs - DAY_MS)) < 1000);
-  const worker = new X509Certificate(
-    certify(systemRandom, first, { holder: { clusterId: 'c1', kind: 'worker', name: 'n:1', token: 'abc' }, publicKey: keys.publicKey, hosts: [], nowMs }),
-  );
-  t.same(certifiedAs(worker.subjectAltName), { clusterId: 'c1', kind: 'worker', name: 'n:1', token: 'abc' });
-});
+t.test(
+  'a certificate names its holder, and is valid from a day before it was issued',
+  async (t) => {
+    const certificate = new X509Certificate(by(first));
+    t.same(certifiedAs(certificate.subjectAltName), holder);
+    t.equal(certificate.checkHost('m3.example'), 'm3.example');
+    t.equal(certificate.checkIP('10.0.0.3'), '10.0.0.3');
+    t.equal(certificate.ca, false);
+    t.ok(Math.abs(Date.parse(certificate.validFrom) - (nowMs - DAY_MS)) < 1000);
+    const worker = new X509Certificate(
+      certify(systemRandom, first, {
+        holder: { clusterId: 'c1', kind: 'worker', name: 'n:1', token: 'abc' },
+        publicKey: keys.publicKey,
+        hosts: [],
+        nowMs,
+      }),
+    );
+    t.same(certifiedAs(worker.subjectAltName), {
+      clusterId: 'c1',
+      kind: 'worker',
+      name: 'n:1',
+      token: 'abc',
+    });
+  },
+);

@@ -9,25 +9,50 @@ import type { QuorateError } from '../../../src/protocol/errors.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { ManualClock } from '../../manual-clock.js';
 
-t.test('a burst of requests for certificates is signed one per pass of the event loop, and its excess is refused', async (t) => {
-  const clock = new ManualClock();
-  const state = newState();
-  state.access.authorities.push(makeAuthority(random, 'c', clock.wallMs(), null));
-  state.access.tokens.set('t', { id: 't', name: 't', role: 'worker', hash: '', madeAtMs: 0, endsAtMs: null });
-  const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
-  const { certify } = certificateHandlers({ replica, config: { clusterId: 'c' }, clock, random } as never);
-  const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({ type: 'spki', format: 'pem' }) as string;
-  const context = { forwarded: false, signal: new AbortController().signal, caller: { ...ANYBODY, role: 'worker', token: 't' } } as const;
-  const outcomes: string[] = [];
-  const requests = Array.from({ length: 101 }, (_, at) =>
-    certify({ params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } }, context).then(
-      () => outcomes.push(`n${at}`),
-      (error: QuorateError) => outcomes.push(error.code),
-    ),
-  );
-  await nextPass();
-  await nextPass();
-  t.same(outcomes, ['overloaded', 'n0', 'n1']);
-  await Promise.all(requests);
-  t.equal(outcomes.at(-1), 'n99');
-});
+t.test(
+  'a burst of requests for certificates is signed one per pass of the event loop, and its excess is refused',
+  async (t) => {
+    const clock = new ManualClock();
+    const state = newState();
+    state.access.authorities.push(makeAuthority(random, 'c', clock.wallMs(), null));
+    state.access.tokens.set('t', {
+      id: 't',
+      name: 't',
+      role: 'worker',
+      hash: '',
+      madeAtMs: 0,
+      endsAtMs: null,
+    });
+    const replica = { state, leadershipConfirmed: true, propose: async () => [{ code: 'ok' }] };
+    const { certify } = certificateHandlers({
+      replica,
+      config: { clusterId: 'c' },
+      clock,
+      random,
+    } as never);
+    const publicKey = generateKeyPairSync('ec', { namedCurve: 'P-256' }).publicKey.export({
+      type: 'spki',
+      format: 'pem',
+    }) as string;
+    const context = {
+      forwarded: false,
+      signal: new AbortController().signal,
+      caller: { ...ANYBODY, role: 'worker', token: 't' },
+    } as const;
+    const outcomes: string[] = [];
+    const requests = Array.from({ length: 101 }, (_, at) =>
+      certify(
+        { params: {}, query: {}, body: { kind: 'worker', name: `n${at}`, publicKey } },
+        context,
+      ).then(
+        () => outcomes.push(`n${at}`),
+        (error: QuorateError) => outcomes.push(error.code),
+      ),
+    );
+    await nextPass();
+    await nextPass();
+    t.same(outcomes, ['overloaded', 'n0', 'n1']);
+    await Promise.all(requests);
+    t.equal(outcomes.at(-1), 'n99');
+  },
+);

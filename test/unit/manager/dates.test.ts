@@ -1,4 +1,7 @@
-/** Durations are independent of wall clocks, and dates follow the majority of them (docs/decisions/0002-cluster-time.md). Uses virtual time. */
+/**
+ * Durations are independent of wall clocks, and dates follow the majority of them
+ * (docs/decisions/0002-cluster-time.md). Uses virtual time.
+ */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
 import { dateOf, offSince, timeOf } from '../../../src/cluster/words/dates.js';
@@ -12,10 +15,12 @@ const SERVERS = [1, 2, 3].map(serverId);
 t.test('the date is the median of the clocks when most of them agree', async (t) => {
   const clocksAt = (...wallMs: (number | null)[]): WallClocks => {
     const clocks = new WallClocks();
-    for (const [at, ms] of wallMs.entries()) if (ms !== null) clocks.record(serverId(at + 1), ms, 1000);
+    for (const [at, ms] of wallMs.entries())
+      if (ms !== null) clocks.record(serverId(at + 1), ms, 1000);
     return clocks;
   };
-  const date = (...wallMs: (number | null)[]): number | null => clocksAt(...wallMs).date(SERVERS, 1500);
+  const date = (...wallMs: (number | null)[]): number | null =>
+    clocksAt(...wallMs).date(SERVERS, 1500);
   t.equal(date(10_000, 10_010, 10_050), 10_510);
   t.equal(date(10_000, 10_100, DAY_MS), 10_600, 'one clock is wrong');
   t.equal(date(10_000, null, 10_100), 10_550, 'one clock is unknown');
@@ -23,45 +28,58 @@ t.test('the date is the median of the clocks when most of them agree', async (t)
   t.equal(date(10_000, 20_000, 30_000), null);
   t.equal(date(10_000, null, null), null, 'only one of three clocks is known');
   t.equal(clocksAt(10_000, 10_000, 10_000).date(SERVERS, 20_000), null, 'the readings are too old');
-  t.same(clocksAt(10_000, 10_100, 10_000 - DAY_MS).wrong(SERVERS, 1000), [{ server: 3, byMs: -DAY_MS }]);
+  t.same(clocksAt(10_000, 10_100, 10_000 - DAY_MS).wrong(SERVERS, 1000), [
+    { server: 3, byMs: -DAY_MS },
+  ]);
   const late = clocksAt(10_000);
   late.record(serverId(1), 10_100, 1900);
   t.equal(late.wallMs(serverId(1), 2000), 11_000, 'a delayed reading does not set the clock back');
 });
 
-t.test('cluster times and dates are converted correctly before and after a clock change', async (t) => {
-  const stretches = [
-    { fromMs: 0, offMs: 0, aheadMs: 5 },
-    { fromMs: 1000, offMs: 400, aheadMs: -7 },
-  ];
-  t.same(
-    [0, 999, 1000, 5000].map((timeMs) => dateOf(stretches, timeMs)),
-    [5, 1004, 993, 4993],
-  );
-  t.same(
-    [5, 1004, 993, 4993].map((dateMs) => timeOf(stretches, dateMs)),
-    [0, 1011, 1000, 5000],
-    'a date that occurred twice maps to the later time',
-  );
-  t.equal(dateOf([], 42), 42);
-  t.same(
-    [500, 1000].map((timeMs) => offSince(stretches, timeMs)),
-    [400, 0],
-  );
-});
+t.test(
+  'cluster times and dates are converted correctly before and after a clock change',
+  async (t) => {
+    const stretches = [
+      { fromMs: 0, offMs: 0, aheadMs: 5 },
+      { fromMs: 1000, offMs: 400, aheadMs: -7 },
+    ];
+    t.same(
+      [0, 999, 1000, 5000].map((timeMs) => dateOf(stretches, timeMs)),
+      [5, 1004, 993, 4993],
+    );
+    t.same(
+      [5, 1004, 993, 4993].map((dateMs) => timeOf(stretches, dateMs)),
+      [0, 1011, 1000, 5000],
+      'a date that occurred twice maps to the later time',
+    );
+    t.equal(dateOf([], 42), 42);
+    t.same(
+      [500, 1000].map((timeMs) => offSince(stretches, timeMs)),
+      [400, 0],
+    );
+  },
+);
 
 /** A cluster with a finished task, and a function that reads the task's dates. */
-async function withFinished(limits: {
-  finishedAgeMs: number;
-}): Promise<{ sim: VirtualCluster; dates: (manager: VirtualManager) => Promise<{ submittedAtMs: number; finishedAtMs: number | null }> }> {
+async function withFinished(limits: { finishedAgeMs: number }): Promise<{
+  sim: VirtualCluster;
+  dates: (
+    manager: VirtualManager,
+  ) => Promise<{ submittedAtMs: number; finishedAtMs: number | null }>;
+}> {
   const sim = await VirtualCluster.open({ managers: 3, limits });
   const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
   await sim.wait(sim.submit(sim.leader, { id: 'done' }));
   await sim.until(() => sim.leader.replica.state.counts.assigned === 1, 'assigned');
-  await sim.wait(sim.report(sim.leader, 'n1', session, [succeeded('done', sim.leader.replica.state.epoch)]));
+  await sim.wait(
+    sim.report(sim.leader, 'n1', session, [succeeded('done', sim.leader.replica.state.epoch)]),
+  );
   // Wait until every manager has persisted its state.
   await sim.elapse(5000);
-  return { sim, dates: (manager) => sim.wait(sim.call(manager, 'getTask', { params: { id: 'done' } })) };
+  return {
+    sim,
+    dates: (manager) => sim.wait(sim.call(manager, 'getTask', { params: { id: 'done' } })),
+  };
 }
 
 async function restart(sim: VirtualCluster): Promise<void> {
@@ -69,87 +87,147 @@ async function restart(sim: VirtualCluster): Promise<void> {
   for (const manager of sim.managers) await sim.wait(sim.boot(manager));
 }
 
-t.test('after a full restart with one clock 8 days ahead, nothing is forgotten, dates are right, and that manager does not stay leader', async (t) => {
-  for (const wrong of [0, 1, 2]) {
-    const { sim, dates } = await withFinished({ finishedAgeMs: DAY_MS });
+t.test(
+  'after a full restart with one clock 8 days ahead, nothing is forgotten, dates are right, and that manager does not stay leader',
+  async (t) => {
+    for (const wrong of [0, 1, 2]) {
+      const { sim, dates } = await withFinished({ finishedAgeMs: DAY_MS });
+      const before = await dates(sim.leader);
+      await restart(sim);
+      (sim.managers[wrong] as VirtualManager).process.jumpWall(8 * DAY_MS);
+      await sim.until(() => sim.leading !== null, 'a leader');
+      await sim.elapse(15_000);
+      await sim.until(
+        () => sim.leading !== null && sim.leading !== sim.managers[wrong],
+        'a leader whose clock is right',
+      );
+      t.same(await dates(sim.leader), before);
+      await sim.wait(sim.submit(sim.leader, { id: 'new' }));
+      const { submittedAtMs } = await sim.wait(
+        sim.call(sim.leader, 'getTask', { params: { id: 'new' } }),
+      );
+      t.ok(
+        Math.abs(submittedAtMs - (sim.leader.process.clock.wallMs() as number)) < 2000,
+        'new dates are right',
+      );
+      t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices, [
+        /clock of manager .* 691200 s ahead/,
+      ]);
+    }
+  },
+);
+
+t.test(
+  'after a weekend with all managers off, nothing is forgotten early and dates are right',
+  async (t) => {
+    const { sim, dates } = await withFinished({ finishedAgeMs: 60_000 });
     const before = await dates(sim.leader);
+    await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
     await restart(sim);
-    (sim.managers[wrong] as VirtualManager).process.jumpWall(8 * DAY_MS);
+    for (const manager of sim.managers) manager.process.jumpWall(2.5 * DAY_MS);
     await sim.until(() => sim.leading !== null, 'a leader');
-    await sim.elapse(15_000);
-    await sim.until(() => sim.leading !== null && sim.leading !== sim.managers[wrong], 'a leader whose clock is right');
+    await sim.elapse(20_000);
     t.same(await dates(sim.leader), before);
-    await sim.wait(sim.submit(sim.leader, { id: 'new' }));
-    const { submittedAtMs } = await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }));
-    t.ok(Math.abs(submittedAtMs - (sim.leader.process.clock.wallMs() as number)) < 2000, 'new dates are right');
-    t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices, [/clock of manager .* 691200 s ahead/]);
-  }
-});
+    const { state } = sim.leader.replica;
+    t.ok(
+      Math.abs(state.nowMs - sim.leader.process.clock.wallMs()) < 25_000,
+      'cluster time has advanced',
+    );
+    // The rest of its one-minute retention.
+    await sim.until(
+      () => sim.leader.replica.state.finished.forgottenSeq > 0,
+      'it is forgotten when its time is over',
+      60_000,
+    );
+  },
+);
 
-t.test('after a weekend with all managers off, nothing is forgotten early and dates are right', async (t) => {
-  const { sim, dates } = await withFinished({ finishedAgeMs: 60_000 });
-  const before = await dates(sim.leader);
-  await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
-  await restart(sim);
-  for (const manager of sim.managers) manager.process.jumpWall(2.5 * DAY_MS);
-  await sim.until(() => sim.leading !== null, 'a leader');
-  await sim.elapse(20_000);
-  t.same(await dates(sim.leader), before);
-  const { state } = sim.leader.replica;
-  t.ok(Math.abs(state.nowMs - sim.leader.process.clock.wallMs()) < 25_000, 'cluster time has advanced');
-  // The rest of its one-minute retention.
-  await sim.until(() => sim.leader.replica.state.finished.forgottenSeq > 0, 'it is forgotten when its time is over', 60_000);
-});
-
-t.test('when most clocks are set forward or back, dates follow at once and durations do not change', async (t) => {
-  for (const byMs of [3_600_000, -365 * DAY_MS]) {
-    const { sim, dates } = await withFinished({ finishedAgeMs: 120_000 });
-    const before = await dates(sim.leader);
-    const old = { id: 'old', notBefore: sim.leader.process.clock.wallMs() + 3_600_000 };
-    await sim.wait(sim.submit(sim.leader, old));
-    const timeMs = sim.leader.replica.state.nowMs;
-    const startedMs = sim.scheduler.nowMs;
-    for (const manager of sim.managers) manager.process.jumpWall(byMs);
-    await sim.elapse(10_000);
-    t.equal((await dates(sim.leader)).finishedAtMs, (before.finishedAtMs as number) + byMs, 'earlier dates are corrected too');
-    t.match(await sim.wait(sim.submit(sim.leader, old)), { existing: true }, 'a repeated submit is the same task after the date has changed');
-    t.equal(await sim.codeOf(sim.submit(sim.leader, { ...old, priority: 1 })), 'taskConflict');
-    const notBefore = sim.leader.process.clock.wallMs() + 60_000;
-    await sim.wait(sim.submit(sim.leader, { id: 'new', notBefore }));
-    t.equal((await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }))).notBefore, notBefore);
-    const dueInMs = (sim.leader.replica.state.tasks.get('new' as never)?.spec.notBefore ?? 0) - sim.leader.replica.state.nowMs;
-    t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
-    const passedMs = sim.leader.replica.state.nowMs - timeMs;
-    t.ok(Math.abs(passedMs - (sim.scheduler.nowMs - startedMs)) < 1500, `the cluster's time moved by ${passedMs} ms`);
-  }
-});
+t.test(
+  'when most clocks are set forward or back, dates follow at once and durations do not change',
+  async (t) => {
+    for (const byMs of [3_600_000, -365 * DAY_MS]) {
+      const { sim, dates } = await withFinished({ finishedAgeMs: 120_000 });
+      const before = await dates(sim.leader);
+      const old = { id: 'old', notBefore: sim.leader.process.clock.wallMs() + 3_600_000 };
+      await sim.wait(sim.submit(sim.leader, old));
+      const timeMs = sim.leader.replica.state.nowMs;
+      const startedMs = sim.scheduler.nowMs;
+      for (const manager of sim.managers) manager.process.jumpWall(byMs);
+      await sim.elapse(10_000);
+      t.equal(
+        (await dates(sim.leader)).finishedAtMs,
+        (before.finishedAtMs as number) + byMs,
+        'earlier dates are corrected too',
+      );
+      t.match(
+        await sim.wait(sim.submit(sim.leader, old)),
+        { existing: true },
+        'a repeated submit is the same task after the date has changed',
+      );
+      t.equal(await sim.codeOf(sim.submit(sim.leader, { ...old, priority: 1 })), 'taskConflict');
+      const notBefore = sim.leader.process.clock.wallMs() + 60_000;
+      await sim.wait(sim.submit(sim.leader, { id: 'new', notBefore }));
+      t.equal(
+        (await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'new' } }))).notBefore,
+        notBefore,
+      );
+      const dueInMs =
+        (sim.leader.replica.state.tasks.get('new' as never)?.spec.notBefore ?? 0) -
+        sim.leader.replica.state.nowMs;
+      t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
+      const passedMs = sim.leader.replica.state.nowMs - timeMs;
+      t.ok(
+        Math.abs(passedMs - (sim.scheduler.nowMs - startedMs)) < 1500,
+        `the cluster's time moved by ${passedMs} ms`,
+      );
+    }
+  },
+);
 
 t.test('a leader whose monotonic clock runs twice as fast transfers leadership', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3, clockRates: { 1: 2 } });
   const hurried = sim.manager(1);
-  if (sim.leading !== hurried) t.equal(await sim.wait(sim.leader.replica.transferTo(hurried.replica.config.serverId)), true);
+  if (sim.leading !== hurried)
+    t.equal(await sim.wait(sim.leader.replica.transferTo(hurried.replica.config.serverId)), true);
   await sim.until(() => sim.leading === hurried, 'it leads');
-  await sim.until(() => sim.leading !== null && sim.leading !== hurried, 'another one leads', 20_000);
+  await sim.until(
+    () => sim.leading !== null && sim.leading !== hurried,
+    'another one leads',
+    20_000,
+  );
 });
 
-t.test('the longest wait is a duration on every manager, after a date correction, with one wrong clock, and after a failover', async (t) => {
-  for (const byMs of [3_600_000, -3_600_000]) {
-    const sim = await VirtualCluster.open({ managers: 3 });
-    await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
-    const submittedMs = sim.scheduler.nowMs;
-    const check = async (when: string): Promise<void> => {
-      await sim.elapse(10_000);
-      for (const { replica, process } of sim.managers.filter(({ up }) => up)) {
-        const page = createMetrics({ replica, clock: process.clock, version: '1', writeSeconds: createWriteHistogram() } as never);
-        const seconds = Number((await page.scrape('quorate_tasks_longest_wait_seconds')).split(' ').at(-1));
-        t.ok(Math.abs(seconds * 1000 - (sim.scheduler.nowMs - submittedMs)) < 500, `${when}: ${seconds} s`);
-      }
-    };
-    for (const manager of sim.managers) manager.process.jumpWall(byMs);
-    await check('the date was corrected');
-    sim.managers.find((manager) => manager !== sim.leader)?.process.jumpWall(DAY_MS);
-    await check('one clock is wrong');
-    sim.crash(sim.leader);
-    await check('the leader died');
-  }
-});
+t.test(
+  'the longest wait is a duration on every manager, after a date correction, with one wrong clock, and after a failover',
+  async (t) => {
+    for (const byMs of [3_600_000, -3_600_000]) {
+      const sim = await VirtualCluster.open({ managers: 3 });
+      await sim.wait(sim.submit(sim.leader, { id: 'waits' }));
+      const submittedMs = sim.scheduler.nowMs;
+      const check = async (when: string): Promise<void> => {
+        await sim.elapse(10_000);
+        for (const { replica, process } of sim.managers.filter(({ up }) => up)) {
+          const page = createMetrics({
+            replica,
+            clock: process.clock,
+            version: '1',
+            writeSeconds: createWriteHistogram(),
+          } as never);
+          const seconds = Number(
+            (await page.scrape('quorate_tasks_longest_wait_seconds')).split(' ').at(-1),
+          );
+          t.ok(
+            Math.abs(seconds * 1000 - (sim.scheduler.nowMs - submittedMs)) < 500,
+            `${when}: ${seconds} s`,
+          );
+        }
+      };
+      for (const manager of sim.managers) manager.process.jumpWall(byMs);
+      await check('the date was corrected');
+      sim.managers.find((manager) => manager !== sim.leader)?.process.jumpWall(DAY_MS);
+      await check('one clock is wrong');
+      sim.crash(sim.leader);
+      await check('the leader died');
+    }
+  },
+);

@@ -5,82 +5,137 @@ import { join } from 'node:path';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { DiskWatch } from '../../../src/manager/disk-watch.js';
-import { type DiskLevel, levelOf, majorityLevel, thresholdsOf, reserveBytes } from '../../../src/manager/shared/disk-room.js';
+import {
+  type DiskLevel,
+  levelOf,
+  majorityLevel,
+  thresholdsOf,
+  reserveBytes,
+} from '../../../src/manager/shared/disk-room.js';
 import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
 
 const GB = 1e9;
 
-t.test('free space is graded by thresholds, and the level that a majority of disks has reached counts', async (t) => {
-  for (const sizeBytes of [64e6, GB, 20 * GB, 500 * GB, 20_000 * GB]) {
-    const { low, short, out } = thresholdsOf(sizeBytes);
-    t.ok(sizeBytes / 4 >= low && low > short && short > out && out > 0, `${sizeBytes}: ${low} ${short} ${out}`);
-    t.same(
-      [sizeBytes, low - 1, short - 1, out - 1, 0].map((freeBytes) => levelOf({ freeBytes, sizeBytes })),
-      ['ample', 'low', 'short', 'out', 'out'],
-    );
-  }
-  t.ok(thresholdsOf(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
-  t.same(
-    [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
-    [0.2 * GB, 2 ** 30],
-  );
-  const most = (...levels: DiskLevel[]): DiskLevel => majorityLevel(levels);
-  t.same(
-    [most('out'), most('ample', 'ample', 'out'), most('low', 'out', 'short'), most('out', 'out', 'ample'), most('out', 'short', 'ample', 'ample', 'ample')],
-    ['out', 'ample', 'short', 'out', 'ample'],
-  );
-});
-
-t.test('as disks fill, submits stop and then starts; cancels, reports and retention continue; all resumes when space is freed', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3 });
-  const notices = async (): Promise<string> => (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(' ');
-  const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
-  const beats = async (ms: number): Promise<void> => {
-    for (let at = 0; at < ms; at += 1000) {
-      await sim.elapse(1000);
-      await sim.wait(sim.report(sim.leader, 'n1', session));
+t.test(
+  'free space is graded by thresholds, and the level that a majority of disks has reached counts',
+  async (t) => {
+    for (const sizeBytes of [64e6, GB, 20 * GB, 500 * GB, 20_000 * GB]) {
+      const { low, short, out } = thresholdsOf(sizeBytes);
+      t.ok(
+        sizeBytes / 4 >= low && low > short && short > out && out > 0,
+        `${sizeBytes}: ${low} ${short} ${out}`,
+      );
+      t.same(
+        [sizeBytes, low - 1, short - 1, out - 1, 0].map((freeBytes) =>
+          levelOf({ freeBytes, sizeBytes }),
+        ),
+        ['ample', 'low', 'short', 'out', 'out'],
+      );
     }
-  };
-  const fill = async (freeBytes: number): Promise<void> => {
-    for (const manager of sim.followers) manager.freeBytes = freeBytes;
+    t.ok(thresholdsOf(20_000 * GB).low < 3 * GB, 'the threshold is capped on large disks');
+    t.same(
+      [20 * GB, 500 * GB].map((size) => reserveBytes(size, 2 ** 30)),
+      [0.2 * GB, 2 ** 30],
+    );
+    const most = (...levels: DiskLevel[]): DiskLevel => majorityLevel(levels);
+    t.same(
+      [
+        most('out'),
+        most('ample', 'ample', 'out'),
+        most('low', 'out', 'short'),
+        most('out', 'out', 'ample'),
+        most('out', 'short', 'ample', 'ample', 'ample'),
+      ],
+      ['out', 'ample', 'short', 'out', 'ample'],
+    );
+  },
+);
+
+t.test(
+  'as disks fill, submits stop and then starts; cancels, reports and retention continue; all resumes when space is freed',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const notices = async (): Promise<string> =>
+      (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(' ');
+    const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
+    const beats = async (ms: number): Promise<void> => {
+      for (let at = 0; at < ms; at += 1000) {
+        await sim.elapse(1000);
+        await sim.wait(sim.report(sim.leader, 'n1', session));
+      }
+    };
+    const fill = async (freeBytes: number): Promise<void> => {
+      for (const manager of sim.followers) manager.freeBytes = freeBytes;
+      await beats(3000);
+    };
+    for (const id of ['runs', 'waits', 'cancelled']) await sim.wait(sim.submit(sim.leader, { id }));
+    const schedule = {
+      id: 'often',
+      every: 1000,
+      task: { run: { type: 'handler', name: 'nobody' } },
+    };
+    await sim.wait(sim.call(sim.leader, 'putSchedule', { body: schedule }));
+    const scheduled = (): number =>
+      sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
+    const stateOf = (id: string): string | undefined =>
+      sim.leader.replica.state.tasks.get(id as never)?.state;
+    await sim.until(() => stateOf('runs') === 'assigned', 'assigned');
+
+    await fill(1 * GB);
+    t.match(await notices(), /disk of manager m\d has only 953 MiB of free space/);
+    t.equal(
+      await sim.codeOf(sim.submit(sim.leader, { id: 'low' })),
+      'ok',
+      'submits are accepted at the warning level',
+    );
+
+    await fill(0.4 * GB);
+    t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
+    t.match(
+      await notices(),
+      /No tasks are accepted until the disks have free space again: use quorate forget --older 2d/,
+    );
+    t.equal(
+      await sim.codeOf(
+        sim.call(sim.leader, 'cancelTask', { params: { id: 'cancelled' }, body: {} }),
+      ),
+      'ok',
+    );
+
+    const before = scheduled();
     await beats(3000);
-  };
-  for (const id of ['runs', 'waits', 'cancelled']) await sim.wait(sim.submit(sim.leader, { id }));
-  const schedule = { id: 'often', every: 1000, task: { run: { type: 'handler', name: 'nobody' } } };
-  await sim.wait(sim.call(sim.leader, 'putSchedule', { body: schedule }));
-  const scheduled = (): number => sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
-  const stateOf = (id: string): string | undefined => sim.leader.replica.state.tasks.get(id as never)?.state;
-  await sim.until(() => stateOf('runs') === 'assigned', 'assigned');
+    t.equal(scheduled(), before, 'schedules submit nothing either');
 
-  await fill(1 * GB);
-  t.match(await notices(), /disk of manager m\d has only 953 MiB of free space/);
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'low' })), 'ok', 'submits are accepted at the warning level');
+    await fill(0.1 * GB);
+    const { epoch } = sim.leader.replica.state.tasks.get('runs' as never) as { epoch: number };
+    t.equal(
+      await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])),
+      'ok',
+    );
+    await beats(5000);
+    t.equal(stateOf('waits'), 'pending', 'nothing is started');
+    t.match(
+      await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'waits' } })),
+      { state: 'pending' },
+      'reads still work',
+    );
+    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 60_000 } })), {
+      forgotten: 0,
+      more: false,
+    });
+    t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 1000 } })), {
+      forgotten: 2,
+      more: false,
+    });
 
-  await fill(0.4 * GB);
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
-  t.match(await notices(), /No tasks are accepted until the disks have free space again: use quorate forget --older 2d/);
-  t.equal(await sim.codeOf(sim.call(sim.leader, 'cancelTask', { params: { id: 'cancelled' }, body: {} })), 'ok');
-
-  const before = scheduled();
-  await beats(3000);
-  t.equal(scheduled(), before, 'schedules submit nothing either');
-
-  await fill(0.1 * GB);
-  const { epoch } = sim.leader.replica.state.tasks.get('runs' as never) as { epoch: number };
-  t.equal(await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])), 'ok');
-  await beats(5000);
-  t.equal(stateOf('waits'), 'pending', 'nothing is started');
-  t.match(await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'waits' } })), { state: 'pending' }, 'reads still work');
-  t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 60_000 } })), { forgotten: 0, more: false });
-  t.same(await sim.wait(sim.call(sim.leader, 'forgetTasks', { body: { olderMs: 1000 } })), { forgotten: 2, more: false });
-
-  for (const manager of sim.managers) manager.freeBytes = 50 * GB;
-  await beats(3000);
-  t.equal(stateOf('waits'), 'assigned');
-  t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'after' })), 'ok');
-  t.ok(scheduled() > before);
-  t.notMatch(await notices(), /disk/);
-});
+    for (const manager of sim.managers) manager.freeBytes = 50 * GB;
+    await beats(3000);
+    t.equal(stateOf('waits'), 'assigned');
+    t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'after' })), 'ok');
+    t.ok(scheduled() > before);
+    t.notMatch(await notices(), /disk/);
+  },
+);
 
 t.test('a leader with the only nearly full disk transfers leadership, once', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });
@@ -89,7 +144,12 @@ t.test('a leader with the only nearly full disk transfers leadership, once', asy
   await sim.until(() => sim.leading !== null && sim.leading !== full, 'another leader');
   t.equal(await sim.codeOf(sim.submit(sim.leader)), 'ok');
   // If leadership is transferred back to it, it stays leader.
-  t.equal(await sim.wait((sim.leading as VirtualManager).replica.transferTo(full.replica.config.serverId)), true);
+  t.equal(
+    await sim.wait(
+      (sim.leading as VirtualManager).replica.transferTo(full.replica.config.serverId),
+    ),
+    true,
+  );
   await sim.elapse(5000);
   t.equal(sim.leading, full);
 });
@@ -98,12 +158,21 @@ t.test('the disk watch measures free space and keeps a reserve on a real disk', 
   const directory = mkdtempSync(join(tmpdir(), 'quorate-disk-'));
   t.teardown(() => rmSync(directory, { recursive: true }));
   const lines: string[] = [];
-  const logger = { log: (_level: string, text: string) => void lines.push(text), child: () => logger };
-  const data = { backlogBytes: () => 0, compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 } };
+  const logger = {
+    log: (_level: string, text: string) => void lines.push(text),
+    child: () => logger,
+  };
+  const data = {
+    backlogBytes: () => 0,
+    compactor: { run: async () => {}, pendingBytes: () => 0, totalBytes: () => 0 },
+  };
   const disk = new DiskWatch(directory, 1 << 20, systemClock, logger as never, data);
   await disk.start();
   disk.close();
-  t.ok(disk.room !== null && disk.room.freeBytes > 0 && disk.room.sizeBytes > disk.room.freeBytes, JSON.stringify(disk.room));
+  t.ok(
+    disk.room !== null && disk.room.freeBytes > 0 && disk.room.sizeBytes > disk.room.freeBytes,
+    JSON.stringify(disk.room),
+  );
   t.equal(await disk.usedBytes(), 0);
   t.notOk(existsSync(join(directory, 'reserve')), 'a short-lived process keeps no reserve');
   const gone = new DiskWatch(join(directory, 'gone'), 0, systemClock, logger as never, data);

@@ -17,78 +17,118 @@ const linesOf = (text: string): EventLine[] =>
     .filter((line) => line !== '')
     .map((line) => JSON.parse(line) as EventLine);
 
-t.test('events are streamed as lines or as server-sent events, from a cursor, and filtered', async (t) => {
-  const trio = await Trio.make(1);
-  t.teardown(() => trio.close());
-  const base = trio.at(1).apiAddress;
-  await trio.submit(1, tasks('a', 3));
-  const client = new QuorateClient({ managers: [base] });
-  t.teardown(() => client.close());
-  await client.cancel('a-1');
+t.test(
+  'events are streamed as lines or as server-sent events, from a cursor, and filtered',
+  async (t) => {
+    const trio = await Trio.make(1);
+    t.teardown(() => trio.close());
+    const base = trio.at(1).apiAddress;
+    await trio.submit(1, tasks('a', 3));
+    const client = new QuorateClient({ managers: [base] });
+    t.teardown(() => client.close());
+    await client.cancel('a-1');
 
-  const all = linesOf((await ask(base, 'GET', '/v1/events?sinceMs=0&follow=no')).text);
-  t.match(all, [
-    { type: 'beat' },
-    { type: 'task.pending', id: 'a-0', verb: 'submit', by: 'anybody', before: null, after: 'pending', handler: 'noop', node: null },
-    { type: 'task.pending', id: 'a-1' },
-    { type: 'task.pending', id: 'a-2' },
-    { type: 'task.cancelled', id: 'a-1', verb: 'cancel', before: 'pending', after: 'cancelled' },
-    { type: 'end', reason: 'upToDate' },
-  ]);
-  const path = (query: Record<string, string>): string => `/v1/events?${new URLSearchParams({ follow: 'no', ...query })}`;
-  const read = async (query: Record<string, string>): Promise<string[]> =>
-    linesOf((await ask(base, 'GET', path(query))).text).flatMap((line) => ('id' in line ? [`${line.id} ${line.type}`] : []));
-  for (const [at, line] of all.entries()) {
-    const rest = all.slice(at + 1).flatMap((each) => ('id' in each ? [`${each.id} ${each.type}`] : []));
-    t.strictSame(await read({ after: line.cursor }), rest, `after line ${at}`);
-  }
-  t.strictSame(await read({ sinceMs: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
-  t.strictSame(await read({ sinceMs: '0', task: 'a-2' }), ['a-2 task.pending']);
-  t.strictSame(await read({ sinceMs: '0', handler: 'other' }), []);
-  t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
-
-  const sse = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, { accept: 'text/event-stream' });
-  t.match(sse.headers['content-type'], 'text/event-stream');
-  const messages = sse.text
-    .split('\n\n')
-    .map((message) => Object.fromEntries(message.split('\n').map((line) => line.split(/: (.*)/s).slice(0, 2))) as Record<string, string>);
-  t.match(JSON.parse(messages[1]?.['data'] as string), { id: 'a-1', type: 'task.pending' });
-  t.match(messages[3], { event: 'end' });
-  const again = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
-    accept: 'text/event-stream',
-    'last-event-id': messages[1]?.['id'] as string,
-  });
-  t.match(again.text, /cancelled/);
-  t.notMatch(again.text, /"type":"task.pending"/, 'a browser that reconnects resumes where it was');
-
-  t.match(JSON.parse((await ask(base, 'GET', path({ after: 'nonsense' }))).text), { code: 'invalidRequest' });
-  const refused = async (route: string): Promise<string> => (JSON.parse((await ask(base, 'GET', route)).text) as Problem).detail;
-  t.match(await refused(path({ type: 'node,task.sucseeded' })), /"task.sucseeded" is unknown. Did you mean task.succeeded\?/);
-  t.match(await refused('/v1/changes?verb=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
-  t.match(await refused('/v1/changes?verb=xyz'), /There are submit, cancel/);
-  const [era] = (all[0] as EventLine).cursor.split(':') as [string];
-  const [number, word] = era.split('.') as [string, string];
-  const old = JSON.parse((await ask(base, 'GET', path({ after: `${Number(number) - 1}.${word}:1.0` }))).text) as Problem;
-  t.match(old, { code: 'compacted', status: 410 });
-  t.strictSame((await read({ after: old.cursor as string })).length, 4, 'it gives a cursor to resume from');
-
-  const seen: EventView[] = [];
-  const stop = new AbortController();
-  const reading = (async () => {
-    for await (const event of client.events({ signal: stop.signal, types: ['task'] })) {
-      seen.push(event);
-      if (seen.length === 5) break;
+    const all = linesOf((await ask(base, 'GET', '/v1/events?sinceMs=0&follow=no')).text);
+    t.match(all, [
+      { type: 'beat' },
+      {
+        type: 'task.pending',
+        id: 'a-0',
+        verb: 'submit',
+        by: 'anybody',
+        before: null,
+        after: 'pending',
+        handler: 'noop',
+        node: null,
+      },
+      { type: 'task.pending', id: 'a-1' },
+      { type: 'task.pending', id: 'a-2' },
+      { type: 'task.cancelled', id: 'a-1', verb: 'cancel', before: 'pending', after: 'cancelled' },
+      { type: 'end', reason: 'upToDate' },
+    ]);
+    const path = (query: Record<string, string>): string =>
+      `/v1/events?${new URLSearchParams({ follow: 'no', ...query })}`;
+    const read = async (query: Record<string, string>): Promise<string[]> =>
+      linesOf((await ask(base, 'GET', path(query))).text).flatMap((line) =>
+        'id' in line ? [`${line.id} ${line.type}`] : [],
+      );
+    for (const [at, line] of all.entries()) {
+      const rest = all
+        .slice(at + 1)
+        .flatMap((each) => ('id' in each ? [`${each.id} ${each.type}`] : []));
+      t.strictSame(await read({ after: line.cursor }), rest, `after line ${at}`);
     }
-  })();
-  await until(() => trio.at(1).replica.waiters.changes.size > 0, 'the reader');
-  await trio.submit(1, tasks('b', 5));
-  await reading;
-  t.strictSame(
-    seen.map(({ id }) => id),
-    ['b-0', 'b-1', 'b-2', 'b-3', 'b-4'],
-  );
-  await until(() => trio.at(1).replica.waiters.changes.size === 0, 'the reader to be gone');
-});
+    t.strictSame(await read({ sinceMs: '0', type: 'task.cancelled,node' }), ['a-1 task.cancelled']);
+    t.strictSame(await read({ sinceMs: '0', task: 'a-2' }), ['a-2 task.pending']);
+    t.strictSame(await read({ sinceMs: '0', handler: 'other' }), []);
+    t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
+
+    const sse = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+      accept: 'text/event-stream',
+    });
+    t.match(sse.headers['content-type'], 'text/event-stream');
+    const messages = sse.text
+      .split('\n\n')
+      .map(
+        (message) =>
+          Object.fromEntries(
+            message.split('\n').map((line) => line.split(/: (.*)/s).slice(0, 2)),
+          ) as Record<string, string>,
+      );
+    t.match(JSON.parse(messages[1]?.['data'] as string), { id: 'a-1', type: 'task.pending' });
+    t.match(messages[3], { event: 'end' });
+    const again = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+      accept: 'text/event-stream',
+      'last-event-id': messages[1]?.['id'] as string,
+    });
+    t.match(again.text, /cancelled/);
+    t.notMatch(
+      again.text,
+      /"type":"task.pending"/,
+      'a browser that reconnects resumes where it was',
+    );
+
+    t.match(JSON.parse((await ask(base, 'GET', path({ after: 'nonsense' }))).text), {
+      code: 'invalidRequest',
+    });
+    const refused = async (route: string): Promise<string> =>
+      (JSON.parse((await ask(base, 'GET', route)).text) as Problem).detail;
+    t.match(
+      await refused(path({ type: 'node,task.sucseeded' })),
+      /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
+    );
+    t.match(await refused('/v1/changes?verb=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
+    t.match(await refused('/v1/changes?verb=xyz'), /There are submit, cancel/);
+    const [era] = (all[0] as EventLine).cursor.split(':') as [string];
+    const [number, word] = era.split('.') as [string, string];
+    const old = JSON.parse(
+      (await ask(base, 'GET', path({ after: `${Number(number) - 1}.${word}:1.0` }))).text,
+    ) as Problem;
+    t.match(old, { code: 'compacted', status: 410 });
+    t.strictSame(
+      (await read({ after: old.cursor as string })).length,
+      4,
+      'it gives a cursor to resume from',
+    );
+
+    const seen: EventView[] = [];
+    const stop = new AbortController();
+    const reading = (async () => {
+      for await (const event of client.events({ signal: stop.signal, types: ['task'] })) {
+        seen.push(event);
+        if (seen.length === 5) break;
+      }
+    })();
+    await until(() => trio.at(1).replica.waiters.changes.size > 0, 'the reader');
+    await trio.submit(1, tasks('b', 5));
+    await reading;
+    t.strictSame(
+      seen.map(({ id }) => id),
+      ['b-0', 'b-1', 'b-2', 'b-3', 'b-4'],
+    );
+    await until(() => trio.at(1).replica.waiters.changes.size === 0, 'the reader to be gone');
+  },
+);
 
 t.test('a stalled reader is disconnected with a reason, and memory does not grow', async (t) => {
   const clock = new ManualClock();
@@ -108,11 +148,16 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
     },
     { clock },
   );
-  /** The kernel buffers a few megabytes. After that nothing is produced for this reader, and it is disconnected after ten seconds. */
+  /**
+   * The kernel buffers a few megabytes. After that nothing is produced for this reader, and it is
+   * disconnected after ten seconds.
+   */
   const open = async (): Promise<IncomingMessage> => {
     ended = false;
     told = 0;
-    const response = await new Promise<IncomingMessage>((resolve, reject) => get(`${base}/v1/events`, { agent: false }, resolve).on('error', reject));
+    const response = await new Promise<IncomingMessage>((resolve, reject) =>
+      get(`${base}/v1/events`, { agent: false }, resolve).on('error', reject),
+    );
     for (let seconds = 0; !ended && seconds < 1000; seconds++) await clock.advance(1000);
     t.ok(ended, 'the stream ended');
     t.ok(told < 500, `${told} lines of 100 kB were produced`);
@@ -123,14 +168,19 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
   dead.on('error', () => {});
   t.equal(server.stats.connections(), 1);
   await clock.advance(10_000);
-  await until(() => server.stats.connections() === 0, 'one that never reads to be gone, and what waited for it');
+  await until(
+    () => server.stats.connections() === 0,
+    'one that never reads to be gone, and what waited for it',
+  );
   const response = await open();
   let text = '';
   response.setEncoding('utf8').on('data', (chunk: string) => {
     text += chunk;
   });
   await new Promise((resolve) => response.once('end', resolve));
-  t.match(linesOf(text.slice(-300).split('\n').slice(-2).join('\n')), [{ type: 'end', reason: 'slow', cursor: `1.a:${told}.0` }]);
+  t.match(linesOf(text.slice(-300).split('\n').slice(-2).join('\n')), [
+    { type: 'end', reason: 'slow', cursor: `1.a:${told}.0` },
+  ]);
   const closing = server.close();
   await clock.advance(10_000);
   await closing;

@@ -1,49 +1,80 @@
-/** Runs every API read on an idle cluster: no answer may wait for the next write. Uses virtual time. */
+/**
+ * Runs every API read on an idle cluster: no answer may wait for the next write. Uses virtual time.
+ */
 import t, { type Test } from 'tap';
 import type { routes } from '../../../src/protocol/routes.js';
 import { type VirtualManager, VirtualCluster } from './logic-kit.js';
 
-type ReadRoute = { [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never }[keyof typeof routes];
+type ReadRoute = {
+  [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never;
+}[keyof typeof routes];
 type Ask = () => Promise<unknown>;
 
-/** Enough for a round trip to the leader, the next tick of a follower and a write to the disk; far less than any time-out. */
+/**
+ * Enough for a round trip to the leader, the next tick of a follower and a write to the disk; far
+ * less than any time-out.
+ */
 const SOON_MS = 250;
 
 /** The requests for each read route. Omitting a route is a compile error. */
-const asksOf = (sim: VirtualCluster, manager: VirtualManager, session: number): Record<ReadRoute, Ask[]> => ({
+const asksOf = (
+  sim: VirtualCluster,
+  manager: VirtualManager,
+  session: number,
+): Record<ReadRoute, Ask[]> => ({
   listTasks: [
     ...eachConsistency((query) => sim.call(manager, 'listTasks', { query })),
-    ...['pending', 'assigned', 'succeeded'].map((state) => () => sim.call(manager, 'listTasks', { query: { state } })),
+    ...['pending', 'assigned', 'succeeded'].map(
+      (state) => () => sim.call(manager, 'listTasks', { query: { state } }),
+    ),
     () => sim.call(manager, 'listTasks', { query: { nodeId: 'n1' } }),
   ],
   getTask: eachConsistency((query) => sim.call(manager, 'getTask', { params: { id: 'a' }, query })),
   getLog: eachConsistency((query) => sim.call(manager, 'getLog', { params: { id: 'a' }, query })),
   explainTask: [() => sim.call(manager, 'explainTask', { params: { id: 'a' } })],
   listSchedules: eachConsistency((query) => sim.call(manager, 'listSchedules', { query })),
-  getSchedule: eachConsistency((query) => sim.call(manager, 'getSchedule', { params: { id: 'never' }, query })),
+  getSchedule: eachConsistency((query) =>
+    sim.call(manager, 'getSchedule', { params: { id: 'never' }, query }),
+  ),
   getCalendar: eachConsistency((query) => sim.call(manager, 'getCalendar', { query })),
   getOverview: eachConsistency((query) => sim.call(manager, 'getOverview', { query })),
   listFailures: eachConsistency((query) => sim.call(manager, 'listFailures', { query })),
   listNodes: eachConsistency((query) => sim.call(manager, 'listNodes', { query })),
-  getNode: eachConsistency((query) => sim.call(manager, 'getNode', { params: { id: 'n1' }, query })),
+  getNode: eachConsistency((query) =>
+    sim.call(manager, 'getNode', { params: { id: 'n1' }, query }),
+  ),
   watchAssignments: [
     async () => {
       const input = { params: { id: 'n1' }, query: { session }, body: null };
-      const lines = await manager.handlers.watchAssignments(input, { forwarded: false, signal: new AbortController().signal });
+      const lines = await manager.handlers.watchAssignments(input, {
+        forwarded: false,
+        signal: new AbortController().signal,
+      });
       return lines[Symbol.asyncIterator]().next();
     },
   ],
   listChanges: eachConsistency((query) => sim.call(manager, 'listChanges', { query })),
-  watchEvents: [{}, { sinceMs: 0 }, { sinceMs: 0, follow: 'no' as const }].map((query) => async () => {
-    const lines = await manager.handlers.watchEvents({ params: {}, query, body: null }, { forwarded: false, signal: new AbortController().signal });
-    return lines[Symbol.asyncIterator]().next();
-  }),
+  watchEvents: [{}, { sinceMs: 0 }, { sinceMs: 0, follow: 'no' as const }].map(
+    (query) => async () => {
+      const lines = await manager.handlers.watchEvents(
+        { params: {}, query, body: null },
+        { forwarded: false, signal: new AbortController().signal },
+      );
+      return lines[Symbol.asyncIterator]().next();
+    },
+  ),
   getLeader: [() => sim.call(manager, 'getLeader', {})],
   getCluster: [() => sim.call(manager, 'getCluster', {})],
   getManager: [() => sim.call(manager, 'getManager', {})],
   listManagers: [() => sim.call(manager, 'listManagers', {})],
   listTargets: [() => sim.call(manager, 'listTargets', {})],
-  getBackup: [() => manager.handlers.getBackup({ params: {}, query: {}, body: null }, { forwarded: false, signal: new AbortController().signal })],
+  getBackup: [
+    () =>
+      manager.handlers.getBackup(
+        { params: {}, query: {}, body: null },
+        { forwarded: false, signal: new AbortController().signal },
+      ),
+  ],
   getCaller: [() => sim.call(manager, 'getCaller', {})],
   getAuthority: [() => sim.call(manager, 'getAuthority', {})],
   listTokens: [() => sim.call(manager, 'listTokens', {})],
@@ -51,13 +82,27 @@ const asksOf = (sim: VirtualCluster, manager: VirtualManager, session: number): 
   mayStopManager: [() => sim.call(manager, 'mayStopManager', { params: { id: 'm1' } })],
 });
 
-function eachConsistency(ask: (query: { consistency?: 'linearizable' | 'stale' }) => Promise<unknown>): Ask[] {
-  return [() => ask({}), () => ask({ consistency: 'linearizable' }), () => ask({ consistency: 'stale' })];
+function eachConsistency(
+  ask: (query: { consistency?: 'linearizable' | 'stale' }) => Promise<unknown>,
+): Ask[] {
+  return [
+    () => ask({}),
+    () => ask({ consistency: 'linearizable' }),
+    () => ask({ consistency: 'stale' }),
+  ];
 }
 
 /** Sends every request to every manager, one at a time, so that no request unblocks another. */
-async function readAll(t: Test, sim: VirtualCluster, session: number, others: Partial<Record<ReadRoute, string>>): Promise<void> {
-  const expected: Partial<Record<ReadRoute, string>> = { getSchedule: 'scheduleNotFound', ...others };
+async function readAll(
+  t: Test,
+  sim: VirtualCluster,
+  session: number,
+  others: Partial<Record<ReadRoute, string>>,
+): Promise<void> {
+  const expected: Partial<Record<ReadRoute, string>> = {
+    getSchedule: 'scheduleNotFound',
+    ...others,
+  };
   for (const manager of sim.managers.filter(({ up }) => up)) {
     const leads = manager === sim.leading;
     for (const [route, asks] of Object.entries(asksOf(sim, manager, session))) {
@@ -66,8 +111,17 @@ async function readAll(t: Test, sim: VirtualCluster, session: number, others: Pa
         const startedMs = sim.scheduler.nowMs;
         const code = await sim.codeOf(ask());
         // Only the leader streams assignments. A follower names the leader.
-        t.equal(code, route === 'watchAssignments' && !leads ? 'noLeader' : (expected[route as ReadRoute] ?? 'ok'), who);
-        t.ok(sim.scheduler.nowMs - startedMs < SOON_MS, `${who} took ${sim.scheduler.nowMs - startedMs} ms`);
+        t.equal(
+          code,
+          route === 'watchAssignments' && !leads
+            ? 'noLeader'
+            : (expected[route as ReadRoute] ?? 'ok'),
+          who,
+        );
+        t.ok(
+          sim.scheduler.nowMs - startedMs < SOON_MS,
+          `${who} took ${sim.scheduler.nowMs - startedMs} ms`,
+        );
       }
     }
   }
@@ -82,38 +136,47 @@ const NOTHING_THERE = {
 } as const;
 
 for (const managers of [1, 3]) {
-  t.test(`reads are answered promptly in a new cluster of ${managers}, before any write`, async (t) => {
-    const sim = await VirtualCluster.open({ managers });
-    await readAll(t, sim, 1, NOTHING_THERE);
-  });
+  t.test(
+    `reads are answered promptly in a new cluster of ${managers}, before any write`,
+    async (t) => {
+      const sim = await VirtualCluster.open({ managers });
+      await readAll(t, sim, 1, NOTHING_THERE);
+    },
+  );
 
-  t.test(`reads are answered promptly after all ${managers} managers crash and restart, without a write`, async (t) => {
-    const sim = await VirtualCluster.open({ managers });
-    const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
-    await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-    for (let round = 1; round <= 2; round += 1) {
-      // Once with the state only in the log, and once with all of it in the records.
-      for (const manager of sim.managers) sim.crash(manager);
-      for (const manager of sim.managers) await sim.wait(sim.boot(manager));
-      await sim.until(() => sim.leading !== null, 'there is a leader');
-      await readAll(t, sim, session, {});
-      await sim.elapse(3000);
-    }
-  });
+  t.test(
+    `reads are answered promptly after all ${managers} managers crash and restart, without a write`,
+    async (t) => {
+      const sim = await VirtualCluster.open({ managers });
+      const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+      await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+      for (let round = 1; round <= 2; round += 1) {
+        // Once with the state only in the log, and once with all of it in the records.
+        for (const manager of sim.managers) sim.crash(manager);
+        for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+        await sim.until(() => sim.leading !== null, 'there is a leader');
+        await readAll(t, sim, session, {});
+        await sim.elapse(3000);
+      }
+    },
+  );
 }
 
-t.test('reads are answered promptly after one failover and after a second, without a write', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 5 });
-  const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
-  await sim.wait(sim.submit(sim.leader, { id: 'a' }));
-  await sim.elapse(3000);
-  for (let round = 1; round <= 2; round += 1) {
-    const old = sim.leader;
-    sim.crash(old);
-    await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
-    await readAll(t, sim, session, {});
-  }
-});
+t.test(
+  'reads are answered promptly after one failover and after a second, without a write',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 5 });
+    const { session } = await sim.wait(sim.register(sim.leader, 'n1'));
+    await sim.wait(sim.submit(sim.leader, { id: 'a' }));
+    await sim.elapse(3000);
+    for (let round = 1; round <= 2; round += 1) {
+      const old = sim.leader;
+      sim.crash(old);
+      await sim.until(() => sim.leading !== null && sim.leading !== old, 'another one leads');
+      await readAll(t, sim, session, {});
+    }
+  },
+);
 
 t.test('reads are answered promptly after a leadership transfer in an empty cluster', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3 });

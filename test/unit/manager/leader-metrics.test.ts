@@ -10,46 +10,65 @@ import { VirtualCluster, succeeded } from './logic-kit.js';
 const read = async (histogram: Histogram, part: 'sum' | 'count'): Promise<number> =>
   (await histogram.get()).values.find(({ metricName }) => metricName?.endsWith(part))?.value ?? 0;
 
-t.test('a finished task is counted by the leader only, not by managers that replicate or catch up', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3 });
-  const { leader } = sim;
-  const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
-  await sim.wait(sim.submit(leader, { id: 'a' }));
-  const { state } = leader.replica;
-  await sim.until(() => state.nodes.get('n1' as never)?.assigned.size === 1, 'it is assigned');
-  const epoch = state.epoch as number;
-  const elapse = async (ms: number): Promise<void> => {
-    for (let left = ms; left > 0; left -= 500) {
-      await sim.elapse(500);
-      await sim.wait(sim.report(leader, 'n1', session, []));
-    }
-  };
-  await elapse(3000);
-  await sim.wait(sim.submit(leader, { id: 'waits' }));
-  const since = longestWaitSinceMs(state.queues, state.paused) as number;
-  await elapse(2000);
-  t.equal(longestWaitSinceMs(state.queues, state.paused), since, 'the start of the longest wait is known');
-  t.ok(since > 0 && since <= state.nowMs);
-  await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch)]));
-  const others = sim.managers.filter((manager) => manager !== leader);
-  await sim.until(() => others.every(({ replica }) => replica.state.counts.succeeded === 1), 'the others know it too');
-  t.same([...leader.replica.led.ends.byHandler.values()], [{ succeeded: 1, failed: 0, cancelled: 0 }]);
-  t.ok((await read(leader.replica.led.runSeconds, 'sum')) >= 5, 'the run time');
-  for (const { replica } of others) t.equal(replica.led.ends.byHandler.size, 0);
-  await sim.until(() => leader.replica.state.counts.pending === 0, 'the next one is given to the node');
-  t.equal(await read(leader.replica.led.waitSeconds, 'count'), 2);
-  t.ok((await read(leader.replica.led.waitSeconds, 'sum')) >= 2, 'the wait time of both');
-  t.equal(longestWaitSinceMs(state.queues, state.paused), null);
+t.test(
+  'a finished task is counted by the leader only, not by managers that replicate or catch up',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const { leader } = sim;
+    const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
+    await sim.wait(sim.submit(leader, { id: 'a' }));
+    const { state } = leader.replica;
+    await sim.until(() => state.nodes.get('n1' as never)?.assigned.size === 1, 'it is assigned');
+    const epoch = state.epoch as number;
+    const elapse = async (ms: number): Promise<void> => {
+      for (let left = ms; left > 0; left -= 500) {
+        await sim.elapse(500);
+        await sim.wait(sim.report(leader, 'n1', session, []));
+      }
+    };
+    await elapse(3000);
+    await sim.wait(sim.submit(leader, { id: 'waits' }));
+    const since = longestWaitSinceMs(state.queues, state.paused) as number;
+    await elapse(2000);
+    t.equal(
+      longestWaitSinceMs(state.queues, state.paused),
+      since,
+      'the start of the longest wait is known',
+    );
+    t.ok(since > 0 && since <= state.nowMs);
+    await sim.wait(sim.report(leader, 'n1', session, [succeeded('a', epoch)]));
+    const others = sim.managers.filter((manager) => manager !== leader);
+    await sim.until(
+      () => others.every(({ replica }) => replica.state.counts.succeeded === 1),
+      'the others know it too',
+    );
+    t.same(
+      [...leader.replica.led.ends.byHandler.values()],
+      [{ succeeded: 1, failed: 0, cancelled: 0 }],
+    );
+    t.ok((await read(leader.replica.led.runSeconds, 'sum')) >= 5, 'the run time');
+    for (const { replica } of others) t.equal(replica.led.ends.byHandler.size, 0);
+    await sim.until(
+      () => leader.replica.state.counts.pending === 0,
+      'the next one is given to the node',
+    );
+    t.equal(await read(leader.replica.led.waitSeconds, 'count'), 2);
+    t.ok((await read(leader.replica.led.waitSeconds, 'sum')) >= 2, 'the wait time of both');
+    t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
-  const lags = () => sim.managers.map(({ replica, process }) => [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms));
-  t.same(
-    lags()
-      .map(({ length }) => length)
-      .sort(),
-    [0, 0, 2],
-    'only the leader knows the lag of the others',
-  );
-});
+    const lags = () =>
+      sim.managers.map(({ replica, process }) =>
+        [...replica.membership.lag.read(process.clock.nowMs())].map(([, ms]) => ms),
+      );
+    t.same(
+      lags()
+        .map(({ length }) => length)
+        .sort(),
+      [0, 0, 2],
+      'only the leader knows the lag of the others',
+    );
+  },
+);
 
 t.test('the number of handler labels is limited, and further handlers share one', async (t) => {
   const counts = new LeaderCounts();
@@ -69,7 +88,11 @@ t.test("a manager's lag is the age of its data, not of the last write", async (t
   t.equal(see(0, 10, 10), 0);
   t.equal(see(60_000, 10, 10), 0, 'an idle cluster has no lag');
   t.equal(see(60_200, 20, 10), 200);
-  t.equal(see(61_200, 30, 15), 1200, "it makes progress, but has not reached the log's position at 60,200");
+  t.equal(
+    see(61_200, 30, 15),
+    1200,
+    "it makes progress, but has not reached the log's position at 60,200",
+  );
   t.equal(see(61_400, 40, 20), 1200, 'now it has reached that position');
   t.equal(see(61_600, 50, 49), 200, "it has reached the log's position at 61,400");
   t.equal(see(61_800, 50, 50), 0);

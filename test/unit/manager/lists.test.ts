@@ -3,13 +3,20 @@ import t from 'tap';
 import type { Task } from '../../../src/cluster/words/model.js';
 import { ANY_TASK, timeOfTask } from '../../../src/cluster/rules/pages.js';
 import { findTask } from '../../../src/cluster/rules/views.js';
-import { type ListSource, pageOfTasks, type Wanted } from '../../../src/manager/api/handlers/list-tasks.js';
+import {
+  type ListSource,
+  pageOfTasks,
+  type Wanted,
+} from '../../../src/manager/api/handlers/list-tasks.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
 import { VirtualCluster, succeeded } from './logic-kit.js';
 
 const MANY = 300;
 
-/** 300 tasks, of which 200 finished over ten seconds and fill four packs. Some of those were retried, and one has finished again. */
+/**
+ * 300 tasks, of which 200 finished over ten seconds and fill four packs. Some of those were
+ * retried, and one has finished again.
+ */
 async function filled() {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
@@ -17,18 +24,31 @@ async function filled() {
   const ids = Array.from({ length: MANY }, (_, at) => `t${at}`);
   const body = ids.map((id, at) => ({
     id,
-    run: { type: 'handler', name: at < 30 ? 'rare' : `h${at % 3}`, input: { path: `photo ${at}.jpg` } },
+    run: {
+      type: 'handler',
+      name: at < 30 ? 'rare' : `h${at % 3}`,
+      input: { path: `photo ${at}.jpg` },
+    },
     labels: { team: `${at % 2}`, ...(at === 7 ? { 'only one': 'a "quoted" \u00e9' } : {}) },
     attemptsMax: 1,
     ...(at % 10 === 0 ? { unique: `key ${at}` } : {}),
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body }));
   await sim.until(() => leader.replica.state.counts.assigned === MANY, 'assigned');
-  const find = (id: string): Task => findTask(leader.replica.state, id as never, (key) => leader.replica.storagePort.getState(key)) as Task;
+  const find = (id: string): Task =>
+    findTask(leader.replica.state, id as never, (key) =>
+      leader.replica.storagePort.getState(key),
+    ) as Task;
   const end = async (from: number, to: number): Promise<void> => {
     const items = ids.slice(from, to).map((id, at) => {
       const item = succeeded(id, find(id).epoch);
-      return at % 4 === 0 ? { ...(item as object), state: 'failed' as const, result: { error: `${id} went\n"wrong"` } } : item;
+      return at % 4 === 0
+        ? {
+            ...(item as object),
+            state: 'failed' as const,
+            result: { error: `${id} went\n"wrong"` },
+          }
+        : item;
     });
     await sim.wait(sim.report(leader, 'n1', session, items));
   };
@@ -36,7 +56,8 @@ async function filled() {
     await end(from, from + 20);
     await sim.elapse(1000);
   }
-  for (const id of ['t0', 't40', 't196']) await sim.wait(sim.call(leader, 'retryTask', { params: { id } }));
+  for (const id of ['t0', 't40', 't196'])
+    await sim.wait(sim.call(leader, 'retryTask', { params: { id } }));
   await sim.until(() => leader.replica.state.counts.pending === 0, 'assigned again');
   await end(40, 41);
   await sim.wait(leader.replica.flush());
@@ -45,16 +66,24 @@ async function filled() {
 
 t.test('every filter matches a full scan, in every order and across pages', async (t) => {
   const { sim, leader, tasks } = await filled();
-  const ofHandler = (name: string) => (task: Task) => task.spec.run.type === 'handler' && task.spec.run.name === name;
+  const ofHandler = (name: string) => (task: Task) =>
+    task.spec.run.type === 'handler' && task.spec.run.name === name;
   const since = timeOfTask(tasks[65] as Task);
   const until = timeOfTask(tasks[130] as Task);
   const cases: [Record<string, unknown>, (task: Task) => boolean][] = [
     [{}, () => true],
     [{ state: 'failed' }, ({ state }) => state === 'failed'],
-    [{ state: 'assigned', handler: 'h1' }, (task) => task.state === 'assigned' && ofHandler('h1')(task)],
+    [
+      { state: 'assigned', handler: 'h1' },
+      (task) => task.state === 'assigned' && ofHandler('h1')(task),
+    ],
     [{ state: 'pending' }, () => false],
     [{ handler: 'rare' }, ofHandler('rare')],
-    [{ handler: 'h2', state: 'succeeded', label: 'team=1' }, (task) => ofHandler('h2')(task) && task.state === 'succeeded' && task.spec.labels.team === '1'],
+    [
+      { handler: 'h2', state: 'succeeded', label: 'team=1' },
+      (task) =>
+        ofHandler('h2')(task) && task.state === 'succeeded' && task.spec.labels.team === '1',
+    ],
     [{ handler: 'none' }, () => false],
     [{ key: 'key 40' }, ({ spec }) => spec.id === 't40'],
     [{ key: 'key 290' }, ({ spec }) => spec.id === 't290'],
@@ -70,14 +99,25 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
   for (const [query, wanted] of cases) {
     const found = tasks.filter(wanted);
     for (const order of [undefined, 'newest', 'oldest'] as const) {
-      const alive = found.filter(({ finishedSeq }) => finishedSeq === 0).sort((a, b) => (a.queuedSeq - b.queuedSeq) * numbers[order ?? 'oldest']);
-      const ended = found.filter(({ finishedSeq }) => finishedSeq !== 0).sort((a, b) => (a.finishedSeq - b.finishedSeq) * numbers[order ?? 'newest']);
+      const alive = found
+        .filter(({ finishedSeq }) => finishedSeq === 0)
+        .sort((a, b) => (a.queuedSeq - b.queuedSeq) * numbers[order ?? 'oldest']);
+      const ended = found
+        .filter(({ finishedSeq }) => finishedSeq !== 0)
+        .sort((a, b) => (a.finishedSeq - b.finishedSeq) * numbers[order ?? 'newest']);
       for (const limit of [7, 1000]) {
         const ids: string[] = [];
         let cursor: string | null = null;
         do {
           const page: { tasks: { id: string }[]; cursor: string | null } = await sim.wait(
-            sim.call(leader, 'listTasks', { query: { ...query, limit, ...(order === undefined ? {} : { order }), ...(cursor === null ? {} : { cursor }) } }),
+            sim.call(leader, 'listTasks', {
+              query: {
+                ...query,
+                limit,
+                ...(order === undefined ? {} : { order }),
+                ...(cursor === null ? {} : { cursor }),
+              },
+            }),
           );
           ids.push(...page.tasks.map(({ id }) => id));
           ({ cursor } = page);
@@ -90,53 +130,74 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
       }
     }
   }
-  t.equal(await sim.codeOf(sim.call(leader, 'listTasks', { query: { label: 'no value' } })), 'invalidRequest');
-  t.equal(await sim.codeOf(sim.call(leader, 'listTasks', { query: { since: 'yesterday' } })), 'invalidRequest');
+  t.equal(
+    await sim.codeOf(sim.call(leader, 'listTasks', { query: { label: 'no value' } })),
+    'invalidRequest',
+  );
+  t.equal(
+    await sim.codeOf(sim.call(leader, 'listTasks', { query: { since: 'yesterday' } })),
+    'invalidRequest',
+  );
 });
 
-t.test('packs that cannot match are skipped, and a page ends in time and reports how far it searched', async (t) => {
-  const { leader, tasks } = await filled();
-  const { storagePort: storage } = leader.replica;
-  let nowMs = 0;
-  let stepMs = 0;
-  const read: string[] = [];
-  const source: ListSource = {
-    storage: Object.assign(Object.create(storage) as typeof storage, {
-      getState: (key: string) => {
-        read.push(key);
-        return storage.getState(key);
-      },
-    }),
-    live: () => leader.replica.state,
-    nowMs: () => (nowMs += stepMs),
-    yieldLoop: async () => {},
-  };
-  const wanted = (filter: Partial<Wanted['filter']>): Wanted => ({ filter: { ...ANY_TASK, state: 'succeeded', ...filter }, limit: 1000, order: null });
-  const packs = leader.replica.state.finished.heads.length;
-  t.ok(packs >= 4, `${packs} packs`);
-  const readFor = async (filter: Partial<Wanted['filter']>): Promise<number> => {
-    read.length = 0;
-    t.equal((await pageOfTasks(source, wanted(filter), null, MANY)).next, null);
-    return new Set(read).size;
-  };
-  t.equal(await readFor({}), packs);
-  t.equal(await readFor({ handler: 'rare' }), 1);
-  t.equal(await readFor({ handler: 'none' }), 0);
-  t.equal(await readFor({ sinceMs: timeOfTask(tasks[199] as Task) + 5000 }), 0);
+t.test(
+  'packs that cannot match are skipped, and a page ends in time and reports how far it searched',
+  async (t) => {
+    const { leader, tasks } = await filled();
+    const { storagePort: storage } = leader.replica;
+    let nowMs = 0;
+    let stepMs = 0;
+    const read: string[] = [];
+    const source: ListSource = {
+      storage: Object.assign(Object.create(storage) as typeof storage, {
+        getState: (key: string) => {
+          read.push(key);
+          return storage.getState(key);
+        },
+      }),
+      live: () => leader.replica.state,
+      nowMs: () => (nowMs += stepMs),
+      yieldLoop: async () => {},
+    };
+    const wanted = (filter: Partial<Wanted['filter']>): Wanted => ({
+      filter: { ...ANY_TASK, state: 'succeeded', ...filter },
+      limit: 1000,
+      order: null,
+    });
+    const packs = leader.replica.state.finished.heads.length;
+    t.ok(packs >= 4, `${packs} packs`);
+    const readFor = async (filter: Partial<Wanted['filter']>): Promise<number> => {
+      read.length = 0;
+      t.equal((await pageOfTasks(source, wanted(filter), null, MANY)).next, null);
+      return new Set(read).size;
+    };
+    t.equal(await readFor({}), packs);
+    t.equal(await readFor({ handler: 'rare' }), 1);
+    t.equal(await readFor({ handler: 'none' }), 0);
+    t.equal(await readFor({ sinceMs: timeOfTask(tasks[199] as Task) + 5000 }), 0);
 
-  stepMs = 15;
-  const seen: TaskView[] = [];
-  let pages = 0;
-  for (let place: string | null = null; ; pages += 1) {
-    const page: Awaited<ReturnType<typeof pageOfTasks>> = await pageOfTasks(source, wanted({}), place, MANY);
-    seen.push(...page.tasks);
-    if (page.next === null) break;
-    t.ok((page.reachedMs as number) <= (page.tasks.at(-1)?.finishedAtMs as number), 'it searched at least as far back as its oldest result');
-    place = page.next;
-  }
-  t.ok(pages >= 1, `${pages} more pages`);
-  t.equal(seen.length, tasks.filter(({ state }) => state === 'succeeded').length);
-});
+    stepMs = 15;
+    const seen: TaskView[] = [];
+    let pages = 0;
+    for (let place: string | null = null; ; pages += 1) {
+      const page: Awaited<ReturnType<typeof pageOfTasks>> = await pageOfTasks(
+        source,
+        wanted({}),
+        place,
+        MANY,
+      );
+      seen.push(...page.tasks);
+      if (page.next === null) break;
+      t.ok(
+        (page.reachedMs as number) <= (page.tasks.at(-1)?.finishedAtMs as number),
+        'it searched at least as far back as its oldest result',
+      );
+      place = page.next;
+    }
+    t.ok(pages >= 1, `${pages} more pages`);
+    t.equal(seen.length, tasks.filter(({ state }) => state === 'succeeded').length);
+  },
+);
 
 t.test('a task retried after the alive tasks were read is listed exactly once', async (t) => {
   for (const order of ['newest', 'oldest']) {

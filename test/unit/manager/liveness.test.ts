@@ -12,40 +12,67 @@ t.test('liveness: the lease counts from the last message in the current session'
   liveness.heard(nodeId('a'), session(1), 5000);
   liveness.heard(nodeId('b'), session(1), 5000);
   t.same(names(liveness.due(5999)), []);
-  t.same(liveness.due(6000), [{ nodeId: 'b', session: 2 }], 'a message from an old session does not count');
+  t.same(
+    liveness.due(6000),
+    [{ nodeId: 'b', session: 2 }],
+    'a message from an old session does not count',
+  );
   t.same(names(liveness.due(6001)), [], 'each node is returned once');
   liveness.declarationFailed(nodeId('b'), session(2), 6100);
   t.same(names(liveness.due(7099)), []);
-  t.same(names(liveness.due(7100)), ['b'], 'a verdict that could not be written is repeated a second later');
+  t.same(
+    names(liveness.due(7100)),
+    ['b'],
+    'a verdict that could not be written is repeated a second later',
+  );
   t.same(names(liveness.due(9000)), [], 'and is returned once');
   liveness.heard(nodeId('b'), session(2), 9000);
   liveness.declarationFailed(nodeId('b'), session(2), 9100);
   t.same(names(liveness.due(11_100)), ['a']);
   liveness.admit(nodeId('a'), session(1), 11_200);
   t.same(names(liveness.due(15_099)), []);
-  t.same(names(liveness.due(15_100)), ['b'], 'a node that reports before its verdict is written gets a new lease');
+  t.same(
+    names(liveness.due(15_100)),
+    ['b'],
+    'a node that reports before its verdict is written gets a new lease',
+  );
   liveness.admit(nodeId('a'), session(1), 16_000);
-  t.same(names(liveness.due(17_200)), ['a'], 'admitting the same session again does not renew the lease');
+  t.same(
+    names(liveness.due(17_200)),
+    ['a'],
+    'admitting the same session again does not renew the lease',
+  );
   liveness.declarationFailed(nodeId('a'), session(9), 17_300);
   liveness.dismiss(nodeId('a'));
   liveness.declarationFailed(nodeId('a'), session(1), 17_300);
   t.equal(liveness.size, 0, 'a removed node stays removed');
 });
 
-t.test('liveness: a node waiting for its turn to register with a new leader does not count as silent', async (t) => {
-  const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
-  const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
-  liveness.begin([node('waiting', 1), node('gone', 2), node('silent', 3)], new Set([session(3)]), 0);
-  for (const id of ['waiting', 'silent', 'unknown']) liveness.waits(nodeId(id), 2000);
-  t.same(names(liveness.due(3000)), ['silent'], 'a node that was already silent keeps only the rest of its lease');
-  t.same(names(liveness.due(6000)), ['gone']);
-  t.same(names(liveness.due(7999)), []);
-  t.same(names(liveness.due(8000)), ['waiting'], 'the lease begins with its turn');
+t.test(
+  'liveness: a node waiting for its turn to register with a new leader does not count as silent',
+  async (t) => {
+    const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const node = (id: string, at: number) => ({ id: nodeId(id), session: session(at) });
+    liveness.begin(
+      [node('waiting', 1), node('gone', 2), node('silent', 3)],
+      new Set([session(3)]),
+      0,
+    );
+    for (const id of ['waiting', 'silent', 'unknown']) liveness.waits(nodeId(id), 2000);
+    t.same(
+      names(liveness.due(3000)),
+      ['silent'],
+      'a node that was already silent keeps only the rest of its lease',
+    );
+    t.same(names(liveness.due(6000)), ['gone']);
+    t.same(names(liveness.due(7999)), []);
+    t.same(names(liveness.due(8000)), ['waiting'], 'the lease begins with its turn');
 
-  liveness.admit(nodeId('known'), session(4), 8000);
-  liveness.waits(nodeId('known'), 9000);
-  t.same(names(liveness.due(14_000)), ['known'], 'a registered node must renew its own lease');
-});
+    liveness.admit(nodeId('known'), session(4), 8000);
+    liveness.waits(nodeId('known'), 9000);
+    t.same(names(liveness.due(14_000)), ['known'], 'a registered node must renew its own lease');
+  },
+);
 
 t.test('liveness: a stall of the leader does not count against leases', async (t) => {
   const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
@@ -55,51 +82,69 @@ t.test('liveness: a stall of the leader does not count against leases', async (t
   liveness.admit(nodeId('b'), session(2), 65_999);
   t.same(names(liveness.due(66_000)), ['a']);
   t.same(names(liveness.due(71_998)), []);
-  t.same(names(liveness.due(71_999)), ['b'], 'a node admitted after the stall gets exactly one lease');
+  t.same(
+    names(liveness.due(71_999)),
+    ['b'],
+    'a node admitted after the stall gets exactly one lease',
+  );
 });
 
-t.test('liveness: a node that dies after a stall of the leader is lost in the usual time', async (t) => {
-  for (const stalls of [1, 5]) {
-    const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
-    liveness.admit(nodeId('a'), session(1), 0);
-    let nowMs = 0;
-    for (let stall = 0; stall < stalls; stall += 1) {
-      nowMs += 1000;
-      liveness.heard(nodeId('a'), session(1), nowMs);
-      nowMs += 30_000;
-      // The event loop reads incoming messages before its timers detect the stall.
-      liveness.heard(nodeId('a'), session(1), nowMs);
-      liveness.stalled(30_000, nowMs);
+t.test(
+  'liveness: a node that dies after a stall of the leader is lost in the usual time',
+  async (t) => {
+    for (const stalls of [1, 5]) {
+      const liveness = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+      liveness.admit(nodeId('a'), session(1), 0);
+      let nowMs = 0;
+      for (let stall = 0; stall < stalls; stall += 1) {
+        nowMs += 1000;
+        liveness.heard(nodeId('a'), session(1), nowMs);
+        nowMs += 30_000;
+        // The event loop reads incoming messages before its timers detect the stall.
+        liveness.heard(nodeId('a'), session(1), nowMs);
+        liveness.stalled(30_000, nowMs);
+      }
+      t.same(names(liveness.due(nowMs + 5999)), [], `${stalls} stalls`);
+      t.same(names(liveness.due(nowMs + 6000)), ['a'], `${stalls} stalls`);
     }
-    t.same(names(liveness.due(nowMs + 5999)), [], `${stalls} stalls`);
-    t.same(names(liveness.due(nowMs + 6000)), ['a'], `${stalls} stalls`);
-  }
-});
+  },
+);
 
-t.test('liveness: a new leader grants a full lease, and half a lease to nodes that were already silent', async (t) => {
-  const old = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
-  const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, at) => ({ id: nodeId(id), session: session(at + 1) }));
-  old.begin(nodes, new Set(), 0);
-  for (const { id, session } of nodes.slice(2)) old.heard(id, session, 2000);
-  t.same(old.silent(3000), [], 'nodes that never reached this leader are not silent: they may still be looking for it');
-  for (const { id, session } of nodes) old.heard(id, session, 3000);
-  for (const { id, session } of nodes.slice(2)) old.heard(id, session, 4000);
-  t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
-  for (const { id, session } of nodes.slice(2)) old.heard(id, session, 8000);
-  t.same(names(old.due(9000)), ['a', 'b']);
-  t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
-  t.same(old.silent(12_000), [], 'all five are silent, which suggests a network fault');
+t.test(
+  'liveness: a new leader grants a full lease, and half a lease to nodes that were already silent',
+  async (t) => {
+    const old = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    const nodes = ['a', 'b', 'c', 'd', 'e'].map((id, at) => ({
+      id: nodeId(id),
+      session: session(at + 1),
+    }));
+    old.begin(nodes, new Set(), 0);
+    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 2000);
+    t.same(
+      old.silent(3000),
+      [],
+      'nodes that never reached this leader are not silent: they may still be looking for it',
+    );
+    for (const { id, session } of nodes) old.heard(id, session, 3000);
+    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 4000);
+    t.same([old.silent(4999), old.silent(5000)], [[], [1, 2]], 'after a third of a lease');
+    for (const { id, session } of nodes.slice(2)) old.heard(id, session, 8000);
+    t.same(names(old.due(9000)), ['a', 'b']);
+    t.same(old.silent(9000), [1, 2], 'also while their verdict is being written');
+    t.same(old.silent(12_000), [], 'all five are silent, which suggests a network fault');
 
-  const next = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
-  next.begin(nodes, new Set([session(1), session(2)]), 20_000);
-  t.same(next.silent(20_000), [1, 2], 'passed on at once');
-  for (const { id, session } of nodes) if (id !== 'b' && id !== 'c') next.heard(id, session, 22_000);
-  t.same(names(next.due(22_999)), []);
-  t.same(names(next.due(23_000)), ['b'], 'half a lease');
-  for (const { id, session } of nodes) if (id !== 'c') next.heard(id, session, 25_000);
-  t.same(names(next.due(25_999)), []);
-  t.same(names(next.due(26_000)), ['c'], 'a full lease');
-});
+    const next = new Liveness({ leaseMs: 6000, brakeMs: 6000 });
+    next.begin(nodes, new Set([session(1), session(2)]), 20_000);
+    t.same(next.silent(20_000), [1, 2], 'passed on at once');
+    for (const { id, session } of nodes)
+      if (id !== 'b' && id !== 'c') next.heard(id, session, 22_000);
+    t.same(names(next.due(22_999)), []);
+    t.same(names(next.due(23_000)), ['b'], 'half a lease');
+    for (const { id, session } of nodes) if (id !== 'c') next.heard(id, session, 25_000);
+    t.same(names(next.due(25_999)), []);
+    t.same(names(next.due(26_000)), ['c'], 'a full lease');
+  },
+);
 
 t.test('liveness: the brake delays the loss of nodes when most are silent at once', async (t) => {
   const make = (count: number): Liveness => {
@@ -124,7 +169,8 @@ t.test('liveness: the brake delays the loss of nodes when most are silent at onc
   t.equal(most.due(12_000).length, 4, 'after one more lease they are lost anyway');
   t.equal(most.notice(), null);
   const staggered = make(10);
-  // They fell silent within one heartbeat interval. The brake must also protect the first whose lease expires.
+  // They fell silent within one heartbeat interval. The brake must also protect the first whose
+  // lease expires.
   for (let at = 0; at < 10; at += 1) if (at >= 3) say(staggered, at, at + 1, at * 150);
   say(staggered, 0, 3, 5800);
   t.same(staggered.due(6460), [], 'seven of ten have been silent for more than half a lease');

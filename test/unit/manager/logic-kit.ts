@@ -9,7 +9,12 @@ import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/
 import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { Questions } from '../../../src/manager/api/lines/questions.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
-import type { Briefing, MachineStatus, Transport, TransportEvents } from '../../../src/manager/peers/transport.js';
+import type {
+  Briefing,
+  MachineStatus,
+  Transport,
+  TransportEvents,
+} from '../../../src/manager/peers/transport.js';
 import type { CallPort } from '../../../src/protocol/call.js';
 import { problem, QuorateError } from '../../../src/protocol/errors.js';
 import type { CallInput } from '../../../src/protocol/http.js';
@@ -53,22 +58,38 @@ export interface VirtualClusterOptions {
   readonly wallStartMs?: number;
   /** Called when a manager learns that it must stop. */
   readonly over?: (code: string) => void;
-  /** Called, in order, for each append or acknowledgement that a manager sends, each network flush, and each disk write. */
+  /**
+   * Called, in order, for each append or acknowledgement that a manager sends, each network flush,
+   * and each disk write.
+   */
   readonly trace?: (id: number, step: Step) => void;
 }
 type Step = 'append' | 'acknowledge' | 'flush' | 'write';
 
 type Unary = AnsweringRoute;
 
-/** Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are real; the network and the disk are simulated. */
+/**
+ * Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are
+ * real; the network and the disk are simulated.
+ */
 export class VirtualCluster {
   readonly scheduler = new Scheduler();
   readonly random: SimRandom;
   readonly network: Network = new Network();
   readonly managers: VirtualManager[] = [];
   /** The calls between managers. */
-  readonly called: { readonly address: string; readonly route: RouteName; readonly timeoutMs: number; readonly signal: AbortSignal | undefined }[] = [];
-  readonly logged: { readonly id: number; readonly level: string; readonly message: string; readonly fields: Record<string, unknown> | undefined }[] = [];
+  readonly called: {
+    readonly address: string;
+    readonly route: RouteName;
+    readonly timeoutMs: number;
+    readonly signal: AbortSignal | undefined;
+  }[] = [];
+  readonly logged: {
+    readonly id: number;
+    readonly level: string;
+    readonly message: string;
+    readonly fields: Record<string, unknown> | undefined;
+  }[] = [];
   private readonly options: VirtualClusterOptions;
   private readonly founded: Founded;
 
@@ -149,7 +170,8 @@ export class VirtualCluster {
     };
     const directory = directoryOf(this.founded);
     // There is no handshake here, so record the versions directly.
-    for (const { config } of this.managers) directory.versions.record(config.serverId, newestOf(directory.versions.own));
+    for (const { config } of this.managers)
+      directory.versions.record(config.serverId, newestOf(directory.versions.own));
     manager.fatal = null;
     manager.replica = new Replica({
       config: manager.config,
@@ -259,36 +281,58 @@ export class VirtualCluster {
     context: Partial<CallContext> = {},
   ): ReturnType<Handlers[Name]> {
     const full = { params: input.params ?? {}, query: input.query ?? {}, body: input.body ?? null };
-    const handler = manager.handlers[name] as (input: unknown, context: CallContext) => ReturnType<Handlers[Name]>;
+    const handler = manager.handlers[name] as (
+      input: unknown,
+      context: CallContext,
+    ) => ReturnType<Handlers[Name]>;
     return handler(full, { forwarded: false, signal: new AbortController().signal, ...context });
   }
 
   submit(manager: VirtualManager, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {
-    return this.call(manager, 'submitTasks', { body: { run: { type: 'handler', name: 'work' }, ...request } }) as Promise<SubmitResult>;
+    return this.call(manager, 'submitTasks', {
+      body: { run: { type: 'handler', name: 'work' }, ...request },
+    }) as Promise<SubmitResult>;
   }
 
-  /** Registers a worker. Unless `reads` is false, its assignments are read and discarded until the test calls `watch`. */
+  /**
+   * Registers a worker. Unless `reads` is false, its assignments are read and discarded until the
+   * test calls `watch`.
+   */
   async register(
     manager: VirtualManager,
     id: string,
     more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
   ): Promise<RegisterAnswer> {
     const answer = await this.call(manager, 'registerNode', {
-      body: { id, capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 }, incarnation: more.incarnation ?? 'i1', held: more.held ?? [] },
+      body: {
+        id,
+        capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 },
+        incarnation: more.incarnation ?? 'i1',
+        held: more.held ?? [],
+      },
     });
     const leading = this.managers.find((each) => each.up && each.replica.leadership !== null);
-    if (more.reads !== false && leading !== undefined) void drain(leading.replica.leadership?.watch(nodeId(id), session(answer.session)));
+    if (more.reads !== false && leading !== undefined)
+      void drain(leading.replica.leadership?.watch(nodeId(id), session(answer.session)));
     return answer;
   }
 
-  report(manager: VirtualManager, id: string, session: number, items: unknown[] = []): ReturnType<Handlers['reportNode']> {
+  report(
+    manager: VirtualManager,
+    id: string,
+    session: number,
+    items: unknown[] = [],
+  ): ReturnType<Handlers['reportNode']> {
     return this.call(manager, 'reportNode', { params: { id }, body: { session, items } });
   }
 
   async watch(manager: VirtualManager, id: string, session: number): Promise<Reader> {
     const abort = new AbortController();
     const lines = await this.wait(
-      manager.handlers.watchAssignments({ params: { id }, query: { session }, body: null }, { forwarded: false, signal: abort.signal }),
+      manager.handlers.watchAssignments(
+        { params: { id }, query: { session }, body: null },
+        { forwarded: false, signal: abort.signal },
+      ),
     );
     return new Reader(lines, abort);
   }
@@ -306,13 +350,26 @@ export class VirtualCluster {
         await new Promise<void>((resolve) => {
           this.scheduler.at(0.5, null, 'call', resolve);
         });
-        if (target === undefined || !target.up) return { kind: 'unreachable', sent: false, reason: 'connection refused' };
+        if (target === undefined || !target.up)
+          return { kind: 'unreachable', sent: false, reason: 'connection refused' };
         try {
-          const handler = target.handlers[route as Unary] as (input: CallInput<RouteName>, context: CallContext) => Promise<never>;
-          return { kind: 'ok', answer: await handler(input as never, { forwarded: options.forwarded ?? false, signal: new AbortController().signal }) };
+          const handler = target.handlers[route as Unary] as (
+            input: CallInput<RouteName>,
+            context: CallContext,
+          ) => Promise<never>;
+          return {
+            kind: 'ok',
+            answer: await handler(input as never, {
+              forwarded: options.forwarded ?? false,
+              signal: new AbortController().signal,
+            }),
+          };
         } catch (error) {
           if (!(error instanceof QuorateError)) throw error;
-          return { kind: 'refused', problem: problem(error.code, error.message, error.retryAfterMs ?? undefined) };
+          return {
+            kind: 'refused',
+            problem: problem(error.code, error.message, error.retryAfterMs ?? undefined),
+          };
         }
       },
       watch: async () => ({ kind: 'unreachable', sent: false, reason: 'not here' }),
@@ -347,7 +404,10 @@ class Network {
 
 const LATENCY_MS = 0.5;
 
-/** One manager's transport. Messages pass through the real codec, and arrive in order half a millisecond later. */
+/**
+ * One manager's transport. Messages pass through the real codec, and arrive in order half a
+ * millisecond later.
+ */
 class Link implements Transport {
   private readonly network: Network;
   private readonly process: Process;
@@ -395,30 +455,42 @@ class Link implements Transport {
       return;
     }
     const bytes = Buffer.concat(encodeMessage(message));
-    target.process.at(LATENCY_MS, 'message', () => target.events?.message(decodeMessage(new Uint8Array(bytes))));
+    target.process.at(LATENCY_MS, 'message', () =>
+      target.events?.message(decodeMessage(new Uint8Array(bytes))),
+    );
   }
 
   sendBriefing(to: ServerId, briefing: Briefing): void {
     const target = this.network.links.get(`m${to}`);
-    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`)) return;
+    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return;
     target.process.at(LATENCY_MS, 'briefing', () => target.events?.briefing(briefing));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
     const target = this.network.links.get(`m${to}`);
-    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`)) return;
-    target.process.at(LATENCY_MS, 'condition', () => target.events?.machineStatus(serverId(Number(this.name.slice(1))), condition));
+    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return;
+    target.process.at(LATENCY_MS, 'condition', () =>
+      target.events?.machineStatus(serverId(Number(this.name.slice(1))), condition),
+    );
   }
 
   async sendSnapshot(to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
     const target = this.network.links.get(`m${to}`);
-    if (target?.events == null || !target.process.alive || this.network.isCut(this.name, `m${to}`)) return false;
+    if (target?.events == null || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return false;
     const chunks: Uint8Array[] = [];
     for await (const chunk of reader.chunks()) chunks.push(chunk.slice());
     const source = async function* (): AsyncGenerator<Uint8Array> {
       yield* chunks;
     };
-    return target.events.snapshot(serverId(Number(this.name.slice(1))), inTerm, reader.meta, Object.assign(source(), { resumeAt: () => {} }));
+    return target.events.snapshot(
+      serverId(Number(this.name.slice(1))),
+      inTerm,
+      reader.meta,
+      Object.assign(source(), { resumeAt: () => {} }),
+    );
   }
 }
 
@@ -445,8 +517,13 @@ export class Reader {
     while (!this.done) await this.step();
   }
 
-  ofType<Type extends AssignmentLine['type']>(type: Type): Extract<AssignmentLine, { type: Type }>[] {
-    return this.lines.filter((line) => line.type === type) as Extract<AssignmentLine, { type: Type }>[];
+  ofType<Type extends AssignmentLine['type']>(
+    type: Type,
+  ): Extract<AssignmentLine, { type: Type }>[] {
+    return this.lines.filter((line) => line.type === type) as Extract<
+      AssignmentLine,
+      { type: Type }
+    >[];
   }
 }
 
@@ -468,7 +545,12 @@ export const succeeded = (taskId: string, epoch: number, value: unknown = null):
     final: false,
   },
 });
-export const running = (taskId: string, epoch: number): unknown => ({ taskId, epoch, state: 'running', progress: null });
+export const running = (taskId: string, epoch: number): unknown => ({
+  taskId,
+  epoch,
+  state: 'running',
+  progress: null,
+});
 
 async function drain(lines: AsyncIterable<unknown> | undefined): Promise<void> {
   if (lines !== undefined) for await (const _ of lines);

@@ -1,6 +1,7 @@
 /**
- * Replaces two of three managers by empty ones, which must wait and report for whom. Then `recover` restores the survivor's data. Each round uses different
- * managers and a different start order, and ends by putting the two old disks back.
+ * Replaces two of three managers by empty ones, which must wait and report for whom. Then `recover`
+ * restores the survivor's data. Each round uses different managers and a different start order, and
+ * ends by putting the two old disks back.
  */
 import { rename } from 'node:fs/promises';
 import type { Test } from 'tap';
@@ -28,7 +29,10 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     const what = `round ${round}: m${survivor} survives, started in the order ${order.join(', ')}`;
     const trio = await Trio.make(3);
     await trio.submit(await trio.leads(), tasks('kept', 20));
-    await until(() => trio.at(survivor).replica.state.tasks.size === 20, `${what}: the survivor holds everything`);
+    await until(
+      () => trio.at(survivor).replica.state.tasks.size === 20,
+      `${what}: the survivor holds everything`,
+    );
     const clusterId = trio.at(1).config.clusterId;
     for (const id of [1, 2, 3]) await trio.stop(id);
     const lost = [1, 2, 3].filter((id) => id !== survivor);
@@ -42,9 +46,18 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
     for (const id of lost) {
       let said = '';
       const waits = async (): Promise<boolean> => {
-        const answer = await trio.call.call(trio.addressOf(id), 'getManager', NO, { timeoutMs: 1000 });
-        said = answer.kind === 'ok' ? `${answer.answer.clusterId} ${answer.answer.waitsFor}` : JSON.stringify(answer);
-        return answer.kind === 'ok' && answer.answer.clusterId === null && answer.answer.waitsFor?.includes(clusterId) === true;
+        const answer = await trio.call.call(trio.addressOf(id), 'getManager', NO, {
+          timeoutMs: 1000,
+        });
+        said =
+          answer.kind === 'ok'
+            ? `${answer.answer.clusterId} ${answer.answer.waitsFor}`
+            : JSON.stringify(answer);
+        return (
+          answer.kind === 'ok' &&
+          answer.answer.clusterId === null &&
+          answer.answer.waitsFor?.includes(clusterId) === true
+        );
       };
       await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${said}`);
     }
@@ -52,19 +65,33 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
 
     await trio.stop(survivor);
     const recovery = await Recovery.open(trio.directoryOf(survivor));
-    t.match(recovery.survivor, { clusterId, tasks: 20, others: lost.map((id) => ({ name: `m${id}` })) }, what);
+    t.match(
+      recovery.survivor,
+      { clusterId, tasks: 20, others: lost.map((id) => ({ name: `m${id}` })) },
+      what,
+    );
     await recovery.begin(systemRandom);
     await recovery.close();
     await trio.start(survivor);
     await Promise.all(blank);
-    await until(() => [1, 2, 3].every((id) => trio.at(id).replica.state.tasks.size === 20), `${what}: all three hold what the survivor had`);
+    await until(
+      () => [1, 2, 3].every((id) => trio.at(id).replica.state.tasks.size === 20),
+      `${what}: all three hold what the survivor had`,
+    );
     await trio.submit(await trio.leads(), tasks('new', 1));
 
     const [old] = lost;
     const directory = `${trio.directoryOf(old as number)}.old`;
     await trio.stop(old as number);
-    const back = await openManager({ ...trio.flagsOf(old as number), data: directory }, { logger: () => silentLogger, stop: new Promise(() => {}) });
-    t.match(await back?.failed, { code: 'eraOver' }, `${what}: an old disk is told that its era is over, and stops`);
+    const back = await openManager(
+      { ...trio.flagsOf(old as number), data: directory },
+      { logger: () => silentLogger, stop: new Promise(() => {}) },
+    );
+    t.match(
+      await back?.failed,
+      { code: 'eraOver' },
+      `${what}: an old disk is told that its era is over, and stops`,
+    );
     await trio.close();
   }
 }

@@ -1,4 +1,7 @@
-/** Certificates follow membership: a leader, a follower and a witness with TLS, and real workers. The tests share the cluster. */
+/**
+ * Certificates follow membership: a leader, a follower and a witness with TLS, and real workers.
+ * The tests share the cluster.
+ */
 import { createPublicKey, generateKeyPairSync, X509Certificate } from 'node:crypto';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -21,47 +24,109 @@ t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
 const AS_ADMIN = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
-const { root, closing, clusterId, adminToken, admin, managerToken, withToken, joinManager, m1, managers } = await startTlsCluster(t);
+const {
+  root,
+  closing,
+  clusterId,
+  adminToken,
+  admin,
+  managerToken,
+  withToken,
+  joinManager,
+  m1,
+  managers,
+} = await startTlsCluster(t);
 
 const newestCa = (): Authority => m1.replica.state.access.authorities.at(-1) as Authority;
-const newKey = (): string => generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
-const publicOf = (key: string): string => createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
-const request = (kind: string, name: string, key = newKey()) => ({ kind, name, publicKey: publicOf(key) });
+const newKey = (): string =>
+  generateKeyPairSync('ec', { namedCurve: 'P-256' }).privateKey.export({
+    type: 'pkcs8',
+    format: 'pem',
+  }) as string;
+const publicOf = (key: string): string =>
+  createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
+const request = (kind: string, name: string, key = newKey()) => ({
+  kind,
+  name,
+  publicKey: publicOf(key),
+});
 type Keys = { readonly key: string; readonly certificate: string };
 const keysOf = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
 const withKeys = ({ key, certificate: cert }: Keys): CallPort =>
-  closing(createHttpCall({ trust: async () => ({ ca: [newestCa().certificate], cert, key, servername: CLUSTER_NAME, checkServerIdentity: isManager }) }));
+  closing(
+    createHttpCall({
+      trust: async () => ({
+        ca: [newestCa().certificate],
+        cert,
+        key,
+        servername: CLUSTER_NAME,
+        checkServerIdentity: isManager,
+      }),
+    }),
+  );
 
 /** Returns the distinct results at all three managers: `ok`, or error codes. */
-async function results(call: CallPort, route: RouteName, body: unknown = null, authorization: string | null = null): Promise<string> {
+async function results(
+  call: CallPort,
+  route: RouteName,
+  body: unknown = null,
+  authorization: string | null = null,
+): Promise<string> {
   const codes = new Set<string>();
   for (const { apiAddress } of managers)
     await until(async () => {
-      const result = await call.call(apiAddress, route, { params: {}, query: {}, body } as never, { timeoutMs: 30_000, authorization });
-      if (result.kind === 'unreachable' || (result.kind === 'refused' && result.problem.status === 503)) return false;
+      const result = await call.call(apiAddress, route, { params: {}, query: {}, body } as never, {
+        timeoutMs: 30_000,
+        authorization,
+      });
+      if (
+        result.kind === 'unreachable' ||
+        (result.kind === 'refused' && result.problem.status === 503)
+      )
+        return false;
       codes.add(result.kind === 'ok' ? 'ok' : result.problem.code);
       return true;
     }, `a response to ${route}`);
   return [...codes].join();
 }
 
-async function startWorker(t: Test, nodeId: string, token: string, folder: string): Promise<Worker> {
-  const options = { nodeId, token, state: join(root, folder), labels: { zone: 'prod' }, handlers: { noop: async () => null }, logger: silentLogger };
+async function startWorker(
+  t: Test,
+  nodeId: string,
+  token: string,
+  folder: string,
+): Promise<Worker> {
+  const options = {
+    nodeId,
+    token,
+    state: join(root, folder),
+    labels: { zone: 'prod' },
+    handlers: { noop: async () => null },
+    logger: silentLogger,
+  };
   const worker = new Worker({ ...options, managers: managers.map(({ apiAddress }) => apiAddress) });
   t.teardown(() => worker.stop());
   await worker.start();
   return worker;
 }
 const keysFile = (folder: string): string =>
-  join(root, folder, readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).find((path) => path.endsWith('keys.json')) as string);
-const workerKeys = (folder: string): Keys => JSON.parse(readFileSync(keysFile(folder), 'utf8')) as Keys;
+  join(
+    root,
+    folder,
+    readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).find((path) =>
+      path.endsWith('keys.json'),
+    ) as string,
+  );
+const workerKeys = (folder: string): Keys =>
+  JSON.parse(readFileSync(keysFile(folder), 'utf8')) as Keys;
 
 /** Waits for the certificate's entry in the audit log, and returns who asked for it. */
 async function requesterOf({ certificate }: Keys): Promise<string | null> {
   const { serialNumber } = new X509Certificate(certificate);
   let requester: string | null = null;
   await until(async () => {
-    for await (const { id, by } of admin.changes({ verb: 'issueCertificate' })) if (id.endsWith(serialNumber)) requester = by;
+    for await (const { id, by } of admin.changes({ verb: 'issueCertificate' }))
+      if (id.endsWith(serialNumber)) requester = by;
     return requester !== null;
   }, 'an audit entry');
   return requester;
@@ -70,21 +135,39 @@ async function requesterOf({ certificate }: Keys): Promise<string | null> {
 t.test('a token obtains no certificate for a stranger, nor for a member', async (t) => {
   const joinSecret = m1.replica.members.managers[1]?.key;
   for (const token of [managerToken, adminToken])
-    for (const name of ['99', '1', '2']) t.equal(await results(withToken(token), 'certify', { ...request('manager', name), joinSecret }), 'certificateForeign');
+    for (const name of ['99', '1', '2'])
+      t.equal(
+        await results(withToken(token), 'certify', { ...request('manager', name), joinSecret }),
+        'certificateForeign',
+      );
 });
 
 t.test('only current members forward and renew', async (t) => {
   const m4 = await joinManager('m4');
-  await until(() => managers.every(({ replica }) => replica.members.managers.length === 4), 'everybody to know m4');
+  await until(
+    () => managers.every(({ replica }) => replica.members.managers.length === 4),
+    'everybody to know m4',
+  );
   const removed = withKeys(keysOf('m4'));
   t.equal(await results(removed, 'listTokens', null, AS_ADMIN), 'ok');
   t.equal(await results(removed, 'certify', request('manager', '4')), 'ok');
   await admin.removeManager('m4');
   await m4.stop();
-  await until(() => managers.every(({ replica }) => replica.members.managers.length === 3), 'the removal');
+  await until(
+    () => managers.every(({ replica }) => replica.members.managers.length === 3),
+    'the removal',
+  );
   const key = newKey();
   const holder = { clusterId, kind: 'manager', name: '99', token: '' } as const;
-  const stranger = withKeys({ key, certificate: certify(random, newestCa(), { holder, publicKey: publicOf(key), hosts: [], nowMs: Date.now() }) });
+  const stranger = withKeys({
+    key,
+    certificate: certify(random, newestCa(), {
+      holder,
+      publicKey: publicOf(key),
+      hosts: [],
+      nowMs: Date.now(),
+    }),
+  });
   for (const [name, call] of Object.entries({ 4: removed, 99: stranger })) {
     t.equal(await results(call, 'listTokens', null, AS_ADMIN), 'certificateForeign');
     t.equal(await results(call, 'certify', request('manager', name)), 'certificateForeign');
@@ -92,7 +175,12 @@ t.test('only current members forward and renew', async (t) => {
 });
 
 t.test('workers outlive their expired token, and are revoked by node or by token', async (t) => {
-  const { id, token } = await admin.makeToken({ name: 'brief', role: 'worker', endsAtMs: Date.now() + DAY_MS, labels: { zone: 'dmz' } });
+  const { id, token } = await admin.makeToken({
+    name: 'brief',
+    role: 'worker',
+    endsAtMs: Date.now() + DAY_MS,
+    labels: { zone: 'dmz' },
+  });
   for (const name of ['a', 'b']) await (await startWorker(t, name, token, name)).stop();
   // Expiry deletes the record like this: see node-owners.test.ts.
   for (const { replica } of managers) replica.state.access.tokens.delete(id);
@@ -100,13 +188,19 @@ t.test('workers outlive their expired token, and are revoked by node or by token
   t.match(await admin.getNode('a'), { joinToken: { id, name: 'brief' }, labels: { zone: 'dmz' } });
   await worker.stop();
   t.ok((await admin.listTokens()).tokens.some((each) => each.id === id));
-  for (const [name, revoke] of Object.entries({ a: () => admin.removeNode('a'), b: () => admin.revokeToken(id) })) {
+  for (const [name, revoke] of Object.entries({
+    a: () => admin.removeNode('a'),
+    b: () => admin.revokeToken(id),
+  })) {
     const keys = workerKeys(name);
     const call = withKeys(keys);
     t.equal(await requesterOf(keys), 'brief');
     t.equal(await results(call, 'certify', request('worker', name, keys.key)), 'ok');
     await revoke();
-    t.equal(await results(call, 'certify', request('worker', name, keys.key)), 'certificateRevoked');
+    t.equal(
+      await results(call, 'certify', request('worker', name, keys.key)),
+      'certificateRevoked',
+    );
     t.equal(await results(call, 'beatNodes', { beats: [] }), 'certificateRevoked');
   }
 });
@@ -116,11 +210,19 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
   const { token: theirs } = await admin.makeToken({ name: 'theirs', role: 'worker' });
   const first = await startWorker(t, 'n', ours, 'first');
   const { incarnation, capacity } = await admin.getNode('n');
-  for (const token of [ours, theirs]) t.equal(await results(withToken(token), 'certify', request('worker', 'n')), 'nodeTaken');
+  for (const token of [ours, theirs])
+    t.equal(await results(withToken(token), 'certify', request('worker', 'n')), 'nodeTaken');
   for (const token of [ours, theirs, managerToken])
-    t.equal(await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }), 'roleMissing');
+    t.equal(
+      await results(withToken(token), 'registerNode', { id: 'n', incarnation, capacity, held: [] }),
+      'roleMissing',
+    );
   await results(withToken(theirs), 'certify', request('worker', 'n', workerKeys('first').key));
-  t.equal((await admin.getNode('n')).joinToken?.name, 'ours', "the owner's public key does not move the node to another token");
+  t.equal(
+    (await admin.getNode('n')).joinToken?.name,
+    'ours',
+    "the owner's public key does not move the node to another token",
+  );
   t.match((await startWorker(t, 'n', ours, 'twin')).nodeId, /^n-/);
   await first.stop();
   t.match((await startWorker(t, 'n', theirs, 'stranger')).nodeId, /^n-/);
@@ -129,24 +231,42 @@ t.test('no token takes a living node, and a replaced machine comes back', async 
 
   const before = workerKeys('replacement');
   await admin.removeNode('n');
-  await until(async () => (await admin.listNodes()).some(({ id }) => id === 'n'), 'the worker to join again with its token');
-  t.equal(await results(withKeys(before), 'getCaller'), 'certificateRevoked', 'that does not revive its old certificate');
+  await until(
+    async () => (await admin.listNodes()).some(({ id }) => id === 'n'),
+    'the worker to join again with its token',
+  );
+  t.equal(
+    await results(withKeys(before), 'getCaller'),
+    'certificateRevoked',
+    'that does not revive its old certificate',
+  );
 });
 
-t.test('the replacement of a dead worker waits until the node is lost, and keeps its name', async (t) => {
-  const { token } = await admin.makeToken({ name: 'machines', role: 'worker' });
-  await (await startWorker(t, 'dead', token, 'dead')).stop();
-  const registration = { id: 'dead', incarnation: 'dead.1', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, held: [] };
-  t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
-  t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
-  const events: string[] = [];
-  for await (const { type, by } of admin.changes({ node: 'dead' })) if (by === null) events.push(type);
-  t.same(events, ['node.lost']);
-});
+t.test(
+  'the replacement of a dead worker waits until the node is lost, and keeps its name',
+  async (t) => {
+    const { token } = await admin.makeToken({ name: 'machines', role: 'worker' });
+    await (await startWorker(t, 'dead', token, 'dead')).stop();
+    const registration = {
+      id: 'dead',
+      incarnation: 'dead.1',
+      capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+      held: [],
+    };
+    t.equal(await results(withKeys(workerKeys('dead')), 'registerNode', registration), 'ok');
+    t.equal((await startWorker(t, 'dead', token, 'successor')).nodeId, 'dead');
+    const events: string[] = [];
+    for await (const { type, by } of admin.changes({ node: 'dead' }))
+      if (by === null) events.push(type);
+    t.same(events, ['node.lost']);
+  },
+);
 
 t.test('workers that start together under one name all get a node', async (t) => {
   const { token } = await admin.makeToken({ name: 'pods', role: 'worker' });
-  const workers = await Promise.all([1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)));
+  const workers = await Promise.all(
+    [1, 2, 3, 4].map((index) => startWorker(t, 'pod', token, `pod${index}`)),
+  );
   t.equal(new Set(workers.map(({ nodeId }) => nodeId)).size, 4);
 });
 
@@ -156,25 +276,52 @@ t.test('a worker renews a certificate that is dated in the future, or has expire
   for (const days of [10, -400]) {
     const keys = workerKeys('c');
     const holder = { clusterId, kind: 'worker', name: 'c', token: id } as const;
-    const certificate = certify(random, newestCa(), { holder, publicKey: publicOf(keys.key), hosts: [], nowMs: Date.now() + days * DAY_MS });
+    const certificate = certify(random, newestCa(), {
+      holder,
+      publicKey: publicOf(keys.key),
+      hosts: [],
+      nowMs: Date.now() + days * DAY_MS,
+    });
     writeFileSync(keysFile('c'), JSON.stringify({ ...keys, certificate }));
     await (await startWorker(t, 'c', token, 'c')).stop();
     t.equal(await requesterOf(workerKeys('c')), 'worker c');
   }
 });
 
-t.test('a running manager renews its certificate within seconds after its clock is set back', async (t) => {
-  let aheadMs = 10 * DAY_MS;
-  const clock = { ...systemClock, wallMs: () => Date.now() + aheadMs, after: (ms: number, call: () => void) => systemClock.after(ms <= 10_000 ? 1 : ms, call) };
-  const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
-  const options = { directory: join(root, 'ring'), holder, hosts: [], clock, random, logger: silentLogger, requestCertificate: () => Promise.reject() };
-  const ring = new Keyring(options, { authorities: [newestCa()], own: null });
-  t.teardown(() => ring.close());
-  await ring.start();
-  aheadMs = 0;
-  await until(() => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(), 'a valid certificate');
-  t.equal(readKeyring(options.directory)?.unaudited?.length, 2, 'both wait for the audit log, also across a restart');
-});
+t.test(
+  'a running manager renews its certificate within seconds after its clock is set back',
+  async (t) => {
+    let aheadMs = 10 * DAY_MS;
+    const clock = {
+      ...systemClock,
+      wallMs: () => Date.now() + aheadMs,
+      after: (ms: number, call: () => void) => systemClock.after(ms <= 10_000 ? 1 : ms, call),
+    };
+    const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
+    const options = {
+      directory: join(root, 'ring'),
+      holder,
+      hosts: [],
+      clock,
+      random,
+      logger: silentLogger,
+      requestCertificate: () => Promise.reject(),
+    };
+    const ring = new Keyring(options, { authorities: [newestCa()], own: null });
+    t.teardown(() => ring.close());
+    await ring.start();
+    aheadMs = 0;
+    await until(
+      () => Date.parse(new X509Certificate(ring.tls.cert).validFrom) < Date.now(),
+      'a valid certificate',
+    );
+    t.equal(
+      readKeyring(options.directory)?.unaudited?.length,
+      2,
+      'both wait for the audit log, also across a restart',
+    );
+  },
+);
 
 t.test("managers' certificates are audited, and all managers follow a rotation", async (t) => {
   const names = ['m1', 'm2', 'm3'];
@@ -182,12 +329,24 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   t.same(await requesters(), ['manager 1', 'managers', 'managers']);
   const old = withKeys(keysOf('m2'));
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
-  const { publicKey } = new X509Certificate((await admin.changeAuthority()).certificates.at(-1) as string);
-  await until(() => names.every((name) => new X509Certificate(keysOf(name).certificate).verify(publicKey)), 'new certificates');
+  const { publicKey } = new X509Certificate(
+    (await admin.changeAuthority()).certificates.at(-1) as string,
+  );
+  await until(
+    () => names.every((name) => new X509Certificate(keysOf(name).certificate).verify(publicKey)),
+    'new certificates',
+  );
   t.same(await requesters(), ['manager 1', 'manager 2', 'manager 3']);
   await admin.dropAuthorities();
-  await until(() => names.every((name) => readKeyring(join(root, name))?.authorities.length === 1), 'the old CA to be dropped');
+  await until(
+    () => names.every((name) => readKeyring(join(root, name))?.authorities.length === 1),
+    'the old CA to be dropped',
+  );
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateForeign');
   t.equal(await results(old, 'certify', request('manager', '2')), 'certificateForeign');
-  t.equal(await results(withKeys(keysOf('m2')), 'certify', request('manager', '2')), 'ok', 'managers still forward and replicate');
+  t.equal(
+    await results(withKeys(keysOf('m2')), 'certify', request('manager', '2')),
+    'ok',
+    'managers still forward and replicate',
+  );
 });

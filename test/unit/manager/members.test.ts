@@ -1,9 +1,18 @@
-/** The members of the cluster: how the leader reconciles the membership, and which requests it refuses. */
+/**
+ * The members of the cluster: how the leader reconciles the membership, and which requests it
+ * refuses.
+ */
 import t from 'tap';
 import type { Configuration, Target } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
-import { type AddressBook, bookOf, bookText, wasRemoved, type ManagerEntry } from '../../../src/manager/members/book.js';
+import {
+  type AddressBook,
+  bookOf,
+  bookText,
+  wasRemoved,
+  type ManagerEntry,
+} from '../../../src/manager/members/book.js';
 import { Members } from '../../../src/manager/members/members.js';
 import { compareEras, parseEra } from '../../../src/protocol/era.js';
 import {
@@ -31,7 +40,13 @@ const request = (name: string, more: Partial<JoinRequest> = {}): JoinRequest => 
   witness: false,
   ...more,
 });
-const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({ id: serverId(id), ...request(`m${id}`), votes: true, replaces: 0, ...more });
+const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
+  id: serverId(id),
+  ...request(`m${id}`),
+  votes: true,
+  replaces: 0,
+  ...more,
+});
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
   era: ERA,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
@@ -39,13 +54,22 @@ const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): Addres
   managers,
   ...more,
 });
-const configuration = (voters: number[], of: AddressBook, more: Partial<Configuration> = {}): Configuration => ({
+const configuration = (
+  voters: number[],
+  of: AddressBook,
+  more: Partial<Configuration> = {},
+): Configuration => ({
   ...plainConfiguration(ids(...voters)),
-  witnesses: of.managers.filter(({ id, witness }) => witness && voters.includes(id)).map(({ id }) => id),
+  witnesses: of.managers
+    .filter(({ id, witness }) => witness && voters.includes(id))
+    .map(({ id }) => id),
   book: bookText(of),
   ...more,
 });
-/** All managers are up, except the given ones, which have been silent for `silentMs`. All have caught up, except those in `behind`. */
+/**
+ * All managers are up, except the given ones, which have been silent for `silentMs`. All have
+ * caught up, except those in `behind`.
+ */
 const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedFacts => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
@@ -57,34 +81,77 @@ const targetOf = (ordered: MembershipDecision): Target => {
   return ordered.target;
 };
 
-t.test('the number of voters is odd: the second manager stays a learner until there is a third', async (t) => {
-  const two = book([entry(1), entry(2)]);
-  t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
-  const three = book([entry(1), entry(2), entry(3)], { votersWanted: 3 });
-  t.match(reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()), { voters: [1, 2, 3], learners: [] }, 'both at once');
-  t.equal(reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])), null, 'not while one of them is down');
-  const opened = reconcile(configuration([1, 2, 3], three), facts());
-  t.equal(bookOf({ book: opened?.book ?? '' }).votersWanted, 0, 'with three voters the cluster accepts work');
-  const four = book([entry(1), entry(2), entry(3), entry(4)]);
-  t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), facts()), null);
-  const six = book([1, 2, 3, 4, 5, 6].map((id) => entry(id)));
-  t.match(reconcile(configuration([1, 2, 3], six, { learners: ids(4, 5, 6) }), facts()), { voters: [1, 2, 3, 4, 5], learners: [6] }, 'five at most');
-  const left = book([entry(1), entry(2), entry(4)]);
-  t.match(reconcile(configuration([1, 2], left, { learners: ids(4) }), facts()), { voters: [1, 2, 4] }, 'after a removal a learner makes the number odd again');
-  const demoted = book([entry(1), entry(2), entry(3, { votes: false })]);
-  t.equal(reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()), null, 'a demoted manager is not promoted');
-  const small = book([entry(1), entry(2), entry(3, { witness: true })]);
-  t.match(reconcile(configuration([1], small, { learners: ids(2) }), facts()), { voters: [1, 2, 3], witnesses: [3] });
-  const thin = book([entry(1), entry(2, { witness: true }), entry(3, { witness: true })]);
-  t.equal(reconcile(configuration([1], thin), facts()), null, 'never a majority of witnesses');
-  t.equal(reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()), null, 'no change is proposed while the configuration is joint');
-});
+t.test(
+  'the number of voters is odd: the second manager stays a learner until there is a third',
+  async (t) => {
+    const two = book([entry(1), entry(2)]);
+    t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
+    const three = book([entry(1), entry(2), entry(3)], { votersWanted: 3 });
+    t.match(
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()),
+      { voters: [1, 2, 3], learners: [] },
+      'both at once',
+    );
+    t.equal(
+      reconcile(configuration([1], three, { learners: ids(2, 3) }), facts([3])),
+      null,
+      'not while one of them is down',
+    );
+    const opened = reconcile(configuration([1, 2, 3], three), facts());
+    t.equal(
+      bookOf({ book: opened?.book ?? '' }).votersWanted,
+      0,
+      'with three voters the cluster accepts work',
+    );
+    const four = book([entry(1), entry(2), entry(3), entry(4)]);
+    t.equal(reconcile(configuration([1, 2, 3], four, { learners: ids(4) }), facts()), null);
+    const six = book([1, 2, 3, 4, 5, 6].map((id) => entry(id)));
+    t.match(
+      reconcile(configuration([1, 2, 3], six, { learners: ids(4, 5, 6) }), facts()),
+      { voters: [1, 2, 3, 4, 5], learners: [6] },
+      'five at most',
+    );
+    const left = book([entry(1), entry(2), entry(4)]);
+    t.match(
+      reconcile(configuration([1, 2], left, { learners: ids(4) }), facts()),
+      { voters: [1, 2, 4] },
+      'after a removal a learner makes the number odd again',
+    );
+    const demoted = book([entry(1), entry(2), entry(3, { votes: false })]);
+    t.equal(
+      reconcile(configuration([1], demoted, { learners: ids(2, 3) }), facts()),
+      null,
+      'a demoted manager is not promoted',
+    );
+    const small = book([entry(1), entry(2), entry(3, { witness: true })]);
+    t.match(reconcile(configuration([1], small, { learners: ids(2) }), facts()), {
+      voters: [1, 2, 3],
+      witnesses: [3],
+    });
+    const thin = book([entry(1), entry(2, { witness: true }), entry(3, { witness: true })]);
+    t.equal(reconcile(configuration([1], thin), facts()), null, 'never a majority of witnesses');
+    t.equal(
+      reconcile(configuration([1, 2, 3], three, { outgoing: ids(1) }), facts()),
+      null,
+      'no change is proposed while the configuration is joint',
+    );
+  },
+);
 
 t.test('a new disk replaces its predecessor, which is then removed', async (t) => {
-  const replacing = book([entry(1), entry(2), entry(3), entry(4, { name: 'm3', replaces: serverId(3) })]);
+  const replacing = book([
+    entry(1),
+    entry(2),
+    entry(3),
+    entry(4, { name: 'm3', replaces: serverId(3) }),
+  ]);
   const swap = reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3]));
   t.match(swap, { voters: [1, 2, 4], learners: [3] });
-  t.equal(reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])), null, 'not while the new disk is down');
+  t.equal(
+    reconcile(configuration([1, 2, 3], replacing, { learners: ids(4) }), facts([3, 4])),
+    null,
+    'not while the new disk is down',
+  );
   const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), facts([3]));
   t.match(done, { voters: [1, 2, 4], learners: [] });
   const after = bookOf({ book: done?.book ?? '' });
@@ -100,83 +167,183 @@ t.test('a new disk replaces its predecessor, which is then removed', async (t) =
   t.notOk(wasRemoved(after, serverId(5)), 'an unknown server does not count as removed');
 });
 
-t.test('a joining disk gets one new id, and can take over a name only from a silent manager', async (t) => {
-  const three = book([entry(1), entry(2), entry(3)]);
-  const now = configuration([1, 2, 3], three);
-  const joined = targetOf(join(request('m4'), 60_000)(now, facts()));
-  t.match(joined, { voters: [1, 2, 3], learners: [4] });
-  const next = { ...now, learners: ids(4), book: joined.book as string };
-  t.match(join(request('m4'), 60_000)(next, facts()), { code: 'done', manager: { id: 4 } }, 'a repeated request returns the same server');
-  const without = { ...next, learners: [], book: targetOf(remove('m4')(next, facts())).book as string };
-  t.match(join(request('m5'), 60_000)(without, facts()), { manager: { id: 5 } }, 'the id of a server that was removed is never used again');
-  t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
-    code: 'refused',
-    reason: 'nameTaken',
-    text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
-    isTemporary: false,
-  });
-  t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), { code: 'refused', reason: 'addressTaken', text: /m2/ });
+t.test(
+  'a joining disk gets one new id, and can take over a name only from a silent manager',
+  async (t) => {
+    const three = book([entry(1), entry(2), entry(3)]);
+    const now = configuration([1, 2, 3], three);
+    const joined = targetOf(join(request('m4'), 60_000)(now, facts()));
+    t.match(joined, { voters: [1, 2, 3], learners: [4] });
+    const next = { ...now, learners: ids(4), book: joined.book as string };
+    t.match(
+      join(request('m4'), 60_000)(next, facts()),
+      { code: 'done', manager: { id: 4 } },
+      'a repeated request returns the same server',
+    );
+    const without = {
+      ...next,
+      learners: [],
+      book: targetOf(remove('m4')(next, facts())).book as string,
+    };
+    t.match(
+      join(request('m5'), 60_000)(without, facts()),
+      { manager: { id: 5 } },
+      'the id of a server that was removed is never used again',
+    );
+    t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
+      code: 'refused',
+      reason: 'nameTaken',
+      text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
+      isTemporary: false,
+    });
+    t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), {
+      code: 'refused',
+      reason: 'addressTaken',
+      text: /m2/,
+    });
 
-  const fresh = request('m3', { key: 'new disk' });
-  t.match(join(fresh, 60_000)(now, facts([3], 20_000)), { code: 'refused', reason: 'nameTaken', text: /silent for 20 s; in 40 s/, isTemporary: true });
-  t.match(join(fresh, 60_000)(now, facts([3])), { code: 'target', manager: { id: 4, replaces: 3 }, target: { voters: [1, 2, 3], learners: [4] } });
-  t.match(
-    join(fresh, 60_000)(now, facts([2, 3])),
-    { code: 'refused', reason: 'quorumAtRisk', isTemporary: true },
-    'never when too few voters are left to agree',
-  );
-  const busy = book([entry(1), entry(2), entry(3), entry(4, { name: 'm2', replaces: serverId(2) })]);
-  t.match(
-    join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
-    { code: 'refused', reason: 'changeUnderWay' },
-    'one at a time',
-  );
-});
+    const fresh = request('m3', { key: 'new disk' });
+    t.match(join(fresh, 60_000)(now, facts([3], 20_000)), {
+      code: 'refused',
+      reason: 'nameTaken',
+      text: /silent for 20 s; in 40 s/,
+      isTemporary: true,
+    });
+    t.match(join(fresh, 60_000)(now, facts([3])), {
+      code: 'target',
+      manager: { id: 4, replaces: 3 },
+      target: { voters: [1, 2, 3], learners: [4] },
+    });
+    t.match(
+      join(fresh, 60_000)(now, facts([2, 3])),
+      { code: 'refused', reason: 'quorumAtRisk', isTemporary: true },
+      'never when too few voters are left to agree',
+    );
+    const busy = book([
+      entry(1),
+      entry(2),
+      entry(3),
+      entry(4, { name: 'm2', replaces: serverId(2) }),
+    ]);
+    t.match(
+      join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
+      { code: 'refused', reason: 'changeUnderWay' },
+      'one at a time',
+    );
+  },
+);
 
 t.test('expected managers get their ids before they join', async (t) => {
-  const places = ['m1', 'm2', 'm3'].map((name) => ({ name, peer: `${name}:7201`, api: `http://${name}:7101` }));
+  const places = ['m1', 'm2', 'm3'].map((name) => ({
+    name,
+    peer: `${name}:7201`,
+    api: `http://${name}:7101`,
+  }));
   const first = initialBook(ERA, request('m1'), places);
-  t.match(first, { nextId: 4, votersWanted: 3, managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }] });
+  t.match(first, {
+    nextId: 4,
+    votersWanted: 3,
+    managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }],
+  });
   const founded = configuration([1], first);
-  t.match(join(request('m3'), 60_000)(founded, facts()), { code: 'target', manager: { id: 3, replaces: 0 }, target: { voters: [1], learners: [3] } });
+  t.match(join(request('m3'), 60_000)(founded, facts()), {
+    code: 'target',
+    manager: { id: 3, replaces: 0 },
+    target: { voters: [1], learners: [3] },
+  });
   t.match(join(request('m9'), 60_000)(founded, facts()), { manager: { id: 4 } });
-  for (const alone of [[], places.slice(0, 1)]) t.equal(initialBook(ERA, request('m1'), alone).votersWanted, 0, 'a single manager accepts work at once');
+  for (const alone of [[], places.slice(0, 1)])
+    t.equal(
+      initialBook(ERA, request('m1'), alone).votersWanted,
+      0,
+      'a single manager accepts work at once',
+    );
 });
 
-t.test('requests that would lose the quorum are refused, with advice on what to do first', async (t) => {
-  const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
-  t.match(remove('m3')(now, facts([3])), { code: 'target', target: { voters: [1, 2], learners: [] } });
-  t.match(remove('m3')(now, facts([2])), {
-    code: 'refused',
-    reason: 'quorumAtRisk',
-    text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
-  });
-  t.match(remove('m3')(now, facts([], 0, [2])), { code: 'refused', reason: 'quorumAtRisk' }, 'a manager that is still copying the state does not count');
-  t.match(remove('m9')(now, facts()), { code: 'refused', reason: 'managerNotFound', text: /the cluster has m1, m2, m3/ });
-  t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), { code: 'refused', reason: 'quorumAtRisk', text: /the only voter/ });
-  t.match(setVotes('m2', false)(now, facts()), { code: 'target', target: { voters: [1, 3], learners: [2] } });
-  t.match(setVotes('m2', true)(now, facts()), { code: 'done' });
-  t.match(setVotes('m2', false)(now, facts([3])), { code: 'refused', reason: 'quorumAtRisk' });
-  t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(now, facts()), { code: 'target', manager: { peer: 'b:1' }, target: { voters: [1, 2, 3] } });
-  t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), { code: 'refused', reason: 'addressTaken' });
+t.test(
+  'requests that would lose the quorum are refused, with advice on what to do first',
+  async (t) => {
+    const now = configuration([1, 2, 3], book([entry(1), entry(2), entry(3)]));
+    t.match(remove('m3')(now, facts([3])), {
+      code: 'target',
+      target: { voters: [1, 2], learners: [] },
+    });
+    t.match(remove('m3')(now, facts([2])), {
+      code: 'refused',
+      reason: 'quorumAtRisk',
+      text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
+    });
+    t.match(
+      remove('m3')(now, facts([], 0, [2])),
+      { code: 'refused', reason: 'quorumAtRisk' },
+      'a manager that is still copying the state does not count',
+    );
+    t.match(remove('m9')(now, facts()), {
+      code: 'refused',
+      reason: 'managerNotFound',
+      text: /the cluster has m1, m2, m3/,
+    });
+    t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), {
+      code: 'refused',
+      reason: 'quorumAtRisk',
+      text: /the only voter/,
+    });
+    t.match(setVotes('m2', false)(now, facts()), {
+      code: 'target',
+      target: { voters: [1, 3], learners: [2] },
+    });
+    t.match(setVotes('m2', true)(now, facts()), { code: 'done' });
+    t.match(setVotes('m2', false)(now, facts([3])), { code: 'refused', reason: 'quorumAtRisk' });
+    t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(now, facts()), {
+      code: 'target',
+      manager: { peer: 'b:1' },
+      target: { voters: [1, 2, 3] },
+    });
+    t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), {
+      code: 'refused',
+      reason: 'addressTaken',
+    });
 
-  const away = { peer: 'b:1', api: 'http://b:2' };
-  t.match(moveDisconnected('m2', away)(now, facts([2])), { code: 'target', manager: { peer: 'b:1' } });
-  t.match(moveDisconnected('m2', away)(now, facts()), {
-    code: 'refused',
-    reason: 'invalidRequest',
-    text: /reports its own addresses.*http:\/\/m2:7101.*--advertise/,
-  });
-  t.match(moveDisconnected('m9', away)(now, facts()), { code: 'refused', reason: 'managerNotFound' });
+    const away = { peer: 'b:1', api: 'http://b:2' };
+    t.match(moveDisconnected('m2', away)(now, facts([2])), {
+      code: 'target',
+      manager: { peer: 'b:1' },
+    });
+    t.match(moveDisconnected('m2', away)(now, facts()), {
+      code: 'refused',
+      reason: 'invalidRequest',
+      text: /reports its own addresses.*http:\/\/m2:7101.*--advertise/,
+    });
+    t.match(moveDisconnected('m9', away)(now, facts()), {
+      code: 'refused',
+      reason: 'managerNotFound',
+    });
 
-  t.equal(refusalToStop(now, 'm1', facts()), null);
-  t.match(refusalToStop(now, 'm1', facts([], 0, [3])), { reason: 'quorumAtRisk', isTemporary: true }, 'm3 is back, and has not caught up');
-  t.match(refusalToStop(now, 'm1', facts([2])), { reason: 'quorumAtRisk', text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/ });
-  t.equal(refusalToStop(now, 'm2', facts([2])), null, 'a manager that is already down does not affect the quorum');
-  t.match(refusalToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), { reason: 'changeUnderWay' });
-  const witnessed = configuration([1, 2, 3], book([entry(1), entry(2), entry(3, { witness: true })]));
-  t.equal(refusalToStop(witnessed, 'm1', facts()), null);
-});
+    t.equal(refusalToStop(now, 'm1', facts()), null);
+    t.match(
+      refusalToStop(now, 'm1', facts([], 0, [3])),
+      { reason: 'quorumAtRisk', isTemporary: true },
+      'm3 is back, and has not caught up',
+    );
+    t.match(refusalToStop(now, 'm1', facts([2])), {
+      reason: 'quorumAtRisk',
+      text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/,
+    });
+    t.equal(
+      refusalToStop(now, 'm2', facts([2])),
+      null,
+      'a manager that is already down does not affect the quorum',
+    );
+    t.match(refusalToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
+      reason: 'changeUnderWay',
+    });
+    const witnessed = configuration(
+      [1, 2, 3],
+      book([entry(1), entry(2), entry(3, { witness: true })]),
+    );
+    t.equal(refusalToStop(witnessed, 'm1', facts()), null);
+  },
+);
 
 t.test('eras are parsed and compared', async (t) => {
   t.same(parseEra('2.abc'), { number: 2, word: 'abc' });
@@ -187,21 +354,24 @@ t.test('eras are parsed and compared', async (t) => {
   t.equal(compareEras(ERA, { number: 1, word: 'b' }), 'stranger');
 });
 
-t.test('a manager that has moved is known by both addresses until the address book has the new one', async (t) => {
-  const text = bookText(book([entry(1), entry(2)]));
-  const directory = new Members({ index: 1 as LogIndex, text }, () => {});
-  const [id] = ids(2) as [ServerId];
-  const moved = { peer: 'm2:9999', api: 'http://m2:9998' };
-  const tried = (): string | undefined => directory.addressesOf(id)?.peer;
-  directory.learnAddresses(id, moved);
-  t.equal(tried(), 'm2:9999');
-  // A connection to the old address may fail after the manager has announced the new one.
-  directory.noteUnreachable(id);
-  t.equal(tried(), 'm2:7201');
-  t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
-  directory.noteUnreachable(id);
-  t.equal(tried(), 'm2:9999');
-  directory.learn({ index: 2 as LogIndex, text: bookText(book([entry(1), entry(2, moved)])) });
-  t.equal(directory.moved.size, 0);
-  t.equal(tried(), 'm2:9999');
-});
+t.test(
+  'a manager that has moved is known by both addresses until the address book has the new one',
+  async (t) => {
+    const text = bookText(book([entry(1), entry(2)]));
+    const directory = new Members({ index: 1 as LogIndex, text }, () => {});
+    const [id] = ids(2) as [ServerId];
+    const moved = { peer: 'm2:9999', api: 'http://m2:9998' };
+    const tried = (): string | undefined => directory.addressesOf(id)?.peer;
+    directory.learnAddresses(id, moved);
+    t.equal(tried(), 'm2:9999');
+    // A connection to the old address may fail after the manager has announced the new one.
+    directory.noteUnreachable(id);
+    t.equal(tried(), 'm2:7201');
+    t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
+    directory.noteUnreachable(id);
+    t.equal(tried(), 'm2:9999');
+    directory.learn({ index: 2 as LogIndex, text: bookText(book([entry(1), entry(2, moved)])) });
+    t.equal(directory.moved.size, 0);
+    t.equal(tried(), 'm2:9999');
+  },
+);

@@ -8,57 +8,87 @@ import { tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
-t.test('/metrics is valid for Prometheus: unique families, base units and bounded labels', async (t) => {
-  const trio = await Trio.make(1);
-  await trio.submit(1, tasks('a', 2));
-  await trio.ask(1, 'cancelTask', { params: { id: 'a-1' }, query: {}, body: {} }, ({ state }) => state === 'cancelled');
-  const text = await (await fetch(`${trio.at(1).apiAddress}/metrics`)).text();
-  await trio.close();
-  t.same(faultsOf(text), []);
-  t.match(text, /^quorate_tasks\{state="pending"\} 1$/m);
-  t.match(text, /^quorate_tasks_finished_total\{handler="noop",outcome="cancelled"\} 1$/m);
-  t.match(text, /^quorate_http_request_duration_seconds_count\{route="submitTasks"\} 1$/m);
-  t.match(text, /^quorate_raft_is_leader 1$/m);
-  t.match(text, /^quorate_http_requests_total\{route="submitTasks",class="2xx"\} 1$/m);
-  t.match(text, /^quorate_storage_write_duration_seconds_count [1-9]/m);
-  for (const name of ['process_cpu_seconds_total', 'process_resident_memory_bytes', 'nodejs_heap_size_used_bytes', 'nodejs_eventloop_lag_p99_seconds'])
-    t.match(text, new RegExp(`^${name} \\d`, 'm'));
+t.test(
+  '/metrics is valid for Prometheus: unique families, base units and bounded labels',
+  async (t) => {
+    const trio = await Trio.make(1);
+    await trio.submit(1, tasks('a', 2));
+    await trio.ask(
+      1,
+      'cancelTask',
+      { params: { id: 'a-1' }, query: {}, body: {} },
+      ({ state }) => state === 'cancelled',
+    );
+    const text = await (await fetch(`${trio.at(1).apiAddress}/metrics`)).text();
+    await trio.close();
+    t.same(faultsOf(text), []);
+    t.match(text, /^quorate_tasks\{state="pending"\} 1$/m);
+    t.match(text, /^quorate_tasks_finished_total\{handler="noop",outcome="cancelled"\} 1$/m);
+    t.match(text, /^quorate_http_request_duration_seconds_count\{route="submitTasks"\} 1$/m);
+    t.match(text, /^quorate_raft_is_leader 1$/m);
+    t.match(text, /^quorate_http_requests_total\{route="submitTasks",class="2xx"\} 1$/m);
+    t.match(text, /^quorate_storage_write_duration_seconds_count [1-9]/m);
+    for (const name of [
+      'process_cpu_seconds_total',
+      'process_resident_memory_bytes',
+      'nodejs_heap_size_used_bytes',
+      'nodejs_eventloop_lag_p99_seconds',
+    ])
+      t.match(text, new RegExp(`^${name} \\d`, 'm'));
 
-  const offset = Number(/^quorate_clock_offset_seconds (\S+)$/m.exec(text)?.[1]);
-  t.ok(Math.abs(offset) < 60, `a single manager's clock is the cluster's: the offset is ${offset} s`);
-  const [free, size] = ['free', 'size'].map((what) => Number(new RegExp(`^quorate_storage_${what}_bytes (\\S+)$`, 'm').exec(text)?.[1])) as [number, number];
-  t.ok(free > 0 && free <= size, `${free} of ${size} bytes are free`);
+    const offset = Number(/^quorate_clock_offset_seconds (\S+)$/m.exec(text)?.[1]);
+    t.ok(
+      Math.abs(offset) < 60,
+      `a single manager's clock is the cluster's: the offset is ${offset} s`,
+    );
+    const [free, size] = ['free', 'size'].map((what) =>
+      Number(new RegExp(`^quorate_storage_${what}_bytes (\\S+)$`, 'm').exec(text)?.[1]),
+    ) as [number, number];
+    t.ok(free > 0 && free <= size, `${free} of ${size} bytes are free`);
 
-  promtool(t, ['check', 'metrics'], text);
-  t.same(
-    missingIn(text, (name) => !name.startsWith('quorate_worker_')),
-    [],
-    'every metric used in alerts, dashboard and documentation exists',
-  );
-});
+    promtool(t, ['check', 'metrics'], text);
+    t.same(
+      missingIn(text, (name) => !name.startsWith('quorate_worker_')),
+      [],
+      'every metric used in alerts, dashboard and documentation exists',
+    );
+  },
+);
 
-t.test('each alert fires and clears, stays quiet during planned work, and has a section in the runbook', async (t) => {
-  promtool(t, ['check', 'rules', RULES]);
-  promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
-  const rules = readFileSync(RULES, 'utf8');
-  const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
-  const links = [...rules.matchAll(/runbook_url: docs\/runbook\.md#(\w+)/g)].map(([, name]) => name);
-  t.same(
-    links,
-    alerts.map((name) => name.toLowerCase()),
-  );
-  const sections = [...readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8').matchAll(/^## (\w+)$/gm)].map(([, name]) => name);
-  t.same(sections, alerts);
-  const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');
-  for (const name of alerts) t.match(tested, `alertname="${name}"`, `${name} is tested`);
-});
+t.test(
+  'each alert fires and clears, stays quiet during planned work, and has a section in the runbook',
+  async (t) => {
+    promtool(t, ['check', 'rules', RULES]);
+    promtool(t, ['test', 'rules', join(DEPLOY, 'prometheus/quorate.test.yml')]);
+    const rules = readFileSync(RULES, 'utf8');
+    const alerts = [...rules.matchAll(/- alert: (\w+)/g)].map(([, name]) => name as string);
+    const links = [...rules.matchAll(/runbook_url: docs\/runbook\.md#(\w+)/g)].map(
+      ([, name]) => name,
+    );
+    t.same(
+      links,
+      alerts.map((name) => name.toLowerCase()),
+    );
+    const sections = [
+      ...readFileSync(join(packageRoot(), 'docs/runbook.md'), 'utf8').matchAll(/^## (\w+)$/gm),
+    ].map(([, name]) => name);
+    t.same(sections, alerts);
+    const tested = readFileSync(join(DEPLOY, 'prometheus/quorate.test.yml'), 'utf8');
+    for (const name of alerts) t.match(tested, `alertname="${name}"`, `${name} is tested`);
+  },
+);
 
 t.test('our metric rules refuse what promtool refuses', async (t) => {
-  t.same(faultsOf('# HELP quorate_a Late\n# TYPE quorate_a gauge\nquorate_a{quantile="1"} 1\n# TYPE quorate_b counter\nquorate_b 1\n'), [
-    'quorate_a{quantile="1"} 1: quantile is for a summary',
-    'quorate_b: no help',
-    'quorate_b: a counter, and only a counter, ends in _total',
-  ]);
+  t.same(
+    faultsOf(
+      '# HELP quorate_a Late\n# TYPE quorate_a gauge\nquorate_a{quantile="1"} 1\n# TYPE quorate_b counter\nquorate_b 1\n',
+    ),
+    [
+      'quorate_a{quantile="1"} 1: quantile is for a summary',
+      'quorate_b: no help',
+      'quorate_b: a counter, and only a counter, ends in _total',
+    ],
+  );
 });
 
 t.test('each scrape exports the current values, also when scrapes overlap', async (t) => {
@@ -68,7 +98,8 @@ t.test('each scrape exports the current values, also when scrapes overlap', asyn
   page.gauge('b', 'b', () => value ?? []);
   page.gauge('c', 'c', ['kind'], () => (value === null ? [] : [[{ kind: 'x' }, value]]));
   const scrape = async () => (await page.scrape()).match(/^quorate_(a_total|b|c)\b.*/gm);
-  for (const samples of await Promise.all([scrape(), scrape()])) t.same(samples, ['quorate_a_total 3', 'quorate_b -2', 'quorate_c{kind="x"} -2']);
+  for (const samples of await Promise.all([scrape(), scrape()]))
+    t.same(samples, ['quorate_a_total 3', 'quorate_b -2', 'quorate_c{kind="x"} -2']);
   value = 0;
   t.same(await scrape(), ['quorate_a_total 3', 'quorate_b 0', 'quorate_c{kind="x"} 0']);
   value = null;

@@ -1,6 +1,13 @@
-/** The dashboard's overview: counts of finished tasks, failures by kind, and problems that need attention. */
+/**
+ * The dashboard's overview: counts of finished tasks, failures by kind, and problems that need
+ * attention.
+ */
 import t from 'tap';
-import { EndedCounts, STEP_MS, STEPS } from '../../../src/manager/api/handlers/overview/ended-counts.js';
+import {
+  EndedCounts,
+  STEP_MS,
+  STEPS,
+} from '../../../src/manager/api/handlers/overview/ended-counts.js';
 import { alike, familiesOf } from '../../../src/manager/api/handlers/overview/families.js';
 import { runsOf } from '../../../src/manager/api/handlers/past-runs.js';
 import { filledPercent, stuckIn } from '../../../src/manager/api/handlers/overview/overview.js';
@@ -14,51 +21,61 @@ import { bareAt, Cluster, item, NOTHING, register, submit } from '../cluster/kit
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 
-t.test('finished tasks are counted per minute, whenever the overview is read, and recounted after a restart', async (t) => {
-  const c = new Cluster();
-  c.atMs = 1000 * STEP_MS;
-  c.register('n', { capacity: { slots: 1000, cpuMillis: 0, memoryMiB: 0 } });
-  const looking = new EndedCounts();
-  let ended = 0;
-  const end = (state: 'succeeded' | 'failed', count: number): void => {
-    for (let at = 0; at < count; at++) {
-      const id = `t${++ended}`;
-      c.submit(id, { attemptsMax: 1, resources: { slots: 1, cpuMillis: 0, memoryMiB: 0 } });
-      c.place();
-      c.report(id, state);
+t.test(
+  'finished tasks are counted per minute, whenever the overview is read, and recounted after a restart',
+  async (t) => {
+    const c = new Cluster();
+    c.atMs = 1000 * STEP_MS;
+    c.register('n', { capacity: { slots: 1000, cpuMillis: 0, memoryMiB: 0 } });
+    const looking = new EndedCounts();
+    let ended = 0;
+    const end = (state: 'succeeded' | 'failed', count: number): void => {
+      for (let at = 0; at < count; at++) {
+        const id = `t${++ended}`;
+        c.submit(id, { attemptsMax: 1, resources: { slots: 1, cpuMillis: 0, memoryMiB: 0 } });
+        c.place();
+        c.report(id, state);
+      }
+    };
+    const read = (counts: EndedCounts) => counts.read(c.state, c.leader.finished, c.atMs);
+    end('succeeded', 70);
+    t.same(read(looking).succeeded.slice(-2), [0, 70]);
+    c.wait(STEP_MS);
+    end('failed', 3);
+    end('succeeded', 5);
+    c.leader.take();
+    c.leader.durable();
+    for (const counts of [looking, new EndedCounts()]) {
+      const { fromMs, knownFromMs, succeeded, failed, cancelled } = read(counts);
+      t.same(
+        [succeeded.slice(-3), failed.slice(-3)],
+        [
+          [0, 70, 5],
+          [0, 0, 3],
+        ],
+      );
+      t.equal(fromMs, c.atMs - (STEPS - 1) * STEP_MS);
+      t.equal(knownFromMs, fromMs);
+      t.equal(sum(cancelled), 0);
     }
-  };
-  const read = (counts: EndedCounts) => counts.read(c.state, c.leader.finished, c.atMs);
-  end('succeeded', 70);
-  t.same(read(looking).succeeded.slice(-2), [0, 70]);
-  c.wait(STEP_MS);
-  end('failed', 3);
-  end('succeeded', 5);
-  c.leader.take();
-  c.leader.durable();
-  for (const counts of [looking, new EndedCounts()]) {
-    const { fromMs, knownFromMs, succeeded, failed, cancelled } = read(counts);
-    t.same(
-      [succeeded.slice(-3), failed.slice(-3)],
-      [
-        [0, 70, 5],
-        [0, 0, 3],
-      ],
-    );
-    t.equal(fromMs, c.atMs - (STEPS - 1) * STEP_MS);
-    t.equal(knownFromMs, fromMs);
-    t.equal(sum(cancelled), 0);
-  }
-  for (const aheadMs of [3_600_000, -3_600_000, 0]) {
-    c.apply({ type: 'setClock', offMs: 0, aheadMs });
-    t.same(looking.read(c.state, c.leader.finished, c.atMs + aheadMs).succeeded.slice(-2), [70, 5], 'the counts follow a date correction');
-  }
-  c.wait(STEPS * STEP_MS);
-  t.equal(sum(read(looking).succeeded), 0, 'older tasks are not shown');
-});
+    for (const aheadMs of [3_600_000, -3_600_000, 0]) {
+      c.apply({ type: 'setClock', offMs: 0, aheadMs });
+      t.same(
+        looking.read(c.state, c.leader.finished, c.atMs + aheadMs).succeeded.slice(-2),
+        [70, 5],
+        'the counts follow a date correction',
+      );
+    }
+    c.wait(STEPS * STEP_MS);
+    t.equal(sum(read(looking).succeeded), 0, 'older tasks are not shown');
+  },
+);
 
 t.test('failures are grouped by error, ignoring the numbers and names in it', async (t) => {
-  t.equal(alike('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'), 'no user … at … in … after … s');
+  t.equal(
+    alike('no user 3f2b8c1e-0000-4000-8000-1234567890ab at 10.0.0.1:80 in "a b" after 31.5 s'),
+    'no user … at … in … after … s',
+  );
   t.equal(alike('decade is no hash, deadbeef01 is'), 'decade is no hash, … is');
   const c = new Cluster();
   c.register('n');
@@ -67,18 +84,42 @@ t.test('failures are grouped by error, ignoring the numbers and names in it', as
     c.place();
     c.wait(1000).report(id, 'failed', result);
   };
-  const thrown = (message: string) => ({ error: 'long\nstack', thrown: [{ name: 'TypeError', message, code: null }] });
+  const thrown = (message: string) => ({
+    error: 'long\nstack',
+    thrown: [{ name: 'TypeError', message, code: null }],
+  });
   fail('a', { type: 'handler', name: 'resize', input: null }, thrown('no image 17'));
   fail('b', { type: 'handler', name: 'resize', input: null }, thrown('no image 18'));
   fail(
     'c',
-    { type: 'exec', argv: ['/usr/bin/rsync', '-a'], env: {}, cwd: null, stopSignal: null, mergeOutput: false, finishMs: 0 },
+    {
+      type: 'exec',
+      argv: ['/usr/bin/rsync', '-a'],
+      env: {},
+      cwd: null,
+      stopSignal: null,
+      mergeOutput: false,
+      finishMs: 0,
+    },
     { ...NOTHING, exitCode: 23, output: 'x\ndisk 5 is full\n' },
   );
-  fail('d', { type: 'handler', name: 'fetch', input: null }, { error: 'x', thrown: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }] });
+  fail(
+    'd',
+    { type: 'handler', name: 'fetch', input: null },
+    {
+      error: 'x',
+      thrown: [{ name: 'Error', message: 'connect 10.0.0.1:80', code: 'ECONNREFUSED' }],
+    },
+  );
   const found = familiesOf(['b', 'c', 'a', 'd'].map((id) => taskView(c.task(id))));
   t.match(found, [
-    { what: 'resize', error: 'TypeError: no image …', sample: 'TypeError: no image 18', count: 2, ids: ['b', 'a'] },
+    {
+      what: 'resize',
+      error: 'TypeError: no image …',
+      sample: 'TypeError: no image 18',
+      count: 2,
+      ids: ['b', 'a'],
+    },
     { what: 'rsync', error: 'exit code 23: disk … is full', count: 1, ids: ['c'] },
     { what: 'fetch', error: 'ECONNREFUSED: connect …' },
   ]);
@@ -89,10 +130,21 @@ t.test('problems that need attention are listed worst first', async (t) => {
   const none = Array.from({ length: STEPS }, () => 0);
   const well = {
     atMs: 0,
-    cluster: { nodes: { ready: 2 }, notices: [], disk: { freeBytes: 5e9, sizeBytes: 1e10 } } as unknown as Overview['cluster'],
+    cluster: {
+      nodes: { ready: 2 },
+      notices: [],
+      disk: { freeBytes: 5e9, sizeBytes: 1e10 },
+    } as unknown as Overview['cluster'],
     managers: [{ name: 'm1', role: 'leader', silentMs: 0 }] as unknown as Overview['managers'],
     nodes: { ids: ['a', 'b'], states: 'rr', tasks: [0, 0], filled: [0, 0] },
-    ended: { stepMs: STEP_MS, fromMs: 0, knownFromMs: 0, succeeded: none, failed: none, cancelled: none },
+    ended: {
+      stepMs: STEP_MS,
+      fromMs: 0,
+      knownFromMs: 0,
+      succeeded: none,
+      failed: none,
+      cancelled: none,
+    },
   };
   t.same(wantsOf(well), []);
   const bad = wantsOf(
@@ -109,7 +161,12 @@ t.test('problems that need attention are listed worst first', async (t) => {
     },
     {
       told: [
-        { tasks: 1500, run: { type: 'handler', name: 'x' }, id: 'first', help: 'Start a worker that has the handler x.' },
+        {
+          tasks: 1500,
+          run: { type: 'handler', name: 'x' },
+          id: 'first',
+          help: 'Start a worker that has the handler x.',
+        },
         { tasks: 1, run: { type: 'exec' }, id: 'a/b', help: '' },
       ],
       more: 2,
@@ -128,67 +185,115 @@ t.test('problems that need attention are listed worst first', async (t) => {
       'warn 3 tasks failed in the la',
     ],
   );
-  t.match(bad[2], { text: '1,500 tasks of x can run on no node. Start a worker that has the handler x.', about: 'tasks/first' });
+  t.match(bad[2], {
+    text: '1,500 tasks of x can run on no node. Start a worker that has the handler x.',
+    about: 'tasks/first',
+  });
   t.equal(bad[3]?.about, 'tasks/a%2Fb');
-  const node = { used: { cpuMillis: 500, memoryMiB: 900, slots: 0 }, capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 } };
+  const node = {
+    used: { cpuMillis: 500, memoryMiB: 900, slots: 0 },
+    capacity: { cpuMillis: 1000, memoryMiB: 1000, slots: 0 },
+  };
   const devices = { gpu: ['0', '1'] };
   t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 1]]) }), 90);
-  t.equal(filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }), 100, 'the scarcest resource counts');
+  t.equal(
+    filledPercent({ ...node, devices, usedDevices: new Map([['gpu', 2]]) }),
+    100,
+    'the scarcest resource counts',
+  );
 });
 
 t.test('tasks that fit no node, even an empty one, are reported as stuck', async (t) => {
   const { state, apply } = bareAt();
-  apply(1, register('n', { runs: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }));
-  apply(1, submit('busy'), submit('waits'), submit('large', { resources: { slots: 2 } }), submit('a', { run: { type: 'handler', name: 'gone', input: null } }));
+  apply(
+    1,
+    register('n', { runs: { programs: false, handlers: ['work'] }, capacity: { slots: 1 } }),
+  );
+  apply(
+    1,
+    submit('busy'),
+    submit('waits'),
+    submit('large', { resources: { slots: 2 } }),
+    submit('a', { run: { type: 'handler', name: 'gone', input: null } }),
+  );
   apply(1, submit('b', { run: { type: 'handler', name: 'gone', input: null } }));
   apply(1, { type: 'assign', pairs: plan(state, 10) });
-  const gone = { tasks: 2, run: { type: 'handler' as const, name: 'gone' }, id: 'a', help: 'Start a worker that has the handler gone.' };
-  const large = { tasks: 1, run: { type: 'handler' as const, name: 'work' }, id: 'large', help: /^No node is large enough: add one with at least 2 slots/ };
+  const gone = {
+    tasks: 2,
+    run: { type: 'handler' as const, name: 'gone' },
+    id: 'a',
+    help: 'Start a worker that has the handler gone.',
+  };
+  const large = {
+    tasks: 1,
+    run: { type: 'handler' as const, name: 'work' },
+    id: 'large',
+    help: /^No node is large enough: add one with at least 2 slots/,
+  };
   t.match(stuckIn(state), { told: [gone, large], more: 0 });
-  apply(1, ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })));
+  apply(
+    1,
+    ...['x', 'y', 'z'].map((name) => submit(name, { run: { type: 'handler', name, input: null } })),
+  );
   t.match(stuckIn(state), { told: { length: 3 }, more: 2 });
   apply(1, ...['gone', 'x', 'y', 'z'].map((handler) => ({ type: 'pause' as const, handler })));
   t.match(stuckIn(state), { told: [large], more: 0 }, 'paused tasks are not stuck');
 });
 
-t.test('runs of similar tasks include running and finished ones, as far back as the history is complete', async (t) => {
-  const { state, apply } = bareAt();
-  const resources = { slots: 1, cpuMillis: 0, memoryMiB: 0 };
-  const at: { [name: string]: number[] } = { work: [], rare: [] };
-  let atMs = 0;
-  const submitted = (id: string, name: string): TaskEntry => {
-    atMs += 1000;
-    apply(atMs, submit(id, { run: { type: 'handler', name, input: null }, resources }));
-    return state.tasks.get(taskId(id)) as TaskEntry;
-  };
-  const start = (id: string, name: string): void => {
-    submitted(id, name);
-    apply(atMs, { type: 'assign', pairs: plan(state, 10) });
-    at[name]?.unshift(atMs);
-  };
-  const end = (id: string): void => {
-    const { epoch } = state.tasks.get(taskId(id)) as TaskEntry;
-    apply(atMs, { type: 'report', nodeId: nodeId('n'), session: state.nodes.get(nodeId('n'))?.session as Session, items: [item(id, epoch, 'succeeded')] });
-  };
-  apply(atMs, register('n', { capacity: { slots: 100, cpuMillis: 0, memoryMiB: 0 } }));
-  for (let of = 0; of < 25; of++) {
-    start(`rare-${of}`, 'rare');
-    end(`rare-${of}`);
-  }
-  start('long', 'work');
-  // More tasks than the overview reads.
-  for (let of = 0; of < 22 * 64; of++) {
-    start(`t${of}`, 'work');
-    end(`t${of}`);
-  }
-  end('long');
-  start('runs', 'rare');
-  const runs = runsOf(state, () => undefined, submitted('waits', 'rare'));
-  t.equal(runs.size, 2);
-  for (const [like, known] of runs) {
-    t.ok(known.length > 20, `${known.length} are known`);
-    const startedMs = known.map((run) => run.startedMs);
-    t.same(startedMs, (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length), 'the newest runs, without gaps');
-    t.same(known[1], { waitedFromMs: startedMs[1], startedMs: startedMs[1], endedMs: startedMs[1] });
-  }
-});
+t.test(
+  'runs of similar tasks include running and finished ones, as far back as the history is complete',
+  async (t) => {
+    const { state, apply } = bareAt();
+    const resources = { slots: 1, cpuMillis: 0, memoryMiB: 0 };
+    const at: { [name: string]: number[] } = { work: [], rare: [] };
+    let atMs = 0;
+    const submitted = (id: string, name: string): TaskEntry => {
+      atMs += 1000;
+      apply(atMs, submit(id, { run: { type: 'handler', name, input: null }, resources }));
+      return state.tasks.get(taskId(id)) as TaskEntry;
+    };
+    const start = (id: string, name: string): void => {
+      submitted(id, name);
+      apply(atMs, { type: 'assign', pairs: plan(state, 10) });
+      at[name]?.unshift(atMs);
+    };
+    const end = (id: string): void => {
+      const { epoch } = state.tasks.get(taskId(id)) as TaskEntry;
+      apply(atMs, {
+        type: 'report',
+        nodeId: nodeId('n'),
+        session: state.nodes.get(nodeId('n'))?.session as Session,
+        items: [item(id, epoch, 'succeeded')],
+      });
+    };
+    apply(atMs, register('n', { capacity: { slots: 100, cpuMillis: 0, memoryMiB: 0 } }));
+    for (let of = 0; of < 25; of++) {
+      start(`rare-${of}`, 'rare');
+      end(`rare-${of}`);
+    }
+    start('long', 'work');
+    // More tasks than the overview reads.
+    for (let of = 0; of < 22 * 64; of++) {
+      start(`t${of}`, 'work');
+      end(`t${of}`);
+    }
+    end('long');
+    start('runs', 'rare');
+    const runs = runsOf(state, () => undefined, submitted('waits', 'rare'));
+    t.equal(runs.size, 2);
+    for (const [like, known] of runs) {
+      t.ok(known.length > 20, `${known.length} are known`);
+      const startedMs = known.map((run) => run.startedMs);
+      t.same(
+        startedMs,
+        (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length),
+        'the newest runs, without gaps',
+      );
+      t.same(known[1], {
+        waitedFromMs: startedMs[1],
+        startedMs: startedMs[1],
+        endedMs: startedMs[1],
+      });
+    }
+  },
+);

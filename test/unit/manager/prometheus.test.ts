@@ -39,19 +39,39 @@ t.test(
         last.list,
         [1, 2, 3].map((each) => ({
           targets: [trio.addressOf(each).slice('http://'.length)],
-          labels: { __scheme__: 'http', cluster, component: 'manager', name: `m${each}`, label_zone: 'a', label_rack_no: '7' },
+          labels: {
+            __scheme__: 'http',
+            cluster,
+            component: 'manager',
+            name: `m${each}`,
+            label_zone: 'a',
+            label_rack_no: '7',
+          },
         })),
       );
     }
 
-    const page = createServer((_request, response) => response.end('up_and_running 1\n')).listen(0, '127.0.0.1');
+    const page = createServer((_request, response) => response.end('up_and_running 1\n')).listen(
+      0,
+      '127.0.0.1',
+    );
     await once(page, 'listening');
     t.teardown(() => page.close());
     const metrics = `127.0.0.1:${(page.address() as AddressInfo).port}`;
     const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 1 };
     for (const body of [{ id: 'w1', metrics, labels: { zone: 'b' } }, { id: 'w2' }])
-      await trio.ask(1, 'registerNode', { params: {}, query: {}, body: { capacity, incarnation: 'i1', held: [], ...body } }, () => true);
-    t.match((await asked(1)).list.slice(3), [{ targets: [metrics], labels: { __scheme__: 'http', component: 'worker', name: 'w1', label_zone: 'b' } }]);
+      await trio.ask(
+        1,
+        'registerNode',
+        { params: {}, query: {}, body: { capacity, incarnation: 'i1', held: [], ...body } },
+        () => true,
+      );
+    t.match((await asked(1)).list.slice(3), [
+      {
+        targets: [metrics],
+        labels: { __scheme__: 'http', component: 'worker', name: 'w1', label_zone: 'b' },
+      },
+    ]);
     t.equal((await asked(1)).list.length, 4, 'a worker without metrics is not a target');
 
     await discovered(t, trio);
@@ -68,23 +88,38 @@ t.test(
   },
 );
 
-/** Uses a real Prometheus, if installed. Configured with two managers, it scrapes all three and the worker, once each. */
+/**
+ * Uses a real Prometheus, if installed. Configured with two managers, it scrapes all three and the
+ * worker, once each.
+ */
 async function discovered(t: Tap.Test, trio: Trio): Promise<void> {
   if (spawnSync('prometheus', ['--version']).error !== undefined) {
-    t.pass('Prometheus finds them', { skip: "NOT CHECKED: Debian's package prometheus is not installed" });
+    t.pass('Prometheus finds them', {
+      skip: "NOT CHECKED: Debian's package prometheus is not installed",
+    });
     return;
   }
-  const urls = [1, 2].map((id) => `      - url: ${trio.addressOf(id)}${PATH}\n        refresh_interval: 1s\n`).join('');
-  const folder = t.testdir({ 'prometheus.yml': `scrape_configs:\n  - job_name: quorate\n    scrape_interval: 1s\n    http_sd_configs:\n${urls}` });
+  const urls = [1, 2]
+    .map((id) => `      - url: ${trio.addressOf(id)}${PATH}\n        refresh_interval: 1s\n`)
+    .join('');
+  const folder = t.testdir({
+    'prometheus.yml': `scrape_configs:\n  - job_name: quorate\n    scrape_interval: 1s\n    http_sd_configs:\n${urls}`,
+  });
   const address = `127.0.0.1:${await freePort()}`;
-  const flags = [`--config.file=${join(folder, 'prometheus.yml')}`, `--storage.tsdb.path=${join(folder, 'data')}`, `--web.listen-address=${address}`];
+  const flags = [
+    `--config.file=${join(folder, 'prometheus.yml')}`,
+    `--storage.tsdb.path=${join(folder, 'data')}`,
+    `--web.listen-address=${address}`,
+  ];
   const prometheus = spawn('prometheus', flags, { stdio: 'ignore' });
   const ended = once(prometheus, 'exit');
   let seen = 'no answer';
   const up = async (): Promise<boolean> => {
     const answer = await fetch(`http://${address}/api/v1/targets`).catch(() => null);
     if (answer?.status !== 200) return false;
-    const { data } = (await answer.json()) as { data: { activeTargets: { labels: { name: string }; health: string }[] } };
+    const { data } = (await answer.json()) as {
+      data: { activeTargets: { labels: { name: string }; health: string }[] };
+    };
     seen = data.activeTargets
       .map(({ labels, health }) => `${labels.name} ${health}`)
       .sort()

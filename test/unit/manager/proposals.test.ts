@@ -27,114 +27,134 @@ function log(answers: Placed[] = []): { blocks: Block[]; pack: (proposals: Propo
   };
 }
 
-t.test('proposals: are packed in order, answered separately, and refused beyond the limits', async (t) => {
-  const proposals = new Proposals({ commandsMax: 5, bytesMax: 1000, timeoutMs: 100 });
-  const { blocks, pack } = log();
-  const a = track(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
-  const b = track(proposals.add([submit('c')], 10, 'client', 0));
-  const c = track(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
-  const d = track(proposals.add([submit('w')], 10, 'worker', 0));
-  const e = track(proposals.add([submit('i')], 5000, 'internal', 0));
-  t.equal(pack(proposals), true);
-  t.equal(pack(proposals), false, 'nothing is left');
-  t.same(
-    blocks.map((block) => block.commands.map((command) => (command as { taskId: string }).taskId).join('')),
-    ['abcwi'],
-    'one block',
-  );
-  t.same([proposals.pendingCommands, proposals.pendingBytes], [5, 5030]);
-  const inFlight = proposals.take(logIndex(1), term(1));
-  t.not(inFlight, null);
-  proposals.answer(inFlight as NonNullable<typeof inFlight>, [1, 2, 3, 4, 5].map(ok));
-  await tick();
-  const revisions = (text: string): number[] => (JSON.parse(text) as { revision: number }[]).map((outcome) => outcome.revision);
-  t.same(
-    [a, b, d, e].map(({ text }) => revisions(text)),
-    [[1, 2], [3], [4], [5]],
-  );
-  t.equal(c.text, 'overloaded');
-  t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
-  const big = track(
-    proposals.add(
-      Array.from({ length: 9 }, () => submit('x')),
-      5000,
-      'client',
-      0,
-    ),
-  );
-  await tick();
-  t.equal(big.text, 'waiting', 'an oversized proposal is accepted when the queue is empty');
-});
+t.test(
+  'proposals: are packed in order, answered separately, and refused beyond the limits',
+  async (t) => {
+    const proposals = new Proposals({ commandsMax: 5, bytesMax: 1000, timeoutMs: 100 });
+    const { blocks, pack } = log();
+    const a = track(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
+    const b = track(proposals.add([submit('c')], 10, 'client', 0));
+    const c = track(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
+    const d = track(proposals.add([submit('w')], 10, 'worker', 0));
+    const e = track(proposals.add([submit('i')], 5000, 'internal', 0));
+    t.equal(pack(proposals), true);
+    t.equal(pack(proposals), false, 'nothing is left');
+    t.same(
+      blocks.map((block) =>
+        block.commands.map((command) => (command as { taskId: string }).taskId).join(''),
+      ),
+      ['abcwi'],
+      'one block',
+    );
+    t.same([proposals.pendingCommands, proposals.pendingBytes], [5, 5030]);
+    const inFlight = proposals.take(logIndex(1), term(1));
+    t.not(inFlight, null);
+    proposals.answer(inFlight as NonNullable<typeof inFlight>, [1, 2, 3, 4, 5].map(ok));
+    await tick();
+    const revisions = (text: string): number[] =>
+      (JSON.parse(text) as { revision: number }[]).map((outcome) => outcome.revision);
+    t.same(
+      [a, b, d, e].map(({ text }) => revisions(text)),
+      [[1, 2], [3], [4], [5]],
+    );
+    t.equal(c.text, 'overloaded');
+    t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+    const big = track(
+      proposals.add(
+        Array.from({ length: 9 }, () => submit('x')),
+        5000,
+        'client',
+        0,
+      ),
+    );
+    await tick();
+    t.equal(big.text, 'waiting', 'an oversized proposal is accepted when the queue is empty');
+  },
+);
 
-t.test('proposals: large ones get their own blocks, a block waits while the log is busy, and a refused block is not applied', async (t) => {
-  const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-  const { blocks, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
-  for (const id of ['a', 'b', 'c']) track(proposals.add([submit(id)], 600_000, 'client', 0));
-  t.equal(pack(proposals), true);
-  t.equal(blocks.length, 2, 'the second was packed, and found the log busy');
-  t.equal(proposals.ready, false, 'it is not retried immediately');
-  t.equal(pack(proposals), true);
-  t.equal(blocks.length, 3, 'the waiting block is offered again unchanged');
-  t.equal(proposals.blocksInFlight, 3);
+t.test(
+  'proposals: large ones get their own blocks, a block waits while the log is busy, and a refused block is not applied',
+  async (t) => {
+    const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
+    const { blocks, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
+    for (const id of ['a', 'b', 'c']) track(proposals.add([submit(id)], 600_000, 'client', 0));
+    t.equal(pack(proposals), true);
+    t.equal(blocks.length, 2, 'the second was packed, and found the log busy');
+    t.equal(proposals.ready, false, 'it is not retried immediately');
+    t.equal(pack(proposals), true);
+    t.equal(blocks.length, 3, 'the waiting block is offered again unchanged');
+    t.equal(proposals.blocksInFlight, 3);
 
-  const refused = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-  const seen = track(refused.add([submit('a')], 1, 'client', 0));
-  log(['refused']).pack(refused);
-  await tick();
-  t.equal(seen.text, 'noLeader');
-  t.equal(refused.pendingCommands, 0);
-});
+    const refused = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
+    const seen = track(refused.add([submit('a')], 1, 'client', 0));
+    log(['refused']).pack(refused);
+    await tick();
+    t.equal(seen.text, 'noLeader');
+    t.equal(refused.pendingCommands, 0);
+  },
+);
 
-t.test('proposals: when some writers of a block time out, each of the others gets the outcomes of its own commands', async (t) => {
-  const counts = [2, 1, 3, 1];
-  for (const busy of [false, true]) {
-    for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
-      const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-      let number = 0;
-      // The id of each command gives its position in the block.
-      const writers = counts.map((count, at) => {
-        const ids = Array.from({ length: count }, () => `${++number}`);
-        return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
-      });
-      const blocks: Block[] = [];
-      const answers: Placed[] = busy ? ['busy'] : [];
-      const pack = (): boolean =>
-        proposals.pack(
-          () => 1,
-          (block) => {
-            blocks.push(block);
-            return new Uint8Array(1);
-          },
-          () => answers.shift() ?? { index: logIndex(1), term: term(1) },
-          // The leader's own command comes last.
-          () => submit('own'),
+t.test(
+  'proposals: when some writers of a block time out, each of the others gets the outcomes of its own commands',
+  async (t) => {
+    const counts = [2, 1, 3, 1];
+    for (const busy of [false, true]) {
+      for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
+        const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
+        let number = 0;
+        // The id of each command gives its position in the block.
+        const writers = counts.map((count, at) => {
+          const ids = Array.from({ length: count }, () => `${++number}`);
+          return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
+        });
+        const blocks: Block[] = [];
+        const answers: Placed[] = busy ? ['busy'] : [];
+        const pack = (): boolean =>
+          proposals.pack(
+            () => 1,
+            (block) => {
+              blocks.push(block);
+              return new Uint8Array(1);
+            },
+            () => answers.shift() ?? { index: logIndex(1), term: term(1) },
+            // The leader's own command comes last.
+            () => submit('own'),
+          );
+        pack();
+        proposals.expire(100 + gaveUp * 10 - 1);
+        if (busy) pack();
+        const inFlight = proposals.take(logIndex(1), term(1));
+        t.equal(blocks[0]?.commands.length, number + 1);
+        proposals.answer(
+          inFlight as NonNullable<typeof inFlight>,
+          (inFlight?.block.commands ?? []).map(
+            (command) =>
+              ({ code: 'taskFinished', state: (command as { taskId: string }).taskId }) as never,
+          ),
         );
-      pack();
-      proposals.expire(100 + gaveUp * 10 - 1);
-      if (busy) pack();
-      const inFlight = proposals.take(logIndex(1), term(1));
-      t.equal(blocks[0]?.commands.length, number + 1);
-      proposals.answer(
-        inFlight as NonNullable<typeof inFlight>,
-        (inFlight?.block.commands ?? []).map((command) => ({ code: 'taskFinished', state: (command as { taskId: string }).taskId }) as never),
-      );
-      await tick();
-      const told = writers.map(({ seen }) =>
-        seen.text === 'outcomeUnknown' ? seen.text : (JSON.parse(seen.text) as { state: string }[]).map(({ state }) => state),
-      );
-      t.same(
-        told,
-        writers.map(({ ids }, at) => (at < gaveUp ? 'outcomeUnknown' : ids)),
-        `${gaveUp} of ${counts.length} gave up${busy ? ' while the log was busy' : ''}`,
-      );
-      t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+        await tick();
+        const told = writers.map(({ seen }) =>
+          seen.text === 'outcomeUnknown'
+            ? seen.text
+            : (JSON.parse(seen.text) as { state: string }[]).map(({ state }) => state),
+        );
+        t.same(
+          told,
+          writers.map(({ ids }, at) => (at < gaveUp ? 'outcomeUnknown' : ids)),
+          `${gaveUp} of ${counts.length} gave up${busy ? ' while the log was busy' : ''}`,
+        );
+        t.same([proposals.pendingCommands, proposals.pendingBytes], [0, 0]);
+      }
     }
-  }
-});
+  },
+);
 
 t.test('proposals: after a change of leader, each gets an accurate outcome', async (t) => {
   const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-  const placed = (index: number, inTerm: number): Placed => ({ index: logIndex(index), term: term(inTerm) });
+  const placed = (index: number, inTerm: number): Placed => ({
+    index: logIndex(index),
+    term: term(inTerm),
+  });
   const propose = (placement: Placed | null): { text: string } => {
     const seen = track(proposals.add([submit('x')], 1, 'client', 0));
     if (placement !== null) log([placement]).pack(proposals);
@@ -154,7 +174,11 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   t.equal(queued.text, 'noLeader', 'it never reached the log, so it is refused');
   t.equal(third.text, 'waiting', 'an entry of another term is a different entry');
   proposals.rejected(logIndex(7), term(1));
-  t.equal(proposals.take(logIndex(5), term(1)) === null, false, 'a block committed in its own term is answered');
+  t.equal(
+    proposals.take(logIndex(5), term(1)) === null,
+    false,
+    'a block committed in its own term is answered',
+  );
   t.equal(proposals.take(logIndex(6), term(3)), null, 'another entry has replaced it');
   await tick();
   t.same([first.text, second.text, third.text], ['waiting', 'outcomeUnknown', 'outcomeUnknown']);
@@ -184,7 +208,11 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   const never = propose(null);
   proposals.expire(200);
   await tick();
-  t.equal(never.text, 'noLeader', 'it timed out before reaching the log, so it was certainly not applied');
+  t.equal(
+    never.text,
+    'noLeader',
+    'it timed out before reaching the log, so it was certainly not applied',
+  );
   const remaining = propose(placed(13, 8));
   proposals.refuseAll(
     new (class extends Error {
@@ -196,50 +224,53 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   t.equal(proposals.pendingCommands, 2, 'the two that were taken out to be applied');
 });
 
-t.test('reads: waiting reads share a round, a lost round is retried, and each read is served at its index', async (t) => {
-  const reads = new Reads(5000, 1000);
-  const asked: number[] = [];
-  const ask = (context: number): boolean => {
-    asked.push(context);
-    return true;
-  };
-  const a = track(reads.add(0));
-  const b = track(reads.add(0));
-  reads.begin(0, ask);
-  const c = track(reads.add(1));
-  t.same(asked, [1]);
-  reads.begin(1, ask);
-  reads.granted(1, true, logIndex(10));
-  reads.applied(logIndex(9));
-  await tick();
-  t.equal(a.text, 'waiting', 'not before its index is applied');
-  reads.applied(logIndex(10));
-  await tick();
-  t.same([a.text, b.text, c.text], [undefined, undefined, 'waiting'] as never);
-  reads.expire(1000);
-  reads.begin(1001, ask);
-  t.same(asked, [1, 2], 'not lost yet');
-  reads.expire(1002);
-  reads.begin(1002, ask);
-  t.same(asked, [1, 2, 3], 'retried with a new number');
-  reads.granted(2, true, logIndex(1));
-  reads.applied(logIndex(100));
-  await tick();
-  t.equal(c.text, 'waiting', 'an answer to the previous round is ignored (trap A45)');
-  reads.granted(3, false, logIndex(0));
-  await tick();
-  t.equal(c.text, 'noLeader');
-  const d = track(reads.add(2000));
-  reads.expire(7000);
-  await tick();
-  t.equal(d.text, 'noLeader');
-  const e = track(reads.add(8000));
-  reads.begin(8000, () => false);
-  await tick();
-  t.equal(e.text, 'noLeader');
-  for (let round = 0; round < 6; round += 1) {
-    track(reads.add(9000));
-    reads.begin(9000, ask);
-  }
-  t.equal(asked.length, 7, 'at most four rounds at once');
-});
+t.test(
+  'reads: waiting reads share a round, a lost round is retried, and each read is served at its index',
+  async (t) => {
+    const reads = new Reads(5000, 1000);
+    const asked: number[] = [];
+    const ask = (context: number): boolean => {
+      asked.push(context);
+      return true;
+    };
+    const a = track(reads.add(0));
+    const b = track(reads.add(0));
+    reads.begin(0, ask);
+    const c = track(reads.add(1));
+    t.same(asked, [1]);
+    reads.begin(1, ask);
+    reads.granted(1, true, logIndex(10));
+    reads.applied(logIndex(9));
+    await tick();
+    t.equal(a.text, 'waiting', 'not before its index is applied');
+    reads.applied(logIndex(10));
+    await tick();
+    t.same([a.text, b.text, c.text], [undefined, undefined, 'waiting'] as never);
+    reads.expire(1000);
+    reads.begin(1001, ask);
+    t.same(asked, [1, 2], 'not lost yet');
+    reads.expire(1002);
+    reads.begin(1002, ask);
+    t.same(asked, [1, 2, 3], 'retried with a new number');
+    reads.granted(2, true, logIndex(1));
+    reads.applied(logIndex(100));
+    await tick();
+    t.equal(c.text, 'waiting', 'an answer to the previous round is ignored (trap A45)');
+    reads.granted(3, false, logIndex(0));
+    await tick();
+    t.equal(c.text, 'noLeader');
+    const d = track(reads.add(2000));
+    reads.expire(7000);
+    await tick();
+    t.equal(d.text, 'noLeader');
+    const e = track(reads.add(8000));
+    reads.begin(8000, () => false);
+    await tick();
+    t.equal(e.text, 'noLeader');
+    for (let round = 0; round < 6; round += 1) {
+      track(reads.add(9000));
+      reads.begin(9000, ask);
+    }
+    t.equal(asked.length, 7, 'at most four rounds at once');
+  },
+);

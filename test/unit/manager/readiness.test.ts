@@ -1,11 +1,19 @@
-/** may-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual time. */
+/**
+ * may-stop, /readyz and the end of a repair, in clusters where nothing else happens. Uses virtual
+ * time.
+ */
 import t from 'tap';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
 import { VirtualCluster, type VirtualManager } from './logic-kit.js';
 
 async function open(witnesses: number[] = []) {
   const writeMs = new Map<number, number>();
-  const sim = await VirtualCluster.open({ managers: 3, witnesses, writeMs: (id) => writeMs.get(id) ?? 1, raft: { appendBytesMax: 200, inflightCountMax: 1 } });
+  const sim = await VirtualCluster.open({
+    managers: 3,
+    witnesses,
+    writeMs: (id) => writeMs.get(id) ?? 1,
+    raft: { appendBytesMax: 200, inflightCountMax: 1 },
+  });
   await sim.elapse(5000);
   const [healthy, faulty] = sim.followers as [VirtualManager, VirtualManager];
   return {
@@ -13,12 +21,17 @@ async function open(witnesses: number[] = []) {
     writeMs,
     healthy,
     faulty,
-    mayStop: ({ config }: VirtualManager) => sim.wait(sim.call(sim.leader, 'mayStopManager', { params: { id: config.name } })),
-    problemOf: ({ replica, process }: VirtualManager) => sim.wait(new Readiness(replica, process.clock).check()),
+    mayStop: ({ config }: VirtualManager) =>
+      sim.wait(sim.call(sim.leader, 'mayStopManager', { params: { id: config.name } })),
+    problemOf: ({ replica, process }: VirtualManager) =>
+      sim.wait(new Readiness(replica, process.clock).check()),
   };
 }
 
-/** Restores a copy of the disk that was taken while the manager ran, and before it acknowledged the task `later`. */
+/**
+ * Restores a copy of the disk that was taken while the manager ran, and before it acknowledged the
+ * task `later`.
+ */
 async function restoreSnapshot(sim: VirtualCluster, manager: VirtualManager): Promise<void> {
   const copy = manager.disk.copy();
   await sim.wait(sim.submit(sim.leader, { id: 'later' }));
@@ -29,45 +42,68 @@ async function restoreSnapshot(sim: VirtualCluster, manager: VirtualManager): Pr
   await sim.until(() => manager.replica.repair !== null, 'the repair begins');
 }
 
-t.test('in a healthy cluster every manager is ready and may stop, also with a witness', async (t) => {
-  for (const witnesses of [[], [3]]) {
-    const { sim, mayStop, problemOf } = await open(witnesses);
-    for (const manager of sim.managers) t.same([await problemOf(manager), (await mayStop(manager)).ok], [null, true]);
-  }
-});
+t.test(
+  'in a healthy cluster every manager is ready and may stop, also with a witness',
+  async (t) => {
+    for (const witnesses of [[], [3]]) {
+      const { sim, mayStop, problemOf } = await open(witnesses);
+      for (const manager of sim.managers)
+        t.same([await problemOf(manager), (await mayStop(manager)).ok], [null, true]);
+    }
+  },
+);
 
-t.test('a follower whose sync hangs is not ready, and no other manager may stop or leave', async (t) => {
-  const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
-  writeMs.set(faulty.id, 30_000);
-  t.match(await problemOf(faulty), /disk has not synced/);
-  t.equal(await problemOf(healthy), null);
-  for (const manager of [healthy, sim.leader]) t.match(await mayStop(manager), { ok: false, code: 'quorumAtRisk', reason: `; ${faulty.config.name} ` });
-  for (const route of ['removeManager', 'demoteManager'] as const)
-    t.equal(await sim.codeOf(sim.call(sim.leader, route, { params: { id: healthy.config.name } })), 'quorumAtRisk');
-  t.match(await mayStop(faulty), { ok: true });
-  writeMs.clear();
-  await sim.elapse(30_000);
-  t.same([await problemOf(faulty), (await mayStop(healthy)).ok], [null, true]);
-});
+t.test(
+  'a follower whose sync hangs is not ready, and no other manager may stop or leave',
+  async (t) => {
+    const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
+    writeMs.set(faulty.id, 30_000);
+    t.match(await problemOf(faulty), /disk has not synced/);
+    t.equal(await problemOf(healthy), null);
+    for (const manager of [healthy, sim.leader])
+      t.match(await mayStop(manager), {
+        ok: false,
+        code: 'quorumAtRisk',
+        reason: `; ${faulty.config.name} `,
+      });
+    for (const route of ['removeManager', 'demoteManager'] as const)
+      t.equal(
+        await sim.codeOf(sim.call(sim.leader, route, { params: { id: healthy.config.name } })),
+        'quorumAtRisk',
+      );
+    t.match(await mayStop(faulty), { ok: true });
+    writeMs.clear();
+    await sim.elapse(30_000);
+    t.same([await problemOf(faulty), (await mayStop(healthy)).ok], [null, true]);
+  },
+);
 
-t.test('a follower that needs long for a few entries is not ready, and no other manager may stop', async (t) => {
-  const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
-  writeMs.set(faulty.id, 200);
-  for (let count = 0; count < 200; count++) await sim.wait(sim.submit(sim.leader));
-  t.match(await problemOf(faulty), /catching up/);
-  t.match(await mayStop(healthy), { ok: false });
-});
+t.test(
+  'a follower that needs long for a few entries is not ready, and no other manager may stop',
+  async (t) => {
+    const { sim, writeMs, healthy, faulty, mayStop, problemOf } = await open();
+    writeMs.set(faulty.id, 200);
+    for (let count = 0; count < 200; count++) await sim.wait(sim.submit(sim.leader));
+    t.match(await problemOf(faulty), /catching up/);
+    t.match(await mayStop(healthy), { ok: false });
+  },
+);
 
-t.test('a follower restored from a snapshot of its current run votes again in the same term', async (t) => {
-  const { sim, faulty } = await open();
-  const { term } = sim.leader.replica.status();
-  await restoreSnapshot(sim, faulty);
-  await sim.until(() => faulty.replica.repair === null, 'the repair ends', 1000);
-  t.equal(faulty.replica.status().term, term);
-  sim.crash(sim.leader);
-  await sim.until(() => sim.leading !== null, 'a new leader');
-  t.match(await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'later' } })), { state: 'pending' });
-});
+t.test(
+  'a follower restored from a snapshot of its current run votes again in the same term',
+  async (t) => {
+    const { sim, faulty } = await open();
+    const { term } = sim.leader.replica.status();
+    await restoreSnapshot(sim, faulty);
+    await sim.until(() => faulty.replica.repair === null, 'the repair ends', 1000);
+    t.equal(faulty.replica.status().term, term);
+    sim.crash(sim.leader);
+    await sim.until(() => sim.leading !== null, 'a new leader');
+    t.match(await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'later' } })), {
+      state: 'pending',
+    });
+  },
+);
 
 t.test('a follower under repair does not count, even without lag', async (t) => {
   const { sim, healthy, faulty, mayStop, problemOf } = await open();
@@ -81,12 +117,18 @@ t.test('a follower under repair does not count, even without lag', async (t) => 
   t.match(await mayStop(healthy), { ok: false });
   t.equal(faulty.replica.status().commit, sim.leader.replica.status().commit);
   t.match(await problemOf(faulty), /damaged/);
-  t.match((await sim.wait(sim.call(faulty, 'getCluster', {}))).notices.join(), `Manager ${faulty.config.name} does not vote`);
+  t.match(
+    (await sim.wait(sim.call(faulty, 'getCluster', {}))).notices.join(),
+    `Manager ${faulty.config.name} does not vote`,
+  );
 });
 
 t.test('the warning about a silent manager gives its name', async (t) => {
   const { sim, faulty } = await open();
   sim.crash(faulty);
   await sim.elapse(3000);
-  t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(), `Manager ${faulty.config.name} does not answer`);
+  t.match(
+    (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(),
+    `Manager ${faulty.config.name} does not answer`,
+  );
 });

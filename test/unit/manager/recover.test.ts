@@ -1,4 +1,7 @@
-/** How `quorate recover` changes a survivor's directory. lost-majority.test.ts covers it with running managers. */
+/**
+ * How `quorate recover` changes a survivor's directory. lost-majority.test.ts covers it with
+ * running managers.
+ */
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -16,11 +19,25 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   t.teardown(() => rm(directory, { recursive: true, force: true }));
   const { bootstrap } = founded(3);
   const open = (): Promise<Storage> =>
-    openLevelStorage({ directory, clusterId: 'c', serverId: serverId(2), bootstrap, tailBytesMax: 1 << 20, randomIncarnation: () => 'i' });
+    openLevelStorage({
+      directory,
+      clusterId: 'c',
+      serverId: serverId(2),
+      bootstrap,
+      tailBytesMax: 1 << 20,
+      randomIncarnation: () => 'i',
+    });
   await (await open()).close();
 
   const recovery = await Recovery.open(directory);
-  t.match(recovery.survivor, { clusterId: 'c', name: 'm2', era: '2.test', lastIndex: 0, tasks: 0, others: [{ name: 'm1' }, { name: 'm3' }] });
+  t.match(recovery.survivor, {
+    clusterId: 'c',
+    name: 'm2',
+    era: '2.test',
+    lastIndex: 0,
+    tasks: 0,
+    others: [{ name: 'm1' }, { name: 'm3' }],
+  });
   const era = await recovery.begin(systemRandom);
   await recovery.close();
 

@@ -1,4 +1,7 @@
-/** A cluster with TLS is lost and restored from a backup. It starts paused, and its worker reconnects unchanged. */
+/**
+ * A cluster with TLS is lost and restored from a backup. It starts paused, and its worker
+ * reconnects unchanged.
+ */
 import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { readdir } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -10,7 +13,10 @@ import { createHttpCall, download } from '../../../src/client/http-call.js';
 import { Client } from '../../../src/client/client.js';
 import { silentLogger } from '../../../src/logger.js';
 import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup/file.js';
-import { keepFirstRecoveryKey, makeFirstToken } from '../../../src/manager/founding/initial-access.js';
+import {
+  keepFirstRecoveryKey,
+  makeFirstToken,
+} from '../../../src/manager/founding/initial-access.js';
 import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
 import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
 import { authoritiesOf, restore } from '../../../src/manager/founding/restore.js';
@@ -34,7 +40,14 @@ t.test('only the matching recovery key opens a sealed secret', async (t) => {
   t.notSame(sealFor(mine.publicKey, 'a secret'), sealed, 'the ciphertext differs each time');
   t.equal(unseal(other.text, sealed), null);
   t.equal(unseal('nonsense', sealed), null);
-  t.equal(unseal(mine.text, { ...sealed, box: `${sealed.box.startsWith('A') ? 'B' : 'A'}${sealed.box.slice(1)}` }), null, 'tampering is detected');
+  t.equal(
+    unseal(mine.text, {
+      ...sealed,
+      box: `${sealed.box.startsWith('A') ? 'B' : 'A'}${sealed.box.slice(1)}`,
+    }),
+    null,
+    'tampering is detected',
+  );
 });
 
 interface House {
@@ -52,7 +65,12 @@ async function open(t: Test): Promise<House> {
   const intent = intentToFound(systemRandom);
   const clusterId = intent.founds as string;
   await prepare(directory, intent);
-  const token = makeFirstToken(systemRandom, directory, { clusterId, authority: makeFirstAuthority(systemRandom, directory, clusterId, wallMs) }, wallMs);
+  const token = makeFirstToken(
+    systemRandom,
+    directory,
+    { clusterId, authority: makeFirstAuthority(systemRandom, directory, clusterId, wallMs) },
+    wallMs,
+  );
   const recovery = makeRecoveryKey();
   keepFirstRecoveryKey(directory, recovery.publicKey);
   const [api, peer] = [await freePort(), await freePort()];
@@ -71,8 +89,17 @@ async function open(t: Test): Promise<House> {
     address,
     token,
     start: async (data) => {
-      const flags = { data, name: 'm1', tls: true, listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
-      const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) })) as RunningManager;
+      const flags = {
+        data,
+        name: 'm1',
+        tls: true,
+        listen: `127.0.0.1:${api}`,
+        listenPeer: `127.0.0.1:${peer}`,
+      };
+      const manager = (await openManager(flags, {
+        logger: () => silentLogger,
+        stop: new Promise(() => {}),
+      })) as RunningManager;
       t.teardown(() => manager.stop());
       await until(() => manager.replica.leadership !== null, 'it leads');
       return manager;
@@ -88,111 +115,149 @@ async function backupOf({ address, token, folder }: House): Promise<Backup> {
   return openBackup(file);
 }
 
-t.test('a lost cluster is restored from its backup, paused, and its worker reconnects', async (t) => {
-  const house = await open(t);
-  const { folder, client, recoveryKey } = house;
-  const old = await house.start(join(folder, 'first'));
-  await until(() => old.replica.state.access.recoveryKey !== null && old.replica.state.access.authorities.length === 1, 'what init made is in the state');
+t.test(
+  'a lost cluster is restored from its backup, paused, and its worker reconnects',
+  async (t) => {
+    const house = await open(t);
+    const { folder, client, recoveryKey } = house;
+    const old = await house.start(join(folder, 'first'));
+    await until(
+      () =>
+        old.replica.state.access.recoveryKey !== null &&
+        old.replica.state.access.authorities.length === 1,
+      'what init made is in the state',
+    );
 
-  const started: string[] = [];
-  const ended: string[] = [];
-  let hold = true;
-  const worker = new Worker({
-    nodeId: 'n1',
-    managers: [house.address],
-    token: house.token,
-    state: join(folder, 'worker'),
-    capacity: { slots: 1 },
-    logger: silentLogger,
-    handlers: {
-      work: async (_input, { taskId, signal }) => {
-        started.push(taskId);
-        if (!hold || taskId === 'done') return taskId;
-        await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()));
-        ended.push(taskId);
-        throw signal.reason;
+    const started: string[] = [];
+    const ended: string[] = [];
+    let hold = true;
+    const worker = new Worker({
+      nodeId: 'n1',
+      managers: [house.address],
+      token: house.token,
+      state: join(folder, 'worker'),
+      capacity: { slots: 1 },
+      logger: silentLogger,
+      handlers: {
+        work: async (_input, { taskId, signal }) => {
+          started.push(taskId);
+          if (!hold || taskId === 'done') return taskId;
+          await new Promise<void>((resolve) => signal.addEventListener('abort', () => resolve()));
+          ended.push(taskId);
+          throw signal.reason;
+        },
       },
-    },
-  });
-  await worker.start();
-  t.teardown(() => worker.stop());
-  const run = { type: 'handler', name: 'work' } as const;
-  await client.submit({ id: 'done', run });
-  await client.waitFor('done');
-  for (const id of ['running', 'waiting']) await client.submit({ id, run, attemptsMax: 3, backoffMs: 0 });
-  await until(() => started.includes('running'), 'a task runs');
+    });
+    await worker.start();
+    t.teardown(() => worker.stop());
+    const run = { type: 'handler', name: 'work' } as const;
+    await client.submit({ id: 'done', run });
+    await client.waitFor('done');
+    for (const id of ['running', 'waiting'])
+      await client.submit({ id, run, attemptsMax: 3, backoffMs: 0 });
+    await until(() => started.includes('running'), 'a task runs');
 
-  const backup = await backupOf(house);
-  t.match(backup.head, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
-  const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
-  t.notMatch(content, /PRIVATE KEY/, 'the key of the certificate authority is not stored in the clear');
-  const { epoch, session } = old.replica.state;
-  await client.submit({ id: 'later', run });
-  await old.stop();
+    const backup = await backupOf(house);
+    t.match(backup.head, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
+    const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
+    t.notMatch(
+      content,
+      /PRIVATE KEY/,
+      'the key of the certificate authority is not stored in the clear',
+    );
+    const { epoch, session } = old.replica.state;
+    await client.submit({ id: 'later', run });
+    await old.stop();
 
-  t.throws(() => authoritiesOf(backup.head, makeRecoveryKey().text), { code: 'recoveryKeyWrong' });
-  const authorities = authoritiesOf(backup.head, recoveryKey);
-  t.same(authorities, readKeyring(join(folder, 'first'))?.authorities);
-  const data = join(folder, 'second');
-  const { era } = await restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT });
-  await t.rejects(
-    restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT }),
-    { code: 'invalidConfig' },
-    'the directory is not empty any more',
-  );
+    t.throws(() => authoritiesOf(backup.head, makeRecoveryKey().text), {
+      code: 'recoveryKeyWrong',
+    });
+    const authorities = authoritiesOf(backup.head, recoveryKey);
+    t.same(authorities, readKeyring(join(folder, 'first'))?.authorities);
+    const data = join(folder, 'second');
+    const { era } = await restore(backup, {
+      directory: data,
+      name: 'm1',
+      takeOver: { authorities },
+      ...AT,
+    });
+    await t.rejects(
+      restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT }),
+      { code: 'invalidConfig' },
+      'the directory is not empty any more',
+    );
 
-  const next = await house.start(data);
-  t.equal(`${next.replica.members.book.era.number}.${next.replica.members.book.era.word}`, era);
-  await until(() => next.replica.state.nodes.get('n1' as never)?.state === 'ready', 'the worker is back, with the certificate that it has');
-  await until(() => ended.includes('running'), 'it has ended what it ran');
-  t.equal(worker.nodeId, 'n1');
-  t.equal((await client.getTask('done')).state, 'succeeded', 'earlier tasks are restored');
-  await t.rejects(client.getTask('later'), { code: 'taskNotFound' }, 'tasks submitted after the backup are lost');
-  t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
-  t.ok(next.replica.state.session >= session + 2 ** 40);
-  t.same([...next.replica.state.paused.keys()].length, 1);
-  hold = false;
-  await client.submit({ id: 'new', run });
-  for (const id of ['running', 'waiting', 'new']) t.equal((await client.getTask(id)).state, 'pending', id);
-  t.same(started, ['done', 'running'], 'nothing starts until the cluster is resumed');
-  await client.resume();
-  for (const id of ['running', 'waiting', 'new']) t.equal((await client.waitFor(id)).state, 'succeeded', id);
-  await until(async () => (await client.listManagers()).managers[0]?.api === house.address, 'it has announced its new address');
-});
+    const next = await house.start(data);
+    t.equal(`${next.replica.members.book.era.number}.${next.replica.members.book.era.word}`, era);
+    await until(
+      () => next.replica.state.nodes.get('n1' as never)?.state === 'ready',
+      'the worker is back, with the certificate that it has',
+    );
+    await until(() => ended.includes('running'), 'it has ended what it ran');
+    t.equal(worker.nodeId, 'n1');
+    t.equal((await client.getTask('done')).state, 'succeeded', 'earlier tasks are restored');
+    await t.rejects(
+      client.getTask('later'),
+      { code: 'taskNotFound' },
+      'tasks submitted after the backup are lost',
+    );
+    t.ok(next.replica.state.epoch >= epoch + 2 ** 40, 'no epoch is reused');
+    t.ok(next.replica.state.session >= session + 2 ** 40);
+    t.same([...next.replica.state.paused.keys()].length, 1);
+    hold = false;
+    await client.submit({ id: 'new', run });
+    for (const id of ['running', 'waiting', 'new'])
+      t.equal((await client.getTask(id)).state, 'pending', id);
+    t.same(started, ['done', 'running'], 'nothing starts until the cluster is resumed');
+    await client.resume();
+    for (const id of ['running', 'waiting', 'new'])
+      t.equal((await client.waitFor(id)).state, 'succeeded', id);
+    await until(
+      async () => (await client.listManagers()).managers[0]?.api === house.address,
+      'it has announced its new address',
+    );
+  },
+);
 
-t.test('without the recovery key a new certificate authority is used, and a truncated state leaves an empty directory', async (t) => {
-  const house = await open(t);
-  const { folder } = house;
-  const old = await house.start(join(folder, 'first'));
-  await until(() => old.replica.state.access.authorities.length === 1, 'the authority');
-  await house.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
-  const backup = await backupOf(house);
-  await old.stop();
-  const data = join(folder, 'second');
-  const broken: Backup = {
-    ...backup,
-    async *chunks() {
-      for await (const chunk of backup.chunks()) {
-        yield chunk;
-        throw new Error('the disk broke');
-      }
-    },
-  };
-  const how = { directory: data, name: 'm1', takeOver: { authorities: null }, ...AT };
-  const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
-  await t.rejects(restore(other, how), { code: 'backupFormat' });
-  await t.rejects(
-    restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how),
-    { code: 'backupFormat' },
-    'a backup of a newer cluster version is refused',
-  );
-  t.notOk(existsSync(data), 'nothing was touched');
-  await t.rejects(restore(broken, how), { message: 'the disk broke' });
-  t.equal(await readIdentity(data), null, 'the directory has no identity');
-  await restore(backup, how);
-  t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
-  const next = await house.start(data);
-  await until(() => next.replica.state.access.authorities.length === 1, 'the new authority');
-  t.not(next.replica.state.access.authorities[0]?.certificate, readKeyring(join(folder, 'first'))?.authorities[0]?.certificate);
-  t.ok(next.replica.state.tasks.has('a' as never));
-});
+t.test(
+  'without the recovery key a new certificate authority is used, and a truncated state leaves an empty directory',
+  async (t) => {
+    const house = await open(t);
+    const { folder } = house;
+    const old = await house.start(join(folder, 'first'));
+    await until(() => old.replica.state.access.authorities.length === 1, 'the authority');
+    await house.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
+    const backup = await backupOf(house);
+    await old.stop();
+    const data = join(folder, 'second');
+    const broken: Backup = {
+      ...backup,
+      async *chunks() {
+        for await (const chunk of backup.chunks()) {
+          yield chunk;
+          throw new Error('the disk broke');
+        }
+      },
+    };
+    const how = { directory: data, name: 'm1', takeOver: { authorities: null }, ...AT };
+    const other = { ...backup, head: { ...backup.head, recordVersion: 1 } };
+    await t.rejects(restore(other, how), { code: 'backupFormat' });
+    await t.rejects(
+      restore({ ...backup, head: { ...backup.head, clusterVersion: 99 } }, how),
+      { code: 'backupFormat' },
+      'a backup of a newer cluster version is refused',
+    );
+    t.notOk(existsSync(data), 'nothing was touched');
+    await t.rejects(restore(broken, how), { message: 'the disk broke' });
+    t.equal(await readIdentity(data), null, 'the directory has no identity');
+    await restore(backup, how);
+    t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
+    const next = await house.start(data);
+    await until(() => next.replica.state.access.authorities.length === 1, 'the new authority');
+    t.not(
+      next.replica.state.access.authorities[0]?.certificate,
+      readKeyring(join(folder, 'first'))?.authorities[0]?.certificate,
+    );
+    t.ok(next.replica.state.tasks.has('a' as never));
+  },
+);

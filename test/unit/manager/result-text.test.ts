@@ -3,19 +3,33 @@ import t from 'tap';
 import { textOf } from '../../../src/manager/api/http/result-text.js';
 import type { SubmitResult } from '../../../src/protocol/schemas.js';
 
-const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({ id, state: 'pending', existing: false, revision: 7, error: null, ...more });
+const done = (id: string, more: Partial<SubmitResult> = {}): SubmitResult => ({
+  id,
+  state: 'pending',
+  existing: false,
+  revision: 7,
+  error: null,
+  ...more,
+});
 const results: SubmitResult[] = [
   done('a'),
   done('A.b_c:d-9', { existing: true, state: 'succeeded', revision: 0 }),
   done('x'.repeat(128), { revision: Number.MAX_SAFE_INTEGER, state: 'assigned' }),
-  done('c', { state: null, revision: 0, error: { code: 'taskConflict', detail: 'a "quoted"\n text, ümläuts' } }),
+  done('c', {
+    state: null,
+    revision: 0,
+    error: { code: 'taskConflict', detail: 'a "quoted"\n text, ümläuts' },
+  }),
   done('d', { state: null }),
 ];
 
 t.test('submit answers match JSON.stringify for one, many, no and refused tasks', async (t) => {
   for (const one of results) t.equal(textOf('submitTasks', one), JSON.stringify(one), one.id);
   t.equal(textOf('submitTasks', { results }), JSON.stringify({ results }));
-  t.equal(textOf('submitTasks', { results: results.slice(0, 1) }), JSON.stringify({ results: results.slice(0, 1) }));
+  t.equal(
+    textOf('submitTasks', { results: results.slice(0, 1) }),
+    JSON.stringify({ results: results.slice(0, 1) }),
+  );
   t.equal(textOf('submitTasks', { results: [] }), JSON.stringify({ results: [] }));
 });
 

@@ -14,47 +14,82 @@ const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;
 const TASK = { run: { type: 'handler', name: 'work' } } as const;
 /** Infrequent ticks make an hour of virtual time cheap. */
-const SLOW: VirtualClusterOptions = { timing: { tickMs: 500, workerHeartbeatMs: 60_000, leaseMs: 600_000 } };
+const SLOW: VirtualClusterOptions = {
+  timing: { tickMs: 500, workerHeartbeatMs: 60_000, leaseMs: 600_000 },
+};
 
 const put = (sim: VirtualCluster, body: Partial<ScheduleBody>): Promise<ScheduleView> =>
   sim.wait(sim.call(sim.leader, 'putSchedule', { body: { id: 'nightly', task: TASK, ...body } }));
 /** The ids of all tasks, as the leader knows them. */
 const tasks = async (sim: VirtualCluster): Promise<string[]> =>
-  (await sim.wait(sim.call(sim.leader, 'listTasks', { query: { limit: 1000 } }))).tasks.map(({ id }) => id).sort();
+  (await sim.wait(sim.call(sim.leader, 'listTasks', { query: { limit: 1000 } }))).tasks
+    .map(({ id }) => id)
+    .sort();
 
-t.test('missed runs: either the newest of the last hour is run, or all of them up to 100', async (t) => {
-  const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
-  const hourly = { type: 'every', everyMs: HOUR } as const;
-  const at = Date.parse('2027-01-01T12:00:30Z');
-  const due = at - 30_000;
-  const dues = (timetable: typeof minutely | typeof hourly, missed: 'one' | 'all', dueAtMs: number) => duesOf({ timetable, missed, dueAtMs }, at);
-  t.same(dues(minutely, 'one', due), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
-  t.same(dues(minutely, 'one', due - 5 * MINUTE), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
-  t.same(dues(minutely, 'one', due - 500 * HOUR), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
-  t.same(dues(hourly, 'one', at - 30 * MINUTE), { runs: [at - 30 * MINUTE], leftOut: 0, nextMs: at + 30 * MINUTE });
-  t.same(dues(hourly, 'one', at - 90 * MINUTE), { runs: [at - 30 * MINUTE], leftOut: 0, nextMs: at + 30 * MINUTE });
-  t.equal(nextDue(hourly, at, due + 2 * HOUR), due + 2 * HOUR, 'a pause that ends before the due time changes nothing');
-  const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
-  t.same(duesOf({ timetable: daily, missed: 'one', dueAtMs: due - 9 * HOUR }, at), { runs: [], leftOut: 0, nextMs: due + 15 * HOUR }, 'more than an hour ago');
-  t.same(duesOf({ timetable: daily, missed: 'all', dueAtMs: due - 33 * HOUR }, at), {
-    runs: [due - 33 * HOUR, due - 9 * HOUR],
-    leftOut: 0,
-    nextMs: due + 15 * HOUR,
-  });
-  const many = dues(minutely, 'all', due - 149 * MINUTE);
-  t.same(
-    [many.runs.length, many.runs[0], many.leftOut, many.nextMs],
-    [100, due - 149 * MINUTE, 50, due + MINUTE],
-    'the oldest run first, and the rest are counted',
-  );
-  const intervals = dues(hourly, 'all', at - 1000 * HOUR);
-  t.same([intervals.runs.length, intervals.leftOut, intervals.nextMs], [100, 901, at + HOUR]);
-  t.same(
-    duesOf({ timetable: { type: 'once', atMs: 5 }, missed: 'one', dueAtMs: 5 }, at),
-    { runs: [5], leftOut: 0, nextMs: null },
-    'a one-off run is never too late',
-  );
-});
+t.test(
+  'missed runs: either the newest of the last hour is run, or all of them up to 100',
+  async (t) => {
+    const minutely = { type: 'cron', pattern: '* * * * *', timeZone: 'UTC' } as const;
+    const hourly = { type: 'every', everyMs: HOUR } as const;
+    const at = Date.parse('2027-01-01T12:00:30Z');
+    const due = at - 30_000;
+    const dues = (
+      timetable: typeof minutely | typeof hourly,
+      missed: 'one' | 'all',
+      dueAtMs: number,
+    ) => duesOf({ timetable, missed, dueAtMs }, at);
+    t.same(dues(minutely, 'one', due), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
+    t.same(dues(minutely, 'one', due - 5 * MINUTE), {
+      runs: [due],
+      leftOut: 0,
+      nextMs: due + MINUTE,
+    });
+    t.same(dues(minutely, 'one', due - 500 * HOUR), {
+      runs: [due],
+      leftOut: 0,
+      nextMs: due + MINUTE,
+    });
+    t.same(dues(hourly, 'one', at - 30 * MINUTE), {
+      runs: [at - 30 * MINUTE],
+      leftOut: 0,
+      nextMs: at + 30 * MINUTE,
+    });
+    t.same(dues(hourly, 'one', at - 90 * MINUTE), {
+      runs: [at - 30 * MINUTE],
+      leftOut: 0,
+      nextMs: at + 30 * MINUTE,
+    });
+    t.equal(
+      nextDue(hourly, at, due + 2 * HOUR),
+      due + 2 * HOUR,
+      'a pause that ends before the due time changes nothing',
+    );
+    const daily = { type: 'cron', pattern: '0 3 * * *', timeZone: 'UTC' } as const;
+    t.same(
+      duesOf({ timetable: daily, missed: 'one', dueAtMs: due - 9 * HOUR }, at),
+      { runs: [], leftOut: 0, nextMs: due + 15 * HOUR },
+      'more than an hour ago',
+    );
+    t.same(duesOf({ timetable: daily, missed: 'all', dueAtMs: due - 33 * HOUR }, at), {
+      runs: [due - 33 * HOUR, due - 9 * HOUR],
+      leftOut: 0,
+      nextMs: due + 15 * HOUR,
+    });
+    const many = dues(minutely, 'all', due - 149 * MINUTE);
+    t.same(
+      [many.runs.length, many.runs[0], many.leftOut, many.nextMs],
+      [100, due - 149 * MINUTE, 50, due + MINUTE],
+      'the oldest run first, and the rest are counted',
+    );
+    const intervals = dues(hourly, 'all', at - 1000 * HOUR);
+    t.same([intervals.runs.length, intervals.leftOut, intervals.nextMs], [100, 901, at + HOUR]);
+    t.same(
+      duesOf({ timetable: { type: 'once', atMs: 5 }, missed: 'one', dueAtMs: 5 }, at),
+      { runs: [5], leftOut: 0, nextMs: null },
+      'a one-off run is never too late',
+    );
+  },
+);
 
 t.test('an invalid schedule is refused, with the field and the reason', async (t) => {
   const sim = await VirtualCluster.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });
@@ -64,15 +99,24 @@ t.test('an invalid schedule is refused, with the field and the reason', async (t
   await refused({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
   await refused({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
   await refused({ cron: '0 25 * * *' }, /^schedule\.cron: .*hour: 25/);
-  await refused({ cron: '0 0 * * *', timeZone: 'Europe/Berln' }, /^schedule\.timeZone: "Europe\/Berln" is not a time zone/);
-  await refused({ every: '10m', timeZone: 'UTC' }, /^schedule\.timeZone: it can only be used with cron/);
+  await refused(
+    { cron: '0 0 * * *', timeZone: 'Europe/Berln' },
+    /^schedule\.timeZone: "Europe\/Berln" is not a time zone/,
+  );
+  await refused(
+    { every: '10m', timeZone: 'UTC' },
+    /^schedule\.timeZone: it can only be used with cron/,
+  );
   await refused({ every: 999 }, /^schedule\.every: 999 is not an interval of a second or more/);
   await refused({ every: '99999999999999999999d' }, /^schedule\.every/);
   await refused({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
   await refused({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
   await refused({}, /^schedule\.cron: give one of cron, every and at, not none/);
   await refused({ every: '1h', cron: '* * * * *' }, /not several/);
-  await refused({ every: '1h', overlap: 'skip', task: { ...TASK, unique: 'mine' } }, /^schedule\.overlap: skip uses a unique key itself/);
+  await refused(
+    { every: '1h', overlap: 'skip', task: { ...TASK, unique: 'mine' } },
+    /^schedule\.overlap: skip uses a unique key itself/,
+  );
   t.equal(sim.leader.replica.state.schedules.size, 0);
 });
 
@@ -98,65 +142,94 @@ t.test('a schedule can be shown, run, paused, resumed, changed, listed and remov
   await sim.elapse(3 * ten);
   t.match(await change('resumeSchedule'), { paused: false, next: [first + 4 * ten] });
   await sim.elapse(ten);
-  t.same(await tasks(sim), ['nightly:2027-01-01T00:10:00Z', 'nightly:2027-01-01T00:50:00Z'], 'due times during the pause do not count as missed');
+  t.same(
+    await tasks(sim),
+    ['nightly:2027-01-01T00:10:00Z', 'nightly:2027-01-01T00:50:00Z'],
+    'due times during the pause do not count as missed',
+  );
   await put(sim, { every: '1h' });
   await put(sim, { id: 'a', at: start + 2 * HOUR });
   const page = await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { limit: 1 } }));
   t.match(page, { schedules: [{ id: 'a', at: start + 2 * HOUR, next: [start + 2 * HOUR] }] });
-  t.match(await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { cursor: page.cursor } })), {
-    schedules: [{ id: 'nightly', every: HOUR }],
-    cursor: null,
-  });
+  t.match(
+    await sim.wait(sim.call(sim.leader, 'listSchedules', { query: { cursor: page.cursor } })),
+    {
+      schedules: [{ id: 'nightly', every: HOUR }],
+      cursor: null,
+    },
+  );
   await change('removeSchedule');
   await t.rejects(change('removeSchedule'), { code: 'scheduleNotFound' });
   await sim.elapse(2 * HOUR);
   t.equal((await tasks(sim)).length, 3, 'the one-off ran');
-  t.match(await sim.wait(sim.call(sim.leader, 'getSchedule', { params: { id: 'a' } })), { next: [], submitted: 1 });
+  t.match(await sim.wait(sim.call(sim.leader, 'getSchedule', { params: { id: 'a' } })), {
+    next: [],
+    submitted: 1,
+  });
   const { state } = sim.leader.replica;
   const due = new DueSchedules(sim.leader.process.clock, silentLogger);
   const batch = due.take(state, start + 27 * HOUR);
   t.match(batch.commands, [{ type: 'removeSchedule', id: 'a' }], 'and is forgotten after a day');
-  t.same(due.take(state, start + 27 * HOUR).commands, [], 'a command in flight is not proposed again');
+  t.same(
+    due.take(state, start + 27 * HOUR).commands,
+    [],
+    'a command in flight is not proposed again',
+  );
   due.done(batch);
   t.equal(due.take(state, start + 27 * HOUR).commands.length, 1, 'until it has failed');
 });
 
-const PATTERNS = ['30 2 * * *', '0,30 2 * * *', '15 3 * * *', '* * * * *', '*/30 * * * *', '0 * * * *'];
+const PATTERNS = [
+  '30 2 * * *',
+  '0,30 2 * * *',
+  '15 3 * * *',
+  '* * * * *',
+  '*/30 * * * *',
+  '0 * * * *',
+];
 
 for (const [night, from, to] of [
   ['spring', '2027-03-28T00:00:40Z', '2027-03-28T02:10:00Z'],
   ['autumn', '2027-10-30T23:50:40Z', '2027-10-31T02:40:00Z'],
 ] as const) {
-  t.test(`each due time runs once, while a leader dies every minute during the clock change in ${night}`, async (t) => {
-    const start = Date.parse(from);
-    const sim = await VirtualCluster.open({ ...SLOW, managers: 3, wallStartMs: start });
-    for (const [at, cron] of PATTERNS.entries()) await put(sim, { id: `p${at}`, cron, timeZone: 'Europe/Berlin' });
-    let deaths = 0;
-    while (start + sim.scheduler.nowMs < Date.parse(to)) {
-      const { leader } = sim;
-      // Sometimes just before the full minute, and sometimes just after.
-      const now = start + sim.scheduler.nowMs;
-      const nextMinute = Math.ceil((now + 1000) / MINUTE) * MINUTE;
-      await sim.elapse(nextMinute - now + ((deaths * 37) % 11) * 100 - 500);
-      sim.crash(leader);
-      deaths++;
-      await sim.until(() => sim.leading !== null, 'another one leads', 60_000);
-      await sim.wait(sim.boot(leader));
-      await sim.elapse(10_000);
-    }
-    t.ok(deaths > 120, `${deaths} deaths`);
-    await sim.elapse(MINUTE + 30_000 - ((start + sim.scheduler.nowMs) % MINUTE));
-    const seen = sim.leader.replica.state;
-    const endMs = start + sim.scheduler.nowMs;
-    const expected: string[] = [];
-    for (const [at, cron] of PATTERNS.entries()) {
-      for (let next = nextRun(cron, 'Europe/Berlin', start + 15_000); next !== null && next < endMs; next = nextRun(cron, 'Europe/Berlin', next))
-        expected.push(`p${at}:${new Date(next).toISOString().replace('.000', '')}`);
-    }
-    t.equal(seen.tasks.size, expected.length);
-    t.same(await tasks(sim), expected.sort());
-    sim.checkAll();
-  });
+  t.test(
+    `each due time runs once, while a leader dies every minute during the clock change in ${night}`,
+    async (t) => {
+      const start = Date.parse(from);
+      const sim = await VirtualCluster.open({ ...SLOW, managers: 3, wallStartMs: start });
+      for (const [at, cron] of PATTERNS.entries())
+        await put(sim, { id: `p${at}`, cron, timeZone: 'Europe/Berlin' });
+      let deaths = 0;
+      while (start + sim.scheduler.nowMs < Date.parse(to)) {
+        const { leader } = sim;
+        // Sometimes just before the full minute, and sometimes just after.
+        const now = start + sim.scheduler.nowMs;
+        const nextMinute = Math.ceil((now + 1000) / MINUTE) * MINUTE;
+        await sim.elapse(nextMinute - now + ((deaths * 37) % 11) * 100 - 500);
+        sim.crash(leader);
+        deaths++;
+        await sim.until(() => sim.leading !== null, 'another one leads', 60_000);
+        await sim.wait(sim.boot(leader));
+        await sim.elapse(10_000);
+      }
+      t.ok(deaths > 120, `${deaths} deaths`);
+      await sim.elapse(MINUTE + 30_000 - ((start + sim.scheduler.nowMs) % MINUTE));
+      const seen = sim.leader.replica.state;
+      const endMs = start + sim.scheduler.nowMs;
+      const expected: string[] = [];
+      for (const [at, cron] of PATTERNS.entries()) {
+        for (
+          let next = nextRun(cron, 'Europe/Berlin', start + 15_000);
+          next !== null && next < endMs;
+          next = nextRun(cron, 'Europe/Berlin', next)
+        )
+          expected.push(`p${at}:${new Date(next).toISOString().replace('.000', '')}`);
+      }
+      t.equal(seen.tasks.size, expected.length);
+      t.same(await tasks(sim), expected.sort());
+      sim.checkAll();
+    },
+  );
 }
 
 t.test('the calendar counts the due times in each hour', async (t) => {
@@ -167,13 +240,29 @@ t.test('the calendar counts the due times in each hour', async (t) => {
   for (const pattern of patterns) {
     const timetable = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
     const wanted = Array.from({ length: HOURS }, () => 0);
-    for (let next = nextDue(timetable, from - 1, 0); next !== null && next < from + HOURS * HOUR; next = nextDue(timetable, next, 0))
-      wanted[Math.floor((next - from) / HOUR)] = (wanted[Math.floor((next - from) / HOUR)] as number) + 1;
-    t.same(duesByHour({ timetable, dueAtMs: nextDue(timetable, from - 1, 0) }, from, HOURS), wanted, pattern);
+    for (
+      let next = nextDue(timetable, from - 1, 0);
+      next !== null && next < from + HOURS * HOUR;
+      next = nextDue(timetable, next, 0)
+    )
+      wanted[Math.floor((next - from) / HOUR)] =
+        (wanted[Math.floor((next - from) / HOUR)] as number) + 1;
+    t.same(
+      duesByHour({ timetable, dueAtMs: nextDue(timetable, from - 1, 0) }, from, HOURS),
+      wanted,
+      pattern,
+    );
   }
   const every = { type: 'every', everyMs: 25 * MINUTE } as const;
   t.same(duesByHour({ timetable: every, dueAtMs: from + 10 * MINUTE }, from, 4), [2, 3, 2, 3]);
-  t.same(duesByHour({ timetable: every, dueAtMs: from - 15 * MINUTE }, from, 4), [2, 3, 2, 3], 'starting from a due time in the past');
-  t.same(duesByHour({ timetable: { type: 'once', atMs: from + HOUR }, dueAtMs: from + HOUR }, from, 3), [0, 1, 0]);
+  t.same(
+    duesByHour({ timetable: every, dueAtMs: from - 15 * MINUTE }, from, 4),
+    [2, 3, 2, 3],
+    'starting from a due time in the past',
+  );
+  t.same(
+    duesByHour({ timetable: { type: 'once', atMs: from + HOUR }, dueAtMs: from + HOUR }, from, 3),
+    [0, 1, 0],
+  );
   t.same(duesByHour({ timetable: every, dueAtMs: null }, from, 2), [0, 0]);
 });

@@ -23,18 +23,35 @@ const pair = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 
-function keysOf(id: number, { by = authority, atMs = Date.now() }: { readonly by?: Authority; readonly atMs?: number } = {}): PeerKeys {
+function keysOf(
+  id: number,
+  { by = authority, atMs = Date.now() }: { readonly by?: Authority; readonly atMs?: number } = {},
+): PeerKeys {
   const holder = { clusterId: 'c', kind: 'manager', name: String(id), token: '' } as const;
-  const cert = certify(systemRandom, by, { holder, publicKey: pair.publicKey, hosts: [], nowMs: atMs });
+  const cert = certify(systemRandom, by, {
+    holder,
+    publicKey: pair.publicKey,
+    hosts: [],
+    nowMs: atMs,
+  });
   return { tls: { ca: [by.certificate], cert, key: pair.privateKey }, onChange: () => {} };
 }
 
 transportContract('TLS', () => tcpWorld((id) => keysOf(id)));
 
-/** Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs of both. */
-async function knock(t: Test, keys: PeerKeys | null, serverKeys = keysOf(1)): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
+/**
+ * Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs
+ * of both.
+ */
+async function knock(
+  t: Test,
+  keys: PeerKeys | null,
+  serverKeys = keysOf(1),
+): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
   const ports = [await freePort(), await freePort()];
-  const cluster = founded(3, { peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`) });
+  const cluster = founded(3, {
+    peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`),
+  });
   const heard: Message[] = [];
   const loggers = [memoryLogger(), memoryLogger()];
   const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
@@ -52,8 +69,22 @@ async function knock(t: Test, keys: PeerKeys | null, serverKeys = keysOf(1)): Pr
   );
   t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
   for (const transport of transports)
-    await transport.start({ message: (message) => void heard.push(message), unreachable() {}, briefing() {}, machineStatus() {}, snapshot: async () => false });
-  const message: Message = { type: 'heartbeat', from: serverId(2), to: serverId(1), term: term(1), commit: logIndex(0), commitTerm: term(0), round: 1 };
+    await transport.start({
+      message: (message) => void heard.push(message),
+      unreachable() {},
+      briefing() {},
+      machineStatus() {},
+      snapshot: async () => false,
+    });
+  const message: Message = {
+    type: 'heartbeat',
+    from: serverId(2),
+    to: serverId(1),
+    term: term(1),
+    commit: logIndex(0),
+    commitTerm: term(0),
+    round: 1,
+  };
   const again = setInterval(() => transports[1]?.send(message), 50);
   t.teardown(() => clearInterval(again));
   return { heard, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
@@ -70,7 +101,10 @@ t.test('a manager with its own certificate is accepted', async (t) => {
 t.test('dropping a CA ends the open connections that relied on it', async (t) => {
   const next = makeAuthority(systemRandom, 'c', Date.now(), authority);
   const listeners: (() => void)[] = [];
-  const keys = { tls: keysOf(1).tls, onChange: (listener: () => void) => void listeners.push(listener) };
+  const keys = {
+    tls: keysOf(1).tls,
+    onChange: (listener: () => void) => void listeners.push(listener),
+  };
   const thief = keysOf(2);
   thief.tls.ca.push(next.certificate);
   const { heard, logs } = await knock(t, thief, keys);
@@ -89,7 +123,11 @@ for (const [what, keys, code] of [
     keysOf(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
     /certificateForeign.*not signed by the authority/,
   ],
-  ['one that is over its time', keysOf(2, { atMs: Date.now() - 400 * DAY_MS }), /certificateTime.*valid from .* to .* here it is/],
+  [
+    'one that is over its time',
+    keysOf(2, { atMs: Date.now() - 400 * DAY_MS }),
+    /certificateTime.*valid from .* to .* here it is/,
+  ],
   ['one that does not begin yet', keysOf(2, { atMs: Date.now() + 10 * DAY_MS }), /certificateTime/],
   ['no TLS at all', null, /noTls/],
 ] as const)

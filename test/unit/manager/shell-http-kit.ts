@@ -4,7 +4,11 @@ import { systemClock } from '../../../src/clock.js';
 import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { HttpGuard } from '../../../src/manager/api/http/guard.js';
-import { createHttpServer, type HttpOptions, type HttpServer } from '../../../src/manager/api/http/server.js';
+import {
+  createHttpServer,
+  type HttpOptions,
+  type HttpServer,
+} from '../../../src/manager/api/http/server.js';
 import { ERROR_STATUS, type ErrorCode, type Problem } from '../../../src/protocol/errors.js';
 import { type RouteName, routes } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
@@ -23,13 +27,25 @@ export interface Answer {
   readonly text: string;
 }
 
-export const taken = (id: string | undefined): SubmitResult => ({ id: id ?? 'made', state: 'pending', existing: false, revision: 7, error: null });
+export const taken = (id: string | undefined): SubmitResult => ({
+  id: id ?? 'made',
+  state: 'pending',
+  existing: false,
+  revision: 7,
+  error: null,
+});
 
 /** A server on a free port whose handlers record their calls. */
 export async function serve(
   overrides: Partial<Handlers> = {},
   options: Partial<HttpOptions> = {},
-): Promise<{ server: HttpServer; base: string; port: number; calls: Call[]; logger: ReturnType<typeof memoryLogger> }> {
+): Promise<{
+  server: HttpServer;
+  base: string;
+  port: number;
+  calls: Call[];
+  logger: ReturnType<typeof memoryLogger>;
+}> {
   const calls: Call[] = [];
   const logger = memoryLogger();
   const handlers = Object.fromEntries(
@@ -37,10 +53,14 @@ export async function serve(
       name,
       async (input: Call['input'], context: CallContext) => {
         calls.push({ name: name as RouteName, input, context });
-        const given = overrides[name as RouteName] as ((input: unknown, context: CallContext) => Promise<unknown>) | undefined;
+        const given = overrides[name as RouteName] as
+          | ((input: unknown, context: CallContext) => Promise<unknown>)
+          | undefined;
         if (given !== undefined) return given(input, context);
         if (name === 'submitTasks')
-          return Array.isArray(input.body) ? { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) } : taken((input.body as TaskRequest).id);
+          return Array.isArray(input.body)
+            ? { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) }
+            : taken((input.body as TaskRequest).id);
         return { answerOf: name };
       },
     ]),
@@ -63,7 +83,13 @@ export async function serve(
 }
 
 /** Uses node:http, which sends headers as given. fetch would set Host and Origin itself. */
-export function ask(base: string, method: string, path: string, body?: string | Buffer, headers: Record<string, string> = {}): Promise<Answer> {
+export function ask(
+  base: string,
+  method: string,
+  path: string,
+  body?: string | Buffer,
+  headers: Record<string, string> = {},
+): Promise<Answer> {
   return new Promise((resolve, reject) => {
     const request = httpRequest(
       base,
@@ -71,12 +97,23 @@ export function ask(base: string, method: string, path: string, body?: string | 
         method,
         path,
         agent: false,
-        headers: { ...(body === undefined || 'content-type' in headers ? {} : { 'content-type': 'application/json' }), ...headers },
+        headers: {
+          ...(body === undefined || 'content-type' in headers
+            ? {}
+            : { 'content-type': 'application/json' }),
+          ...headers,
+        },
       },
       (response) => {
         const chunks: Buffer[] = [];
         response.on('data', (chunk: Buffer) => chunks.push(chunk));
-        response.on('end', () => resolve({ status: response.statusCode ?? 0, headers: response.headers, text: Buffer.concat(chunks).toString() }));
+        response.on('end', () =>
+          resolve({
+            status: response.statusCode ?? 0,
+            headers: response.headers,
+            text: Buffer.concat(chunks).toString(),
+          }),
+        );
         response.on('error', reject);
       },
     );
@@ -85,7 +122,13 @@ export function ask(base: string, method: string, path: string, body?: string | 
   });
 }
 
-export function isProblem(t: Tap.Test, answer: Answer, code: ErrorCode, detail: RegExp, name = ''): void {
+export function isProblem(
+  t: Tap.Test,
+  answer: Answer,
+  code: ErrorCode,
+  detail: RegExp,
+  name = '',
+): void {
   t.equal(answer.status, ERROR_STATUS[code], `${name}: status`);
   t.match(answer.headers['content-type'], /^application\/problem\+json/, `${name}: content type`);
   const problem = JSON.parse(answer.text) as Problem;
@@ -100,7 +143,11 @@ declare namespace Tap {
 export const TASK = { run: { type: 'handler', name: 'noop' } };
 
 /** Lines that a test pushes by hand. */
-export function pushed(): { lines: AsyncIterable<AssignmentLine>; push(line: AssignmentLine | null): void; returned: () => boolean } {
+export function pushed(): {
+  lines: AsyncIterable<AssignmentLine>;
+  push(line: AssignmentLine | null): void;
+  returned: () => boolean;
+} {
   const queue: (AssignmentLine | null)[] = [];
   let wake: () => void = () => {};
   let returned = false;

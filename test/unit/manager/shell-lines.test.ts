@@ -13,7 +13,10 @@ import { directoryOf, founded } from '../../founded.js';
 import { serve } from './shell-http-kit.js';
 import { until } from './shell-kit.js';
 
-async function setUp(t: Pick<typeof import('tap').t, 'teardown'>, overrides: Partial<Handlers> = {}) {
+async function setUp(
+  t: Pick<typeof import('tap').t, 'teardown'>,
+  overrides: Partial<Handlers> = {},
+) {
   const { server, port, logger } = await serve(overrides);
   const lines = new LineServer({
     handlers: { getNode: async () => ({ id: 'n' }) } as unknown as Handlers,
@@ -28,7 +31,11 @@ async function setUp(t: Pick<typeof import('tap').t, 'teardown'>, overrides: Par
     clock: systemClock,
     logger,
   });
-  acceptLines(server.app.server, lines, { guard: new HttpGuard(directoryOf(founded(1))), gate: null, textBytesMax: 1 << 20 });
+  acceptLines(server.app.server, lines, {
+    guard: new HttpGuard(directoryOf(founded(1))),
+    gate: null,
+    textBytesMax: 1 << 20,
+  });
   t.teardown(async () => {
     lines.close();
     await server.close();
@@ -52,7 +59,11 @@ function raw(port: number, text: string): Promise<string> {
 
 const upgrade = (port: number, first: string, ...headers: string[]): string =>
   [first, `host: 127.0.0.1:${port}`, 'connection: upgrade', ...headers, '', ''].join('\r\n');
-const WEBSOCKET = ['upgrade: websocket', 'sec-websocket-version: 13', 'sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ=='];
+const WEBSOCKET = [
+  'upgrade: websocket',
+  'sec-websocket-version: 13',
+  'sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==',
+];
 
 t.test('a line is a WebSocket on the API port, and carries calls', async (t) => {
   const { port, lines } = await setUp(t);
@@ -75,17 +86,29 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
 
 t.test('a line cannot be opened from a web page, or on another path', async (t) => {
   const { port, lines } = await setUp(t);
-  const page = await raw(port, upgrade(port, 'GET /v1/line HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'));
+  const page = await raw(
+    port,
+    upgrade(port, 'GET /v1/line HTTP/1.1', ...WEBSOCKET, 'origin: https://evil.example'),
+  );
   t.match(page, /^HTTP\/1\.1 400 .*"code":"invalidRequest".*requests of other web pages/s);
-  t.match(await raw(port, upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)), /^HTTP\/1\.1 404 .*workers connect to \/v1\/line/s);
+  t.match(
+    await raw(port, upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET)),
+    /^HTTP\/1\.1 404 .*workers connect to \/v1\/line/s,
+  );
   t.equal(lines.size, 0);
 });
 
 t.test('an upgrade to another protocol (curl --http2) is ignored', async (t) => {
   const { port } = await setUp(t);
-  t.match(await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')), /^HTTP\/1\.1 200 .*answerOf/s);
   t.match(
-    await raw(port, `${upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c', 'content-length: 2')}{}`),
+    await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+    /^HTTP\/1\.1 200 .*answerOf/s,
+  );
+  t.match(
+    await raw(
+      port,
+      `${upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c', 'content-length: 2')}{}`,
+    ),
     /^HTTP\/1\.1 400 .*send the request without it/s,
   );
 });
@@ -100,30 +123,50 @@ t.test('a large answer arrives complete after an ignored upgrade', async (t) => 
   t.equal(answer.match(/x{65536}/g)?.length, 40);
 });
 
-t.test('a pipelined upgrade request closes the connection, and does not crash the manager', async (t) => {
-  const { port } = await setUp(t);
-  const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
-  for (const more of [['upgrade: h2c'], WEBSOCKET]) {
-    t.notMatch(await raw(port, ahead + upgrade(port, 'GET /v1/line HTTP/1.1', ...more)), /HTTP.*HTTP/s, 'no second answer');
-    t.match(await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')), /^HTTP\/1\.1 200 /);
-  }
-});
+t.test(
+  'a pipelined upgrade request closes the connection, and does not crash the manager',
+  async (t) => {
+    const { port } = await setUp(t);
+    const ahead = `GET /v1/leader HTTP/1.1\r\nhost: 127.0.0.1:${port}\r\n\r\n`;
+    for (const more of [['upgrade: h2c'], WEBSOCKET]) {
+      t.notMatch(
+        await raw(port, ahead + upgrade(port, 'GET /v1/line HTTP/1.1', ...more)),
+        /HTTP.*HTTP/s,
+        'no second answer',
+      );
+      t.match(
+        await raw(port, upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c')),
+        /^HTTP\/1\.1 200 /,
+      );
+    }
+  },
+);
 
-t.test('a client that requests an upgrade, sends more data and disconnects leaks no connection', async (t) => {
-  const { port, server } = await setUp(t);
-  const firsts = [
-    upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
-    upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c'),
-    upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET),
-    'CONNECT example.com:443 HTTP/1.1\r\nhost: localhost\r\n\r\n',
-  ];
-  for (const first of firsts) {
-    const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {});
-    socket.write(first);
-    await once(socket, 'data');
-    socket.write('more');
-    await until(() => server.stats.connections() === 0, `no connection after ${first.slice(0, 20)}`, 10_000);
-    t.pass(first.slice(0, 20));
-    socket.destroy();
-  }
-});
+t.test(
+  'a client that requests an upgrade, sends more data and disconnects leaks no connection',
+  async (t) => {
+    const { port, server } = await setUp(t);
+    const firsts = [
+      upgrade(port, 'GET /v1/leader HTTP/1.1', 'upgrade: h2c'),
+      upgrade(port, 'POST /v1/tasks HTTP/1.1', 'upgrade: h2c'),
+      upgrade(port, 'GET /chat HTTP/1.1', ...WEBSOCKET),
+      'CONNECT example.com:443 HTTP/1.1\r\nhost: localhost\r\n\r\n',
+    ];
+    for (const first of firsts) {
+      const socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on(
+        'error',
+        () => {},
+      );
+      socket.write(first);
+      await once(socket, 'data');
+      socket.write('more');
+      await until(
+        () => server.stats.connections() === 0,
+        `no connection after ${first.slice(0, 20)}`,
+        10_000,
+      );
+      t.pass(first.slice(0, 20));
+      socket.destroy();
+    }
+  },
+);

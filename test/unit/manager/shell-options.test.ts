@@ -25,41 +25,107 @@ t.test('valid options are turned into settings', async (t) => {
     { name: 'm2', api: 'http://127.0.0.1:7102' },
     { name: 'm3', api: 'http://localhost:7103' },
   ]);
-  t.same(managerSettings({ ...GOOD, expect: THREE.join(',') }).expected, expected, 'one string, separated by commas');
-  t.same(managerSettings({ ...GOOD, expect: ` ${THREE.join(' ')} ` }).expected, expected, 'or by spaces');
-  t.same(managerSettings({ ...GOOD, name: 'm3' }).settings.listen.api, { host: 'localhost', port: 7103 }, 'it listens on its expected address');
-  t.match(managerSettings({ data: 'd' }), { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } }, 'no managers are expected by default');
+  t.same(
+    managerSettings({ ...GOOD, expect: THREE.join(',') }).expected,
+    expected,
+    'one string, separated by commas',
+  );
+  t.same(
+    managerSettings({ ...GOOD, expect: ` ${THREE.join(' ')} ` }).expected,
+    expected,
+    'or by spaces',
+  );
+  t.same(
+    managerSettings({ ...GOOD, name: 'm3' }).settings.listen.api,
+    { host: 'localhost', port: 7103 },
+    'it listens on its expected address',
+  );
+  t.match(
+    managerSettings({ data: 'd' }),
+    { expected: [], settings: { at: { api: 'http://127.0.0.1:7101' } } },
+    'no managers are expected by default',
+  );
   t.same(managerSettings({ ...GOOD, listenPeer: '[::1]:9' }).settings.at.peer, '[::1]:9');
-  t.same(managerSettings({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, { zone: 'a', rack: 'r=1' });
-  t.match(managerSettings({ ...GOOD, leaseMs: '9000', taskBytesMax: '2048', tickMs: '20', replaceAfterMs: '5' }).settings, {
-    timing: { leaseMs: 9000, tickMs: 20, flushMs: DEFAULT_TIMING.flushMs },
-    limits: { taskBytesMax: 2048 },
-    replaceAfterMs: 5,
+  t.same(managerSettings({ ...GOOD, label: ['zone=a', 'rack=r=1'] }).settings.labels, {
+    zone: 'a',
+    rack: 'r=1',
+  });
+  t.match(
+    managerSettings({
+      ...GOOD,
+      leaseMs: '9000',
+      taskBytesMax: '2048',
+      tickMs: '20',
+      replaceAfterMs: '5',
+    }).settings,
+    {
+      timing: { leaseMs: 9000, tickMs: 20, flushMs: DEFAULT_TIMING.flushMs },
+      limits: { taskBytesMax: 2048 },
+      replaceAfterMs: 5,
+    },
+  );
+
+  t.same(managerSettings({ ...GOOD, backupEvery: '1h30m', backupTo: 'b' }).settings.backups, {
+    everyMs: 5_400_000,
+    keep: 24,
+    directory: resolve('b'),
   });
 
-  t.same(managerSettings({ ...GOOD, backupEvery: '1h30m', backupTo: 'b' }).settings.backups, { everyMs: 5_400_000, keep: 24, directory: resolve('b') });
-
   const open: ManagerOptions = { name: 'm1', data: 'd', listen: '0.0.0.0:7101', insecure: true };
-  t.same(managerSettings({ ...open, advertise: '10.0.0.1' }).settings.at, { peer: '10.0.0.1:7201', api: 'http://10.0.0.1:7101' });
-  t.same(managerSettings({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings.at, { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' });
+  t.same(managerSettings({ ...open, advertise: '10.0.0.1' }).settings.at, {
+    peer: '10.0.0.1:7201',
+    api: 'http://10.0.0.1:7101',
+  });
+  t.same(
+    managerSettings({ ...open, advertise: '10.0.0.1:80', advertisePeer: '10.0.0.2:81' }).settings
+      .at,
+    { peer: '10.0.0.2:81', api: 'http://10.0.0.1:80' },
+  );
 });
 
 t.test('TLS and tokens are on by default for addresses other than loopback', async (t) => {
   const beyond: ManagerOptions = { name: 'm1', data: 'd', listen: '10.0.0.1:7101' };
-  t.match(managerSettings(beyond).settings, { tls: true, tokens: true, at: { api: 'https://10.0.0.1:7101' } });
-  t.match(managerSettings({ name: 'm1', data: 'd', listenPeer: '10.0.0.1:7201' }).settings, { tls: true, tokens: true }, 'also for the peer port alone');
-  t.match(managerSettings({ ...beyond, expect: ['m1=10.0.0.1:7101'] }).expected, [{ api: 'https://10.0.0.1:7101' }]);
-  t.match(managerSettings({ ...beyond, insecure: true }).settings, { tls: undefined, tokens: undefined, at: { api: 'http://10.0.0.1:7101' } });
+  t.match(managerSettings(beyond).settings, {
+    tls: true,
+    tokens: true,
+    at: { api: 'https://10.0.0.1:7101' },
+  });
+  t.match(
+    managerSettings({ name: 'm1', data: 'd', listenPeer: '10.0.0.1:7201' }).settings,
+    { tls: true, tokens: true },
+    'also for the peer port alone',
+  );
+  t.match(managerSettings({ ...beyond, expect: ['m1=10.0.0.1:7101'] }).expected, [
+    { api: 'https://10.0.0.1:7101' },
+  ]);
+  t.match(managerSettings({ ...beyond, insecure: true }).settings, {
+    tls: undefined,
+    tokens: undefined,
+    at: { api: 'http://10.0.0.1:7101' },
+  });
 });
 
-t.test('a manager that listens on all interfaces derives its advertised addresses from one setting', async (t) => {
-  const everywhere = { ...GOOD, expect: [], insecure: true, listen: '0.0.0.0:7101' };
-  const at = (more: Partial<ManagerOptions>) => managerSettings({ ...everywhere, ...more } as ManagerOptions).settings.at;
-  t.same(at({ expect: ['m1=m1.quorate:7101'] }), { api: 'http://m1.quorate:7101', peer: 'm1.quorate:7201' });
-  t.same(at({ advertise: '[fd00::1]:80' }), { api: 'http://[fd00::1]:80', peer: '[fd00::1]:7201' });
-  t.same(at({ listen: '10.0.0.1:7101', listenPeer: '0.0.0.0:7201' }), { api: 'http://10.0.0.1:7101', peer: '10.0.0.1:7201' });
-  t.same(at({ advertise: 'a', advertisePeer: 'b:9' }), { api: 'http://a:7101', peer: 'b:9' });
-});
+t.test(
+  'a manager that listens on all interfaces derives its advertised addresses from one setting',
+  async (t) => {
+    const everywhere = { ...GOOD, expect: [], insecure: true, listen: '0.0.0.0:7101' };
+    const at = (more: Partial<ManagerOptions>) =>
+      managerSettings({ ...everywhere, ...more } as ManagerOptions).settings.at;
+    t.same(at({ expect: ['m1=m1.quorate:7101'] }), {
+      api: 'http://m1.quorate:7101',
+      peer: 'm1.quorate:7201',
+    });
+    t.same(at({ advertise: '[fd00::1]:80' }), {
+      api: 'http://[fd00::1]:80',
+      peer: '[fd00::1]:7201',
+    });
+    t.same(at({ listen: '10.0.0.1:7101', listenPeer: '0.0.0.0:7201' }), {
+      api: 'http://10.0.0.1:7101',
+      peer: '10.0.0.1:7201',
+    });
+    t.same(at({ advertise: 'a', advertisePeer: 'b:9' }), { api: 'http://a:7101', peer: 'b:9' });
+  },
+);
 
 t.test('each invalid option is reported, with what was expected', async (t) => {
   for (const [change, text] of [
@@ -70,31 +136,58 @@ t.test('each invalid option is reported, with what was expected', async (t) => {
     [{ expect: ['m1=127.0.0.1'] }, /^--expect "m1=127.0.0.1"/],
     [{ expect: ['m1=127.0.0.1:0'] }, /^--expect/],
     [{ expect: ['m1=127.0.0.1:70000'] }, /^--expect/],
-    [{ expect: THREE.slice(0, 2) }, /names 2 managers: a cluster is founded by one, three or five \(an even number/],
-    [{ expect: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) }, /names 7 managers.*more than five/],
+    [
+      { expect: THREE.slice(0, 2) },
+      /names 2 managers: a cluster is founded by one, three or five \(an even number/,
+    ],
+    [
+      { expect: [1, 2, 3, 4, 5, 6, 7].map((id) => `m${id}=127.0.0.1:710${id}`) },
+      /names 7 managers.*more than five/,
+    ],
     [{ expect: [...THREE.slice(0, 2), 'm1=127.0.0.1:9'] }, /^--expect names m1 twice/],
-    [{ expect: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] }, /^--expect gives http:\/\/127.0.0.1:7101 twice/],
+    [
+      { expect: [...THREE.slice(0, 2), 'm3=127.0.0.1:7101'] },
+      /^--expect gives http:\/\/127.0.0.1:7101 twice/,
+    ],
     [{ tlsCert: 'a.pem' }, /^--tls-cert and --tls-key belong together/],
     [{ tlsCert: 'a.pem', tlsKey: 'b.pem' }, /^--tls-cert: this manager does not use TLS/],
-    [{ tls: true, tlsCert: '/nowhere.pem', tlsKey: 'b.pem' }, /^--tls-cert \/nowhere.pem and --tls-key b.pem cannot be used: .*\/nowhere.pem/],
-    [{ expect: [], listen: '0.0.0.0:7101', insecure: true }, /^--advertise is missing.*give the one at which the others reach it/],
+    [
+      { tls: true, tlsCert: '/nowhere.pem', tlsKey: 'b.pem' },
+      /^--tls-cert \/nowhere.pem and --tls-key b.pem cannot be used: .*\/nowhere.pem/,
+    ],
+    [
+      { expect: [], listen: '0.0.0.0:7101', insecure: true },
+      /^--advertise is missing.*give the one at which the others reach it/,
+    ],
     [{ listen: '7101' }, /^--listen "7101": expected HOST:PORT/],
-    [{ listenPeer: '127.0.0.1:7101' }, /^--listen-peer 127.0.0.1:7101: the API listens on this port/],
+    [
+      { listenPeer: '127.0.0.1:7101' },
+      /^--listen-peer 127.0.0.1:7101: the API listens on this port/,
+    ],
     [{ advertise: 'a b' }, /^--advertise/],
     [{ label: ['zone'] }, /^--label "zone": expected NAME=VALUE/],
     [{ leaseMs: 'long' }, /^--lease-ms: expected a whole number from 200 to 600000, got "long"/],
     [{ leaseMs: '-5' }, /^--lease-ms/],
     [{ leaseMs: '1e4' }, /^--lease-ms/],
     [{ leaseMs: '1000' }, /^--lease-ms 1000 must be at least twice --worker-heartbeat-ms 1500/],
-    [{ electionTicks: '4' }, /^--election-ticks 4 must be at least three times --heartbeat-ticks 2/],
+    [
+      { electionTicks: '4' },
+      /^--election-ticks 4 must be at least three times --heartbeat-ticks 2/,
+    ],
     [{ taskBytesMax: '999999999999999999' }, /^--task-bytes-max/],
     [{ bodyBytesMax: '2048' }, /^--body-bytes-max 2048 must be at least --task-bytes-max/],
     [{ expect: [], witness: true }, /^--witness needs --expect.*quorate join ADDRESS --witness/],
     [{ backupEvery: '1h' }, /^--backup-every and --backup-to belong together/],
     [{ backupKeep: '3' }, /^--backup-every and --backup-to belong together/],
     [{ backupEvery: '60', backupTo: 'b' }, /^--backup-every "60": expected a duration/],
-    [{ backupEvery: '1h', backupTo: './data/b' }, /^--backup-to .*data\/b is inside the data directory/],
-    [{ backupEvery: '1h', backupTo: 'b', backupKeep: '0' }, /^--backup-keep: expected a whole number/],
+    [
+      { backupEvery: '1h', backupTo: './data/b' },
+      /^--backup-to .*data\/b is inside the data directory/,
+    ],
+    [
+      { backupEvery: '1h', backupTo: 'b', backupKeep: '0' },
+      /^--backup-keep: expected a whole number/,
+    ],
     [{ replaceAfterMs: 'never' }, /^--replace-after-ms: expected a whole number/],
   ] as [Partial<ManagerOptions>, RegExp][]) {
     let caught: unknown = null;

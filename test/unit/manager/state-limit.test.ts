@@ -4,37 +4,57 @@ import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
 import { VirtualCluster } from './logic-kit.js';
 
 const MEBI = 1 << 20;
-const runOf = (bytes: number) => ({ type: 'handler', name: 'nobody', input: 'x'.repeat(bytes) }) as const;
+const runOf = (bytes: number) =>
+  ({ type: 'handler', name: 'nobody', input: 'x'.repeat(bytes) }) as const;
 
-t.test('the smallest heap sets the limit, also while its manager is down and the others restart', async (t) => {
-  const sim = await VirtualCluster.open({ managers: 3 });
-  const limit = async (): Promise<number> => {
-    await sim.elapse(5000);
-    return (await sim.wait(sim.call(sim.leader, 'getSettings', {}))).stateLimitBytes;
-  };
-  const restart = async (id: number, heapCapacityBytes: number): Promise<void> => {
-    if (sim.manager(id).up) sim.crash(sim.manager(id));
-    Object.assign(sim.manager(id).config, { heapCapacityBytes });
-    await sim.wait(sim.boot(sim.manager(id)));
-  };
-  await restart(3, 8 * MEBI);
-  t.equal(await limit(), 8 * MEBI);
-  sim.crash(sim.manager(3));
-  for (const id of [1, 2]) await restart(id, 2048 * MEBI);
-  t.equal(await limit(), 8 * MEBI);
-  await restart(3, 4096 * MEBI);
-  t.equal(await limit(), 1024 * MEBI);
-  t.match(await sim.wait(sim.call(sim.leader, 'updateSettings', { body: { maxStateBytes: 2 ** 40 } })), { stateLimitBytes: 2048 * MEBI });
-});
+t.test(
+  'the smallest heap sets the limit, also while its manager is down and the others restart',
+  async (t) => {
+    const sim = await VirtualCluster.open({ managers: 3 });
+    const limit = async (): Promise<number> => {
+      await sim.elapse(5000);
+      return (await sim.wait(sim.call(sim.leader, 'getSettings', {}))).stateLimitBytes;
+    };
+    const restart = async (id: number, heapCapacityBytes: number): Promise<void> => {
+      if (sim.manager(id).up) sim.crash(sim.manager(id));
+      Object.assign(sim.manager(id).config, { heapCapacityBytes });
+      await sim.wait(sim.boot(sim.manager(id)));
+    };
+    await restart(3, 8 * MEBI);
+    t.equal(await limit(), 8 * MEBI);
+    sim.crash(sim.manager(3));
+    for (const id of [1, 2]) await restart(id, 2048 * MEBI);
+    t.equal(await limit(), 8 * MEBI);
+    await restart(3, 4096 * MEBI);
+    t.equal(await limit(), 1024 * MEBI);
+    t.match(
+      await sim.wait(sim.call(sim.leader, 'updateSettings', { body: { maxStateBytes: 2 ** 40 } })),
+      { stateLimitBytes: 2048 * MEBI },
+    );
+  },
+);
 
 t.test('a due schedule waits for space without writing to the log', async (t) => {
   const sim = await VirtualCluster.open();
   const { leader } = sim;
   await sim.wait(sim.call(leader, 'updateSettings', { body: { maxStateBytes: MEBI } }));
-  await sim.wait(sim.call(leader, 'putSchedule', { body: { id: 's', every: '2s', task: { run: runOf(300_000) } } }));
+  await sim.wait(
+    sim.call(leader, 'putSchedule', {
+      body: { id: 's', every: '2s', task: { run: runOf(300_000) } },
+    }),
+  );
   const body = ['a', 'b'].map((id) => ({ id, run: runOf(600_000) }));
-  t.match(await sim.wait(sim.call(leader, 'submitTasks', { body })), { results: [{ error: null }, { error: { code: 'stateFull' } }] });
-  t.equal(await sim.codeOf(sim.call(leader, 'putSchedule', { body: { id: 't', every: '2s', task: { run: runOf(300_000) } } })), 'stateFull');
+  t.match(await sim.wait(sim.call(leader, 'submitTasks', { body })), {
+    results: [{ error: null }, { error: { code: 'stateFull' } }],
+  });
+  t.equal(
+    await sim.codeOf(
+      sim.call(leader, 'putSchedule', {
+        body: { id: 't', every: '2s', task: { run: runOf(300_000) } },
+      }),
+    ),
+    'stateFull',
+  );
   const { state } = leader.replica;
   const { revision } = state;
   await sim.elapse(5000);

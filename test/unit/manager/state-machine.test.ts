@@ -8,7 +8,11 @@ import { deferred } from '../../sim/deferred.js';
 import { ManualClock } from '../../manual-clock.js';
 
 const FLUSH_MS = 1000;
-const meta = (index: number, term: number): SnapshotMeta => ({ index: index as LogIndex, term: term as Term, configuration: {} as Configuration });
+const meta = (index: number, term: number): SnapshotMeta => ({
+  index: index as LogIndex,
+  term: term as Term,
+  configuration: {} as Configuration,
+});
 const tick = (index: number): Entry => ({
   index: index as LogIndex,
   term: 1 as Term,
@@ -31,7 +35,8 @@ t.test('the old state is not written during or after the installation of a snaps
   const machine = new StateMachine(storage, clock, { uint32: () => 0xffff_ffff }, FLUSH_MS, 1);
   for (let index = 1; index <= 3; index += 1) machine.apply(tick(index), null);
   await clock.advance(2 * FLUSH_MS);
-  // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in that batch or later would corrupt the new state.
+  // The switch to the snapshot is pending, and the old state has overdue changes. Writing them in
+  // that batch or later would corrupt the new state.
   machine.replacing = meta(9, 2);
   t.equal(machine.takeWrite(), null, 'while the switch is being written');
   t.equal(machine.takeCompaction(false), null);

@@ -20,7 +20,10 @@ async function closed(t: Test, connectionsMax: number) {
       return ANYBODY;
     },
   };
-  const { server, port } = await serve({}, { gate: gate as Gate, limits: { ...DEFAULT_LIMITS, connectionsMax } });
+  const { server, port } = await serve(
+    {},
+    { gate: gate as Gate, limits: { ...DEFAULT_LIMITS, connectionsMax } },
+  );
   t.teardown(() => server.close(0));
   const knock = async (): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1').on('error', () => {});
@@ -33,24 +36,34 @@ async function closed(t: Test, connectionsMax: number) {
 const GET = 'GET /v1/tasks HTTP/1.1\r\nhost: localhost\r\n';
 const heard = async (socket: Socket): Promise<string> => String((await once(socket, 'data'))[0]);
 
-t.test('unauthenticated clients get a tenth of the connections: the oldest is evicted, and authenticated ones stay', async (t) => {
-  const { server, knock } = await closed(t, 30);
-  const friend = await knock();
-  friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
-  t.match(await heard(friend), /^HTTP\/1\.1 200/);
-  const strangers: Socket[] = [];
-  for (let at = 0; at < 10; at += 1) {
-    strangers.push(await knock());
-    await until(() => server.stats.connections() + server.stats.connectionsDropped === at + 2, 'it was seen');
-  }
-  await until(() => strangers.filter(({ closed }) => !closed).length === 3, 'three are left');
-  t.same(
-    strangers.map(({ closed }) => closed),
-    [...Array(7).fill(true), false, false, false],
-  );
-  friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
-  t.match(await heard(friend), /^HTTP\/1\.1 200/, 'the oldest connection is authenticated, and stays open');
-});
+t.test(
+  'unauthenticated clients get a tenth of the connections: the oldest is evicted, and authenticated ones stay',
+  async (t) => {
+    const { server, knock } = await closed(t, 30);
+    const friend = await knock();
+    friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
+    t.match(await heard(friend), /^HTTP\/1\.1 200/);
+    const strangers: Socket[] = [];
+    for (let at = 0; at < 10; at += 1) {
+      strangers.push(await knock());
+      await until(
+        () => server.stats.connections() + server.stats.connectionsDropped === at + 2,
+        'it was seen',
+      );
+    }
+    await until(() => strangers.filter(({ closed }) => !closed).length === 3, 'three are left');
+    t.same(
+      strangers.map(({ closed }) => closed),
+      [...Array(7).fill(true), false, false, false],
+    );
+    friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
+    t.match(
+      await heard(friend),
+      /^HTTP\/1\.1 200/,
+      'the oldest connection is authenticated, and stays open',
+    );
+  },
+);
 
 t.test('the body of an unauthorized request is not read', async (t) => {
   const { knock } = await closed(t, 30);
@@ -63,5 +76,9 @@ t.test('the body of an unauthorized request is not read', async (t) => {
   }
   const socket = await knock();
   socket.write(`${POST}content-length: 2\r\n\r\n{}`);
-  t.notMatch(await heard(socket), /connection: close/i, 'after a small body the connection stays open');
+  t.notMatch(
+    await heard(socket),
+    /connection: close/i,
+    'after a small body the connection stays open',
+  );
 });

@@ -9,7 +9,9 @@ import { freePort, until } from './shell-kit.js';
 import type { TransportWorld } from './transport-contract.js';
 
 /** Real sockets on loopback, with TLS if `keysOf` returns keys. */
-export async function tcpWorld(keysOf: (id: ServerId) => PeerKeys | null = () => null): Promise<TransportWorld> {
+export async function tcpWorld(
+  keysOf: (id: ServerId) => PeerKeys | null = () => null,
+): Promise<TransportWorld> {
   const ids = [1, 2, 3].map(serverId);
   const open: { id: ServerId; transport: TcpTransport }[] = [];
   const ports = new Map<ServerId, number>();

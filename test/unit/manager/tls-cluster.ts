@@ -17,8 +17,14 @@ import { systemClock } from '../../../src/clock.js';
 import { freePort, until } from './shell-kit.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
 
-/** Starts a leader, a follower and a witness with TLS in this process. They stop when the test ends. */
-export async function startTlsCluster(t: Pick<Test, 'teardown'>, options: ManagerOptions = {}, clock = systemClock) {
+/**
+ * Starts a leader, a follower and a witness with TLS in this process. They stop when the test ends.
+ */
+export async function startTlsCluster(
+  t: Pick<Test, 'teardown'>,
+  options: ManagerOptions = {},
+  clock = systemClock,
+) {
   const root = mkdtempSync(join(tmpdir(), 'quorate-members-'));
   const closers: (() => unknown)[] = [() => rmSync(root, { recursive: true, force: true })];
   t.teardown(async () => {
@@ -30,8 +36,20 @@ export async function startTlsCluster(t: Pick<Test, 'teardown'>, options: Manage
   }
 
   async function startManager(name: string, token?: string): Promise<RunningManager> {
-    const flags = { data: join(root, name), name, tls: true, ...options, listen: `127.0.0.1:${await freePort()}`, listenPeer: `127.0.0.1:${await freePort()}` };
-    const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}), token: () => token, clock })) as RunningManager;
+    const flags = {
+      data: join(root, name),
+      name,
+      tls: true,
+      ...options,
+      listen: `127.0.0.1:${await freePort()}`,
+      listenPeer: `127.0.0.1:${await freePort()}`,
+    };
+    const manager = (await openManager(flags, {
+      logger: () => silentLogger,
+      stop: new Promise(() => {}),
+      token: () => token,
+      clock,
+    })) as RunningManager;
     closers.push(() => manager.stop());
     return manager;
   }
@@ -47,11 +65,25 @@ export async function startTlsCluster(t: Pick<Test, 'teardown'>, options: Manage
   const withToken = (token: string): CallPort => closing(createHttpCall({ token }));
 
   async function joinManager(name: string, isWitness = false): Promise<RunningManager> {
-    await prepare(join(root, name), await intentToJoin(withToken(managerToken), m1.apiAddress, isWitness, random));
+    await prepare(
+      join(root, name),
+      await intentToJoin(withToken(managerToken), m1.apiAddress, isWitness, random),
+    );
     return startManager(name, managerToken);
   }
   const managers = [m1, await joinManager('m2'), await joinManager('m3', true)];
   await until(() => m1.replica.status().configuration.voters.length === 3, 'three voters');
 
-  return { root, closing, clusterId, adminToken, admin, managerToken, withToken, joinManager, m1, managers };
+  return {
+    root,
+    closing,
+    clusterId,
+    adminToken,
+    admin,
+    managerToken,
+    withToken,
+    joinManager,
+    m1,
+    managers,
+  };
 }

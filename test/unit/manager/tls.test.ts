@@ -18,7 +18,12 @@ import { silentLogger } from '../../../src/logger.js';
 import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
 import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
 import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
-import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../../src/manager/keys/certificates.js';
+import {
+  certify,
+  keyFingerprint,
+  parsePublicKey,
+  makeAuthority,
+} from '../../../src/manager/keys/certificates.js';
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
@@ -49,11 +54,21 @@ interface House {
   ask<Name extends RouteName>(how: Calls, name: Name, input: CallInput<Name>): Promise<string>;
   withToken(token: string): Calls;
   /** Presents a certificate from this cluster's certificate authority, unless another is given. */
-  certified(holder: Partial<CertifiedAs>, more?: { readonly by?: Authority; readonly atMs?: number }): Calls;
-  make(role: 'worker' | 'manager' | 'admin', name?: string): Promise<{ readonly id: string; readonly token: string }>;
+  certified(
+    holder: Partial<CertifiedAs>,
+    more?: { readonly by?: Authority; readonly atMs?: number },
+  ): Calls;
+  make(
+    role: 'worker' | 'manager' | 'admin',
+    name?: string,
+  ): Promise<{ readonly id: string; readonly token: string }>;
 }
 
-async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions> = {}): Promise<House> {
+async function open(
+  t: Test,
+  more: ManagerOptions = {},
+  how: Partial<OpenOptions> = {},
+): Promise<House> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
   const intent = intentToFound(systemRandom);
@@ -65,11 +80,24 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
     { clusterId, authority: makeFirstAuthority(systemRandom, directory, clusterId, Date.now()) },
     Date.now(),
   );
-  const flags = { data: directory, name: 'm1', tls: true, listen: `127.0.0.1:${await freePort()}`, listenPeer: `127.0.0.1:${await freePort()}`, ...more };
-  const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}), ...how })) as RunningManager;
+  const flags = {
+    data: directory,
+    name: 'm1',
+    tls: true,
+    listen: `127.0.0.1:${await freePort()}`,
+    listenPeer: `127.0.0.1:${await freePort()}`,
+    ...more,
+  };
+  const manager = (await openManager(flags, {
+    logger: () => silentLogger,
+    stop: new Promise(() => {}),
+    ...how,
+  })) as RunningManager;
   t.teardown(() => manager.stop());
   await until(
-    () => manager.replica.state.access.tokens.size === 1 && manager.replica.state.access.authorities.length === 1,
+    () =>
+      manager.replica.state.access.tokens.size === 1 &&
+      manager.replica.state.access.authorities.length === 1,
     'the first token and the authority',
   );
   const authority = readKeyring(directory)?.authorities.at(-1) as Authority;
@@ -85,22 +113,57 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
     clusterId,
     withToken,
     async ask(how, name, input) {
-      const result: CallResult<typeof name> = await how.call(manager.apiAddress, name, input, { timeoutMs: 20_000 });
+      const result: CallResult<typeof name> = await how.call(manager.apiAddress, name, input, {
+        timeoutMs: 20_000,
+      });
       if (result.kind === 'ok') return 'in';
       const refusal = result.kind === 'refused' ? result.problem : result.lasting;
-      return refusal === undefined ? (result as Unreachable).reason : `${refusal.code}: ${refusal.detail}`;
+      return refusal === undefined
+        ? (result as Unreachable).reason
+        : `${refusal.code}: ${refusal.detail}`;
     },
     certified(holder, { by = authority, atMs = Date.now() } = {}) {
       const [first = ''] = manager.replica.state.access.tokens.keys();
-      const whole = { clusterId, kind: 'worker', name: 'n1', token: holder.kind === 'manager' ? '' : first, ...holder } as const;
-      const cert = certify(systemRandom, by, { holder: whole, publicKey: pair.publicKey, hosts: [], nowMs: atMs }) + (by.crossed ?? '');
-      const tls = { ca: [authority.certificate], cert, key: pair.privateKey, servername: CLUSTER_NAME, checkServerIdentity: isManager };
-      const worker = { nodeId: nodeId(whole.name), tokenId: whole.token, key: keyFingerprint(parsePublicKey(pair.publicKey)), renewsKey: null };
-      const claimed = manager.replica.propose([{ type: 'issueCertificate', id: 'test', worker }], 256);
+      const whole = {
+        clusterId,
+        kind: 'worker',
+        name: 'n1',
+        token: holder.kind === 'manager' ? '' : first,
+        ...holder,
+      } as const;
+      const cert =
+        certify(systemRandom, by, {
+          holder: whole,
+          publicKey: pair.publicKey,
+          hosts: [],
+          nowMs: atMs,
+        }) + (by.crossed ?? '');
+      const tls = {
+        ca: [authority.certificate],
+        cert,
+        key: pair.privateKey,
+        servername: CLUSTER_NAME,
+        checkServerIdentity: isManager,
+      };
+      const worker = {
+        nodeId: nodeId(whole.name),
+        tokenId: whole.token,
+        key: keyFingerprint(parsePublicKey(pair.publicKey)),
+        renewsKey: null,
+      };
+      const claimed = manager.replica.propose(
+        [{ type: 'issueCertificate', id: 'test', worker }],
+        256,
+      );
       return closed(createHttpCall({ trust: () => claimed.then(() => tls) }));
     },
     async make(role, name = `a-${role}`) {
-      const made = await boss.call(manager.apiAddress, 'makeToken', { params: {}, query: {}, body: { name, role } }, { timeoutMs: 20_000 });
+      const made = await boss.call(
+        manager.apiAddress,
+        'makeToken',
+        { params: {}, query: {}, body: { name, role } },
+        { timeoutMs: 20_000 },
+      );
       if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
       return made.answer;
     },
@@ -110,7 +173,14 @@ async function open(t: Test, more: ManagerOptions = {}, how: Partial<OpenOptions
 const registration = (id: string): CallInput<'registerNode'> => ({
   params: {},
   query: {},
-  body: { id, labels: {}, capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: `${id}.1`, held: [], runs: { programs: true, handlers: [] } },
+  body: {
+    id,
+    labels: {},
+    capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 },
+    incarnation: `${id}.1`,
+    held: [],
+    runs: { programs: true, handlers: [] },
+  },
 });
 const forNode = (name: string, kind: 'worker' | 'manager' = 'worker'): CallInput<'certify'> => ({
   params: {},
@@ -122,7 +192,10 @@ t.test('a manager that has its certificate restarts without its join token', asy
   const { manager } = await open(t);
   const { directory, name, listen } = manager.config;
   await manager.stop();
-  const [api, peer] = [listen.api, listen.peer].map(({ host, port }) => `${host}:${port}`) as [string, string];
+  const [api, peer] = [listen.api, listen.peer].map(({ host, port }) => `${host}:${port}`) as [
+    string,
+    string,
+  ];
   const token = (): never => {
     throw new Error('the file is gone');
   };
@@ -134,206 +207,369 @@ t.test('a manager that has its certificate restarts without its join token', asy
   t.equal(again?.config.serverId, manager.config.serverId);
 });
 
-t.test('a disk prepared by `quorate init` founds its cluster, although --expect names managers that cannot answer yet', async (t) => {
-  const { manager } = await open(t, { expect: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'] });
-  t.equal(manager.replica.members.managers.length, 1);
-});
+t.test(
+  'a disk prepared by `quorate init` founds its cluster, although --expect names managers that cannot answer yet',
+  async (t) => {
+    const { manager } = await open(t, {
+      expect: ['m1=127.0.0.1:1', 'm2=127.0.0.1:2', 'm3=127.0.0.1:3'],
+    });
+    t.equal(manager.replica.members.managers.length, 1);
+  },
+);
 
 t.test("a worker's certificate is valid for its own node only", async (t) => {
   const { ask, certified } = await open(t);
   t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
-  t.match(await ask(certified({}), 'registerNode', registration('n2')), /^certificateForeign: .*node n1.*node n2/);
-  t.match(await ask(certified({}), 'certify', forNode('n2')), /^certificateForeign/, 'it cannot get a certificate for another node');
-  t.match(await ask(certified({}), 'certify', forNode('1', 'manager')), /^roleMissing/, "it cannot get a manager's certificate");
+  t.match(
+    await ask(certified({}), 'registerNode', registration('n2')),
+    /^certificateForeign: .*node n1.*node n2/,
+  );
+  t.match(
+    await ask(certified({}), 'certify', forNode('n2')),
+    /^certificateForeign/,
+    'it cannot get a certificate for another node',
+  );
+  t.match(
+    await ask(certified({}), 'certify', forNode('1', 'manager')),
+    /^roleMissing/,
+    "it cannot get a manager's certificate",
+  );
   t.match(await ask(certified({}), 'listTasks', NO), /^roleMissing/);
 });
 
 t.test('certificates of another certificate authority or cluster are refused', async (t) => {
   const { ask, certified, clusterId } = await open(t);
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
-  t.match(await ask(certified({}, { by: stranger }), 'registerNode', registration('n1')), /^certificateForeign: .*authority/);
-  t.match(await ask(certified({ clusterId: 'another' }), 'registerNode', registration('n1')), /^certificateForeign/);
-  t.match(await ask(certified({ kind: 'manager', name: '1' }, { by: stranger }), 'certify', forNode('1', 'manager')), /^certificateForeign/);
-});
-
-t.test('an expired certificate can be renewed unless its token was revoked, and the refusal gives both times', async (t) => {
-  const { ask, certified, make, withToken, manager } = await open(t);
-  const { id, token } = await make('worker');
-  const old = () => certified({ token: id }, { atMs: Date.now() - 400 * DAY_MS });
-  const year = new Date().getUTCFullYear();
-  t.match(await ask(old(), 'registerNode', registration('n1')), new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`));
-  t.equal(await ask(old(), 'certify', forNode('n1')), 'in');
-  t.match(await ask(old(), 'certify', forNode('n2')), /^certificateForeign/);
   t.match(
-    await ask(certified({}, { atMs: Date.now() + 10 * DAY_MS }), 'registerNode', registration('n1')),
-    /^certificateTime/,
-    'a certificate that is not valid yet',
+    await ask(certified({}, { by: stranger }), 'registerNode', registration('n1')),
+    /^certificateForeign: .*authority/,
   );
-  const boss = withToken((await make('admin')).token);
-  t.equal(await ask(boss, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
-  t.match(await ask(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
-  t.match(await ask(certified({ token: id }), 'registerNode', registration('n1')), /^certificateRevoked: .*revoked/);
-  t.match(await ask(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
-  t.ok(manager.replica.isLeader);
-});
-
-t.test("a worker's token is refused where a manager's is required, and so is a token of another cluster", async (t) => {
-  const { ask, make, withToken } = await open(t);
-  const { token } = await make('worker');
-  t.match(await ask(withToken(token), 'certify', forNode('2', 'manager')), /^roleMissing: .*worker.*manager/);
-  const other = await open(t);
   t.match(
-    await ask(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
-    /certificateForeign/,
-    'the token was not sent to the wrong cluster',
+    await ask(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
+    /^certificateForeign/,
+  );
+  t.match(
+    await ask(
+      certified({ kind: 'manager', name: '1' }, { by: stranger }),
+      'certify',
+      forNode('1', 'manager'),
+    ),
+    /^certificateForeign/,
   );
 });
+
+t.test(
+  'an expired certificate can be renewed unless its token was revoked, and the refusal gives both times',
+  async (t) => {
+    const { ask, certified, make, withToken, manager } = await open(t);
+    const { id, token } = await make('worker');
+    const old = () => certified({ token: id }, { atMs: Date.now() - 400 * DAY_MS });
+    const year = new Date().getUTCFullYear();
+    t.match(
+      await ask(old(), 'registerNode', registration('n1')),
+      new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`),
+    );
+    t.equal(await ask(old(), 'certify', forNode('n1')), 'in');
+    t.match(await ask(old(), 'certify', forNode('n2')), /^certificateForeign/);
+    t.match(
+      await ask(
+        certified({}, { atMs: Date.now() + 10 * DAY_MS }),
+        'registerNode',
+        registration('n1'),
+      ),
+      /^certificateTime/,
+      'a certificate that is not valid yet',
+    );
+    const boss = withToken((await make('admin')).token);
+    t.equal(await ask(boss, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
+    t.match(await ask(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
+    t.match(
+      await ask(certified({ token: id }), 'registerNode', registration('n1')),
+      /^certificateRevoked: .*revoked/,
+    );
+    t.match(await ask(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
+    t.ok(manager.replica.isLeader);
+  },
+);
+
+t.test(
+  "a worker's token is refused where a manager's is required, and so is a token of another cluster",
+  async (t) => {
+    const { ask, make, withToken } = await open(t);
+    const { token } = await make('worker');
+    t.match(
+      await ask(withToken(token), 'certify', forNode('2', 'manager')),
+      /^roleMissing: .*worker.*manager/,
+    );
+    const other = await open(t);
+    t.match(
+      await ask(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
+      /certificateForeign/,
+      'the token was not sent to the wrong cluster',
+    );
+  },
+);
 
 t.test('a program without a token is told how to pass one', async (t) => {
   const { manager } = await open(t);
   const client = new QuorateClient({ managers: [manager.apiAddress] });
   t.teardown(() => client.close());
-  await t.rejects(client.listTasks(), { code: 'certificateForeign', message: /the option 'token' of QuorateClient/ });
+  await t.rejects(client.listTasks(), {
+    code: 'certificateForeign',
+    message: /the option 'token' of QuorateClient/,
+  });
 });
 
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
   const { ask, certified, make, withToken } = await open(t);
   const admin = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
   const asAdmin = (how: Calls): Calls => ({
-    call: (address, name, input, options) => how.call(address, name, input, { ...options, authorization: admin }),
+    call: (address, name, input, options) =>
+      how.call(address, name, input, { ...options, authorization: admin }),
     close: () => how.close(),
   });
   t.equal(await ask(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', NO), 'in');
   t.match(await ask(asAdmin(certified({})), 'listTokens', NO), /^tokenUnknown/);
-  t.match(await ask(asAdmin(withToken((await make('worker')).token)), 'listTokens', NO), /^tokenUnknown/);
-  t.match(await ask(asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })), 'listTokens', NO), /^certificateTime/);
-});
-
-t.test('the certificate authority is rotated without interruption, and the old one is dropped', async (t) => {
-  const { ask, certified, make, withToken, manager, authority } = await open(t);
-  const boss = withToken((await make('admin')).token);
-  t.equal(await ask(boss, 'changeAuthority', NO), 'in');
-  const { access } = manager.replica.state;
-  t.equal(access.authorities.length, 2);
-  const second = access.authorities.at(-1) as Authority;
-  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in', 'an old certificate is presented to a manager with a new one');
-  t.equal(await ask(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')), 'in');
-  const kept = certified({ name: 'n3' });
-  t.equal(await ask(kept, 'registerNode', registration('n3')), 'in');
-  t.equal(await ask(boss, 'dropAuthorities', NO), 'in');
-  t.same(
-    access.authorities.map(({ certificate }) => certificate),
-    [second.certificate],
+  t.match(
+    await ask(asAdmin(withToken((await make('worker')).token)), 'listTokens', NO),
+    /^tokenUnknown/,
   );
-  await until(async () => /^certificateForeign/.test(await ask(kept, 'registerNode', registration('n3'))), 'an open connection counts no more either');
-  t.not(second.certificate, authority.certificate);
+  t.match(
+    await ask(
+      asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })),
+      'listTokens',
+      NO,
+    ),
+    /^certificateTime/,
+  );
 });
 
-t.test("browsers trust a custom API certificate, and clients that use the cluster's certificate authority are unaffected", async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-  const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
-  const holder = { clusterId: 'elsewhere', kind: 'manager', name: 'x', token: '' } as const;
-  const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
-  writeFileSync(files.tlsCert, certify(systemRandom, elsewhere, { holder, publicKey: pair.publicKey, hosts: ['127.0.0.1'], nowMs: Date.now() }));
-  writeFileSync(files.tlsKey, pair.privateKey);
-  const { ask, certified, make, withToken } = await open(t, files);
-  const browser = createHttpCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
-  t.teardown(() => browser.close());
-  t.equal(await ask(browser, 'getManager', NO), 'in');
-  t.match(await ask(browser, 'listTasks', NO), /^tokenMissing/);
-  t.equal(await ask(withToken((await make('admin')).token), 'listTasks', NO), 'in');
-  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
-});
+t.test(
+  'the certificate authority is rotated without interruption, and the old one is dropped',
+  async (t) => {
+    const { ask, certified, make, withToken, manager, authority } = await open(t);
+    const boss = withToken((await make('admin')).token);
+    t.equal(await ask(boss, 'changeAuthority', NO), 'in');
+    const { access } = manager.replica.state;
+    t.equal(access.authorities.length, 2);
+    const second = access.authorities.at(-1) as Authority;
+    t.equal(
+      await ask(certified({}), 'registerNode', registration('n1')),
+      'in',
+      'an old certificate is presented to a manager with a new one',
+    );
+    t.equal(
+      await ask(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')),
+      'in',
+    );
+    const kept = certified({ name: 'n3' });
+    t.equal(await ask(kept, 'registerNode', registration('n3')), 'in');
+    t.equal(await ask(boss, 'dropAuthorities', NO), 'in');
+    t.same(
+      access.authorities.map(({ certificate }) => certificate),
+      [second.certificate],
+    );
+    await until(
+      async () => /^certificateForeign/.test(await ask(kept, 'registerNode', registration('n3'))),
+      'an open connection counts no more either',
+    );
+    t.not(second.certificate, authority.certificate);
+  },
+);
+
+t.test(
+  "browsers trust a custom API certificate, and clients that use the cluster's certificate authority are unaffected",
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
+    t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+    const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
+    const holder = { clusterId: 'elsewhere', kind: 'manager', name: 'x', token: '' } as const;
+    const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
+    writeFileSync(
+      files.tlsCert,
+      certify(systemRandom, elsewhere, {
+        holder,
+        publicKey: pair.publicKey,
+        hosts: ['127.0.0.1'],
+        nowMs: Date.now(),
+      }),
+    );
+    writeFileSync(files.tlsKey, pair.privateKey);
+    const { ask, certified, make, withToken } = await open(t, files);
+    const browser = createHttpCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
+    t.teardown(() => browser.close());
+    t.equal(await ask(browser, 'getManager', NO), 'in');
+    t.match(await ask(browser, 'listTasks', NO), /^tokenMissing/);
+    t.equal(await ask(withToken((await make('admin')).token), 'listTasks', NO), 'in');
+    t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
+  },
+);
 
 t.test('a manager that was off for a year renews its own certificate', async (t) => {
   const { manager, authority, clusterId } = await open(t);
   const { directory, name, listen } = manager.config;
   await manager.stop();
   const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
-  const certificate = certify(systemRandom, authority, { holder, publicKey: pair.publicKey, hosts: [], nowMs: Date.now() - 400 * DAY_MS });
-  writeKeyring(directory, { authorities: readKeyring(directory)?.authorities ?? [], own: { key: pair.privateKey, certificate, chain: [] } });
-  const flags = { data: directory, name, tls: true, listen: `127.0.0.1:${listen.api.port}`, listenPeer: `127.0.0.1:${listen.peer.port}` };
-  const again = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) })) as RunningManager;
+  const certificate = certify(systemRandom, authority, {
+    holder,
+    publicKey: pair.publicKey,
+    hosts: [],
+    nowMs: Date.now() - 400 * DAY_MS,
+  });
+  writeKeyring(directory, {
+    authorities: readKeyring(directory)?.authorities ?? [],
+    own: { key: pair.privateKey, certificate, chain: [] },
+  });
+  const flags = {
+    data: directory,
+    name,
+    tls: true,
+    listen: `127.0.0.1:${listen.api.port}`,
+    listenPeer: `127.0.0.1:${listen.peer.port}`,
+  };
+  const again = (await openManager(flags, {
+    logger: () => silentLogger,
+    stop: new Promise(() => {}),
+  })) as RunningManager;
   t.teardown(() => again.stop());
-  const client = createHttpCall({ trust: async () => ({ ca: [authority.certificate], servername: CLUSTER_NAME, checkServerIdentity: isManager }) });
+  const client = createHttpCall({
+    trust: async () => ({
+      ca: [authority.certificate],
+      servername: CLUSTER_NAME,
+      checkServerIdentity: isManager,
+    }),
+  });
   t.teardown(() => client.close());
-  t.match(await client.call(again.apiAddress, 'getManager', NO, { timeoutMs: 20_000 }), { kind: 'ok', answer: { clusterId } });
+  t.match(await client.call(again.apiAddress, 'getManager', NO, { timeoutMs: 20_000 }), {
+    kind: 'ok',
+    answer: { clusterId },
+  });
 });
 
 t.test('omitting a flag does not turn off TLS in a cluster that uses it', async (t) => {
   const { manager } = await open(t);
   const { directory, listen } = manager.config;
   await manager.stop();
-  const flags = { data: directory, name: 'm1', listen: `127.0.0.1:${listen.api.port}`, listenPeer: `127.0.0.1:${listen.peer.port}` };
+  const flags = {
+    data: directory,
+    name: 'm1',
+    listen: `127.0.0.1:${listen.api.port}`,
+    listenPeer: `127.0.0.1:${listen.peer.port}`,
+  };
   const how = { logger: () => silentLogger, stop: new Promise(() => {}) };
-  await t.rejects(openManager(flags, how), { name: 'ConfigError', message: /requires TLS and tokens/ });
+  await t.rejects(openManager(flags, how), {
+    name: 'ConfigError',
+    message: /requires TLS and tokens/,
+  });
   const opened = (await openManager({ ...flags, insecure: true }, how)) as RunningManager;
   t.equal(opened.apiAddress, `http://127.0.0.1:${listen.api.port}`);
   await opened.stop();
 });
 
-t.test('empty managers that met on loopback do not found a cluster over TLS, and the next start says what to do', async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  await prepare(directory, { ...intentToFound(systemRandom), founds: null });
-  const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
-  const flags = { data: directory, name: 'm1', tls: true, expect };
-  await t.rejects(openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) }), { name: 'ConfigError', message: /quorate init/ });
-});
+t.test(
+  'empty managers that met on loopback do not found a cluster over TLS, and the next start says what to do',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+    await prepare(directory, { ...intentToFound(systemRandom), founds: null });
+    const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
+    const flags = { data: directory, name: 'm1', tls: true, expect };
+    await t.rejects(
+      openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) }),
+      { name: 'ConfigError', message: /quorate init/ },
+    );
+  },
+);
 
-t.test('a custom certificate is reloaded when its files change, and an invalid one is ignored', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
-  t.teardown(() => rmSync(folder, { recursive: true, force: true }));
-  const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
-  const made = (name: string): string => {
-    const holder = { clusterId: 'elsewhere', kind: 'manager', name, token: '' } as const;
-    return certify(systemRandom, elsewhere, { holder, publicKey: pair.publicKey, hosts: ['127.0.0.1'], nowMs: Date.now() });
-  };
-  const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
-  writeFileSync(files.tlsCert, made('first'));
-  writeFileSync(files.tlsKey, pair.privateKey);
-  const logger = memoryLogger();
-  // Shorten the one-minute timer to 10 ms.
-  const clock: Clock = { ...systemClock, after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call) };
-  const { manager, ask, certified } = await open(t, files, { clock, logger: () => logger });
-  const shown = async (servername?: string): Promise<string> => {
-    const port = Number(new URL(manager.apiAddress).port);
-    const socket = connect({ port, host: '127.0.0.1', rejectUnauthorized: false, ...(servername === undefined ? {} : { servername }) });
-    await once(socket, 'secureConnect');
-    const { CN } = socket.getPeerCertificate().subject;
-    socket.destroy();
-    return String(CN);
-  };
-  t.equal(await shown(), 'manager first');
-  writeFileSync(files.tlsCert, made('second'));
-  await until(async () => (await shown()) === 'manager second', 'the second is shown');
-  writeFileSync(files.tlsCert, 'half of a certif');
-  await until(() => logger.lines.some(({ level, message }) => level === 'warn' && /the old one stays/.test(message)), 'the warning');
-  t.equal(await shown(), 'manager second');
-  writeFileSync(files.tlsCert, made('third'));
-  await until(async () => (await shown()) === 'manager third', 'the third is shown');
-  t.equal(await shown(CLUSTER_NAME), 'manager 1', "members of the cluster get the cluster's certificate");
-  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
-});
+t.test(
+  'a custom certificate is reloaded when its files change, and an invalid one is ignored',
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
+    t.teardown(() => rmSync(folder, { recursive: true, force: true }));
+    const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
+    const made = (name: string): string => {
+      const holder = { clusterId: 'elsewhere', kind: 'manager', name, token: '' } as const;
+      return certify(systemRandom, elsewhere, {
+        holder,
+        publicKey: pair.publicKey,
+        hosts: ['127.0.0.1'],
+        nowMs: Date.now(),
+      });
+    };
+    const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
+    writeFileSync(files.tlsCert, made('first'));
+    writeFileSync(files.tlsKey, pair.privateKey);
+    const logger = memoryLogger();
+    // Shorten the one-minute timer to 10 ms.
+    const clock: Clock = {
+      ...systemClock,
+      after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call),
+    };
+    const { manager, ask, certified } = await open(t, files, { clock, logger: () => logger });
+    const shown = async (servername?: string): Promise<string> => {
+      const port = Number(new URL(manager.apiAddress).port);
+      const socket = connect({
+        port,
+        host: '127.0.0.1',
+        rejectUnauthorized: false,
+        ...(servername === undefined ? {} : { servername }),
+      });
+      await once(socket, 'secureConnect');
+      const { CN } = socket.getPeerCertificate().subject;
+      socket.destroy();
+      return String(CN);
+    };
+    t.equal(await shown(), 'manager first');
+    writeFileSync(files.tlsCert, made('second'));
+    await until(async () => (await shown()) === 'manager second', 'the second is shown');
+    writeFileSync(files.tlsCert, 'half of a certif');
+    await until(
+      () =>
+        logger.lines.some(
+          ({ level, message }) => level === 'warn' && /the old one stays/.test(message),
+        ),
+      'the warning',
+    );
+    t.equal(await shown(), 'manager second');
+    writeFileSync(files.tlsCert, made('third'));
+    await until(async () => (await shown()) === 'manager third', 'the third is shown');
+    t.equal(
+      await shown(CLUSTER_NAME),
+      'manager 1',
+      "members of the cluster get the cluster's certificate",
+    );
+    t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
+  },
+);
 
-t.test("a browser's cookie is sent only over TLS, and quorate dashboard proxies to a manager that only token holders trust", async (t) => {
-  const { manager, make } = await open(t);
-  const { token } = await make('admin', 'ann');
-  const entered = await new Promise<string[]>((resolve, reject) => {
-    const options = { method: 'POST', agent: false, rejectUnauthorized: false, headers: { 'content-type': 'application/json' } } as const;
-    const asked = request(new URL('/session', manager.apiAddress), options, (answer) => {
-      answer.resume();
-      resolve(answer.headers['set-cookie'] ?? []);
+t.test(
+  "a browser's cookie is sent only over TLS, and quorate dashboard proxies to a manager that only token holders trust",
+  async (t) => {
+    const { manager, make } = await open(t);
+    const { token } = await make('admin', 'ann');
+    const entered = await new Promise<string[]>((resolve, reject) => {
+      const options = {
+        method: 'POST',
+        agent: false,
+        rejectUnauthorized: false,
+        headers: { 'content-type': 'application/json' },
+      } as const;
+      const asked = request(new URL('/session', manager.apiAddress), options, (answer) => {
+        answer.resume();
+        resolve(answer.headers['set-cookie'] ?? []);
+      });
+      asked.on('error', reject).end(JSON.stringify({ token }));
     });
-    asked.on('error', reject).end(JSON.stringify({ token }));
-  });
-  t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
-  const doorway = new Doorway([manager.apiAddress], { token });
-  await doorway.listen(0);
-  t.teardown(() => doorway.close());
-  const address = new URL(doorway.address('lasting'));
-  const { headers } = await ask(address.origin, 'GET', address.pathname);
-  const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
-  t.match(await ask(address.origin, 'GET', '/v1/caller', undefined, { cookie }), { status: 200, text: '{"name":"ann","role":"admin"}' });
-});
+    t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
+    const doorway = new Doorway([manager.apiAddress], { token });
+    await doorway.listen(0);
+    t.teardown(() => doorway.close());
+    const address = new URL(doorway.address('lasting'));
+    const { headers } = await ask(address.origin, 'GET', address.pathname);
+    const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
+    t.match(await ask(address.origin, 'GET', '/v1/caller', undefined, { cookie }), {
+      status: 200,
+      text: '{"name":"ann","role":"admin"}',
+    });
+  },
+);

@@ -1,4 +1,7 @@
-/** Authorization, on real managers that require tokens. e2e/credentials.test.ts has the full matrix with TLS. */
+/**
+ * Authorization, on real managers that require tokens. e2e/credentials.test.ts has the full matrix
+ * with TLS.
+ */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -25,11 +28,27 @@ import { CALL_MS, NO, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
-/** Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored. */
-async function knock(base: string, { method, path }: Pick<Route, 'method' | 'path'>, token: string | null): Promise<string> {
-  const headers: Record<string, string> = token === null ? {} : { authorization: `Bearer ${token}` };
-  const answer = await ask(base, method, `${path.replace(':id', 'nobody')}?nonsense=1`, method === 'POST' ? '{"nonsense":1}' : undefined, headers);
-  const { code } = answer.status === 401 || answer.status === 403 ? (JSON.parse(answer.text) as Problem) : { code: 'in' };
+/**
+ * Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored.
+ */
+async function knock(
+  base: string,
+  { method, path }: Pick<Route, 'method' | 'path'>,
+  token: string | null,
+): Promise<string> {
+  const headers: Record<string, string> =
+    token === null ? {} : { authorization: `Bearer ${token}` };
+  const answer = await ask(
+    base,
+    method,
+    `${path.replace(':id', 'nobody')}?nonsense=1`,
+    method === 'POST' ? '{"nonsense":1}' : undefined,
+    headers,
+  );
+  const { code } =
+    answer.status === 401 || answer.status === 403
+      ? (JSON.parse(answer.text) as Problem)
+      : { code: 'in' };
   return code;
 }
 
@@ -49,62 +68,117 @@ async function open(t: Test, count = 1): Promise<House> {
   const call = createHttpCall({ token: key.token });
   t.teardown(() => call.close());
   const make = async (role: Role, name = `a-${role}`) => {
-    const made = await call.call(key.address, 'makeToken', { params: {}, query: {}, body: { name, role } }, { timeoutMs: 20_000 });
+    const made = await call.call(
+      key.address,
+      'makeToken',
+      { params: {}, query: {}, body: { name, role } },
+      { timeoutMs: 20_000 },
+    );
     if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
     return made.answer;
   };
   return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
 }
 
-t.test('every route admits only its roles, and checks for missing and revoked tokens', async (t) => {
-  const { leader, admin, make } = await open(t);
-  const tokens = new Map<Role, string>();
-  for (const role of ROLES) tokens.set(role, (await make(role)).token);
-  const revoked = await make('admin', 'revoked');
-  t.equal(await knock(leader, routes.listTasks, revoked.token), 'in');
-  t.equal((await ask(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, { authorization: `Bearer ${admin}` })).status, 200);
-  for (const name of Object.keys(routes) as RouteName[]) {
-    const may = MAY[name];
-    const open = may === 'anybody';
-    t.equal(await knock(leader, routes[name], null), open ? 'in' : 'tokenMissing', `${name} without a token`);
-    t.equal(await knock(leader, routes[name], revoked.token), open ? 'in' : 'tokenUnknown', `${name} with a revoked token`);
-    for (const [role, token] of tokens)
-      t.equal(await knock(leader, routes[name], token), open || may.includes(role) ? 'in' : 'roleMissing', `${name} as ${role}`);
-  }
-  const detail = async (token?: string): Promise<string> => {
-    const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` };
-    return (JSON.parse((await ask(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem).detail;
-  };
-  t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
-  t.match(await detail(revoked.token), /quorate tokens reset --data DIR/, 'the error tells a locked-out admin what to do');
-  const plain = { method: 'GET' } as const;
-  for (const path of ['/healthz', '/readyz', '/v1/openapi.json']) t.equal(await knock(leader, { ...plain, path }, null), 'in', path);
-  t.equal(await knock(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
-  t.equal(await knock(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string), 'in');
-});
+t.test(
+  'every route admits only its roles, and checks for missing and revoked tokens',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const tokens = new Map<Role, string>();
+    for (const role of ROLES) tokens.set(role, (await make(role)).token);
+    const revoked = await make('admin', 'revoked');
+    t.equal(await knock(leader, routes.listTasks, revoked.token), 'in');
+    t.equal(
+      (
+        await ask(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
+          authorization: `Bearer ${admin}`,
+        })
+      ).status,
+      200,
+    );
+    for (const name of Object.keys(routes) as RouteName[]) {
+      const may = MAY[name];
+      const open = may === 'anybody';
+      t.equal(
+        await knock(leader, routes[name], null),
+        open ? 'in' : 'tokenMissing',
+        `${name} without a token`,
+      );
+      t.equal(
+        await knock(leader, routes[name], revoked.token),
+        open ? 'in' : 'tokenUnknown',
+        `${name} with a revoked token`,
+      );
+      for (const [role, token] of tokens)
+        t.equal(
+          await knock(leader, routes[name], token),
+          open || may.includes(role) ? 'in' : 'roleMissing',
+          `${name} as ${role}`,
+        );
+    }
+    const detail = async (token?: string): Promise<string> => {
+      const headers: Record<string, string> =
+        token === undefined ? {} : { authorization: `Bearer ${token}` };
+      return (
+        JSON.parse((await ask(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem
+      ).detail;
+    };
+    t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
+    t.match(
+      await detail(revoked.token),
+      /quorate tokens reset --data DIR/,
+      'the error tells a locked-out admin what to do',
+    );
+    const plain = { method: 'GET' } as const;
+    for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
+      t.equal(await knock(leader, { ...plain, path }, null), 'in', path);
+    t.equal(await knock(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
+    t.equal(
+      await knock(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
+      'in',
+    );
+  },
+);
 
-t.test('while the cluster is being founded, the holder of the first token is told to wait, not refused', async (t) => {
-  const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
-  t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const intent = intentToFound(systemRandom);
-  await prepare(directory, intent);
-  const first = makeFirstToken(systemRandom, directory, { clusterId: intent.founds as string, authority: null }, Date.now());
-  const [api, peer] = [await freePort(), await freePort()];
-  const flags = { data: directory, name: 'm1', tokens: true, listen: `127.0.0.1:${api}`, listenPeer: `127.0.0.1:${peer}` };
-  const manager = (await openManager(flags, { logger: () => silentLogger, stop: new Promise(() => {}) })) as RunningManager;
-  t.teardown(() => manager.stop());
-  const call = createHttpCall({ token: first });
-  t.teardown(() => call.close());
-  const refusals = new Set<string>();
-  const isIn = async (): Promise<boolean> => {
-    const result = await call.call(manager.apiAddress, 'getCaller', NO, { timeoutMs: CALL_MS });
-    if (result.kind === 'refused') refusals.add(result.problem.code);
-    return result.kind === 'ok';
-  };
-  await until(isIn, () => `the first token, not ${[...refusals].join(', ')}`);
-  refusals.delete('noLeader');
-  t.strictSame([...refusals], []);
-});
+t.test(
+  'while the cluster is being founded, the holder of the first token is told to wait, not refused',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
+    t.teardown(() => rmSync(directory, { recursive: true, force: true }));
+    const intent = intentToFound(systemRandom);
+    await prepare(directory, intent);
+    const first = makeFirstToken(
+      systemRandom,
+      directory,
+      { clusterId: intent.founds as string, authority: null },
+      Date.now(),
+    );
+    const [api, peer] = [await freePort(), await freePort()];
+    const flags = {
+      data: directory,
+      name: 'm1',
+      tokens: true,
+      listen: `127.0.0.1:${api}`,
+      listenPeer: `127.0.0.1:${peer}`,
+    };
+    const manager = (await openManager(flags, {
+      logger: () => silentLogger,
+      stop: new Promise(() => {}),
+    })) as RunningManager;
+    t.teardown(() => manager.stop());
+    const call = createHttpCall({ token: first });
+    t.teardown(() => call.close());
+    const refusals = new Set<string>();
+    const isIn = async (): Promise<boolean> => {
+      const result = await call.call(manager.apiAddress, 'getCaller', NO, { timeoutMs: CALL_MS });
+      if (result.kind === 'refused') refusals.add(result.problem.code);
+      return result.kind === 'ok';
+    };
+    await until(isIn, () => `the first token, not ${[...refusals].join(', ')}`);
+    refusals.delete('noLeader');
+    t.strictSame([...refusals], []);
+  },
+);
 
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
@@ -121,83 +195,189 @@ t.test('malformed, foreign and expired tokens are refused', async (t) => {
   const { leader, admin } = await open(t);
   t.equal(await knock(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
-  t.equal(await knock(leader, routes.listTasks, changed), 'tokenUnknown', 'the id is known, the secret is wrong');
-  t.equal(await knock(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')), 'tokenForeign');
-  const made = await ask(leader, 'POST', '/v1/tokens', '{"name":"old","role":"read","endsAtMs":5}', { authorization: `Bearer ${admin}` });
-  t.equal(await knock(leader, routes.listTasks, (JSON.parse(made.text) as { token: string }).token), 'tokenUnknown');
-  const listed = await ask(leader, 'GET', '/v1/tokens', undefined, { authorization: `Bearer ${admin}` });
+  t.equal(
+    await knock(leader, routes.listTasks, changed),
+    'tokenUnknown',
+    'the id is known, the secret is wrong',
+  );
+  t.equal(
+    await knock(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
+    'tokenForeign',
+  );
+  const made = await ask(
+    leader,
+    'POST',
+    '/v1/tokens',
+    '{"name":"old","role":"read","endsAtMs":5}',
+    { authorization: `Bearer ${admin}` },
+  );
+  t.equal(
+    await knock(leader, routes.listTasks, (JSON.parse(made.text) as { token: string }).token),
+    'tokenUnknown',
+  );
+  const listed = await ask(leader, 'GET', '/v1/tokens', undefined, {
+    authorization: `Bearer ${admin}`,
+  });
   t.notMatch(listed.text, admin.slice(-40), 'the list shows no secrets');
   t.notMatch(listed.text, /hash/);
 });
 
-t.test('the submit role allows handlers and the execute role also programs; a refused task does not affect the rest of its request', async (t) => {
-  const { leader, make } = await open(t);
-  const tasks = '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
-  const errors = async (role: Role): Promise<unknown[]> => {
-    const answer = await ask(leader, 'POST', '/v1/tasks', tasks, { authorization: `Bearer ${(await make(role)).token}` });
-    return (JSON.parse(answer.text) as { results: { error: { code: string } | null }[] }).results.map(({ error }) => error?.code ?? null);
-  };
-  t.same(await errors('submit'), [null, 'roleMissing']);
-  t.same(await errors('execute'), [null, null]);
-});
+t.test(
+  'the submit role allows handlers and the execute role also programs; a refused task does not affect the rest of its request',
+  async (t) => {
+    const { leader, make } = await open(t);
+    const tasks =
+      '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
+    const errors = async (role: Role): Promise<unknown[]> => {
+      const answer = await ask(leader, 'POST', '/v1/tasks', tasks, {
+        authorization: `Bearer ${(await make(role)).token}`,
+      });
+      return (
+        JSON.parse(answer.text) as { results: { error: { code: string } | null }[] }
+      ).results.map(({ error }) => error?.code ?? null);
+    };
+    t.same(await errors('submit'), [null, 'roleMissing']);
+    t.same(await errors('execute'), [null, null]);
+  },
+);
 
-t.test("a follower accepts a token at once, forwards its holder's identity, and refuses it once it is revoked", async (t) => {
-  const { trio, leader, admin, make } = await open(t, 3);
-  const follower = trio.at(trio.follower).apiAddress;
-  const headers = { authorization: `Bearer ${(await make('submit')).token}` };
-  const submitted = await ask(follower, 'POST', '/v1/tasks', '{"id":"a","run":{"type":"handler","name":"x"}}', headers);
-  t.equal(submitted.status, 200, submitted.text);
-  const fresh = await make('read', 'fresh');
-  t.equal((await ask(follower, 'GET', '/v1/tasks/a', undefined, { authorization: `Bearer ${fresh.token}` })).status, 200);
-  t.equal((await ask(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, { authorization: `Bearer ${admin}` })).status, 200);
-  await until(async () => (await knock(follower, routes.listTasks, fresh.token)) === 'tokenUnknown', 'the follower has heard of it');
-  t.match(await trio.call.call(follower, 'listTasks', NO, { timeoutMs: 5000 }), { kind: 'refused', problem: { code: 'tokenMissing' } });
-});
+t.test(
+  "a follower accepts a token at once, forwards its holder's identity, and refuses it once it is revoked",
+  async (t) => {
+    const { trio, leader, admin, make } = await open(t, 3);
+    const follower = trio.at(trio.follower).apiAddress;
+    const headers = { authorization: `Bearer ${(await make('submit')).token}` };
+    const submitted = await ask(
+      follower,
+      'POST',
+      '/v1/tasks',
+      '{"id":"a","run":{"type":"handler","name":"x"}}',
+      headers,
+    );
+    t.equal(submitted.status, 200, submitted.text);
+    const fresh = await make('read', 'fresh');
+    t.equal(
+      (
+        await ask(follower, 'GET', '/v1/tasks/a', undefined, {
+          authorization: `Bearer ${fresh.token}`,
+        })
+      ).status,
+      200,
+    );
+    t.equal(
+      (
+        await ask(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
+          authorization: `Bearer ${admin}`,
+        })
+      ).status,
+      200,
+    );
+    await until(
+      async () => (await knock(follower, routes.listTasks, fresh.token)) === 'tokenUnknown',
+      'the follower has heard of it',
+    );
+    t.match(await trio.call.call(follower, 'listTasks', NO, { timeoutMs: 5000 }), {
+      kind: 'refused',
+      problem: { code: 'tokenMissing' },
+    });
+  },
+);
 
-t.test('a task records its submitter, and env values are shown only to the submitter and to admins', async (t) => {
-  const { leader, admin, make } = await open(t);
-  const [mine, other] = [(await make('execute', 'ann')).token, (await make('execute', 'bob')).token];
-  const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
-  const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
-  t.match(await ask(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
-  t.match(
-    JSON.parse((await ask(leader, 'POST', '/v1/tasks', task, as(other))).text),
-    { existing: true },
-    'a repeated submit from another caller is the same task',
-  );
-  t.match(await ask(leader, 'POST', '/v1/tasks', '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}', as(other)), { status: 400 });
-  for (const path of ['/v1/tasks/a', '/v1/tasks']) {
-    for (const token of [mine, admin]) t.match((await ask(leader, 'GET', path, undefined, as(token))).text, /"PASSWORD":"hunter2".*"submittedBy":"ann"/);
-    const { text } = await ask(leader, 'GET', path, undefined, as(other));
-    t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
-  }
-  t.notMatch((await ask(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
-});
+t.test(
+  'a task records its submitter, and env values are shown only to the submitter and to admins',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const [mine, other] = [
+      (await make('execute', 'ann')).token,
+      (await make('execute', 'bob')).token,
+    ];
+    const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
+    const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
+    t.match(await ask(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
+    t.match(
+      JSON.parse((await ask(leader, 'POST', '/v1/tasks', task, as(other))).text),
+      { existing: true },
+      'a repeated submit from another caller is the same task',
+    );
+    t.match(
+      await ask(
+        leader,
+        'POST',
+        '/v1/tasks',
+        '{"run":{"type":"exec","argv":["true"]},"submittedBy":"ann"}',
+        as(other),
+      ),
+      { status: 400 },
+    );
+    for (const path of ['/v1/tasks/a', '/v1/tasks']) {
+      for (const token of [mine, admin])
+        t.match(
+          (await ask(leader, 'GET', path, undefined, as(token))).text,
+          /"PASSWORD":"hunter2".*"submittedBy":"ann"/,
+        );
+      const { text } = await ask(leader, 'GET', path, undefined, as(other));
+      t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
+    }
+    t.notMatch((await ask(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
+  },
+);
 
-t.test('the submit role cannot change programs, containers or their schedules, and revoking a token lists its schedules', async (t) => {
-  const { leader, admin, make } = await open(t);
-  const [submit, execute] = [await make('submit'), await make('execute')];
-  const send = async (token: string, method: string, path: string, body?: object) =>
-    JSON.parse((await ask(leader, method, `/v1/${path}`, body && JSON.stringify(body), { authorization: `Bearer ${token}` })).text);
-  const handler = { type: 'handler', name: 'x' };
-  for (const run of [{ type: 'exec', argv: ['true'] }, { type: 'container', image: 'debian' }, handler]) {
-    const id = run.type;
-    await send(execute.token, 'POST', 'tasks', { id, run, unique: { key: id } });
-    await send(execute.token, 'POST', 'schedules', { id, every: '1h', task: { run } });
-    const snapshot = async () => [await send(admin, 'GET', `tasks/${id}`), await send(admin, 'GET', `schedules/${id}`)];
-    const before = await snapshot();
-    for (const [code, method, path, body] of [
-      ['roleMissing', 'POST', `tasks/${id}/cancel`],
-      ['roleMissing', 'POST', `tasks/${id}/retry`],
-      ['uniqueTaken', 'POST', 'tasks', { run: handler, unique: { key: id, onConflict: 'replace' } }],
-      ['roleMissing', 'POST', `schedules/${id}/pause`],
-      ['roleMissing', 'POST', `schedules/${id}/resume`],
-      ['roleMissing', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
-      ['roleMissing', 'DELETE', `schedules/${id}`],
-    ] as const)
-      t.equal((await send(submit.token, method, path, body)).code, run === handler ? undefined : code, `${id}: ${method} ${path}`);
-    if (run !== handler) t.strictSame(await snapshot(), before, `${id}: nothing changed`);
-  }
-  await send(submit.token, 'POST', 'schedules', { id: 'other', every: '1h', task: { run: handler } });
-  t.strictSame((await send(admin, 'DELETE', `tokens/${execute.id}`)).schedules, ['container', 'exec']);
-});
+t.test(
+  'the submit role cannot change programs, containers or their schedules, and revoking a token lists its schedules',
+  async (t) => {
+    const { leader, admin, make } = await open(t);
+    const [submit, execute] = [await make('submit'), await make('execute')];
+    const send = async (token: string, method: string, path: string, body?: object) =>
+      JSON.parse(
+        (
+          await ask(leader, method, `/v1/${path}`, body && JSON.stringify(body), {
+            authorization: `Bearer ${token}`,
+          })
+        ).text,
+      );
+    const handler = { type: 'handler', name: 'x' };
+    for (const run of [
+      { type: 'exec', argv: ['true'] },
+      { type: 'container', image: 'debian' },
+      handler,
+    ]) {
+      const id = run.type;
+      await send(execute.token, 'POST', 'tasks', { id, run, unique: { key: id } });
+      await send(execute.token, 'POST', 'schedules', { id, every: '1h', task: { run } });
+      const snapshot = async () => [
+        await send(admin, 'GET', `tasks/${id}`),
+        await send(admin, 'GET', `schedules/${id}`),
+      ];
+      const before = await snapshot();
+      for (const [code, method, path, body] of [
+        ['roleMissing', 'POST', `tasks/${id}/cancel`],
+        ['roleMissing', 'POST', `tasks/${id}/retry`],
+        [
+          'uniqueTaken',
+          'POST',
+          'tasks',
+          { run: handler, unique: { key: id, onConflict: 'replace' } },
+        ],
+        ['roleMissing', 'POST', `schedules/${id}/pause`],
+        ['roleMissing', 'POST', `schedules/${id}/resume`],
+        ['roleMissing', 'POST', 'schedules', { id, every: '2h', task: { run: handler } }],
+        ['roleMissing', 'DELETE', `schedules/${id}`],
+      ] as const)
+        t.equal(
+          (await send(submit.token, method, path, body)).code,
+          run === handler ? undefined : code,
+          `${id}: ${method} ${path}`,
+        );
+      if (run !== handler) t.strictSame(await snapshot(), before, `${id}: nothing changed`);
+    }
+    await send(submit.token, 'POST', 'schedules', {
+      id: 'other',
+      every: '1h',
+      task: { run: handler },
+    });
+    t.strictSame((await send(admin, 'DELETE', `tokens/${execute.id}`)).schedules, [
+      'container',
+      'exec',
+    ]);
+  },
+);

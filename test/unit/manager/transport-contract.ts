@@ -1,16 +1,31 @@
 import t from 'tap';
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import { logIndex, NO_SERVER, type ServerId, serverId, type Term, term } from '../../../raft/ids.js';
+import {
+  logIndex,
+  NO_SERVER,
+  type ServerId,
+  serverId,
+  type Term,
+  term,
+} from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import { session } from '../../../src/cluster/words/ids.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import type { Briefing, MachineStatus, Transport, TransportEvents } from '../../../src/manager/peers/transport.js';
+import type {
+  Briefing,
+  MachineStatus,
+  Transport,
+  TransportEvents,
+} from '../../../src/manager/peers/transport.js';
 
 /** One network of servers 1, 2, 3: real sockets, or simulated ones. */
 export interface TransportWorld {
   /** Creates a new transport for a server, as after a restart. The suite starts and closes it. */
   open(server: ServerId): Transport;
-  /** Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after some seconds. */
+  /**
+   * Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after
+   * some seconds.
+   */
   until(condition: () => boolean, what: string): Promise<void>;
   /** Lets some time pass in which nothing should happen. */
   idle(): Promise<void>;
@@ -23,7 +38,14 @@ const C = serverId(3);
 const META: SnapshotMeta = {
   index: logIndex(7),
   term: term(3),
-  configuration: { voters: [A, B, C], outgoing: null, learners: [], witnesses: [], next: null, book: '' },
+  configuration: {
+    voters: [A, B, C],
+    outgoing: null,
+    learners: [],
+    witnesses: [],
+    next: null,
+    book: '',
+  },
 };
 
 /** Records what one server receives. */
@@ -32,7 +54,13 @@ class Inbox implements TransportEvents {
   readonly unreached: ServerId[] = [];
   readonly briefings: Briefing[] = [];
   readonly conditions: [ServerId, MachineStatus][] = [];
-  readonly snapshots: { from: ServerId; term: Term; meta: SnapshotMeta; chunks: Uint8Array[]; error: Error | null }[] = [];
+  readonly snapshots: {
+    from: ServerId;
+    term: Term;
+    meta: SnapshotMeta;
+    chunks: Uint8Array[];
+    error: Error | null;
+  }[] = [];
   takeSnapshot = true;
   /** Refuse a snapshot after this many chunks. */
   chunksMax = Infinity;
@@ -58,7 +86,12 @@ class Inbox implements TransportEvents {
     this.unreached.push(server);
   }
 
-  async snapshot(from: ServerId, at: Term, meta: SnapshotMeta, chunks: AsyncIterable<Uint8Array>): Promise<boolean> {
+  async snapshot(
+    from: ServerId,
+    at: Term,
+    meta: SnapshotMeta,
+    chunks: AsyncIterable<Uint8Array>,
+  ): Promise<boolean> {
     const seen = { from, term: at, meta, chunks: [] as Uint8Array[], error: null as Error | null };
     this.snapshots.push(seen);
     try {
@@ -83,15 +116,35 @@ const heartbeat = (from: ServerId, to: ServerId, round: number): Message => ({
   commitTerm: term(0),
   round,
 });
-const rounds = (inbox: Inbox): number[] => inbox.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
-const increasing = (list: readonly number[]): boolean => list.every((value, at) => at === 0 || value > (list[at - 1] as number));
+const rounds = (inbox: Inbox): number[] =>
+  inbox.messages.map((message) => (message.type === 'heartbeat' ? message.round : -1));
+const increasing = (list: readonly number[]): boolean =>
+  list.every((value, at) => at === 0 || value > (list[at - 1] as number));
 
 function append(from: ServerId, to: ServerId, bytes: number): Message {
-  const entries = [1, 2].map((index) => ({ index: logIndex(index), term: term(1), kind: 'command' as const, data: new Uint8Array(bytes).fill(index) }));
-  return { type: 'appendRequest', from, to, term: term(1), prevIndex: logIndex(0), prevTerm: term(0), commit: logIndex(0), entries };
+  const entries = [1, 2].map((index) => ({
+    index: logIndex(index),
+    term: term(1),
+    kind: 'command' as const,
+    data: new Uint8Array(bytes).fill(index),
+  }));
+  return {
+    type: 'appendRequest',
+    from,
+    to,
+    term: term(1),
+    prevIndex: logIndex(0),
+    prevTerm: term(0),
+    commit: logIndex(0),
+    entries,
+  };
 }
 
-function reader(count: number, bytes: number, options: { failAfter?: number; hold?: Promise<void> } = {}): SnapshotReader & { closed: boolean } {
+function reader(
+  count: number,
+  bytes: number,
+  options: { failAfter?: number; hold?: Promise<void> } = {},
+): SnapshotReader & { closed: boolean } {
   return {
     meta: META,
     closed: false,
@@ -130,7 +183,12 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
     }
 
     /** Sends numbered heartbeats until one arrives, which shows that the link is up. */
-    async function linked(net: TransportWorld, from: Transport, inbox: Inbox, message: (round: number) => Message): Promise<number> {
+    async function linked(
+      net: TransportWorld,
+      from: Transport,
+      inbox: Inbox,
+      message: (round: number) => Message,
+    ): Promise<number> {
       let round = 0;
       let last = 0;
       const before = inbox.messages.length;
@@ -171,79 +229,106 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       for (const bytes of [0, 1, 300, 70_000, 3 << 20]) {
         const sent = append(A, B, bytes);
         a.send(sent);
-        await net.until(() => inboxB.messages.at(-1)?.type === 'appendRequest', `an append of ${bytes} bytes`);
+        await net.until(
+          () => inboxB.messages.at(-1)?.type === 'appendRequest',
+          `an append of ${bytes} bytes`,
+        );
         const got = inboxB.messages.pop();
         t.ok(
-          got?.type === 'appendRequest' && got.entries.every((entry, at) => entry.data.length === bytes && entry.data.every((byte) => byte === at + 1)),
+          got?.type === 'appendRequest' &&
+            got.entries.every(
+              (entry, at) =>
+                entry.data.length === bytes && entry.data.every((byte) => byte === at + 1),
+            ),
           `${bytes} bytes`,
         );
       }
       await done();
     });
 
-    await suite.test('a briefing arrives unchanged, and one to an unknown server is harmless', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      const briefing: Briefing = { term: term(3), atMs: 1_700_000_000_123, silent: [session(7), session(2 ** 40)] };
-      a.sendBriefing(serverId(99), briefing);
-      a.sendBriefing(B, briefing);
-      await net.until(() => inboxB.briefings.length === 1, 'the briefing');
-      t.same(inboxB.briefings, [briefing]);
-      await done();
-      a.sendBriefing(B, briefing);
-    });
+    await suite.test(
+      'a briefing arrives unchanged, and one to an unknown server is harmless',
+      async (t) => {
+        const { net, a, inboxB, done } = await world();
+        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        const briefing: Briefing = {
+          term: term(3),
+          atMs: 1_700_000_000_123,
+          silent: [session(7), session(2 ** 40)],
+        };
+        a.sendBriefing(serverId(99), briefing);
+        a.sendBriefing(B, briefing);
+        await net.until(() => inboxB.briefings.length === 1, 'the briefing');
+        t.same(inboxB.briefings, [briefing]);
+        await done();
+        a.sendBriefing(B, briefing);
+      },
+    );
 
-    await suite.test('a message to an unknown server, or from a closed transport, is harmless', async (t) => {
-      const { net, a, inboxA, done } = await world(1);
-      a.send(heartbeat(A, NO_SERVER, 1));
-      a.send(heartbeat(A, serverId(99), 1));
-      a.flush();
-      await net.idle();
-      t.same(inboxA.messages, []);
-      await done();
-      a.send(heartbeat(A, B, 1));
-      a.flush();
-      t.equal(await a.sendSnapshot(B, term(1), reader(1, 1)), false, 'sending a snapshot fails too');
-      await a.close();
-    });
-
-    await suite.test('a peer that is down or dies is reported as unreachable, but never from within send', async (t) => {
-      const { net, a, b, inboxA, inboxB, done } = await world();
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      inboxA.unreached.length = 0;
-      await b.close();
-      await net.until(() => {
-        inboxA.sending = true;
+    await suite.test(
+      'a message to an unknown server, or from a closed transport, is harmless',
+      async (t) => {
+        const { net, a, inboxA, done } = await world(1);
+        a.send(heartbeat(A, NO_SERVER, 1));
+        a.send(heartbeat(A, serverId(99), 1));
+        a.flush();
+        await net.idle();
+        t.same(inboxA.messages, []);
+        await done();
         a.send(heartbeat(A, B, 1));
-        inboxA.sending = false;
-        return inboxA.unreached.includes(B);
-      }, 'unreachable after the peer died');
-      inboxA.unreached.length = 0;
-      await net.until(() => {
-        inboxA.sending = true;
-        a.send(heartbeat(A, B, 1));
-        a.send(heartbeat(A, C, 1));
-        inboxA.sending = false;
-        return inboxA.unreached.includes(B) && inboxA.unreached.includes(C);
-      }, 'and again for what is sent later, and for one that never was');
-      t.notOk(inboxA.reentered, 'send never emits events synchronously');
-      await done();
-    });
+        a.flush();
+        t.equal(
+          await a.sendSnapshot(B, term(1), reader(1, 1)),
+          false,
+          'sending a snapshot fails too',
+        );
+        await a.close();
+      },
+    );
 
-    await suite.test('a restarted peer is found again, in both directions, within a second or so', async (t) => {
-      const { net, a, b, inboxA, inboxB, done } = await world();
-      const last = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      await b.close();
-      await net.idle();
-      const again = net.open(B);
-      const inbox = new Inbox();
-      await again.start(inbox);
-      await linked(net, a, inbox, (round) => heartbeat(A, B, last + round));
-      await linked(net, again, inboxA, (round) => heartbeat(B, A, round));
-      t.ok(increasing(rounds(inbox)), 'in order');
-      await again.close();
-      await done();
-    });
+    await suite.test(
+      'a peer that is down or dies is reported as unreachable, but never from within send',
+      async (t) => {
+        const { net, a, b, inboxA, inboxB, done } = await world();
+        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        inboxA.unreached.length = 0;
+        await b.close();
+        await net.until(() => {
+          inboxA.sending = true;
+          a.send(heartbeat(A, B, 1));
+          inboxA.sending = false;
+          return inboxA.unreached.includes(B);
+        }, 'unreachable after the peer died');
+        inboxA.unreached.length = 0;
+        await net.until(() => {
+          inboxA.sending = true;
+          a.send(heartbeat(A, B, 1));
+          a.send(heartbeat(A, C, 1));
+          inboxA.sending = false;
+          return inboxA.unreached.includes(B) && inboxA.unreached.includes(C);
+        }, 'and again for what is sent later, and for one that never was');
+        t.notOk(inboxA.reentered, 'send never emits events synchronously');
+        await done();
+      },
+    );
+
+    await suite.test(
+      'a restarted peer is found again, in both directions, within a second or so',
+      async (t) => {
+        const { net, a, b, inboxA, inboxB, done } = await world();
+        const last = await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        await b.close();
+        await net.idle();
+        const again = net.open(B);
+        const inbox = new Inbox();
+        await again.start(inbox);
+        await linked(net, a, inbox, (round) => heartbeat(A, B, last + round));
+        await linked(net, again, inboxA, (round) => heartbeat(B, A, round));
+        t.ok(increasing(rounds(inbox)), 'in order');
+        await again.close();
+        await done();
+      },
+    );
 
     await suite.test('three servers do not mix their messages', async (t) => {
       const { net, a, b, c, inboxA, done } = await world(3);
@@ -288,63 +373,78 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       await done();
     });
 
-    await suite.test('sendSnapshot returns false if the snapshot is refused, at its end or midway', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      for (const refuse of [
-        (inbox: Inbox) => {
-          inbox.takeSnapshot = false;
-        },
-        (inbox: Inbox) => {
-          inbox.chunksMax = 3;
-        },
-      ]) {
-        refuse(inboxB);
+    await suite.test(
+      'sendSnapshot returns false if the snapshot is refused, at its end or midway',
+      async (t) => {
+        const { net, a, inboxB, done } = await world();
+        for (const refuse of [
+          (inbox: Inbox) => {
+            inbox.takeSnapshot = false;
+          },
+          (inbox: Inbox) => {
+            inbox.chunksMax = 3;
+          },
+        ]) {
+          refuse(inboxB);
+          let answer: boolean | null = null;
+          void a.sendSnapshot(B, term(3), reader(200, 10_000)).then((ok) => {
+            answer = ok;
+          });
+          await net.until(() => answer !== null, 'the answer');
+          t.equal(answer, false);
+        }
+        t.equal(inboxB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
+        const heartbeats = rounds(inboxB).length;
+        await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
+        t.ok(rounds(inboxB).length > heartbeats, 'messages still arrive');
+        await done();
+      },
+    );
+
+    await suite.test(
+      'if the source of a snapshot fails, the sender gets false and the receiver an error',
+      async (t) => {
+        const { net, a, inboxB, done } = await world();
         let answer: boolean | null = null;
-        void a.sendSnapshot(B, term(3), reader(200, 10_000)).then((ok) => {
+        void a.sendSnapshot(B, term(3), reader(20, 1000, { failAfter: 5 })).then((ok) => {
           answer = ok;
         });
         await net.until(() => answer !== null, 'the answer');
         t.equal(answer, false);
-      }
-      t.equal(inboxB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
-      const heartbeats = rounds(inboxB).length;
-      await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-      t.ok(rounds(inboxB).length > heartbeats, 'messages still arrive');
-      await done();
-    });
-
-    await suite.test('if the source of a snapshot fails, the sender gets false and the receiver an error', async (t) => {
-      const { net, a, inboxB, done } = await world();
-      let answer: boolean | null = null;
-      void a.sendSnapshot(B, term(3), reader(20, 1000, { failAfter: 5 })).then((ok) => {
-        answer = ok;
-      });
-      await net.until(() => answer !== null, 'the answer');
-      t.equal(answer, false);
-      await net.until(() => inboxB.snapshots[0]?.error !== null, 'the receiver sees the break, not an end');
-      t.ok((inboxB.snapshots[0]?.chunks.length ?? 0) <= 5);
-      await done();
-    });
-
-    await suite.test('a snapshot whose receiver or sender dies in the middle ends on both sides', async (t) => {
-      for (const dies of ['receiver', 'sender'] as const) {
-        const { net, a, b, inboxB, done } = await world();
-        let release: () => void = () => {};
-        const hold = new Promise<void>((resolve) => {
-          release = resolve;
-        });
-        let answer: boolean | null = null;
-        void a.sendSnapshot(B, term(3), reader(100, 10_000, { hold })).then((ok) => {
-          answer = ok;
-        });
-        await net.until(() => inboxB.snapshots[0]?.chunks.length === 1, 'the first chunk');
-        await ((dies === 'receiver' ? b : a) as Transport).close();
-        release();
-        await net.until(() => answer !== null && inboxB.snapshots[0]?.error !== null, `both sides know that the ${dies} died`);
-        t.equal(answer, false);
+        await net.until(
+          () => inboxB.snapshots[0]?.error !== null,
+          'the receiver sees the break, not an end',
+        );
+        t.ok((inboxB.snapshots[0]?.chunks.length ?? 0) <= 5);
         await done();
-      }
-    });
+      },
+    );
+
+    await suite.test(
+      'a snapshot whose receiver or sender dies in the middle ends on both sides',
+      async (t) => {
+        for (const dies of ['receiver', 'sender'] as const) {
+          const { net, a, b, inboxB, done } = await world();
+          let release: () => void = () => {};
+          const hold = new Promise<void>((resolve) => {
+            release = resolve;
+          });
+          let answer: boolean | null = null;
+          void a.sendSnapshot(B, term(3), reader(100, 10_000, { hold })).then((ok) => {
+            answer = ok;
+          });
+          await net.until(() => inboxB.snapshots[0]?.chunks.length === 1, 'the first chunk');
+          await ((dies === 'receiver' ? b : a) as Transport).close();
+          release();
+          await net.until(
+            () => answer !== null && inboxB.snapshots[0]?.error !== null,
+            `both sides know that the ${dies} died`,
+          );
+          t.equal(answer, false);
+          await done();
+        }
+      },
+    );
 
     await suite.test('sendSnapshot returns false if the peer is down', async (t) => {
       const { net, a, done } = await world(1);

@@ -14,10 +14,16 @@ import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js
 import { freePort, until } from './shell-kit.js';
 
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>
-  Array.from({ length: count }, (_, at) => ({ id: `${tag}-${at}`, run: { type: 'handler', name: 'noop', input } }));
+  Array.from({ length: count }, (_, at) => ({
+    id: `${tag}-${at}`,
+    run: { type: 'handler', name: 'noop', input },
+  }));
 /** The timeout of one call. It is long enough for a slow machine. */
 export const CALL_MS = 90_000;
-/** Errors during an election, which can happen at any time on a slow machine. They are retried; any other error fails the test. */
+/**
+ * Errors during an election, which can happen at any time on a slow machine. They are retried; any
+ * other error fails the test.
+ */
 const UNSETTLED = ['noLeader', 'outcomeUnknown'];
 export const NO = { params: {}, query: {}, body: null } as const;
 
@@ -36,12 +42,16 @@ export class Trio {
   constructor(directory: string, places: readonly Place[], options: ManagerOptions) {
     this.#directory = directory;
     this.#places = places;
-    this.#options = { expect: places.map(({ api }, at) => `m${at + 1}=127.0.0.1:${api}`), ...options };
+    this.#options = {
+      expect: places.map(({ api }, at) => `m${at + 1}=127.0.0.1:${api}`),
+      ...options,
+    };
   }
 
   static async make(count: number, options: ManagerOptions = {}): Promise<Trio> {
     const places: Place[] = [];
-    for (let id = 1; id <= count; id += 1) places.push({ api: await freePort(), peer: await freePort() });
+    for (let id = 1; id <= count; id += 1)
+      places.push({ api: await freePort(), peer: await freePort() });
     const trio = new Trio(await mkdtemp(join(tmpdir(), 'quorate-shell-')), places, options);
     await Promise.all(places.map((_, at) => trio.start(at + 1)));
     await trio.leads();
@@ -49,15 +59,27 @@ export class Trio {
     return trio;
   }
 
-  async start(id: number, options: ManagerOptions = {}, logger: Logger = silentLogger): Promise<RunningManager> {
-    const manager = await openManager({ ...this.flagsOf(id), ...options }, { logger: () => logger, stop: new Promise(() => {}) });
+  async start(
+    id: number,
+    options: ManagerOptions = {},
+    logger: Logger = silentLogger,
+  ): Promise<RunningManager> {
+    const manager = await openManager(
+      { ...this.flagsOf(id), ...options },
+      { logger: () => logger, stop: new Promise(() => {}) },
+    );
     if (manager === null) throw new Error('nobody stopped it');
     this.running.set(id, manager);
     return manager;
   }
 
   flagsOf(id: number): ManagerOptions {
-    return { ...this.#options, name: `m${id}`, listenPeer: `127.0.0.1:${this.#places[id - 1]?.peer}`, data: this.directoryOf(id) };
+    return {
+      ...this.#options,
+      name: `m${id}`,
+      listenPeer: `127.0.0.1:${this.#places[id - 1]?.peer}`,
+      data: this.directoryOf(id),
+    };
   }
 
   addressOf(id: number): string {
@@ -95,18 +117,29 @@ export class Trio {
 
   /** Submits as a client does: retries across leader changes, without creating duplicates. */
   async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
-    const resultsOf = (answer: AnswerOf<'submitTasks'>): readonly SubmitResult[] => (answer as { results: SubmitResult[] }).results;
+    const resultsOf = (answer: AnswerOf<'submitTasks'>): readonly SubmitResult[] =>
+      (answer as { results: SubmitResult[] }).results;
     const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
-    return resultsOf(await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (answer) => resultsOf(answer).every(settled)));
+    return resultsOf(
+      await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (answer) =>
+        resultsOf(answer).every(settled),
+      ),
+    );
   }
 
   /** Asks this manager until it gives an answer that `counts` accepts. */
-  async ask<Name extends RouteName>(at: number, name: Name, input: CallInput<Name>, counts: (answer: AnswerOf<Name>) => boolean): Promise<AnswerOf<Name>> {
+  async ask<Name extends RouteName>(
+    at: number,
+    name: Name,
+    input: CallInput<Name>,
+    counts: (answer: AnswerOf<Name>) => boolean,
+  ): Promise<AnswerOf<Name>> {
     let result: CallResult<Name> | null = null;
     const found = async (): Promise<boolean> => {
       result = await this.call.call(this.at(at).apiAddress, name, input, { timeoutMs: CALL_MS });
       if (result.kind === 'ok') return counts(result.answer);
-      if (result.kind === 'unreachable' || !UNSETTLED.includes(result.problem.code)) throw new Error(JSON.stringify(result));
+      if (result.kind === 'unreachable' || !UNSETTLED.includes(result.problem.code))
+        throw new Error(JSON.stringify(result));
       return false;
     };
     await until(found, () => `manager ${at} to answer ${name}: ${JSON.stringify(result)}`);

@@ -23,9 +23,11 @@ function readsAlone(solo: Solo): boolean {
 function leased(start: SoloStart = {}): Solo {
   const solo = new Solo({ ...start, options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   for (const peer of [2, 3]) solo.accept(peer, solo.raft.lastIndex);
   solo.tick(heartbeatTicks);
@@ -58,16 +60,19 @@ t.test('leases are off by default, and the option is range-checked', (t) => {
   t.end();
 });
 
-t.test('once a quorum answers its heartbeats, a leader grants reads locally for leaseTicks from when they were sent', (t) => {
-  const solo = leased();
-  t.ok(readsAlone(solo));
-  t.equal(solo.reads.at(-1)?.index, solo.raft.commit);
-  solo.tick(LEASE - 1);
-  t.ok(readsAlone(solo), 'up to the last tick of the lease');
-  solo.tick();
-  t.notOk(readsAlone(solo), 'then it needs a round');
-  t.end();
-});
+t.test(
+  'once a quorum answers its heartbeats, a leader grants reads locally for leaseTicks from when they were sent',
+  (t) => {
+    const solo = leased();
+    t.ok(readsAlone(solo));
+    t.equal(solo.reads.at(-1)?.index, solo.raft.commit);
+    solo.tick(LEASE - 1);
+    t.ok(readsAlone(solo), 'up to the last tick of the lease');
+    solo.tick();
+    t.notOk(readsAlone(solo), 'then it needs a round');
+    t.end();
+  },
+);
 
 t.test('a late answer extends the lease only from when its heartbeat was sent', (t) => {
   const solo = leased();
@@ -79,7 +84,11 @@ t.test('a late answer extends the lease only from when its heartbeat was sent', 
   solo.sent.length = 0;
   t.notOk(readsAlone(solo), 'the lease from the first answer has expired');
   // A round from LEASE - 1 ticks ago.
-  solo.receive(3, { type: 'heartbeatResponse', term: solo.raft.term, round: heartbeat?.round ?? 0 });
+  solo.receive(3, {
+    type: 'heartbeatResponse',
+    term: solo.raft.term,
+    round: heartbeat?.round ?? 0,
+  });
   t.ok(readsAlone(solo));
   solo.tick();
   t.notOk(readsAlone(solo), 'the lease does not count from the arrival of the answer');
@@ -89,9 +98,11 @@ t.test('a late answer extends the lease only from when its heartbeat was sent', 
 t.test('there is no lease before the first commit of the term (trap A44)', (t) => {
   const solo = new Solo({ options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   solo.tick(heartbeatTicks);
   answer(solo, 2);
@@ -107,9 +118,11 @@ t.test('there is no lease before the first commit of the term (trap A44)', (t) =
 t.test('a lease among five servers needs two answers, not one', (t) => {
   const solo = new Solo({ count: 5, options });
   solo.tick(2 * electionTicks);
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
   solo.persist();
-  for (const peer of [2, 3]) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+  for (const peer of [2, 3])
+    solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   for (const peer of [2, 3]) solo.accept(peer, solo.raft.lastIndex);
   solo.tick(heartbeatTicks);
@@ -136,83 +149,110 @@ t.test('a stall voids the lease, because ticks do not measure its length (trap A
   const other = leased();
   const [heartbeat] = other.take('heartbeat', 3);
   other.step({ type: 'tick', stalled: true });
-  other.receive(3, { type: 'heartbeatResponse', term: other.raft.term, round: heartbeat?.round ?? 0 });
+  other.receive(3, {
+    type: 'heartbeatResponse',
+    term: other.raft.term,
+    round: heartbeat?.round ?? 0,
+  });
   t.notOk(readsAlone(other), 'an answer to a round from before the stall does not count');
   t.end();
 });
 
-t.test('a transfer voids the lease, for the rest of the term once TimeoutNow is sent (trap A47)', (t) => {
-  const waiting = leased();
-  waiting.step({ type: 'propose', commands: [new Uint8Array(1)] });
-  waiting.step({ type: 'transferLeadership', to: sid(2) });
-  t.equal(waiting.take('timeoutNow').length, 0, 'the successor is not up to date yet');
-  t.notOk(readsAlone(waiting));
+t.test(
+  'a transfer voids the lease, for the rest of the term once TimeoutNow is sent (trap A47)',
+  (t) => {
+    const waiting = leased();
+    waiting.step({ type: 'propose', commands: [new Uint8Array(1)] });
+    waiting.step({ type: 'transferLeadership', to: sid(2) });
+    t.equal(waiting.take('timeoutNow').length, 0, 'the successor is not up to date yet');
+    t.notOk(readsAlone(waiting));
 
-  const told = leased();
-  told.step({ type: 'transferLeadership', to: sid(2) });
-  t.equal(told.take('timeoutNow').length, 1);
-  t.notOk(readsAlone(told));
-  for (let at = 0; at < electionTicks; at += 1) {
-    told.tick();
-    const heartbeat = told.take('heartbeat', 3).pop();
-    if (heartbeat !== undefined) told.receive(3, { type: 'heartbeatResponse', term: told.raft.term, round: heartbeat.round });
-  }
-  t.equal(told.raft.transferringTo, 0, 'the transfer has ended');
-  t.ok(told.raft.isLeader);
-  t.notOk(readsAlone(told), "but TimeoutNow may still arrive, and override the followers' promises");
-  t.end();
-});
+    const told = leased();
+    told.step({ type: 'transferLeadership', to: sid(2) });
+    t.equal(told.take('timeoutNow').length, 1);
+    t.notOk(readsAlone(told));
+    for (let at = 0; at < electionTicks; at += 1) {
+      told.tick();
+      const heartbeat = told.take('heartbeat', 3).pop();
+      if (heartbeat !== undefined)
+        told.receive(3, {
+          type: 'heartbeatResponse',
+          term: told.raft.term,
+          round: heartbeat.round,
+        });
+    }
+    t.equal(told.raft.transferringTo, 0, 'the transfer has ended');
+    t.ok(told.raft.isLeader);
+    t.notOk(
+      readsAlone(told),
+      "but TimeoutNow may still arrive, and override the followers' promises",
+    );
+    t.end();
+  },
+);
 
-t.test('a follower grants no vote or pre-vote within an election timeout of hearing from a leader', (t) => {
-  const solo = new Solo({ id: 3, log: [1], eager: true, options });
-  solo.tick(electionTicks);
-  solo.heartbeat(1, 1);
-  solo.sent.length = 0;
-  // A stray answer from a later term makes it forget its leader, but not its promise.
-  solo.receive(2, { type: 'preVoteResponse', term: 5, granted: false });
-  t.equal(solo.raft.term, 5);
-  t.equal(solo.raft.leader, 0);
-  solo.askPreVote(2, 6, 1, 1);
-  t.notOk(solo.take('preVoteResponse')[0]?.granted);
-  solo.askVote(2, 5, 1, 1);
-  t.notOk(solo.take('voteResponse')[0]?.granted, 'no vote in this term');
-  solo.askVote(2, 6, 1, 1);
-  t.equal(solo.raft.term, 5, 'it does not adopt a later term');
-  t.equal(solo.step({ type: 'campaign' }).code, 'ignored', 'nor does it campaign itself');
-  solo.tick(electionTicks - 1);
-  solo.sent.length = 0;
-  solo.askVote(2, 6, 1, 1);
-  t.equal(solo.take('voteResponse').length, 0);
-  solo.tick();
-  solo.askVote(2, 6, 1, 1);
-  t.ok(solo.take('voteResponse')[0]?.granted, 'after the timeout it votes');
-  t.end();
-});
+t.test(
+  'a follower grants no vote or pre-vote within an election timeout of hearing from a leader',
+  (t) => {
+    const solo = new Solo({ id: 3, log: [1], eager: true, options });
+    solo.tick(electionTicks);
+    solo.heartbeat(1, 1);
+    solo.sent.length = 0;
+    // A stray answer from a later term makes it forget its leader, but not its promise.
+    solo.receive(2, { type: 'preVoteResponse', term: 5, granted: false });
+    t.equal(solo.raft.term, 5);
+    t.equal(solo.raft.leader, 0);
+    solo.askPreVote(2, 6, 1, 1);
+    t.notOk(solo.take('preVoteResponse')[0]?.granted);
+    solo.askVote(2, 5, 1, 1);
+    t.notOk(solo.take('voteResponse')[0]?.granted, 'no vote in this term');
+    solo.askVote(2, 6, 1, 1);
+    t.equal(solo.raft.term, 5, 'it does not adopt a later term');
+    t.equal(solo.step({ type: 'campaign' }).code, 'ignored', 'nor does it campaign itself');
+    solo.tick(electionTicks - 1);
+    solo.sent.length = 0;
+    solo.askVote(2, 6, 1, 1);
+    t.equal(solo.take('voteResponse').length, 0);
+    solo.tick();
+    solo.askVote(2, 6, 1, 1);
+    t.ok(solo.take('voteResponse')[0]?.granted, 'after the timeout it votes');
+    t.end();
+  },
+);
 
-t.test('a restarted server acts as if it had just heard from a leader, and a transfer overrides that', (t) => {
-  const solo = new Solo({ id: 3, log: [1], eager: true, options });
-  solo.askVote(2, 2, 1, 1);
-  t.equal(solo.take('voteResponse').length, 0);
-  t.equal(solo.raft.term, 1);
-  t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
-  solo.askVote(2, 2, 1, 1, true);
-  t.ok(solo.take('voteResponse')[0]?.granted);
-  const without = new Solo({ id: 3, log: [1], eager: true });
-  without.askVote(2, 2, 1, 1);
-  t.ok(without.take('voteResponse')[0]?.granted, 'without leases it votes at once');
-  t.end();
-});
+t.test(
+  'a restarted server acts as if it had just heard from a leader, and a transfer overrides that',
+  (t) => {
+    const solo = new Solo({ id: 3, log: [1], eager: true, options });
+    solo.askVote(2, 2, 1, 1);
+    t.equal(solo.take('voteResponse').length, 0);
+    t.equal(solo.raft.term, 1);
+    t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
+    solo.askVote(2, 2, 1, 1, true);
+    t.ok(solo.take('voteResponse')[0]?.granted);
+    const without = new Solo({ id: 3, log: [1], eager: true });
+    without.askVote(2, 2, 1, 1);
+    t.ok(without.take('voteResponse')[0]?.granted, 'without leases it votes at once');
+    t.end();
+  },
+);
 
 /**
- * All servers tick together, except those that are stalled. Messages, writes, crashes and transfers are random. The network's checker verifies that a granted
- * read covers everything committed before it began.
+ * All servers tick together, except those that are stalled. Messages, writes, crashes and transfers
+ * are random. The network's checker verifies that a granted read covers everything committed before
+ * it began.
  */
 t.test('lease reads are never stale, under any fault except clock drift', (t) => {
   let alone = 0;
   let asked = 0;
   let moved = 0;
   for (let seed = 1; seed <= 80; seed += 1) {
-    const net = new Network({ count: 3 + 2 * (seed % 2), seed, lazyDisk: seed % 4 === 0, options: { leaseTicks: seed % 3 === 0 ? electionTicks - 2 : LEASE } });
+    const net = new Network({
+      count: 3 + 2 * (seed % 2),
+      seed,
+      lazyDisk: seed % 4 === 0,
+      options: { leaseTicks: seed % 3 === 0 ? electionTicks - 2 : LEASE },
+    });
     const { random } = net;
     const still = new Map<number, number>();
     let leader = 0;
@@ -222,14 +262,17 @@ t.test('lease reads are never stale, under any fault except clock drift', (t) =>
       const server = net.at(id);
       const at = random.chance(70) ? 0 : random.below(Math.max(1, net.wire.length));
       if (dice < 60) {
-        // A stalled server does nothing. It handles queued messages only after it has been told of the stall.
-        if (net.wire[at] !== undefined && !still.has(net.wire[at].to)) net.deliver(at, random.chance(3));
+        // A stalled server does nothing. It handles queued messages only after it has been told of
+        // the stall.
+        if (net.wire[at] !== undefined && !still.has(net.wire[at].to))
+          net.deliver(at, random.chance(3));
       } else if (dice < 68) {
         for (const one of net.servers) {
           const left = still.get(one.id) ?? 0;
           if (left > 1) still.set(one.id, left - 1);
           else {
-            if (one.up) net.step(one.id, left === 1 ? { type: 'tick', stalled: true } : { type: 'tick' });
+            if (one.up)
+              net.step(one.id, left === 1 ? { type: 'tick', stalled: true } : { type: 'tick' });
             still.delete(one.id);
           }
         }
@@ -244,7 +287,8 @@ t.test('lease reads are never stale, under any fault except clock drift', (t) =>
         net.checker.readStarted(context);
         net.step(reader.id, { type: 'read', context });
         if (reader.raft.isLeader && net.reads.get(context)?.granted === true) alone += 1;
-      } else if (dice < 93 && net.wire.length > 0) net.wire.splice(random.below(net.wire.length), 1);
+      } else if (dice < 93 && net.wire.length > 0)
+        net.wire.splice(random.below(net.wire.length), 1);
       else if (dice < 94) net.isolate(random.chance(50) ? (net.leader()?.id ?? id) : id);
       else if (dice < 97) net.heal();
       else if (random.chance(30)) still.set(id, 2 + random.below(3 * electionTicks));

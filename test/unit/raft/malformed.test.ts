@@ -1,6 +1,14 @@
 import fc from 'fast-check';
 import t from 'tap';
-import { DEFAULT_OPTIONS, encodeConfiguration, type Message, MESSAGE_TYPES, Raft, type RaftInit, type RaftOptions } from '../../../raft/index.js';
+import {
+  DEFAULT_OPTIONS,
+  encodeConfiguration,
+  type Message,
+  MESSAGE_TYPES,
+  Raft,
+  type RaftInit,
+  type RaftOptions,
+} from '../../../raft/index.js';
 import { numbersOf } from '../../model/core.js';
 import { change, ids, of, target } from './membership-kit.js';
 import { entry, OPTIONS, text } from './network.js';
@@ -28,11 +36,23 @@ const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } =
   membershipRequest: {},
   removed: { index: 1, indexTerm: 1 },
 };
-const sample = (type: Message['type']): Record<string, unknown> => ({ type, from: 2, to: 1, term: 1, ...SAMPLES[type] });
+const sample = (type: Message['type']): Record<string, unknown> => ({
+  type,
+  from: 2,
+  to: 1,
+  term: 1,
+  ...SAMPLES[type],
+});
 
 const ROLES: readonly (() => Solo)[] = [
   () => new Solo({ eager: true, log: [1] }),
-  () => new Solo({ eager: true, log: [1], witness: true, configuration: { ...of(1, 2, 3), witnesses: ids(1) } }),
+  () =>
+    new Solo({
+      eager: true,
+      log: [1],
+      witness: true,
+      configuration: { ...of(1, 2, 3), witnesses: ids(1) },
+    }),
   () => {
     const solo = new Solo({ eager: true, log: [1] });
     solo.step({ type: 'campaign' });
@@ -44,16 +64,32 @@ const ROLES: readonly (() => Solo)[] = [
 const picture = ({ raft }: Solo): string => numbersOf(raft).join();
 
 /** No field of a message may hold any of these. */
-const JUNK = [undefined, null, Number.NaN, Number.POSITIVE_INFINITY, -1, 1.5, 2 ** 53, '1', 1n, {}, [undefined], new Array(1e9), Symbol('one')];
+const JUNK = [
+  undefined,
+  null,
+  Number.NaN,
+  Number.POSITIVE_INFINITY,
+  -1,
+  1.5,
+  2 ** 53,
+  '1',
+  1n,
+  {},
+  [undefined],
+  new Array(1e9),
+  Symbol('one'),
+];
 
 /** Every way to corrupt one part of a value: each field, nested field and list element. */
 function* spoilt(value: unknown, junk: unknown): Generator<unknown> {
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return;
   for (const key of Object.keys(value)) {
-    const copy = (): Record<string, unknown> => (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
+    const copy = (): Record<string, unknown> =>
+      (Array.isArray(value) ? [...value] : { ...value }) as Record<string, unknown>;
     const inner = (value as Record<string, unknown>)[key];
     // This value is valid in some fields.
-    const fits = (junk === null && (key === 'outgoing' || key === 'next')) || (junk === '1' && key === 'book');
+    const fits =
+      (junk === null && (key === 'outgoing' || key === 'next')) || (junk === '1' && key === 'book');
     if (!fits) yield Object.assign(copy(), { [key]: junk });
     if (junk === undefined && !Array.isArray(value)) {
       const without = copy();
@@ -79,10 +115,16 @@ for (const type of MESSAGE_TYPES) {
         for (const message of spoilt(sample(type), junk)) {
           count += 1;
           if (!unmoved(solo, message))
-            throw new Error(`taken: ${String(junk)} in ${Object.entries(message as object).map(([name, value]) => `${name} ${typeof value}`)}`);
+            throw new Error(
+              `taken: ${String(junk)} in ${Object.entries(message as object).map(([name, value]) => `${name} ${typeof value}`)}`,
+            );
         }
       }
-      t.not(solo.step({ type: 'message', message: sample(type) as unknown as Message }).code, 'halted', 'the core keeps running');
+      t.not(
+        solo.step({ type: 'message', message: sample(type) as unknown as Message }).code,
+        'halted',
+        'the core keeps running',
+      );
     }
     t.ok(count > 150, `${count} messages`);
     t.end();
@@ -90,18 +132,32 @@ for (const type of MESSAGE_TYPES) {
 }
 
 t.test('any value in place of a message or one of its fields gives an outcome code', (t) => {
-  const anything = fc.anything({ withBigInt: true, withNullPrototype: true, withSparseArray: true, withTypedArray: true });
+  const anything = fc.anything({
+    withBigInt: true,
+    withNullPrototype: true,
+    withSparseArray: true,
+    withTypedArray: true,
+  });
   const solos = ROLES.map((make) => make());
   fc.assert(
     fc.property(anything, (message) => solos.every((solo) => unmoved(solo, message))),
     { numRuns: 500 },
   );
   const fields = [...new Set(Object.values(SAMPLES).flatMap(Object.keys))];
-  const message = fc.tuple(fc.constantFrom(...MESSAGE_TYPES), fc.dictionary(fc.constantFrom('from', 'to', 'term', ...fields), anything));
+  const message = fc.tuple(
+    fc.constantFrom(...MESSAGE_TYPES),
+    fc.dictionary(fc.constantFrom('from', 'to', 'term', ...fields), anything),
+  );
   fc.assert(
     fc.property(message, ([type, wrong]) => {
       for (const make of ROLES)
-        if (typeof make().step({ type: 'message', message: { ...sample(type), ...wrong } as unknown as Message }).code !== 'string') return false;
+        if (
+          typeof make().step({
+            type: 'message',
+            message: { ...sample(type), ...wrong } as unknown as Message,
+          }).code !== 'string'
+        )
+          return false;
       return true;
     }),
     { numRuns: 500 },
@@ -110,70 +166,94 @@ t.test('any value in place of a message or one of its fields gives an outcome co
   t.end();
 });
 
-t.test('well-formed but contradictory messages give outcome codes, and the core keeps running', (t) => {
-  const small = fc.integer({ min: 0, max: 4 });
-  const configuration = fc.constantFrom(of(1, 2, 3), of(2, 3), { ...of(1, 2), learners: ids(3) }, of());
-  const entries = fc
-    .array(fc.tuple(small, small, configuration), { maxLength: 3 })
-    .map((list) =>
-      list.map(([index, term, what]) =>
-        index === 4 ? { ...entry(index, term), kind: 'configuration', data: encodeConfiguration(what) } : entry(index + 1, term + 1),
+t.test(
+  'well-formed but contradictory messages give outcome codes, and the core keeps running',
+  (t) => {
+    const small = fc.integer({ min: 0, max: 4 });
+    const configuration = fc.constantFrom(
+      of(1, 2, 3),
+      of(2, 3),
+      { ...of(1, 2), learners: ids(3) },
+      of(),
+    );
+    const entries = fc
+      .array(fc.tuple(small, small, configuration), { maxLength: 3 })
+      .map((list) =>
+        list.map(([index, term, what]) =>
+          index === 4
+            ? { ...entry(index, term), kind: 'configuration', data: encodeConfiguration(what) }
+            : entry(index + 1, term + 1),
+        ),
+      );
+    const message = fc
+      .record({
+        from: fc.integer({ min: 1, max: 4 }),
+        term: small,
+        lastIndex: small,
+        lastTerm: small,
+        prevIndex: small,
+        prevTerm: small,
+        commit: small,
+        round: small,
+      })
+      .chain((one) =>
+        fc
+          .record({
+            type: fc.constantFrom(...MESSAGE_TYPES),
+            matchIndex: small,
+            refusedIndex: small,
+            hintIndex: small,
+            hintTerm: small,
+            index: small,
+            indexTerm: small,
+            context: small,
+            granted: fc.boolean(),
+            accepted: fc.boolean(),
+            transfer: fc.boolean(),
+            entries,
+            snapshot: fc.record({ index: small, term: small, configuration }),
+          })
+          .map((other) => ({ to: 1, ...one, ...other })),
+      );
+    fc.assert(
+      fc.property(
+        fc.constantFrom(...ROLES),
+        fc.array(message, { maxLength: 12 }),
+        (make, messages) => {
+          const solo = make();
+          for (const one of messages)
+            solo.step({ type: 'message', message: one as unknown as Message });
+          solo.tick(30);
+          return true;
+        },
       ),
+      { numRuns: 2000 },
     );
-  const message = fc
-    .record({
-      from: fc.integer({ min: 1, max: 4 }),
-      term: small,
-      lastIndex: small,
-      lastTerm: small,
-      prevIndex: small,
-      prevTerm: small,
-      commit: small,
-      round: small,
-    })
-    .chain((one) =>
-      fc
-        .record({
-          type: fc.constantFrom(...MESSAGE_TYPES),
-          matchIndex: small,
-          refusedIndex: small,
-          hintIndex: small,
-          hintTerm: small,
-          index: small,
-          indexTerm: small,
-          context: small,
-          granted: fc.boolean(),
-          accepted: fc.boolean(),
-          transfer: fc.boolean(),
-          entries,
-          snapshot: fc.record({ index: small, term: small, configuration }),
-        })
-        .map((other) => ({ to: 1, ...one, ...other })),
-    );
-  fc.assert(
-    fc.property(fc.constantFrom(...ROLES), fc.array(message, { maxLength: 12 }), (make, messages) => {
-      const solo = make();
-      for (const one of messages) solo.step({ type: 'message', message: one as unknown as Message });
-      solo.tick(30);
-      return true;
-    }),
-    { numRuns: 2000 },
-  );
-  t.pass('none throws');
-  t.end();
-});
+    t.pass('none throws');
+    t.end();
+  },
+);
 
 t.test('the core refuses missing or invalid options', (t) => {
   const start = (options: unknown) => () => new Raft(initOf({}), options as RaftOptions);
   t.throws(start(undefined), { name: 'RangeError', message: /option electionTicks is missing/ });
-  t.throws(start({ electionTicks: 10 }), { name: 'RangeError', message: /option heartbeatTicks is missing/ });
+  t.throws(start({ electionTicks: 10 }), {
+    name: 'RangeError',
+    message: /option heartbeatTicks is missing/,
+  });
   for (const name of Object.keys(DEFAULT_OPTIONS)) {
     const { [name as 'electionTicks']: _, ...rest } = OPTIONS;
     t.throws(start(rest), { name: 'RangeError', message: new RegExp(`option ${name} is missing`) });
     for (const value of [Number.NaN, -1, 1.5, '7', null, {}])
-      t.throws(start({ ...OPTIONS, [name]: value }), { name: 'RangeError', message: new RegExp(`option ${name} must be`) });
+      t.throws(start({ ...OPTIONS, [name]: value }), {
+        name: 'RangeError',
+        message: new RegExp(`option ${name} must be`),
+      });
   }
-  t.throws(start({ ...OPTIONS, electionTick: 9 }), { name: 'RangeError', message: /no option electionTick/ });
+  t.throws(start({ ...OPTIONS, electionTick: 9 }), {
+    name: 'RangeError',
+    message: /no option electionTick/,
+  });
   t.end();
 });
 
@@ -181,14 +261,32 @@ t.test('the core refuses an incomplete initial state, and names the missing part
   const start = (init: unknown) => () => new Raft(init as RaftInit, OPTIONS);
   for (const init of [undefined, null, 7, 'one', []]) t.throws(start(init), { name: 'RangeError' });
   const whole = initOf({ log: [1, 1] });
-  for (const name of ['id', 'hardState', 'snapshot', 'lastIndex', 'lastTerm', 'tail', 'applied', 'seed']) {
+  for (const name of [
+    'id',
+    'hardState',
+    'snapshot',
+    'lastIndex',
+    'lastTerm',
+    'tail',
+    'applied',
+    'seed',
+  ]) {
     for (const junk of JUNK)
-      t.throws(start({ ...whole, [name]: junk }), { name: 'RangeError', message: new RegExp(`\\b${name}\\b`) }, `${name}: ${typeof junk}`);
+      t.throws(
+        start({ ...whole, [name]: junk }),
+        { name: 'RangeError', message: new RegExp(`\\b${name}\\b`) },
+        `${name}: ${typeof junk}`,
+      );
   }
-  for (const name of ['configurations', 'witness']) t.throws(start({ ...whole, [name]: 7 }), { name: 'RangeError', message: new RegExp(`\\b${name}\\b`) });
+  for (const name of ['configurations', 'witness'])
+    t.throws(start({ ...whole, [name]: 7 }), {
+      name: 'RangeError',
+      message: new RegExp(`\\b${name}\\b`),
+    });
   for (const junk of JUNK) {
     for (const part of ['hardState', 'snapshot', 'tail'] as const) {
-      for (const changed of spoilt(whole[part], junk)) t.throws(start({ ...whole, [part]: changed }), { name: 'RangeError' });
+      for (const changed of spoilt(whole[part], junk))
+        t.throws(start({ ...whole, [part]: changed }), { name: 'RangeError' });
     }
   }
   t.end();
@@ -196,10 +294,16 @@ t.test('the core refuses an incomplete initial state, and names the missing part
 
 t.test('a malformed membership change is refused', (t) => {
   const solo = Solo.leading({ eager: true });
-  t.match(solo.step({ type: 'changeMembership', target: undefined as never }), { code: 'refused', reason: 'badTarget' });
+  t.match(solo.step({ type: 'changeMembership', target: undefined as never }), {
+    code: 'refused',
+    reason: 'badTarget',
+  });
   for (const junk of JUNK) {
     for (const changed of spoilt(target(1, 2), junk)) {
-      t.match(solo.step({ type: 'changeMembership', target: changed as ReturnType<typeof target> }), { code: 'refused', reason: 'badTarget' });
+      t.match(
+        solo.step({ type: 'changeMembership', target: changed as ReturnType<typeof target> }),
+        { code: 'refused', reason: 'badTarget' },
+      );
     }
   }
   t.equal(change(solo, 1, 2).code, 'proposed');

@@ -1,59 +1,101 @@
 import t from 'tap';
 import { isVoter } from '../../../raft/index.js';
-import { appendEntries, change, configurationEntry, ids, joint, of, T, voteOf, withLearner } from './membership-kit.js';
+import {
+  appendEntries,
+  change,
+  configurationEntry,
+  ids,
+  joint,
+  of,
+  T,
+  voteOf,
+  withLearner,
+} from './membership-kit.js';
 import { Network, OPTIONS, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
 
-/** Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it (docs/raft-traps.md, A35, A39, A41). */
+/**
+ * Paper section 6 and thesis chapter 4: how a configuration changes, and the traps about it
+ * (docs/raft-traps.md, A35, A39, A41).
+ */
 
-t.test('6 a configuration is in effect as soon as it is appended, on the leader and on a follower (A35)', (t) => {
-  const leader = withLearner(t);
-  t.match(change(leader, 1, 2, 4), { code: 'proposed', first: 3 });
-  t.match(leader.raft.status(), { commit: 2, configurationIndex: 3, configuration: joint([1, 2, 3], [1, 2, 4]) });
-  t.same([...new Set(leader.take('appendRequest').map((message) => message.to))], [2, 3, 4], 'servers of both configurations get the log');
+t.test(
+  '6 a configuration is in effect as soon as it is appended, on the leader and on a follower (A35)',
+  (t) => {
+    const leader = withLearner(t);
+    t.match(change(leader, 1, 2, 4), { code: 'proposed', first: 3 });
+    t.match(leader.raft.status(), {
+      commit: 2,
+      configurationIndex: 3,
+      configuration: joint([1, 2, 3], [1, 2, 4]),
+    });
+    t.same(
+      [...new Set(leader.take('appendRequest').map((message) => message.to))],
+      [2, 3, 4],
+      'servers of both configurations get the log',
+    );
 
-  const follower = new Solo({ ...voteOf(2), log: [1] });
-  appendEntries(follower, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4]))]);
-  t.match(follower.raft.status(), { commit: 0, configurationIndex: 2, configuration: { voters: [1, 2, 4], outgoing: [1, 2, 3] } });
-  follower.tick(2 * T);
-  t.same(
-    [...new Set(follower.take('preVoteRequest').map((message) => message.to))],
-    [1, 3, 4],
-    'it campaigns under its latest configuration, committed or not',
-  );
-  follower.receive(1, { type: 'preVoteResponse', term: 1, granted: true });
-  t.equal(follower.role, 'candidate', '1 and 2 are a majority of both 1, 2, 4 and 1, 2, 3');
-  t.end();
-});
+    const follower = new Solo({ ...voteOf(2), log: [1] });
+    appendEntries(follower, 1, 1, 1, 1, [configurationEntry(2, 1, joint([1, 2, 3], [1, 2, 4]))]);
+    t.match(follower.raft.status(), {
+      commit: 0,
+      configurationIndex: 2,
+      configuration: { voters: [1, 2, 4], outgoing: [1, 2, 3] },
+    });
+    follower.tick(2 * T);
+    t.same(
+      [...new Set(follower.take('preVoteRequest').map((message) => message.to))],
+      [1, 3, 4],
+      'it campaigns under its latest configuration, committed or not',
+    );
+    follower.receive(1, { type: 'preVoteResponse', term: 1, granted: true });
+    t.equal(follower.role, 'candidate', '1 and 2 are a majority of both 1, 2, 4 and 1, 2, 3');
+    t.end();
+  },
+);
 
-t.test('6 in the joint state a quorum needs both majorities, and the new configuration then follows automatically', (t) => {
-  const solo = withLearner(t);
-  change(solo, 1, 4);
-  solo.accept(4, 3);
-  t.equal(solo.raft.commit, 2, 'the new majority alone commits nothing');
-  solo.accept(2, 3);
-  t.equal(solo.raft.commit, 3);
-  t.match(solo.raft.status(), { lastIndex: 4, configurationIndex: 4, configuration: of(1, 4) });
-  const entriesTo = (server: number) => solo.take('appendRequest', server).flatMap(({ entries }) => entries.map(({ index }) => index));
-  t.same(entriesTo(4), [3, 4]);
-  t.same([...entriesTo(2), ...entriesTo(3)], [3, 3], 'a removed server does not get the new configuration yet');
-  solo.accept(2, 3);
-  solo.accept(3, 3);
-  t.equal(solo.raft.commit, 3, 'the old majority does not count any more');
-  solo.accept(4, 4);
-  t.equal(solo.raft.commit, 4);
-  for (const server of [2, 3]) {
-    t.match(solo.take('appendRequest', server), [{ commit: 4, entries: [{ index: 4 }] }], 'the removed server gets the entry together with its commit');
-    solo.accept(server, 4);
-  }
-  solo.tick();
-  t.same(
-    solo.raft.status().progress.map((peer) => peer.server),
-    [4],
-    'then the leader stops replicating to it',
-  );
-  t.end();
-});
+t.test(
+  '6 in the joint state a quorum needs both majorities, and the new configuration then follows automatically',
+  (t) => {
+    const solo = withLearner(t);
+    change(solo, 1, 4);
+    solo.accept(4, 3);
+    t.equal(solo.raft.commit, 2, 'the new majority alone commits nothing');
+    solo.accept(2, 3);
+    t.equal(solo.raft.commit, 3);
+    t.match(solo.raft.status(), { lastIndex: 4, configurationIndex: 4, configuration: of(1, 4) });
+    const entriesTo = (server: number) =>
+      solo
+        .take('appendRequest', server)
+        .flatMap(({ entries }) => entries.map(({ index }) => index));
+    t.same(entriesTo(4), [3, 4]);
+    t.same(
+      [...entriesTo(2), ...entriesTo(3)],
+      [3, 3],
+      'a removed server does not get the new configuration yet',
+    );
+    solo.accept(2, 3);
+    solo.accept(3, 3);
+    t.equal(solo.raft.commit, 3, 'the old majority does not count any more');
+    solo.accept(4, 4);
+    t.equal(solo.raft.commit, 4);
+    for (const server of [2, 3]) {
+      t.match(
+        solo.take('appendRequest', server),
+        [{ commit: 4, entries: [{ index: 4 }] }],
+        'the removed server gets the entry together with its commit',
+      );
+      solo.accept(server, 4);
+    }
+    solo.tick();
+    t.same(
+      solo.raft.status().progress.map((peer) => peer.server),
+      [4],
+      'then the leader stops replicating to it',
+    );
+    t.end();
+  },
+);
 
 t.test('6 joint: an election needs both majorities', (t) => {
   for (const [alone, needed] of [
@@ -74,7 +116,11 @@ t.test('6 joint: an election needs both majorities', (t) => {
 });
 
 t.test('6 joint: the old majority alone commits nothing', (t) => {
-  const solo = Solo.leading({ count: 3, eager: true, configuration: { ...of(1, 2, 3), learners: ids(4, 5) } });
+  const solo = Solo.leading({
+    count: 3,
+    eager: true,
+    configuration: { ...of(1, 2, 3), learners: ids(4, 5) },
+  });
   solo.accept(4, 1);
   solo.accept(5, 1);
   t.equal(change(solo, 1, 4, 5).code, 'proposed');
@@ -91,59 +137,76 @@ t.test('6 a server of either configuration may lead in the joint state', (t) => 
     const net = new Network({ count: 4 });
     const solo = new Solo({ id, configuration: joint([1, 3], [1, 2]), eager: true });
     solo.step({ type: 'campaign' });
-    for (const peer of [1, 2, 3]) if (peer !== id) solo.receive(peer, { type: 'preVoteResponse', term: 0, granted: true });
-    for (const peer of [1, 2, 3]) if (peer !== id) solo.receive(peer, { type: 'voteResponse', term: 1, granted: true });
+    for (const peer of [1, 2, 3])
+      if (peer !== id) solo.receive(peer, { type: 'preVoteResponse', term: 0, granted: true });
+    for (const peer of [1, 2, 3])
+      if (peer !== id) solo.receive(peer, { type: 'voteResponse', term: 1, granted: true });
     t.equal(solo.role, 'leader');
     t.equal(net.servers.length, 4);
   }
   t.end();
 });
 
-t.test('6, thesis 4.2.1: a new voter is a learner until it has caught up, and is then promoted automatically', (t) => {
-  const net = new Network({ count: 4, configuration: voters(3) });
-  const leader = net.elect();
-  for (let at = 0; at < 30; at += 1) net.propose(leader.id, `command ${at}`);
-  net.settle();
-  net.crash(4);
-  t.match(net.change(leader.id, [1, 2, 3, 4]), { code: 'proposed' });
-  net.tick(3 * T);
-  t.match(leader.raft.status().configuration, { voters: [1, 2, 3], outgoing: null, learners: [4], next: { voters: [1, 2, 3, 4], learners: [] } });
-  t.equal(net.propose(leader.id, 'meanwhile').code, 'proposed');
-  net.settle();
-  t.equal(leader.raft.commit, leader.raft.lastIndex, 'a server that has not caught up is not counted');
-  net.restart(4);
-  t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
-  net.tick(3 * OPTIONS.heartbeatTicks);
-  t.same(net.at(4).machine, leader.machine);
-  t.same(net.at(4).raft.status().configuration, of(1, 2, 3, 4));
-  t.end();
-});
+t.test(
+  '6, thesis 4.2.1: a new voter is a learner until it has caught up, and is then promoted automatically',
+  (t) => {
+    const net = new Network({ count: 4, configuration: voters(3) });
+    const leader = net.elect();
+    for (let at = 0; at < 30; at += 1) net.propose(leader.id, `command ${at}`);
+    net.settle();
+    net.crash(4);
+    t.match(net.change(leader.id, [1, 2, 3, 4]), { code: 'proposed' });
+    net.tick(3 * T);
+    t.match(leader.raft.status().configuration, {
+      voters: [1, 2, 3],
+      outgoing: null,
+      learners: [4],
+      next: { voters: [1, 2, 3, 4], learners: [] },
+    });
+    t.equal(net.propose(leader.id, 'meanwhile').code, 'proposed');
+    net.settle();
+    t.equal(
+      leader.raft.commit,
+      leader.raft.lastIndex,
+      'a server that has not caught up is not counted',
+    );
+    net.restart(4);
+    t.same(net.changed().raft.status().configuration, of(1, 2, 3, 4));
+    net.tick(3 * OPTIONS.heartbeatTicks);
+    t.same(net.at(4).machine, leader.machine);
+    t.same(net.at(4).raft.status().configuration, of(1, 2, 3, 4));
+    t.end();
+  },
+);
 
-t.test('thesis 4.2.1: a server has caught up when a round of replication takes less than an election timeout', (t) => {
-  const solo = Solo.leading({ eager: true });
-  change(solo, 1, 2, 3, 4);
-  solo.accept(2, 2);
-  // It receives the entries that existed at the start of the round, while more are appended.
-  const round = (ticks: number): void => {
-    const { lastIndex } = solo.raft;
-    for (let left = ticks; left > 0; left -= 1) {
+t.test(
+  'thesis 4.2.1: a server has caught up when a round of replication takes less than an election timeout',
+  (t) => {
+    const solo = Solo.leading({ eager: true });
+    change(solo, 1, 2, 3, 4);
+    solo.accept(2, 2);
+    // It receives the entries that existed at the start of the round, while more are appended.
+    const round = (ticks: number): void => {
+      const { lastIndex } = solo.raft;
+      for (let left = ticks; left > 0; left -= 1) {
+        solo.tick();
+        solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
+        solo.receive(4, { type: 'heartbeatResponse', term: 1, round: 0 });
+      }
+      solo.step({ type: 'propose', commands: [text('more')] });
+      solo.accept(2, solo.raft.lastIndex);
+      solo.accept(4, lastIndex);
       solo.tick();
-      solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 0 });
-      solo.receive(4, { type: 'heartbeatResponse', term: 1, round: 0 });
-    }
-    solo.step({ type: 'propose', commands: [text('more')] });
-    solo.accept(2, solo.raft.lastIndex);
-    solo.accept(4, lastIndex);
-    solo.tick();
-  };
-  round(3 * T);
-  t.equal(solo.raft.status().configuration.outgoing, null, 'a long round');
-  round(T);
-  t.equal(solo.raft.status().configuration.outgoing, null, 'and another');
-  round(T - 2);
-  t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
-  t.end();
-});
+    };
+    round(3 * T);
+    t.equal(solo.raft.status().configuration.outgoing, null, 'a long round');
+    round(T);
+    t.equal(solo.raft.status().configuration.outgoing, null, 'and another');
+    round(T - 2);
+    t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
+    t.end();
+  },
+);
 
 t.test('thesis 4.2.1: a change waits for a server that fell silent after catching up', (t) => {
   const solo = Solo.leading({ eager: true });
@@ -164,37 +227,68 @@ t.test('thesis 4.2.1: a change waits for a server that fell silent after catchin
   t.end();
 });
 
-t.test('an up-to-date server becomes a voter at once, and learners are added and removed without a joint state', (t) => {
-  const solo = withLearner(t);
-  change(solo, 1, 2, 3, 4);
-  t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
-  for (const index of [3, 4]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
-  t.match(solo.raft.status(), { commit: 4, configuration: of(1, 2, 3, 4) });
-  // Demoting a voter also needs a joint state, in which it is still a voter.
-  t.equal(solo.step({ type: 'changeMembership', target: { voters: ids(1, 2, 3), learners: ids(4, 5), witnesses: [] } }).code, 'proposed');
-  t.same(solo.raft.status().configuration, joint([1, 2, 3, 4], [1, 2, 3], [4, 5]));
-  t.ok(isVoter(solo.raft.status().configuration, sid(4)));
-  for (const index of [5, 6]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
-  t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [4, 5] });
-  t.equal(solo.step({ type: 'changeMembership', target: { voters: ids(3, 1, 2), learners: ids(5), witnesses: [] } }).code, 'proposed');
-  t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [5] });
-  t.end();
-});
+t.test(
+  'an up-to-date server becomes a voter at once, and learners are added and removed without a joint state',
+  (t) => {
+    const solo = withLearner(t);
+    change(solo, 1, 2, 3, 4);
+    t.same(solo.raft.status().configuration, joint([1, 2, 3], [1, 2, 3, 4]));
+    for (const index of [3, 4]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
+    t.match(solo.raft.status(), { commit: 4, configuration: of(1, 2, 3, 4) });
+    // Demoting a voter also needs a joint state, in which it is still a voter.
+    t.equal(
+      solo.step({
+        type: 'changeMembership',
+        target: { voters: ids(1, 2, 3), learners: ids(4, 5), witnesses: [] },
+      }).code,
+      'proposed',
+    );
+    t.same(solo.raft.status().configuration, joint([1, 2, 3, 4], [1, 2, 3], [4, 5]));
+    t.ok(isVoter(solo.raft.status().configuration, sid(4)));
+    for (const index of [5, 6]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
+    t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [4, 5] });
+    t.equal(
+      solo.step({
+        type: 'changeMembership',
+        target: { voters: ids(3, 1, 2), learners: ids(5), witnesses: [] },
+      }).code,
+      'proposed',
+    );
+    t.same(solo.raft.status().configuration, { ...of(1, 2, 3), learners: [5] });
+    t.end();
+  },
+);
 
 t.test('the address book is part of every configuration, and can change on its own', (t) => {
   const solo = withLearner(t);
   const note = (book: string, ...voters: number[]) =>
-    solo.step({ type: 'changeMembership', target: { voters: ids(...voters), learners: voters.includes(4) ? [] : ids(4), witnesses: [], book } });
+    solo.step({
+      type: 'changeMembership',
+      target: {
+        voters: ids(...voters),
+        learners: voters.includes(4) ? [] : ids(4),
+        witnesses: [],
+        book,
+      },
+    });
   const book = (): string => solo.raft.status().configuration.book;
   t.equal(note('m1 at a', 1, 2, 3).code, 'proposed');
   t.equal(book(), 'm1 at a', 'in effect when appended');
-  t.match(note('m1 at a', 1, 2, 3), { code: 'refused' }, 'no other change is accepted until it is committed');
+  t.match(
+    note('m1 at a', 1, 2, 3),
+    { code: 'refused' },
+    'no other change is accepted until it is committed',
+  );
   for (const peer of [2, 3, 4]) solo.accept(peer, 3);
   t.match(note('m1 at a', 1, 2, 3), { code: 'refused', reason: 'nothingChanges' });
   t.equal(note('m1 at b', 1, 2, 3, 4).code, 'proposed');
   t.same(solo.raft.status().configuration, { ...joint([1, 2, 3], [1, 2, 3, 4]), book: 'm1 at b' });
   for (const index of [4, 5]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
-  t.same(solo.raft.status().configuration, { ...of(1, 2, 3, 4), book: 'm1 at b' }, 'it stays when the joint state is left');
+  t.same(
+    solo.raft.status().configuration,
+    { ...of(1, 2, 3, 4), book: 'm1 at b' },
+    'it stays when the joint state is left',
+  );
   t.equal(change(solo, 1, 2, 3).code, 'proposed');
   t.equal(book(), 'm1 at b', 'a target without a book leaves it as it is');
   t.end();
@@ -206,100 +300,128 @@ t.test('a new address book does not cancel a change that waits for its new voter
   const waiting = solo.raft.status().configuration;
   t.ok(waiting.next !== null);
   for (const peer of [2, 3]) solo.accept(peer, 2);
-  t.equal(solo.step({ type: 'changeMembership', target: { voters: ids(1, 2, 3, 4), learners: [], witnesses: [], book: 'new' } }).code, 'proposed');
+  t.equal(
+    solo.step({
+      type: 'changeMembership',
+      target: { voters: ids(1, 2, 3, 4), learners: [], witnesses: [], book: 'new' },
+    }).code,
+    'proposed',
+  );
   t.same(solo.raft.status().configuration, { ...waiting, book: 'new' });
   t.end();
 });
 
-t.test('6 an impossible change is refused with a reason, and an accepted one completes (A39)', (t) => {
-  const solo = new Solo({ eager: true });
-  const ask = (where: Solo, ...servers: number[]) => change(where, ...servers) as { code: string; reason?: string };
-  t.same(ask(solo, 1, 2), { code: 'notLeader', leader: 0 });
-  const young = Solo.leading({ eager: true }, true);
-  t.match(ask(young, 1, 2), { code: 'refused', reason: 'noCommitInTerm' });
-  const leader = Solo.leading({ eager: true });
-  const { lastIndex } = leader.raft;
-  for (const [bad, why] of [
-    [{ voters: ids(1, 1), learners: [], witnesses: [] }, /twice/],
-    [{ voters: ids(1, 2), learners: ids(2), witnesses: [] }, /both voter and learner/],
-    [{ voters: ids(1, 2), learners: [], witnesses: ids(3) }, /must be a voter/],
-    [{ voters: ids(1, 2), learners: [], witnesses: ids(1, 2) }, /data/],
-    [{ voters: ids(1, 2), learners: ids(0), witnesses: [] }, /lists of server ids/],
-  ] as const) {
-    t.match(leader.step({ type: 'changeMembership', target: bad }), { code: 'refused', reason: 'badTarget', text: why });
-  }
-  t.match(ask(leader), { code: 'refused', reason: 'noVoterLeft' });
-  t.match(ask(leader, 3, 2, 1), { code: 'refused', reason: 'nothingChanges' });
-  t.equal(leader.raft.lastIndex, lastIndex, 'nothing was appended');
-  leader.step({ type: 'transferLeadership', to: sid(2) });
-  t.match(ask(leader, 1, 2), { code: 'refused', reason: 'transferUnderWay' });
-  leader.tick(T - 1);
-  leader.accept(2, lastIndex);
-  leader.tick();
-  t.same(ask(leader, 1, 2), { code: 'proposed', first: lastIndex + 1, term: 1 });
-  t.match(ask(leader, 1, 3), { code: 'refused', reason: 'changeUnderWay' }, 'not committed');
-  leader.accept(2, lastIndex + 1);
-  t.match(leader.raft.status().configuration, { outgoing: null });
-  t.match(ask(leader, 1, 3), { code: 'refused', reason: 'changeUnderWay' }, 'the new one is not committed either');
-  leader.accept(2, lastIndex + 2);
-  t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is applied like any entry');
-  t.match(ask(leader, 1, 2), { code: 'refused', reason: 'nothingChanges' });
-  const crowded = Solo.leading({ eager: true, options: { uncommittedCountMax: 1 } });
-  crowded.step({ type: 'propose', commands: [text('a')] });
-  t.equal(ask(crowded, 1, 2).code, 'busy');
-  t.equal(crowded.raft.lastIndex, 2);
-  t.end();
-});
+t.test(
+  '6 an impossible change is refused with a reason, and an accepted one completes (A39)',
+  (t) => {
+    const solo = new Solo({ eager: true });
+    const ask = (where: Solo, ...servers: number[]) =>
+      change(where, ...servers) as { code: string; reason?: string };
+    t.same(ask(solo, 1, 2), { code: 'notLeader', leader: 0 });
+    const young = Solo.leading({ eager: true }, true);
+    t.match(ask(young, 1, 2), { code: 'refused', reason: 'noCommitInTerm' });
+    const leader = Solo.leading({ eager: true });
+    const { lastIndex } = leader.raft;
+    for (const [bad, why] of [
+      [{ voters: ids(1, 1), learners: [], witnesses: [] }, /twice/],
+      [{ voters: ids(1, 2), learners: ids(2), witnesses: [] }, /both voter and learner/],
+      [{ voters: ids(1, 2), learners: [], witnesses: ids(3) }, /must be a voter/],
+      [{ voters: ids(1, 2), learners: [], witnesses: ids(1, 2) }, /data/],
+      [{ voters: ids(1, 2), learners: ids(0), witnesses: [] }, /lists of server ids/],
+    ] as const) {
+      t.match(leader.step({ type: 'changeMembership', target: bad }), {
+        code: 'refused',
+        reason: 'badTarget',
+        text: why,
+      });
+    }
+    t.match(ask(leader), { code: 'refused', reason: 'noVoterLeft' });
+    t.match(ask(leader, 3, 2, 1), { code: 'refused', reason: 'nothingChanges' });
+    t.equal(leader.raft.lastIndex, lastIndex, 'nothing was appended');
+    leader.step({ type: 'transferLeadership', to: sid(2) });
+    t.match(ask(leader, 1, 2), { code: 'refused', reason: 'transferUnderWay' });
+    leader.tick(T - 1);
+    leader.accept(2, lastIndex);
+    leader.tick();
+    t.same(ask(leader, 1, 2), { code: 'proposed', first: lastIndex + 1, term: 1 });
+    t.match(ask(leader, 1, 3), { code: 'refused', reason: 'changeUnderWay' }, 'not committed');
+    leader.accept(2, lastIndex + 1);
+    t.match(leader.raft.status().configuration, { outgoing: null });
+    t.match(
+      ask(leader, 1, 3),
+      { code: 'refused', reason: 'changeUnderWay' },
+      'the new one is not committed either',
+    );
+    leader.accept(2, lastIndex + 2);
+    t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is applied like any entry');
+    t.match(ask(leader, 1, 2), { code: 'refused', reason: 'nothingChanges' });
+    const crowded = Solo.leading({ eager: true, options: { uncommittedCountMax: 1 } });
+    crowded.step({ type: 'propose', commands: [text('a')] });
+    t.equal(ask(crowded, 1, 2).code, 'busy');
+    t.equal(crowded.raft.lastIndex, 2);
+    t.end();
+  },
+);
 
-t.test('A39 a proposed change is applied or reported as lost, and entries that the leader adds itself are not reported', (t) => {
-  const solo = withLearner(t);
-  solo.step({ type: 'propose', commands: [text('a')] });
-  change(solo, 1, 2, 4);
-  solo.step({ type: 'propose', commands: [text('b'), text('c')] });
-  solo.accept(2, 4);
-  solo.accept(4, 4);
-  t.match(solo.raft.status(), { commit: 4, lastIndex: 7, configuration: of(1, 2, 4) });
-  solo.step({ type: 'propose', commands: [text('d')] });
-  solo.heartbeat(2, 9);
-  t.same(
-    solo.rejected.map(({ index, term, reason }) => [index, term, reason]),
-    [
-      [5, 1, 'leadershipLost'],
-      [6, 1, 'leadershipLost'],
-      [8, 1, 'leadershipLost'],
-    ],
-    'not entry 7, which no caller proposed',
-  );
-  t.end();
-});
+t.test(
+  'A39 a proposed change is applied or reported as lost, and entries that the leader adds itself are not reported',
+  (t) => {
+    const solo = withLearner(t);
+    solo.step({ type: 'propose', commands: [text('a')] });
+    change(solo, 1, 2, 4);
+    solo.step({ type: 'propose', commands: [text('b'), text('c')] });
+    solo.accept(2, 4);
+    solo.accept(4, 4);
+    t.match(solo.raft.status(), { commit: 4, lastIndex: 7, configuration: of(1, 2, 4) });
+    solo.step({ type: 'propose', commands: [text('d')] });
+    solo.heartbeat(2, 9);
+    t.same(
+      solo.rejected.map(({ index, term, reason }) => [index, term, reason]),
+      [
+        [5, 1, 'leadershipLost'],
+        [6, 1, 'leadershipLost'],
+        [8, 1, 'leadershipLost'],
+      ],
+      'not entry 7, which no caller proposed',
+    );
+    t.end();
+  },
+);
 
-t.test('A41 a leader that is not in the new configuration transfers leadership during the joint state', (t) => {
-  const solo = Solo.leading({ eager: true });
-  t.equal(change(solo, 2, 3).code, 'proposed');
-  solo.accept(2, 2);
-  t.match(solo.raft.status(), { commit: 1, role: 'leader' }, '2 alone is not a majority of 2, 3');
-  t.equal(solo.step({ type: 'propose', commands: [text('still')] }).code, 'proposed');
-  solo.accept(3, 3);
-  t.match(
-    solo.raft.status(),
-    { commit: 2, lastIndex: 3, role: 'leader', configuration: joint([1, 2, 3], [2, 3]) },
-    'its successor appends the new configuration',
-  );
-  t.equal(solo.raft.transferringTo, 3);
-  t.equal(solo.step({ type: 'propose', commands: [text('later')] }).code, 'transferring');
-  solo.accept(2, 3);
-  t.match(solo.take('timeoutNow'), [{ to: 3, term: 1 }]);
-  solo.receive(3, { type: 'voteRequest', term: 2, lastIndex: 3, lastTerm: 1, transfer: true });
-  t.match(solo.take('voteResponse'), [{ granted: true, term: 2 }], 'its vote may be needed: it still counts');
-  appendEntries(solo, 3, 2, 3, 1, [configurationEntry(4, 2, of(2, 3))], 4);
-  t.match(solo.raft.status(), { removedAt: 4, role: 'follower' });
-  solo.sent.length = 0;
-  solo.tick(10 * T);
-  t.equal(solo.role, 'follower');
-  t.same(solo.sent, [], 'it sends no more requests');
-  t.same(solo.rejected, []);
-  t.end();
-});
+t.test(
+  'A41 a leader that is not in the new configuration transfers leadership during the joint state',
+  (t) => {
+    const solo = Solo.leading({ eager: true });
+    t.equal(change(solo, 2, 3).code, 'proposed');
+    solo.accept(2, 2);
+    t.match(solo.raft.status(), { commit: 1, role: 'leader' }, '2 alone is not a majority of 2, 3');
+    t.equal(solo.step({ type: 'propose', commands: [text('still')] }).code, 'proposed');
+    solo.accept(3, 3);
+    t.match(
+      solo.raft.status(),
+      { commit: 2, lastIndex: 3, role: 'leader', configuration: joint([1, 2, 3], [2, 3]) },
+      'its successor appends the new configuration',
+    );
+    t.equal(solo.raft.transferringTo, 3);
+    t.equal(solo.step({ type: 'propose', commands: [text('later')] }).code, 'transferring');
+    solo.accept(2, 3);
+    t.match(solo.take('timeoutNow'), [{ to: 3, term: 1 }]);
+    solo.receive(3, { type: 'voteRequest', term: 2, lastIndex: 3, lastTerm: 1, transfer: true });
+    t.match(
+      solo.take('voteResponse'),
+      [{ granted: true, term: 2 }],
+      'its vote may be needed: it still counts',
+    );
+    appendEntries(solo, 3, 2, 3, 1, [configurationEntry(4, 2, of(2, 3))], 4);
+    t.match(solo.raft.status(), { removedAt: 4, role: 'follower' });
+    solo.sent.length = 0;
+    solo.tick(10 * T);
+    t.equal(solo.role, 'follower');
+    t.same(solo.sent, [], 'it sends no more requests');
+    t.same(solo.rejected, []);
+    t.end();
+  },
+);
 
 t.test('A41 a leaving leader tries another successor if the first does not take over', (t) => {
   const net = new Network({ count: 4 });

@@ -25,8 +25,8 @@ import {
 import { Checker, NOTHING } from './checker.js';
 
 /**
- * Raft cores on an in-memory network. The test controls every message, write, tick and crash, and a seed determines the run. After every call the Checker
- * inspects all servers.
+ * Raft cores on an in-memory network. The test controls every message, write, tick and crash, and a
+ * seed determines the run. After every call the Checker inspects all servers.
  */
 
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 10, heartbeatTicks: 2 };
@@ -85,14 +85,21 @@ export class Disk {
   }
   copy(): Disk {
     const copy = new Disk(this.base.configuration);
-    return Object.assign(copy, { hardState: this.hardState, base: this.base, machine: [...this.machine], entries: [...this.entries] });
+    return Object.assign(copy, {
+      hardState: this.hardState,
+      base: this.base,
+      machine: [...this.machine],
+      entries: [...this.entries],
+    });
   }
   get last(): LogIndex {
     return ix(this.base.index + this.entries.length);
   }
   /** The configurations in the log entries. */
   get configurations(): ConfigurationAt[] {
-    return this.entries.filter((one) => one.kind === 'configuration').map((one) => ({ index: one.index, configuration: decodeConfiguration(one.data) }));
+    return this.entries
+      .filter((one) => one.kind === 'configuration')
+      .map((one) => ({ index: one.index, configuration: decodeConfiguration(one.data) }));
   }
   at(index: number): Entry | undefined {
     return this.entries[index - this.base.index - 1];
@@ -109,9 +116,14 @@ export class Disk {
       this.machine = staged;
       this.staged.clear();
     }
-    if (order.truncateFrom !== null) this.entries.length = Math.max(0, Math.min(this.entries.length, order.truncateFrom - this.base.index - 1));
+    if (order.truncateFrom !== null)
+      this.entries.length = Math.max(
+        0,
+        Math.min(this.entries.length, order.truncateFrom - this.base.index - 1),
+      );
     for (const one of order.entries) {
-      if (one.index !== this.last + 1) throw new Error(`disk: entry ${one.index} written after ${this.last}`);
+      if (one.index !== this.last + 1)
+        throw new Error(`disk: entry ${one.index} written after ${this.last}`);
       this.entries.push(one);
     }
   }
@@ -122,7 +134,10 @@ export class Server {
   disk: Disk;
   /** The disk as it will be when all issued writes complete. This is the core's view of its log. */
   expectedDisk: Disk;
-  /** Copies of the disk from before each damage. Its earlier acknowledgements still count while it does not vote. */
+  /**
+   * Copies of the disk from before each damage. Its earlier acknowledgements still count while it
+   * does not vote.
+   */
   lost: Disk[] = [];
   raft: Raft;
   up = true;
@@ -156,7 +171,9 @@ export interface NetworkSettings {
   count: number;
   seed?: number;
   options?: Partial<RaftOptions>;
-  /** The initial configuration. Servers that it omits start with an empty disk and wait to be added. */
+  /**
+   * The initial configuration. Servers that it omits start with an empty disk and wait to be added.
+   */
   configuration?: Configuration;
   /** Servers that are witnesses, or will be when they are added. */
   witnesses?: readonly number[];
@@ -191,7 +208,9 @@ export class Network {
     this.checker = new Checker(this, settings.checked ?? true);
     for (let id = 1; id <= settings.count; id += 1) {
       const witness = settings.witnesses?.includes(id) ?? false;
-      const disk = new Disk(members(configuration).includes(sid(id)) ? configuration : UNKNOWN_CLUSTER);
+      const disk = new Disk(
+        members(configuration).includes(sid(id)) ? configuration : UNKNOWN_CLUSTER,
+      );
       this.servers.push(new Server(sid(id), disk, this.#boot(sid(id), disk, witness), witness));
     }
   }
@@ -235,7 +254,8 @@ export class Network {
     while (raft.drain(effects)) {
       for (const order of effects.writes) {
         server.orders.push(order);
-        for (const [index, machine] of server.disk.staged) server.expectedDisk.staged.set(index, machine);
+        for (const [index, machine] of server.disk.staged)
+          server.expectedDisk.staged.set(index, machine);
         server.expectedDisk.write(order);
         this.checker.written(server, order);
       }
@@ -247,7 +267,11 @@ export class Network {
       const last = effects.apply[effects.apply.length - 1];
       for (const read of effects.reads) {
         this.checker.readEnded(read);
-        this.reads.set(read.context, { context: read.context, granted: read.granted, index: read.index });
+        this.reads.set(read.context, {
+          context: read.context,
+          granted: read.granted,
+          index: read.index,
+        });
       }
       const fetches = [...effects.fetch];
       for (const lost of effects.rejected) {
@@ -259,10 +283,22 @@ export class Network {
         const { base, machine } = server.disk;
         // A witness gets only the metadata.
         const sent = peer.witness ? machine.map(() => NOTHING) : machine;
-        this.wire.push({ type: 'state', from: server.id, to: peer.to, term: peer.term, meta: base, machine: sent });
+        this.wire.push({
+          type: 'state',
+          from: server.id,
+          to: peer.to,
+          term: peer.term,
+          meta: base,
+          machine: sent,
+        });
       }
       if (last !== undefined) raft.step({ type: 'applied', index: last.index });
-      for (const order of fetches) raft.step({ type: 'fetched', id: order.id, entries: this.#read(server, order.from, order.to, order.bytesMax) });
+      for (const order of fetches)
+        raft.step({
+          type: 'fetched',
+          id: order.id,
+          entries: this.#read(server, order.from, order.to, order.bytesMax),
+        });
       this.checker.look(server);
     }
     if (!this.lazyDisk && server.orders.length > 0) this.persist(server.id);
@@ -296,7 +332,9 @@ export class Network {
     this.step(id, { type: 'persisted', seq: newest.seq });
   }
 
-  /** Kills the server. The first `survive` writes in flight still reach the disk, unacknowledged. */
+  /**
+   * Kills the server. The first `survive` writes in flight still reach the disk, unacknowledged.
+   */
   crash(id: number, survive = 0): void {
     const server = this.at(id);
     for (const order of server.orders.splice(0, survive)) server.disk.write(order);
@@ -321,8 +359,9 @@ export class Network {
   }
 
   /**
-   * Damages the disk of a stopped server: it loses its log from index `from`, or everything if `from` is 0. As with real storage, the latest term, vote and
-   * log end are still known at the restart.
+   * Damages the disk of a stopped server: it loses its log from index `from`, or everything if
+   * `from` is 0. As with real storage, the latest term, vote and log end are still known at the
+   * restart.
    */
   damage(id: number, from: number): void {
     const server = this.at(id);
@@ -331,22 +370,35 @@ export class Network {
     const { term, vote, commit, repair } = disk.hardState;
     const mark = {
       index: Math.max(disk.last, repair?.index ?? 0),
-      term: Math.max(disk.entries[disk.entries.length - 1]?.term ?? disk.base.term, repair?.term ?? 0),
+      term: Math.max(
+        disk.entries[disk.entries.length - 1]?.term ?? disk.base.term,
+        repair?.term ?? 0,
+      ),
     };
     if (from === 0) {
       disk.base = { ...disk.base, index: ix(0), term: tm(0) };
       disk.entries = [];
       disk.machine = [];
     } else disk.entries = disk.entries.filter((one) => one.index < from);
-    disk.hardState = { term, vote, commit: ix(Math.min(commit, disk.last)), repair: { index: ix(mark.index), term: tm(mark.term) } };
+    disk.hardState = {
+      term,
+      vote,
+      commit: ix(Math.min(commit, disk.last)),
+      repair: { index: ix(mark.index), term: tm(mark.term) },
+    };
   }
 
   /** Compacts the log of a server up to `index`, which it has applied. */
   compact(id: number, index: number): void {
     const server = this.at(id);
     const term = server.disk.at(index)?.term;
-    if (term === undefined || server.machine.length < index) throw new Error(`server ${id} cannot compact to ${index}`);
-    const meta: SnapshotMeta = { index: ix(index), term, configuration: server.raft.configurationAt(ix(index)) as Configuration };
+    if (term === undefined || server.machine.length < index)
+      throw new Error(`server ${id} cannot compact to ${index}`);
+    const meta: SnapshotMeta = {
+      index: ix(index),
+      term,
+      configuration: server.raft.configurationAt(ix(index)) as Configuration,
+    };
     this.checker.stands(meta);
     for (const disk of [server.disk, server.expectedDisk]) {
       disk.entries = disk.entries.filter((one) => one.index > index);
@@ -363,7 +415,8 @@ export class Network {
     if (!keep) this.wire.splice(at, 1);
     const to = this.at(message.to);
     if (this.cut.has(`${message.from}>${message.to}`) || !to.up) {
-      if (message.type === 'state') this.step(message.from, { type: 'snapshotSent', to: message.to, ok: false });
+      if (message.type === 'state')
+        this.step(message.from, { type: 'snapshotSent', to: message.to, ok: false });
       return;
     }
     if (message.type !== 'state') {
@@ -373,7 +426,10 @@ export class Network {
     this.checker.stands(message.meta);
     to.disk.staged.set(message.meta.index, message.machine);
     const { from, term, meta } = message;
-    this.step(message.to, { type: 'message', message: { type: 'installSnapshot', from, to: to.id, term, snapshot: meta } });
+    this.step(message.to, {
+      type: 'message',
+      message: { type: 'installSnapshot', from, to: to.id, term, snapshot: meta },
+    });
     this.step(message.from, { type: 'snapshotSent', to: message.to, ok: true });
   }
 
@@ -413,7 +469,13 @@ export class Network {
   /** The leader with the highest term, if any. */
   leader(): Server | null {
     let found: Server | null = null;
-    for (const server of this.servers) if (server.up && server.raft.isLeader && (found === null || server.raft.term > found.raft.term)) found = server;
+    for (const server of this.servers)
+      if (
+        server.up &&
+        server.raft.isLeader &&
+        (found === null || server.raft.term > found.raft.term)
+      )
+        found = server;
     return found;
   }
 
@@ -433,8 +495,20 @@ export class Network {
     this.cut.clear();
   }
 
-  change(id: number, voters: readonly number[], learners: readonly number[] = [], witnesses: readonly number[] = []): Outcome {
-    return this.step(id, { type: 'changeMembership', target: { voters: voters.map(sid), learners: learners.map(sid), witnesses: witnesses.map(sid) } });
+  change(
+    id: number,
+    voters: readonly number[],
+    learners: readonly number[] = [],
+    witnesses: readonly number[] = [],
+  ): Outcome {
+    return this.step(id, {
+      type: 'changeMembership',
+      target: {
+        voters: voters.map(sid),
+        learners: learners.map(sid),
+        witnesses: witnesses.map(sid),
+      },
+    });
   }
 
   /** Ticks until no membership change is in progress, and returns the leader. */
@@ -443,11 +517,18 @@ export class Network {
       const leader = this.leader();
       if (leader?.raft.hasCommitInTerm === true) {
         const { configuration, configurationIndex, commit } = leader.raft.status();
-        if (configuration.outgoing === null && configuration.next === null && configurationIndex <= commit) return leader;
+        if (
+          configuration.outgoing === null &&
+          configuration.next === null &&
+          configurationIndex <= commit
+        )
+          return leader;
       }
       this.tick();
     }
-    throw new Error(`the change is not done after ${deadlineTicks} ticks: ${JSON.stringify(this.servers.map((server) => server.raft.status().configuration))}`);
+    throw new Error(
+      `the change is not done after ${deadlineTicks} ticks: ${JSON.stringify(this.servers.map((server) => server.raft.status().configuration))}`,
+    );
   }
 }
 export const seq = (value: number): WriteSeq => value as WriteSeq;

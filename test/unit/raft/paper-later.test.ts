@@ -3,24 +3,41 @@ import { DEFAULT_OPTIONS, InvariantError, newEffects, Raft } from '../../../raft
 import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** One test for each rule in the paper (extended version) from section 6 on, and in the thesis. For membership see membership.test.ts. */
+/**
+ * One test for each rule in the paper (extended version) from section 6 on, and in the thesis. For
+ * membership see membership.test.ts.
+ */
 
-t.test('6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader', (t) => {
-  const solo = new Solo({ eager: true });
-  solo.heartbeat(2, 1);
-  solo.tick(OPTIONS.electionTicks - 1);
-  t.equal(solo.askVote(3, 7, 9, 6).code, 'ignored');
-  t.equal(solo.raft.term, 1);
-  solo.askPreVote(3, 2, 9, 1);
-  t.match(solo.take('preVoteResponse'), [{ granted: false }]);
-  t.same(solo.take('voteResponse'), []);
-  solo.askVote(3, 7, 9, 6, true);
-  t.match(solo.take('voteResponse'), [{ granted: true, term: 7 }], 'unless it comes from a leadership transfer');
-  t.end();
-});
+t.test(
+  '6 (end) a vote request is ignored within the minimum election timeout of hearing from a leader',
+  (t) => {
+    const solo = new Solo({ eager: true });
+    solo.heartbeat(2, 1);
+    solo.tick(OPTIONS.electionTicks - 1);
+    t.equal(solo.askVote(3, 7, 9, 6).code, 'ignored');
+    t.equal(solo.raft.term, 1);
+    solo.askPreVote(3, 2, 9, 1);
+    t.match(solo.take('preVoteResponse'), [{ granted: false }]);
+    t.same(solo.take('voteResponse'), []);
+    solo.askVote(3, 7, 9, 6, true);
+    t.match(
+      solo.take('voteResponse'),
+      [{ granted: true, term: 7 }],
+      'unless it comes from a leadership transfer',
+    );
+    t.end();
+  },
+);
 
 t.test('6 joint configurations: a quorum needs both majorities, for votes and for commits', (t) => {
-  const configuration = { voters: [1, 2, 3].map(sid), outgoing: [1, 4, 5].map(sid), learners: [sid(6)], witnesses: [], next: null, book: '' };
+  const configuration = {
+    voters: [1, 2, 3].map(sid),
+    outgoing: [1, 4, 5].map(sid),
+    learners: [sid(6)],
+    witnesses: [],
+    next: null,
+    book: '',
+  };
   const solo = new Solo({ configuration, eager: true });
   solo.step({ type: 'campaign' });
   t.same(
@@ -57,7 +74,9 @@ t.test('6 joint configurations: a quorum needs both majorities, for votes and fo
 t.test('7 a leader sends a snapshot to a follower whose next entry it has discarded', (t) => {
   const net = new Network({ count: 3 });
   const leader = net.elect();
-  const slow = net.servers.find((server) => server !== leader) as NonNullable<ReturnType<Network['leader']>>;
+  const slow = net.servers.find((server) => server !== leader) as NonNullable<
+    ReturnType<Network['leader']>
+  >;
   net.crash(slow.id);
   for (let at = 0; at < 20; at += 1) net.propose(leader.id, `command ${at}`);
   net.settle();
@@ -80,7 +99,9 @@ t.test('7 (figure 13, 6) a snapshot of a prefix of the log keeps the entries aft
   const solo = new Solo({ log: [1, 1, 1, 1], eager: false });
   const snapshot = { index: ix(2), term: tm(1), configuration: voters(3) };
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot }).code, 'ok');
-  t.match(solo.orders, [{ hardState: { term: 2, commit: 2 }, snapshot: { index: 2 }, truncateFrom: null, entries: [] }]);
+  t.match(solo.orders, [
+    { hardState: { term: 2, commit: 2 }, snapshot: { index: 2 }, truncateFrom: null, entries: [] },
+  ]);
   t.same(solo.take('appendResponse'), [], 'no answer before it is durable');
   solo.heartbeat(2, 2, 4);
   t.same(solo.applied, [], 'nothing is applied before it is durable');
@@ -98,10 +119,21 @@ t.test('7 (figure 13, 6) a snapshot of a prefix of the log keeps the entries aft
 t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of it', (t) => {
   for (const log of [[1, 1, 1, 1], [1]]) {
     const solo = new Solo({ log });
-    solo.receive(2, { type: 'installSnapshot', term: 3, snapshot: { index: ix(3), term: tm(2), configuration: voters(5) } });
+    solo.receive(2, {
+      type: 'installSnapshot',
+      term: 3,
+      snapshot: { index: ix(3), term: tm(2), configuration: voters(5) },
+    });
     t.match(solo.orders, [{ snapshot: { index: 3 }, truncateFrom: 4, entries: [] }]);
     solo.persist();
-    t.match(solo.raft.status(), { firstIndex: 4, lastIndex: 3, commit: 3, applied: 3, durableIndex: 3, configuration: { voters: [1, 2, 3, 4, 5] } });
+    t.match(solo.raft.status(), {
+      firstIndex: 4,
+      lastIndex: 3,
+      commit: 3,
+      applied: 3,
+      durableIndex: 3,
+      configuration: { voters: [1, 2, 3, 4, 5] },
+    });
     solo.append(2, 3, 3, 2, [3], 4);
     solo.persist();
     t.same(
@@ -114,7 +146,14 @@ t.test('7 (figure 13, 7) a snapshot that conflicts with the log replaces all of 
 
 t.test('7 a snapshot that contains nothing new is refused', (t) => {
   const solo = new Solo({ log: [1, 1, 1], commit: 3, eager: true });
-  t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(3), term: tm(1), configuration: voters(3) } }).code, 'ignored');
+  t.equal(
+    solo.receive(2, {
+      type: 'installSnapshot',
+      term: 2,
+      snapshot: { index: ix(3), term: tm(1), configuration: voters(3) },
+    }).code,
+    'ignored',
+  );
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 3 }]);
   t.same(
     solo.orders.filter((order) => order.snapshot !== null),
@@ -125,9 +164,16 @@ t.test('7 a snapshot that contains nothing new is refused', (t) => {
 
 t.test('7 one snapshot at a time: a second is refused until the first is durable', (t) => {
   const solo = new Solo();
-  const snapshot = (index: number): unknown => ({ index: ix(index), term: tm(1), configuration: voters(3) });
+  const snapshot = (index: number): unknown => ({
+    index: ix(index),
+    term: tm(1),
+    configuration: voters(3),
+  });
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(5) }).code, 'ok');
-  t.match(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }), { code: 'ignored', reason: /another snapshot/ });
+  t.match(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }), {
+    code: 'ignored',
+    reason: /another snapshot/,
+  });
   t.equal(solo.step({ type: 'campaign' }).code, 'ignored');
   solo.persist();
   t.equal(solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: snapshot(9) }).code, 'ok');
@@ -144,7 +190,9 @@ t.test('8 a new leader commits a noop of its term', (t) => {
   solo.step({ type: 'campaign' });
   solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
   solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
-  t.match(solo.take('appendRequest', 2), [{ prevIndex: 0, prevTerm: 0, entries: [{ index: 1, term: 1, kind: 'noop' }] }]);
+  t.match(solo.take('appendRequest', 2), [
+    { prevIndex: 0, prevTerm: 0, entries: [{ index: 1, term: 1, kind: 'noop' }] },
+  ]);
   t.equal(solo.raft.hasCommitInTerm, false);
   solo.accept(2, 1);
   t.equal(solo.raft.hasCommitInTerm, true);
@@ -166,46 +214,54 @@ t.test('8 a read waits for a round of heartbeats that began after it', (t) => {
   t.end();
 });
 
-t.test('thesis 6.4 followers forward reads, which fail if there is no leader or the leader changes', (t) => {
-  const net = new Network({ count: 3 });
-  const leader = net.elect();
-  const follower = net.servers.find((server) => server !== leader) as NonNullable<ReturnType<Network['leader']>>;
-  net.propose(leader.id, 'x');
-  net.settle();
-  net.checker.readStarted(1);
-  net.step(follower.id, { type: 'read', context: 1 });
-  net.settle();
-  t.match(net.reads.get(1), { granted: true, index: 2 });
-  net.isolate(follower.id);
-  net.step(follower.id, { type: 'read', context: 2 });
-  for (let at = 0; at < OPTIONS.electionTicks; at += 1) net.step(follower.id, { type: 'tick' });
-  t.match(net.reads.get(2), { granted: false }, 'it fails after an election timeout');
-  net.step(follower.id, { type: 'read', context: 3 });
-  net.tick(3 * OPTIONS.electionTicks);
-  net.step(follower.id, { type: 'read', context: 4 });
-  t.match([net.reads.get(3), net.reads.get(4)], [{ granted: false }, { granted: false }]);
-  t.end();
-});
+t.test(
+  'thesis 6.4 followers forward reads, which fail if there is no leader or the leader changes',
+  (t) => {
+    const net = new Network({ count: 3 });
+    const leader = net.elect();
+    const follower = net.servers.find((server) => server !== leader) as NonNullable<
+      ReturnType<Network['leader']>
+    >;
+    net.propose(leader.id, 'x');
+    net.settle();
+    net.checker.readStarted(1);
+    net.step(follower.id, { type: 'read', context: 1 });
+    net.settle();
+    t.match(net.reads.get(1), { granted: true, index: 2 });
+    net.isolate(follower.id);
+    net.step(follower.id, { type: 'read', context: 2 });
+    for (let at = 0; at < OPTIONS.electionTicks; at += 1) net.step(follower.id, { type: 'tick' });
+    t.match(net.reads.get(2), { granted: false }, 'it fails after an election timeout');
+    net.step(follower.id, { type: 'read', context: 3 });
+    net.tick(3 * OPTIONS.electionTicks);
+    net.step(follower.id, { type: 'read', context: 4 });
+    t.match([net.reads.get(3), net.reads.get(4)], [{ granted: false }, { granted: false }]);
+    t.end();
+  },
+);
 
-t.test('thesis 6.2 a leader that has not heard from a quorum for an election timeout steps down, and fails pending requests', (t) => {
-  const solo = Solo.leading({ count: 5, eager: true });
-  solo.step({ type: 'propose', commands: [text('a'), text('b')] });
-  solo.step({ type: 'read', context: 5 });
-  for (let at = 0; at < OPTIONS.electionTicks - 1; at += 1) {
+t.test(
+  'thesis 6.2 a leader that has not heard from a quorum for an election timeout steps down, and fails pending requests',
+  (t) => {
+    const solo = Solo.leading({ count: 5, eager: true });
+    solo.step({ type: 'propose', commands: [text('a'), text('b')] });
+    solo.step({ type: 'read', context: 5 });
+    for (let at = 0; at < OPTIONS.electionTicks - 1; at += 1) {
+      solo.tick();
+      solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 1 });
+    }
+    t.equal(solo.role, 'leader');
     solo.tick();
-    solo.receive(2, { type: 'heartbeatResponse', term: 1, round: 1 });
-  }
-  t.equal(solo.role, 'leader');
-  solo.tick();
-  t.equal(solo.role, 'follower');
-  t.equal(solo.raft.term, 1);
-  t.same(solo.rejected, [
-    { index: 2, term: 1, reason: 'leadershipLost' },
-    { index: 3, term: 1, reason: 'leadershipLost' },
-  ]);
-  t.match(solo.reads, [{ context: 5, granted: false }]);
-  t.end();
-});
+    t.equal(solo.role, 'follower');
+    t.equal(solo.raft.term, 1);
+    t.same(solo.rejected, [
+      { index: 2, term: 1, reason: 'leadershipLost' },
+      { index: 3, term: 1, reason: 'leadershipLost' },
+    ]);
+    t.match(solo.reads, [{ context: 5, granted: false }]);
+    t.end();
+  },
+);
 
 t.test('thesis 9.6 a pre-vote raises no term and uses up no vote', (t) => {
   const solo = new Solo({ eager: true });
@@ -244,13 +300,61 @@ t.test('a single server elects itself, but commits only durable entries', (t) =>
 t.test('invalid options and recovered states are refused with a specific error', (t) => {
   const bad = (start: Parameters<typeof initOf>[0], change: Record<string, unknown> = {}): void =>
     void new Raft({ ...initOf(start), ...change } as ReturnType<typeof initOf>, DEFAULT_OPTIONS);
-  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, electionTicks: 0 }), { name: 'RangeError', message: /electionTicks/ });
-  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, heartbeatTicks: 10 }), { name: 'RangeError', message: /heartbeatTicks/ });
-  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, inflightBytesMax: Number.NaN }), { name: 'RangeError', message: /inflightBytesMax/ });
+  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, electionTicks: 0 }), {
+    name: 'RangeError',
+    message: /electionTicks/,
+  });
+  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, heartbeatTicks: 10 }), {
+    name: 'RangeError',
+    message: /heartbeatTicks/,
+  });
+  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, inflightBytesMax: Number.NaN }), {
+    name: 'RangeError',
+    message: /inflightBytesMax/,
+  });
   t.throws(() => bad({ id: 0 }), { message: /id is .*malformed \(0\)/ });
-  t.throws(() => bad({ configuration: { voters: [], outgoing: null, learners: [sid(1)], witnesses: [], next: null, book: '' } }), { message: /voter/ });
-  t.throws(() => bad({ configuration: { voters: [sid(1), sid(1)], outgoing: null, learners: [], witnesses: [], next: null, book: '' } }), { message: /twice/ });
-  t.throws(() => bad({ configuration: { voters: [sid(1)], outgoing: null, learners: [sid(1)], witnesses: [], next: null, book: '' } }), { message: /learner/ });
+  t.throws(
+    () =>
+      bad({
+        configuration: {
+          voters: [],
+          outgoing: null,
+          learners: [sid(1)],
+          witnesses: [],
+          next: null,
+          book: '',
+        },
+      }),
+    { message: /voter/ },
+  );
+  t.throws(
+    () =>
+      bad({
+        configuration: {
+          voters: [sid(1), sid(1)],
+          outgoing: null,
+          learners: [],
+          witnesses: [],
+          next: null,
+          book: '',
+        },
+      }),
+    { message: /twice/ },
+  );
+  t.throws(
+    () =>
+      bad({
+        configuration: {
+          voters: [sid(1)],
+          outgoing: null,
+          learners: [sid(1)],
+          witnesses: [],
+          next: null,
+          book: '',
+        },
+      }),
+    { message: /learner/ },
+  );
   t.throws(() => bad({ log: [1, 1], applied: 3 }), { message: /applied/ });
   t.throws(() => bad({ log: [2, 1] }), { message: /term/ });
   t.throws(() => bad({ log: [1, 3], term: 2 }), { message: /hard state/ });
@@ -261,9 +365,19 @@ t.test('invalid options and recovered states are refused with a specific error',
 });
 
 t.test('a shell that breaks its contract gets a specific error', (t) => {
-  t.throws(() => new Solo().step({ type: 'persisted', seq: 5 as never }), { code: 'invariant', message: /persisted/ });
+  t.throws(() => new Solo().step({ type: 'persisted', seq: 5 as never }), {
+    code: 'invariant',
+    message: /persisted/,
+  });
   t.throws(() => new Solo({ log: [1] }).step({ type: 'applied', index: ix(1) }), InvariantError);
-  t.throws(() => new Solo({ log: [1], commit: 1 }).step({ type: 'compacted', meta: { index: ix(2), term: tm(1), configuration: voters(3) } }), InvariantError);
+  t.throws(
+    () =>
+      new Solo({ log: [1], commit: 1 }).step({
+        type: 'compacted',
+        meta: { index: ix(2), term: tm(1), configuration: voters(3) },
+      }),
+    InvariantError,
+  );
   const effects = newEffects();
   t.equal(new Solo().raft.drain(effects), false);
   t.end();

@@ -3,7 +3,10 @@ import { numbersOf } from '../../model/core.js';
 import { Network, OPTIONS, sid, text, textOf } from './network.js';
 import { Solo } from './solo.js';
 
-/** One test for each rule in section 5 and figure 2 of the paper (extended version), named by its section. Later sections are in paper-later.test.ts. */
+/**
+ * One test for each rule in section 5 and figure 2 of the paper (extended version), named by its
+ * section. Later sections are in paper-later.test.ts.
+ */
 
 t.test('5.1 servers start as followers, and stay followers while they hear from a leader', (t) => {
   const solo = new Solo();
@@ -18,21 +21,24 @@ t.test('5.1 servers start as followers, and stay followers while they hear from 
   t.end();
 });
 
-t.test('5.1 a server that sees a larger term adopts it, and a leader or candidate becomes a follower', (t) => {
-  const leader = Solo.leading();
-  const { term } = leader.raft;
-  leader.receive(2, { type: 'heartbeatResponse', term: term + 1, round: 1 });
-  t.equal(leader.role, 'follower');
-  t.equal(leader.raft.term, term + 1);
-  const candidate = new Solo({ eager: true });
-  candidate.step({ type: 'campaign' });
-  candidate.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
-  t.equal(candidate.role, 'candidate');
-  candidate.receive(2, { type: 'voteResponse', term: 9, granted: false });
-  t.equal(candidate.role, 'follower');
-  t.equal(candidate.raft.term, 9);
-  t.end();
-});
+t.test(
+  '5.1 a server that sees a larger term adopts it, and a leader or candidate becomes a follower',
+  (t) => {
+    const leader = Solo.leading();
+    const { term } = leader.raft;
+    leader.receive(2, { type: 'heartbeatResponse', term: term + 1, round: 1 });
+    t.equal(leader.role, 'follower');
+    t.equal(leader.raft.term, term + 1);
+    const candidate = new Solo({ eager: true });
+    candidate.step({ type: 'campaign' });
+    candidate.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+    t.equal(candidate.role, 'candidate');
+    candidate.receive(2, { type: 'voteResponse', term: 9, granted: false });
+    t.equal(candidate.role, 'follower');
+    t.equal(candidate.raft.term, 9);
+    t.end();
+  },
+);
 
 t.test('5.1 a request with an old term is refused, and the answer carries the term', (t) => {
   const solo = new Solo({ term: 5, log: [1, 5] });
@@ -47,21 +53,25 @@ t.test('5.1 a request with an old term is refused, and the answer carries the te
   t.end();
 });
 
-t.test('5.2 a follower that hears nothing for an election timeout starts an election; timeouts are random within [T, 2T)', (t) => {
-  const seen = new Set<number>();
-  for (let seed = 0; seed < 300; seed += 1) {
-    const solo = new Solo({ seed });
-    let ticks = 0;
-    while (solo.role === 'follower') {
-      solo.tick();
-      ticks += 1;
+t.test(
+  '5.2 a follower that hears nothing for an election timeout starts an election; timeouts are random within [T, 2T)',
+  (t) => {
+    const seen = new Set<number>();
+    for (let seed = 0; seed < 300; seed += 1) {
+      const solo = new Solo({ seed });
+      let ticks = 0;
+      while (solo.role === 'follower') {
+        solo.tick();
+        ticks += 1;
+      }
+      if (ticks < OPTIONS.electionTicks || ticks >= 2 * OPTIONS.electionTicks)
+        t.fail(`waited ${ticks} ticks`);
+      seen.add(ticks);
     }
-    if (ticks < OPTIONS.electionTicks || ticks >= 2 * OPTIONS.electionTicks) t.fail(`waited ${ticks} ticks`);
-    seen.add(ticks);
-  }
-  t.equal(seen.size, OPTIONS.electionTicks, 'every length occurs');
-  t.end();
-});
+    t.equal(seen.size, OPTIONS.electionTicks, 'every length occurs');
+    t.end();
+  },
+);
 
 t.test('5.2 a candidate increments its term, votes for itself and asks the others', (t) => {
   const solo = new Solo({ term: 4, log: [1, 4] });
@@ -88,36 +98,46 @@ t.test('5.2 a candidate increments its term, votes for itself and asks the other
   t.end();
 });
 
-t.test('5.2 a candidate wins with the votes of a majority of the full cluster for the same term', (t) => {
-  const solo = new Solo({ count: 5, eager: true });
-  solo.step({ type: 'campaign' });
-  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
-  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
-  t.equal(solo.role, 'preCandidate', 'one server counts once');
-  solo.receive(3, { type: 'preVoteResponse', term: 0, granted: true });
-  t.equal(solo.role, 'candidate');
-  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
-  solo.receive(9, { type: 'voteResponse', term: 1, granted: true });
-  solo.receive(3, { type: 'voteResponse', term: 0, granted: true });
-  t.equal(solo.role, 'candidate', 'duplicate votes, votes of non-members and votes of old terms do not count');
-  solo.receive(5, { type: 'voteResponse', term: 1, granted: true });
-  t.equal(solo.role, 'leader');
-  t.end();
-});
+t.test(
+  '5.2 a candidate wins with the votes of a majority of the full cluster for the same term',
+  (t) => {
+    const solo = new Solo({ count: 5, eager: true });
+    solo.step({ type: 'campaign' });
+    solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+    solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+    t.equal(solo.role, 'preCandidate', 'one server counts once');
+    solo.receive(3, { type: 'preVoteResponse', term: 0, granted: true });
+    t.equal(solo.role, 'candidate');
+    solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+    solo.receive(2, { type: 'voteResponse', term: 1, granted: true });
+    solo.receive(9, { type: 'voteResponse', term: 1, granted: true });
+    solo.receive(3, { type: 'voteResponse', term: 0, granted: true });
+    t.equal(
+      solo.role,
+      'candidate',
+      'duplicate votes, votes of non-members and votes of old terms do not count',
+    );
+    solo.receive(5, { type: 'voteResponse', term: 1, granted: true });
+    t.equal(solo.role, 'leader');
+    t.end();
+  },
+);
 
-t.test('5.2 each server votes for at most one candidate in a term, first come first served', (t) => {
-  const solo = new Solo({ eager: true });
-  solo.askVote(2, 1, 0, 0);
-  t.match(solo.take('voteResponse'), [{ to: 2, granted: true }]);
-  solo.askVote(3, 1, 5, 1);
-  t.match(solo.take('voteResponse'), [{ to: 3, granted: false }]);
-  solo.askVote(2, 1, 0, 0);
-  t.match(solo.take('voteResponse'), [{ to: 2, granted: true }], 'the same candidate again');
-  solo.askVote(3, 2, 0, 0);
-  t.match(solo.take('voteResponse'), [{ to: 3, granted: true }], 'a new term, a new vote');
-  t.end();
-});
+t.test(
+  '5.2 each server votes for at most one candidate in a term, first come first served',
+  (t) => {
+    const solo = new Solo({ eager: true });
+    solo.askVote(2, 1, 0, 0);
+    t.match(solo.take('voteResponse'), [{ to: 2, granted: true }]);
+    solo.askVote(3, 1, 5, 1);
+    t.match(solo.take('voteResponse'), [{ to: 3, granted: false }]);
+    solo.askVote(2, 1, 0, 0);
+    t.match(solo.take('voteResponse'), [{ to: 2, granted: true }], 'the same candidate again');
+    solo.askVote(3, 2, 0, 0);
+    t.match(solo.take('voteResponse'), [{ to: 3, granted: true }], 'a new term, a new vote');
+    t.end();
+  },
+);
 
 t.test('5.2 granting a vote resets the election timer', (t) => {
   const solo = new Solo({ eager: true });
@@ -139,19 +159,22 @@ t.test('5.2 a leader announces itself to prevent new elections', (t) => {
   t.end();
 });
 
-t.test('5.2 a candidate follows a leader of its own or a later term, and rejects an older one', (t) => {
-  const solo = new Solo({ eager: true });
-  solo.step({ type: 'campaign' });
-  solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
-  t.equal(solo.role, 'candidate');
-  solo.heartbeat(3, 0);
-  t.equal(solo.role, 'candidate');
-  solo.append(3, 1, 0, 0, [1]);
-  t.equal(solo.role, 'follower');
-  t.equal(solo.raft.leader, 3);
-  t.equal(solo.raft.status().vote, 1, 'its vote in this term stays');
-  t.end();
-});
+t.test(
+  '5.2 a candidate follows a leader of its own or a later term, and rejects an older one',
+  (t) => {
+    const solo = new Solo({ eager: true });
+    solo.step({ type: 'campaign' });
+    solo.receive(2, { type: 'preVoteResponse', term: 0, granted: true });
+    t.equal(solo.role, 'candidate');
+    solo.heartbeat(3, 0);
+    t.equal(solo.role, 'candidate');
+    solo.append(3, 1, 0, 0, [1]);
+    t.equal(solo.role, 'follower');
+    t.equal(solo.raft.leader, 3);
+    t.equal(solo.raft.status().vote, 1, 'its vote in this term stays');
+    t.end();
+  },
+);
 
 t.test('5.2 split votes time out and are resolved by another election', (t) => {
   const solo = new Solo({ eager: true });
@@ -177,43 +200,60 @@ t.test('5.2 a cluster elects one leader, and another when it dies', (t) => {
   t.end();
 });
 
-t.test('5.3 a command is appended, sent in parallel, committed when a majority holds it, and applied in log order', (t) => {
-  const solo = Solo.leading({ count: 5, eager: true });
-  t.same(solo.step({ type: 'propose', commands: [text('a'), text('b')] }), { code: 'proposed', first: 2, term: 1 });
-  t.match(
-    solo.take('appendRequest').map((message) => [message.to, message.prevIndex, message.prevTerm, message.entries.length]),
-    [
-      [2, 1, 1, 2],
-      [3, 1, 1, 2],
-      [4, 1, 1, 2],
-      [5, 1, 1, 2],
-    ],
-  );
-  solo.applied.length = 0;
-  solo.accept(4, 3);
-  t.equal(solo.raft.commit, 1);
-  solo.accept(2, 2);
-  t.equal(solo.raft.commit, 2);
-  solo.accept(3, 3);
-  t.equal(solo.raft.commit, 3);
-  t.same(
-    solo.applied.map((one) => textOf(one.data)),
-    ['a', 'b'],
-  );
-  t.end();
-});
+t.test(
+  '5.3 a command is appended, sent in parallel, committed when a majority holds it, and applied in log order',
+  (t) => {
+    const solo = Solo.leading({ count: 5, eager: true });
+    t.same(solo.step({ type: 'propose', commands: [text('a'), text('b')] }), {
+      code: 'proposed',
+      first: 2,
+      term: 1,
+    });
+    t.match(
+      solo
+        .take('appendRequest')
+        .map((message) => [
+          message.to,
+          message.prevIndex,
+          message.prevTerm,
+          message.entries.length,
+        ]),
+      [
+        [2, 1, 1, 2],
+        [3, 1, 1, 2],
+        [4, 1, 1, 2],
+        [5, 1, 1, 2],
+      ],
+    );
+    solo.applied.length = 0;
+    solo.accept(4, 3);
+    t.equal(solo.raft.commit, 1);
+    solo.accept(2, 2);
+    t.equal(solo.raft.commit, 2);
+    solo.accept(3, 3);
+    t.equal(solo.raft.commit, 3);
+    t.same(
+      solo.applied.map((one) => textOf(one.data)),
+      ['a', 'b'],
+    );
+    t.end();
+  },
+);
 
-t.test('5.3 committing an entry commits all earlier entries, including those of earlier leaders', (t) => {
-  const solo = Solo.leading({ log: [1, 1, 2], eager: true }, true);
-  t.equal(solo.raft.commit, 0);
-  solo.accept(2, 4);
-  t.equal(solo.raft.commit, 4);
-  t.same(
-    solo.applied.map((one) => one.term),
-    [1, 1, 2, 3],
-  );
-  t.end();
-});
+t.test(
+  '5.3 committing an entry commits all earlier entries, including those of earlier leaders',
+  (t) => {
+    const solo = Solo.leading({ log: [1, 1, 2], eager: true }, true);
+    t.equal(solo.raft.commit, 0);
+    solo.accept(2, 4);
+    t.equal(solo.raft.commit, 4);
+    t.same(
+      solo.applied.map((one) => one.term),
+      [1, 1, 2, 3],
+    );
+    t.end();
+  },
+);
 
 t.test('5.3 a follower learns the commit index and applies up to it', (t) => {
   const solo = new Solo({ eager: true });
@@ -244,18 +284,29 @@ t.test('5.3 a leader retries for ever: lost appends are sent again', (t) => {
   t.end();
 });
 
-t.test('5.3 an append carries the index and term of the preceding entry, and a follower without that entry refuses it', (t) => {
-  const solo = new Solo({ log: [1, 1, 2], eager: true });
-  solo.append(2, 3, 4, 3, [3]);
-  t.match(solo.take('appendResponse'), [{ accepted: false, refusedIndex: 4, hintIndex: 3, hintTerm: 2 }], 'no such index');
-  solo.append(2, 3, 3, 3, [3]);
-  t.match(solo.take('appendResponse'), [{ accepted: false, refusedIndex: 3 }], 'another term there');
-  t.same(solo.terms, [1, 1, 2]);
-  solo.append(2, 3, 3, 2, [3]);
-  t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 4 }]);
-  t.same(solo.terms, [1, 1, 2, 3]);
-  t.end();
-});
+t.test(
+  '5.3 an append carries the index and term of the preceding entry, and a follower without that entry refuses it',
+  (t) => {
+    const solo = new Solo({ log: [1, 1, 2], eager: true });
+    solo.append(2, 3, 4, 3, [3]);
+    t.match(
+      solo.take('appendResponse'),
+      [{ accepted: false, refusedIndex: 4, hintIndex: 3, hintTerm: 2 }],
+      'no such index',
+    );
+    solo.append(2, 3, 3, 3, [3]);
+    t.match(
+      solo.take('appendResponse'),
+      [{ accepted: false, refusedIndex: 3 }],
+      'another term there',
+    );
+    t.same(solo.terms, [1, 1, 2]);
+    solo.append(2, 3, 3, 2, [3]);
+    t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 4 }]);
+    t.same(solo.terms, [1, 1, 2, 3]);
+    t.end();
+  },
+);
 
 t.test("5.3 conflicting entries are overwritten by the leader's", (t) => {
   const solo = new Solo({ log: [1, 1, 2, 2], eager: true, commit: 1 });
@@ -277,7 +328,10 @@ t.test('5.3 figure 7: a leader makes every kind of follower log match its own', 
     [1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3],
   ];
   for (const log of followers) {
-    const leader = Solo.leading({ count: 2, id: 1, log: leaderLog, term: 8, eager: true, commit: 3 }, true);
+    const leader = Solo.leading(
+      { count: 2, id: 1, log: leaderLog, term: 8, eager: true, commit: 3 },
+      true,
+    );
     const follower = new Solo({ count: 2, id: 2, log, term: 8, eager: true, commit: 1 });
     leader.tick(OPTIONS.heartbeatTicks);
     leader.step({ type: 'unreachable', server: sid(2) });
@@ -297,33 +351,47 @@ t.test('5.3 figure 7: a leader makes every kind of follower log match its own', 
 
 t.test('5.3 a leader never overwrites or deletes its own entries', (t) => {
   const solo = Solo.leading({ eager: true });
-  t.match(solo.append(2, 1, 0, 0, [1, 1]), { code: 'ignored', reason: /claims to lead term 1, which this server leads/ });
+  t.match(solo.append(2, 1, 0, 0, [1, 1]), {
+    code: 'ignored',
+    reason: /claims to lead term 1, which this server leads/,
+  });
   t.equal(solo.role, 'leader');
   t.same(solo.terms, [1]);
   t.end();
 });
 
-t.test('5.4.1 the voter denies its vote if its own log is more up to date (A15: every pair of short logs)', (t) => {
-  for (let ownTerm = 1; ownTerm <= 3; ownTerm += 1) {
-    for (let ownLast = 1; ownLast <= 3; ownLast += 1) {
-      for (let term = 0; term <= 4; term += 1) {
-        for (let last = 0; last <= 4; last += 1) {
-          const expected = term > ownTerm || (term === ownTerm && last >= ownLast);
-          const solo = new Solo({ log: Array.from({ length: ownLast }, () => ownTerm), eager: true });
-          solo.askVote(2, 9, last, term);
-          const vote = solo.take('voteResponse')[0]?.granted;
-          const pre = new Solo({ log: Array.from({ length: ownLast }, () => ownTerm), eager: true });
-          pre.askPreVote(2, 9, last, term);
-          const preVote = pre.take('preVoteResponse')[0]?.granted;
-          if (vote !== expected || preVote !== expected)
-            t.fail(`own (${ownTerm}, ${ownLast}), candidate (${term}, ${last}): vote ${vote}, pre-vote ${preVote}`);
+t.test(
+  '5.4.1 the voter denies its vote if its own log is more up to date (A15: every pair of short logs)',
+  (t) => {
+    for (let ownTerm = 1; ownTerm <= 3; ownTerm += 1) {
+      for (let ownLast = 1; ownLast <= 3; ownLast += 1) {
+        for (let term = 0; term <= 4; term += 1) {
+          for (let last = 0; last <= 4; last += 1) {
+            const expected = term > ownTerm || (term === ownTerm && last >= ownLast);
+            const solo = new Solo({
+              log: Array.from({ length: ownLast }, () => ownTerm),
+              eager: true,
+            });
+            solo.askVote(2, 9, last, term);
+            const vote = solo.take('voteResponse')[0]?.granted;
+            const pre = new Solo({
+              log: Array.from({ length: ownLast }, () => ownTerm),
+              eager: true,
+            });
+            pre.askPreVote(2, 9, last, term);
+            const preVote = pre.take('preVoteResponse')[0]?.granted;
+            if (vote !== expected || preVote !== expected)
+              t.fail(
+                `own (${ownTerm}, ${ownLast}), candidate (${term}, ${last}): vote ${vote}, pre-vote ${preVote}`,
+              );
+          }
         }
       }
     }
-  }
-  t.pass('225 pairs');
-  t.end();
-});
+    t.pass('225 pairs');
+    t.end();
+  },
+);
 
 t.test('5.4.2 only entries of the current term are committed by counting replicas (A24)', (t) => {
   const solo = Solo.leading({ log: [1, 2], term: 3, eager: true }, true);
@@ -347,9 +415,12 @@ t.test('5.5 a repeated append has no effect', (t) => {
   t.end();
 });
 
-t.test("figure 2, AppendEntries 5: commit is the smaller of the leader's and the last new entry", (t) => {
-  const solo = new Solo({ log: [1, 1, 1, 1], eager: true });
-  solo.append(2, 2, 1, 1, [1], 4);
-  t.equal(solo.raft.commit, 2, 'later entries may still conflict');
-  t.end();
-});
+t.test(
+  "figure 2, AppendEntries 5: commit is the smaller of the leader's and the last new entry",
+  (t) => {
+    const solo = new Solo({ log: [1, 1, 1, 1], eager: true });
+    solo.append(2, 2, 1, 1, [1], 4);
+    t.equal(solo.raft.commit, 2, 'later entries may still conflict');
+    t.end();
+  },
+);

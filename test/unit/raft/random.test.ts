@@ -2,7 +2,10 @@ import t from 'tap';
 import type { Configuration, RaftOptions } from '../../../raft/index.js';
 import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 
-/** Seeded random runs against the checkers: loss, duplication, reordering, slow disks, crashes at any write, partitions, compaction and membership changes. */
+/**
+ * Seeded random runs against the checkers: loss, duplication, reordering, slow disks, crashes at
+ * any write, partitions, compaction and membership changes.
+ */
 
 const SMALL: Partial<RaftOptions> = {
   electionTicks: 6,
@@ -28,10 +31,28 @@ interface Story {
   waited: number;
   transfers: number;
 }
-const NOTHING: Story = { proposals: 0, committed: 0, leaders: 0, crashes: 0, snapshots: 0, reads: 0, changes: 0, joint: 0, waited: 0, transfers: 0 };
+const NOTHING: Story = {
+  proposals: 0,
+  committed: 0,
+  leaders: 0,
+  crashes: 0,
+  snapshots: 0,
+  reads: 0,
+  changes: 0,
+  joint: 0,
+  waited: 0,
+  transfers: 0,
+};
 
-/** Four full servers and two witnesses, of which three are initial members. A removed server keeps running, and may be added again. */
-const MOVING = { count: 6, witnesses: [5, 6], configurations: [voters(3), { ...voters(2), voters: [1, 2, 5].map(sid), witnesses: [sid(5)] }] };
+/**
+ * Four full servers and two witnesses, of which three are initial members. A removed server keeps
+ * running, and may be added again.
+ */
+const MOVING = {
+  count: 6,
+  witnesses: [5, 6],
+  configurations: [voters(3), { ...voters(2), voters: [1, 2, 5].map(sid), witnesses: [sid(5)] }],
+};
 
 function run(seed: number, settings: NetworkSettings, steps: number): Story {
   const { count } = settings;
@@ -52,7 +73,8 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
       const place = random.chance(70) ? 0 : random.below(net.wire.length);
       if (random.chance(roughness * 4)) {
         const lost = net.wire.splice(place, 1)[0];
-        if (lost?.type === 'state') net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+        if (lost?.type === 'state')
+          net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
       } else {
         if (net.wire[place]?.type === 'state') story.snapshots += 1;
         net.deliver(place, net.wire[place]?.type !== 'state' && random.chance(roughness * 4));
@@ -65,14 +87,24 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
       const leader = random.chance(90) ? net.leader() : server;
       if (leader?.up !== true) continue;
       if (moving && random.chance(5)) {
-        if (net.step(leader.id, { type: 'transferLeadership', to: sid(random.below(count + 1)) }).code === 'ok') story.transfers += 1;
+        if (
+          net.step(leader.id, { type: 'transferLeadership', to: sid(random.below(count + 1)) })
+            .code === 'ok'
+        )
+          story.transfers += 1;
         continue;
       }
       if (moving && random.chance(40)) {
         if (change(net, leader.id, random)) story.changes += 1;
         continue;
       }
-      const outcome = net.propose(leader.id, ...Array.from({ length: 1 + random.below(3) }, () => `c${story.proposals}-${'x'.repeat(random.below(60))}`));
+      const outcome = net.propose(
+        leader.id,
+        ...Array.from(
+          { length: 1 + random.below(3) },
+          () => `c${story.proposals}-${'x'.repeat(random.below(60))}`,
+        ),
+      );
       if (outcome.code === 'proposed') story.proposals += 1;
     } else if (dice < 93) {
       if (!server.up) continue;
@@ -105,7 +137,9 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
       net.restart(id, random.below(6));
     }
     if (net.wire.length > 300) {
-      for (const lost of net.wire.splice(0, 150)) if (lost.type === 'state') net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+      for (const lost of net.wire.splice(0, 150))
+        if (lost.type === 'state')
+          net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
     }
     for (const one of net.servers) if (one.up && one.raft.isLeader) terms.add(one.raft.term);
   }
@@ -118,15 +152,20 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
   net.changed((SMALL.electionTicks as number) * 20);
   net.tick((SMALL.electionTicks as number) * 3);
   const leader = net.elect((SMALL.electionTicks as number) * 10);
-  if (net.propose(leader.id, 'the end').code !== 'proposed') throw new Error(`seed ${seed}: a leader at peace takes no proposal`);
+  if (net.propose(leader.id, 'the end').code !== 'proposed')
+    throw new Error(`seed ${seed}: a leader at peace takes no proposal`);
   net.tick((SMALL.electionTicks as number) * 3);
   const { configuration } = leader.raft.status();
   for (const server of net.servers) {
-    if (server.witness || ![...configuration.voters, ...configuration.learners].includes(server.id)) continue;
+    if (server.witness || ![...configuration.voters, ...configuration.learners].includes(server.id))
+      continue;
     if (server.machine.join('|') !== leader.machine.join('|'))
-      throw new Error(`seed ${seed}: server ${server.id} did not come to agree: ${server.machine.length} of ${leader.machine.length}`);
+      throw new Error(
+        `seed ${seed}: server ${server.id} did not come to agree: ${server.machine.length} of ${leader.machine.length}`,
+      );
   }
-  if (!leader.machine[leader.machine.length - 1]?.includes('the end')) throw new Error(`seed ${seed}: a proposal made after the faults ended did not commit`);
+  if (!leader.machine[leader.machine.length - 1]?.includes('the end'))
+    throw new Error(`seed ${seed}: a proposal made after the faults ended did not commit`);
   for (const result of net.reads.values()) story.reads += result.granted ? 1 : 0;
   story.committed = net.checker.committed.length;
   story.leaders = terms.size;
@@ -139,7 +178,8 @@ function run(seed: number, settings: NetworkSettings, steps: number): Story {
 
 /** Requests a random membership change, which may be invalid. */
 function change(net: Network, leader: number, random: Prng): boolean {
-  const pick = (from: readonly number[], percent: number): number[] => from.filter(() => random.chance(percent));
+  const pick = (from: readonly number[], percent: number): number[] =>
+    from.filter(() => random.chance(percent));
   const full = [1, 2, 3, 4];
   const chosen = pick(full, 70);
   const witnesses = pick([5, 6], 35);
@@ -158,7 +198,12 @@ t.test('figure 3 holds after every step of a random run, and a healed cluster co
     let story: Story;
     try {
       const { configurations, ...moving } = MOVING;
-      if (seed % 2 === 0) story = run(seed, { ...moving, configuration: configurations[(seed / 2) % 2] as Configuration }, 6000);
+      if (seed % 2 === 0)
+        story = run(
+          seed,
+          { ...moving, configuration: configurations[(seed / 2) % 2] as Configuration },
+          6000,
+        );
       else story = run(seed, { count: seed % 5 === 0 ? 5 : seed % 7 === 0 ? 1 : 3 }, 2500);
     } catch (error) {
       t.fail(`seed ${seed}: ${(error as Error).stack}`);

@@ -9,7 +9,12 @@ import { initOf, Solo, type SoloStart } from './solo.js';
 function damagedSolo(start: SoloStart, index: number, term: number): Solo {
   const init = initOf(start);
   const solo = new Solo({ eager: true });
-  Object.assign(solo, { raft: new Raft({ ...init, hardState: { ...init.hardState, repair: { index: ix(index), term: tm(term) } } }, OPTIONS) });
+  Object.assign(solo, {
+    raft: new Raft(
+      { ...init, hardState: { ...init.hardState, repair: { index: ix(index), term: tm(term) } } },
+      OPTIONS,
+    ),
+  });
   solo.drain();
   return solo;
 }
@@ -19,7 +24,10 @@ t.test('a server under repair neither campaigns nor votes, but still adopts newe
   solo.tick(100);
   t.equal(solo.role, 'follower');
   t.match(solo.step({ type: 'campaign' }), { code: 'ignored', reason: /under repair/ });
-  t.ok(solo.sent.length > 0 && solo.sent.every((message) => message.type === 'membershipRequest'), 'it only asks whether it is still a member');
+  t.ok(
+    solo.sent.length > 0 && solo.sent.every((message) => message.type === 'membershipRequest'),
+    'it only asks whether it is still a member',
+  );
   solo.askPreVote(2, 4, 50, 3);
   t.match(solo.take('preVoteResponse'), [{ granted: false }]);
   solo.askVote(2, 4, 50, 3);
@@ -31,35 +39,54 @@ t.test('a server under repair neither campaigns nor votes, but still adopts newe
   t.end();
 });
 
-t.test('a server under repair accepts and acknowledges appends, and is repaired once its commit index passes all that it may have acknowledged', (t) => {
-  const solo = damagedSolo({ log: [1, 1], term: 3 }, 5, 3);
-  solo.append(2, 3, 2, 1, [2, 3], 4);
-  t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 4 }]);
-  t.equal(solo.raft.status().repairUntil, 5, 'commit 4 is not enough while the leader may be the one that it acknowledged to');
-  solo.append(2, 3, 4, 3, [3], 4);
-  t.equal(solo.raft.status().repairUntil, 5, 'nor is an entry that is not committed');
-  solo.append(2, 3, 5, 3, [], 5);
-  t.equal(solo.raft.status().repairUntil, 0);
-  solo.askVote(3, 9, 50, 3);
-  solo.tick(OPTIONS.electionTicks);
-  solo.askVote(3, 9, 50, 3);
-  t.match(solo.take('voteResponse'), [{ granted: true, term: 9 }]);
-  t.end();
-});
+t.test(
+  'a server under repair accepts and acknowledges appends, and is repaired once its commit index passes all that it may have acknowledged',
+  (t) => {
+    const solo = damagedSolo({ log: [1, 1], term: 3 }, 5, 3);
+    solo.append(2, 3, 2, 1, [2, 3], 4);
+    t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 4 }]);
+    t.equal(
+      solo.raft.status().repairUntil,
+      5,
+      'commit 4 is not enough while the leader may be the one that it acknowledged to',
+    );
+    solo.append(2, 3, 4, 3, [3], 4);
+    t.equal(solo.raft.status().repairUntil, 5, 'nor is an entry that is not committed');
+    solo.append(2, 3, 5, 3, [], 5);
+    t.equal(solo.raft.status().repairUntil, 0);
+    solo.askVote(3, 9, 50, 3);
+    solo.tick(OPTIONS.electionTicks);
+    solo.askVote(3, 9, 50, 3);
+    t.match(solo.take('voteResponse'), [{ granted: true, term: 9 }]);
+    t.end();
+  },
+);
 
-t.test('an entry of a later term ends a repair, because its leader was elected without this server', (t) => {
-  const solo = damagedSolo({ log: [1], term: 2 }, 50, 2);
-  solo.append(2, 3, 1, 1, [2], 2);
-  t.equal(solo.raft.status().repairUntil, 50, 'an entry of the term that it may have acknowledged is not enough');
-  solo.append(2, 3, 2, 2, [3], 2);
-  t.equal(solo.raft.status().repairUntil, 0);
-  t.end();
-});
+t.test(
+  'an entry of a later term ends a repair, because its leader was elected without this server',
+  (t) => {
+    const solo = damagedSolo({ log: [1], term: 2 }, 50, 2);
+    solo.append(2, 3, 1, 1, [2], 2);
+    t.equal(
+      solo.raft.status().repairUntil,
+      50,
+      'an entry of the term that it may have acknowledged is not enough',
+    );
+    solo.append(2, 3, 2, 2, [3], 2);
+    t.equal(solo.raft.status().repairUntil, 0);
+    t.end();
+  },
+);
 
 t.test('a snapshot ends a repair, in the same write that installs it', (t) => {
   const init = initOf({ term: 3 });
   const solo = new Solo({});
-  Object.assign(solo, { raft: new Raft({ ...init, hardState: { ...init.hardState, repair: { index: ix(7), term: tm(3) } } }, OPTIONS) });
+  Object.assign(solo, {
+    raft: new Raft(
+      { ...init, hardState: { ...init.hardState, repair: { index: ix(7), term: tm(3) } } },
+      OPTIONS,
+    ),
+  });
   const snapshot = { index: ix(8), term: tm(3), configuration: init.snapshot.configuration };
   solo.receive(2, { type: 'installSnapshot', term: 3, snapshot });
   t.match(solo.orders, [{ snapshot: { index: 8 }, hardState: { commit: 8 } }]);
@@ -67,41 +94,57 @@ t.test('a snapshot ends a repair, in the same write that installs it', (t) => {
   t.end();
 });
 
-t.test("a leader that learns of a lost tail discards the peer's match index and probes, and then names only entries that the peer has", (t) => {
-  const leader = Solo.leading({ log: [1, 1, 1], eager: true });
-  const { term, lastIndex, commit } = leader.raft;
-  t.equal(commit, lastIndex);
-  leader.receive(2, { type: 'tailLost', term, lastIndex: 1 });
-  const peer = (): { match: number; next: number; state: string } | undefined => leader.raft.status().progress.find((one) => one.server === 2);
-  t.match(peer(), { match: 0, next: 2, state: 'probe' });
-  t.match(leader.take('appendRequest', 2), [{ prevIndex: 1 }]);
-  t.equal(leader.raft.commit, commit, 'entries committed with its acknowledgement stay committed');
-  leader.take('heartbeat');
-  leader.tick(OPTIONS.heartbeatTicks);
-  t.match(leader.take('heartbeat', 2), [{ commit: 0 }]);
-  leader.accept(2, lastIndex);
-  t.match(peer(), { match: lastIndex, state: 'replicate' });
-  t.match(leader.receive(2, { type: 'tailLost', term, lastIndex: lastIndex + 5 }), { code: 'ignored' });
-  t.equal(peer()?.match, lastIndex);
-  t.end();
-});
+t.test(
+  "a leader that learns of a lost tail discards the peer's match index and probes, and then names only entries that the peer has",
+  (t) => {
+    const leader = Solo.leading({ log: [1, 1, 1], eager: true });
+    const { term, lastIndex, commit } = leader.raft;
+    t.equal(commit, lastIndex);
+    leader.receive(2, { type: 'tailLost', term, lastIndex: 1 });
+    const peer = (): { match: number; next: number; state: string } | undefined =>
+      leader.raft.status().progress.find((one) => one.server === 2);
+    t.match(peer(), { match: 0, next: 2, state: 'probe' });
+    t.match(leader.take('appendRequest', 2), [{ prevIndex: 1 }]);
+    t.equal(
+      leader.raft.commit,
+      commit,
+      'entries committed with its acknowledgement stay committed',
+    );
+    leader.take('heartbeat');
+    leader.tick(OPTIONS.heartbeatTicks);
+    t.match(leader.take('heartbeat', 2), [{ commit: 0 }]);
+    leader.accept(2, lastIndex);
+    t.match(peer(), { match: lastIndex, state: 'replicate' });
+    t.match(leader.receive(2, { type: 'tailLost', term, lastIndex: lastIndex + 5 }), {
+      code: 'ignored',
+    });
+    t.equal(peer()?.match, lastIndex);
+    t.end();
+  },
+);
 
-t.test('A6 a heartbeat with a commit index beyond the log starts a repair, which is reported only once the mark is durable', (t) => {
-  const solo = new Solo({ log: [1, 1] });
-  t.match(solo.heartbeat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
-  t.same(solo.sent, []);
-  t.match(solo.orders, [{ hardState: { term: 1, repair: { term: 1 } } }]);
-  solo.persist();
-  t.match(solo.take('tailLost'), [{ to: 2, lastIndex: 2, term: 1 }]);
-  t.same(solo.take('heartbeatResponse'), []);
-  solo.tick(50);
-  t.equal(solo.role, 'follower');
-  solo.append(2, 1, 2, 1, [1, 1], 4);
-  t.ok(solo.raft.status().repairUntil > 0, 'it cannot know how much it acknowledged in this term');
-  solo.append(3, 2, 4, 1, [2], 5);
-  t.equal(solo.raft.status().repairUntil, 0);
-  t.end();
-});
+t.test(
+  'A6 a heartbeat with a commit index beyond the log starts a repair, which is reported only once the mark is durable',
+  (t) => {
+    const solo = new Solo({ log: [1, 1] });
+    t.match(solo.heartbeat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
+    t.same(solo.sent, []);
+    t.match(solo.orders, [{ hardState: { term: 1, repair: { term: 1 } } }]);
+    solo.persist();
+    t.match(solo.take('tailLost'), [{ to: 2, lastIndex: 2, term: 1 }]);
+    t.same(solo.take('heartbeatResponse'), []);
+    solo.tick(50);
+    t.equal(solo.role, 'follower');
+    solo.append(2, 1, 2, 1, [1, 1], 4);
+    t.ok(
+      solo.raft.status().repairUntil > 0,
+      'it cannot know how much it acknowledged in this term',
+    );
+    solo.append(3, 2, 4, 1, [2], 5);
+    t.equal(solo.raft.status().repairUntil, 0);
+    t.end();
+  },
+);
 
 t.test("a repair ends at the end of the leader's log, without a new entry or term", (t) => {
   const solo = damagedSolo({ log: [1, 1], term: 1 }, 130, 1);
@@ -110,7 +153,8 @@ t.test("a repair ends at the end of the leader's log, without a new entry or ter
   for (const other of [context - CONTEXT_SPACING, context + CONTEXT_SPACING])
     solo.receive(2, { type: 'repairResponse', term: 1, context: other, lastIndex: 2 });
   t.equal(solo.raft.status().repairUntil, 130, 'a response to another run does not count');
-  for (const lastIndex of [3, 9]) solo.receive(2, { type: 'repairResponse', term: 1, context, lastIndex });
+  for (const lastIndex of [3, 9])
+    solo.receive(2, { type: 'repairResponse', term: 1, context, lastIndex });
   t.equal(solo.raft.status().repairUntil, 3, 'a growing log does not move the bound');
   solo.append(2, 1, 2, 1, [1], 3);
   t.notOk(solo.raft.isRepairing);
@@ -121,8 +165,12 @@ t.test('the bound of a repair includes uncommitted entries, and only a leader gi
   const leader = Solo.leading({ eager: true });
   leader.step({ type: 'propose', commands: [new Uint8Array(1)] });
   leader.receive(2, { type: 'repairRequest', term: leader.raft.term, context: 7 });
-  t.match(leader.take('repairResponse'), [{ to: 2, context: 7, lastIndex: leader.raft.commit + 1 }]);
-  t.match(new Solo({ log: [1] }).receive(2, { type: 'repairRequest', term: 1, context: 7 }), { code: 'ignored' });
+  t.match(leader.take('repairResponse'), [
+    { to: 2, context: 7, lastIndex: leader.raft.commit + 1 },
+  ]);
+  t.match(new Solo({ log: [1] }).receive(2, { type: 'repairRequest', term: 1, context: 7 }), {
+    code: 'ignored',
+  });
   t.end();
 });
 
@@ -143,7 +191,14 @@ t.test('a copy that was taken during a repair does not trust its old mark', (t) 
   t.end();
 });
 
-const SMALL: Partial<RaftOptions> = { electionTicks: 6, heartbeatTicks: 2, inflightCountMax: 3, appendBytesMax: 200, tailBytesMax: 400, applyBytesMax: 200 };
+const SMALL: Partial<RaftOptions> = {
+  electionTicks: 6,
+  heartbeatTicks: 2,
+  inflightCountMax: 3,
+  appendBytesMax: 200,
+  tailBytesMax: 400,
+  applyBytesMax: 200,
+};
 
 /** At most one disk is damaged at a time, as the safety argument requires. */
 function run(seed: number): { damages: number; repaired: number; committed: number } {
@@ -169,7 +224,12 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
       const leader = net.leader();
       if (leader?.up === true) net.propose(leader.id, `c${at}`);
     } else if (dice < 90) {
-      if (server.up && server.orders.length === 0 && server.raft.status().applied > server.disk.base.index + 2) net.compact(id, server.raft.status().applied);
+      if (
+        server.up &&
+        server.orders.length === 0 &&
+        server.raft.status().applied > server.disk.base.index + 2
+      )
+        net.compact(id, server.raft.status().applied);
     } else if (dice < 92) {
       net.step(id, { type: 'campaign' });
     } else if (dice < 93) {
@@ -179,10 +239,16 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
     } else if (server.up) {
       if (!random.chance(30)) continue;
       net.crash(id, random.below(server.orders.length + 1));
-      if (random.chance(60) && net.servers.every((one) => one === server || (one.disk.hardState.repair ?? null) === null)) {
+      if (
+        random.chance(60) &&
+        net.servers.every((one) => one === server || (one.disk.hardState.repair ?? null) === null)
+      ) {
         damages += 1;
         const { base, last } = server.disk;
-        net.damage(id, random.chance(30) ? 0 : base.index + 1 + random.below(Math.max(1, last - base.index)));
+        net.damage(
+          id,
+          random.chance(30) ? 0 : base.index + 1 + random.below(Math.max(1, last - base.index)),
+        );
       }
     } else {
       net.restart(id, random.below(6));
@@ -191,7 +257,9 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
     if (wasDamaged && !now) repaired += 1;
     wasDamaged = now;
     if (net.wire.length > 300)
-      for (const lost of net.wire.splice(0, 150)) if (lost.type === 'state') net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
+      for (const lost of net.wire.splice(0, 150))
+        if (lost.type === 'state')
+          net.step(lost.from, { type: 'snapshotSent', to: lost.to, ok: false });
   }
   net.heal();
   for (const server of net.servers) if (!server.up) net.restart(server.id);
@@ -199,33 +267,44 @@ function run(seed: number): { damages: number; repaired: number; committed: numb
   net.tick(60);
   const leader = net.elect(0);
   net.tick(20);
-  if (net.servers.some(({ raft }) => raft.isRepairing)) throw new Error(`seed ${seed}: a repair waits for a new entry`);
+  if (net.servers.some(({ raft }) => raft.isRepairing))
+    throw new Error(`seed ${seed}: a repair waits for a new entry`);
   net.propose(leader.id, 'the end');
   net.tick(20);
   for (const server of net.servers) {
     if (server.machine.join('|') !== leader.machine.join('|'))
-      throw new Error(`seed ${seed}: server ${server.id} has ${server.machine.length} of ${leader.machine.length}`);
+      throw new Error(
+        `seed ${seed}: server ${server.id} has ${server.machine.length} of ${leader.machine.length}`,
+      );
     if (server.raft.status().repairUntil !== 0)
-      throw new Error(`seed ${seed}: server ${server.id} is still not whole: ${JSON.stringify(server.disk.hardState)}`);
+      throw new Error(
+        `seed ${seed}: server ${server.id} is still not whole: ${JSON.stringify(server.disk.hardState)}`,
+      );
   }
   return { damages, repaired, committed: net.checker.committed.length };
 }
 
-t.test('when random disks lose their log or all data, one at a time, figure 3 holds after every step and all are repaired', (t) => {
-  const runs = Number(process.env['RAFT_RANDOM_RUNS'] ?? 150);
-  const first = Number(process.env['RAFT_RANDOM_SEED'] ?? 1);
-  const total = { damages: 0, repaired: 0, committed: 0 };
-  for (let seed = first; seed < first + runs; seed += 1) {
-    try {
-      const story = run(seed);
-      for (const key of ['damages', 'repaired', 'committed'] as const) total[key] += story[key];
-    } catch (error) {
-      t.fail(`seed ${seed}: ${(error as Error).stack}`);
-      t.end();
-      return;
+t.test(
+  'when random disks lose their log or all data, one at a time, figure 3 holds after every step and all are repaired',
+  (t) => {
+    const runs = Number(process.env['RAFT_RANDOM_RUNS'] ?? 150);
+    const first = Number(process.env['RAFT_RANDOM_SEED'] ?? 1);
+    const total = { damages: 0, repaired: 0, committed: 0 };
+    for (let seed = first; seed < first + runs; seed += 1) {
+      try {
+        const story = run(seed);
+        for (const key of ['damages', 'repaired', 'committed'] as const) total[key] += story[key];
+      } catch (error) {
+        t.fail(`seed ${seed}: ${(error as Error).stack}`);
+        t.end();
+        return;
+      }
     }
-  }
-  t.comment(JSON.stringify(total));
-  t.ok(total.damages > runs && total.repaired > runs / 2 && total.committed > runs * 10, JSON.stringify(total));
-  t.end();
-});
+    t.comment(JSON.stringify(total));
+    t.ok(
+      total.damages > runs && total.repaired > runs / 2 && total.committed > runs * 10,
+      JSON.stringify(total),
+    );
+    t.end();
+  },
+);

@@ -49,10 +49,18 @@ export function initOf(start: SoloStart): RaftInit {
   const entries = (start.log ?? []).map((term, at) => entry(base.index + 1 + at, term));
   const last = entries[entries.length - 1];
   const lastTerm = last?.term ?? tm(base.term);
-  const snapshot: SnapshotMeta = { index: ix(base.index), term: tm(base.term), configuration: start.configuration ?? voters(start.count ?? 3) };
+  const snapshot: SnapshotMeta = {
+    index: ix(base.index),
+    term: tm(base.term),
+    configuration: start.configuration ?? voters(start.count ?? 3),
+  };
   return {
     id: sid(start.id ?? 1),
-    hardState: { term: tm(start.term ?? lastTerm), vote: sid(start.vote ?? 0), commit: ix(start.commit ?? base.index) },
+    hardState: {
+      term: tm(start.term ?? lastTerm),
+      vote: sid(start.vote ?? 0),
+      commit: ix(start.commit ?? base.index),
+    },
     snapshot,
     lastIndex: last?.index ?? ix(base.index),
     lastTerm,
@@ -98,10 +106,14 @@ export class Solo {
       solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
     }
     solo.persist();
-    for (let peer = 1; peer <= count; peer += 1) if (peer !== solo.id) solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
+    for (let peer = 1; peer <= count; peer += 1)
+      if (peer !== solo.id)
+        solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
     if (!solo.raft.isLeader) throw new Error('it does not lead');
     solo.persist();
-    if (!open) for (let peer = 1; peer <= count; peer += 1) if (peer !== solo.id) solo.accept(peer, solo.raft.lastIndex);
+    if (!open)
+      for (let peer = 1; peer <= count; peer += 1)
+        if (peer !== solo.id) solo.accept(peer, solo.raft.lastIndex);
     solo.persist();
     solo.sent.length = 0;
     return solo;
@@ -139,14 +151,36 @@ export class Solo {
     for (let at = 0; at < count; at += 1) this.step({ type: 'tick' });
   }
 
-  receive(from: number, message: { type: Message['type']; term: number } & Record<string, unknown>): Outcome {
-    return this.step({ type: 'message', message: { from: sid(from), to: sid(this.id), ...message } as unknown as Message });
+  receive(
+    from: number,
+    message: { type: Message['type']; term: number } & Record<string, unknown>,
+  ): Outcome {
+    return this.step({
+      type: 'message',
+      message: { from: sid(from), to: sid(this.id), ...message } as unknown as Message,
+    });
   }
 
-  /** Receives an append from `from`, with one entry for each of `terms` after (prevIndex, prevTerm). */
-  append(from: number, term: number, prevIndex: number, prevTerm: number, terms: number[], commit = 0): Outcome {
+  /**
+   * Receives an append from `from`, with one entry for each of `terms` after (prevIndex, prevTerm).
+   */
+  append(
+    from: number,
+    term: number,
+    prevIndex: number,
+    prevTerm: number,
+    terms: number[],
+    commit = 0,
+  ): Outcome {
     const entries = terms.map((one, at) => entry(prevIndex + 1 + at, one));
-    return this.receive(from, { type: 'appendRequest', term, prevIndex, prevTerm, commit, entries } satisfies Record<keyof Plain<AppendRequest>, unknown> & {
+    return this.receive(from, {
+      type: 'appendRequest',
+      term,
+      prevIndex,
+      prevTerm,
+      commit,
+      entries,
+    } satisfies Record<keyof Plain<AppendRequest>, unknown> & {
       type: 'appendRequest';
       term: number;
     });
@@ -165,15 +199,38 @@ export class Solo {
       refusedIndex: 0,
       hintIndex: 0,
       hintTerm: 0,
-    } satisfies Record<keyof Plain<AppendResponse>, unknown> & { type: 'appendResponse'; term: number });
+    } satisfies Record<keyof Plain<AppendResponse>, unknown> & {
+      type: 'appendResponse';
+      term: number;
+    });
   }
 
   refuse(from: number, refusedIndex: number, hintIndex: number, hintTerm: number): Outcome {
-    return this.receive(from, { type: 'appendResponse', term: this.raft.term, accepted: false, matchIndex: 0, refusedIndex, hintIndex, hintTerm });
+    return this.receive(from, {
+      type: 'appendResponse',
+      term: this.raft.term,
+      accepted: false,
+      matchIndex: 0,
+      refusedIndex,
+      hintIndex,
+      hintTerm,
+    });
   }
 
-  askVote(from: number, term: number, lastIndex: number, lastTerm: number, transfer = false): Outcome {
-    return this.receive(from, { type: 'voteRequest', term, lastIndex, lastTerm, transfer } satisfies Record<keyof Plain<VoteRequest>, unknown> & {
+  askVote(
+    from: number,
+    term: number,
+    lastIndex: number,
+    lastTerm: number,
+    transfer = false,
+  ): Outcome {
+    return this.receive(from, {
+      type: 'voteRequest',
+      term,
+      lastIndex,
+      lastTerm,
+      transfer,
+    } satisfies Record<keyof Plain<VoteRequest>, unknown> & {
       type: 'voteRequest';
       term: number;
     });
@@ -185,7 +242,10 @@ export class Solo {
 
   /** Removes and returns the sent messages of one type, optionally only those to one server. */
   take<T extends Message['type']>(type: T, to?: number): Extract<Message, { type: T }>[] {
-    const found = this.sent.filter((message): message is Extract<Message, { type: T }> => message.type === type && (to === undefined || message.to === to));
+    const found = this.sent.filter(
+      (message): message is Extract<Message, { type: T }> =>
+        message.type === type && (to === undefined || message.to === to),
+    );
     for (const message of found) this.sent.splice(this.sent.indexOf(message), 1);
     return found;
   }
@@ -197,6 +257,8 @@ export class Solo {
   /** The terms of the entries after the base, as the core reports them. */
   get terms(): (number | null)[] {
     const { firstIndex, lastIndex } = this.raft.status();
-    return Array.from({ length: lastIndex - firstIndex + 1 }, (_, at) => this.raft.termAt(ix(firstIndex + at)));
+    return Array.from({ length: lastIndex - firstIndex + 1 }, (_, at) =>
+      this.raft.termAt(ix(firstIndex + at)),
+    );
   }
 }

@@ -1,48 +1,70 @@
 import t from 'tap';
-import { type Configuration, encodeConfiguration, type Entry, MESSAGE_TYPES, newEffects, Raft } from '../../../raft/index.js';
+import {
+  type Configuration,
+  encodeConfiguration,
+  type Entry,
+  MESSAGE_TYPES,
+  newEffects,
+  Raft,
+} from '../../../raft/index.js';
 import { cloneRaft } from '../../model/clone.js';
 import { numbersOf } from '../../model/core.js';
 import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, textOf } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Faults that real systems had (docs/raft-traps.md), by number: reads, and misuse of the core by its caller. */
+/**
+ * Faults that real systems had (docs/raft-traps.md), by number: reads, and misuse of the core by
+ * its caller.
+ */
 
 t.test('A44 no read is granted before the first commit of the term', (t) => {
   const solo = Solo.leading({ eager: true }, true);
   solo.step({ type: 'read', context: 1 });
   t.same(solo.take('heartbeat'), []);
   solo.tick(OPTIONS.heartbeatTicks);
-  for (const heartbeat of solo.take('heartbeat')) solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
+  for (const heartbeat of solo.take('heartbeat'))
+    solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
   t.same(solo.reads, []);
   solo.accept(2, 1);
   const [heartbeat] = solo.take('heartbeat', 2);
   t.ok(heartbeat, 'now a round begins for it');
   const last = solo.take('heartbeat', 3)[0]?.round ?? heartbeat?.round ?? 0;
-  solo.receive(3, { type: 'heartbeatResponse', term: 1, round: Math.max(last, heartbeat?.round ?? 0) });
+  solo.receive(3, {
+    type: 'heartbeatResponse',
+    term: 1,
+    round: Math.max(last, heartbeat?.round ?? 0),
+  });
   t.same(solo.reads, [{ context: 1, granted: true, index: 1 }]);
   t.end();
 });
 
-t.test('A45 a read that reuses a context is a new read, and an old round does not grant it', (t) => {
-  const solo = Solo.leading({ eager: true });
-  solo.step({ type: 'read', context: 7 });
-  const first = solo.take('heartbeat', 2)[0]?.round ?? 0;
-  solo.tick(OPTIONS.electionTicks - 1);
-  solo.accept(2, 1);
-  solo.tick(1);
-  t.match(solo.reads, [{ context: 7, granted: false }], 'the first try timed out');
-  solo.step({ type: 'propose', commands: [text('newer')] });
-  solo.accept(3, 2);
-  solo.step({ type: 'read', context: 7 });
-  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: first });
-  t.equal(solo.reads.length, 1, 'the late answer is for the first try');
-  const second = solo.take('heartbeat', 2).pop()?.round ?? 0;
-  t.ok(second > first);
-  solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second });
-  t.match(solo.reads[1], { context: 7, granted: true, index: 2 });
-  t.match(solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second + 1 }), { code: 'ignored' }, 'a round that was never started');
-  t.end();
-});
+t.test(
+  'A45 a read that reuses a context is a new read, and an old round does not grant it',
+  (t) => {
+    const solo = Solo.leading({ eager: true });
+    solo.step({ type: 'read', context: 7 });
+    const first = solo.take('heartbeat', 2)[0]?.round ?? 0;
+    solo.tick(OPTIONS.electionTicks - 1);
+    solo.accept(2, 1);
+    solo.tick(1);
+    t.match(solo.reads, [{ context: 7, granted: false }], 'the first try timed out');
+    solo.step({ type: 'propose', commands: [text('newer')] });
+    solo.accept(3, 2);
+    solo.step({ type: 'read', context: 7 });
+    solo.receive(2, { type: 'heartbeatResponse', term: 1, round: first });
+    t.equal(solo.reads.length, 1, 'the late answer is for the first try');
+    const second = solo.take('heartbeat', 2).pop()?.round ?? 0;
+    t.ok(second > first);
+    solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second });
+    t.match(solo.reads[1], { context: 7, granted: true, index: 2 });
+    t.match(
+      solo.receive(2, { type: 'heartbeatResponse', term: 1, round: second + 1 }),
+      { code: 'ignored' },
+      'a round that was never started',
+    );
+    t.end();
+  },
+);
 
 t.test('A45 an answer to a read from before a crash matches no forwarded read', (t) => {
   const ask = (seed: number): { solo: Solo; context: number } => {
@@ -54,9 +76,24 @@ t.test('A45 an answer to a read from before a crash matches no forwarded read', 
   const before = ask(1);
   const after = ask(2);
   t.not(before.context, after.context);
-  t.match(after.solo.receive(2, { type: 'readIndexResponse', term: 1, context: before.context, granted: true, index: 1 }), { code: 'ignored' });
+  t.match(
+    after.solo.receive(2, {
+      type: 'readIndexResponse',
+      term: 1,
+      context: before.context,
+      granted: true,
+      index: 1,
+    }),
+    { code: 'ignored' },
+  );
   t.same(after.solo.reads, []);
-  after.solo.receive(2, { type: 'readIndexResponse', term: 1, context: after.context, granted: true, index: 1 });
+  after.solo.receive(2, {
+    type: 'readIndexResponse',
+    term: 1,
+    context: after.context,
+    granted: true,
+    index: 1,
+  });
   t.match(after.solo.reads, [{ granted: true }]);
   t.end();
 });
@@ -72,7 +109,13 @@ t.test('concurrent reads share one round, and one request to the leader', (t) =>
   for (let at = 0; at < 9; at += 1) follower.raft.step({ type: 'read', context: at });
   follower.drain();
   const [request] = follower.take('readIndexRequest');
-  follower.receive(2, { type: 'readIndexResponse', term: 1, context: request?.context, granted: true, index: 0 });
+  follower.receive(2, {
+    type: 'readIndexResponse',
+    term: 1,
+    context: request?.context,
+    granted: true,
+    index: 0,
+  });
   t.same(
     follower.reads.map((read) => read.context),
     [0, 1, 2, 3, 4, 5, 6, 7, 8],
@@ -84,7 +127,8 @@ t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real 
   const solo = Solo.leading({ eager: true });
   for (let at = 0; at < 200; at += 1) {
     solo.tick();
-    for (const heartbeat of solo.take('heartbeat')) solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
+    for (const heartbeat of solo.take('heartbeat'))
+      solo.receive(heartbeat.to, { type: 'heartbeatResponse', term: 1, round: heartbeat.round });
   }
   t.equal(solo.role, 'leader');
   t.end();
@@ -94,7 +138,13 @@ t.test('A51 the core never mutates its inputs, or values that it has returned', 
   const net = new Network({ count: 3, options: { tailBytesMax: 200 } });
   const leader = net.elect();
   const freeze = (value: unknown): void => {
-    if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value) || Object.isFrozen(value)) return;
+    if (
+      typeof value !== 'object' ||
+      value === null ||
+      ArrayBuffer.isView(value) ||
+      Object.isFrozen(value)
+    )
+      return;
     Object.freeze(value);
     for (const inner of Object.values(value)) freeze(inner);
   };
@@ -117,54 +167,81 @@ t.test('A52 a re-entrant call is refused with a specific error', (t) => {
   const solo = new Solo();
   const send = Object.assign([], { push: () => solo.raft.step({ type: 'tick' }) });
   solo.raft.step({ type: 'campaign' });
-  t.throws(() => solo.raft.drain({ ...newEffects(), send }), { message: /from within its own call/ });
-  t.throws(() => solo.raft.step({ type: 'tick' }), { message: /after a call has thrown/ }, 'the core is unusable afterwards');
+  t.throws(() => solo.raft.drain({ ...newEffects(), send }), {
+    message: /from within its own call/,
+  });
+  t.throws(
+    () => solo.raft.step({ type: 'tick' }),
+    { message: /after a call has thrown/ },
+    'the core is unusable afterwards',
+  );
   t.end();
 });
 
-t.test('A53 the same events give the same effects, byte for byte, and a clone behaves identically and independently', (t) => {
-  const trace = (clones: boolean): number[] => {
-    const numbers: number[] = [];
-    const net = new Network({ count: 3, seed: 53, lazyDisk: true, options: { tailBytesMax: 300 } });
-    const random = new Prng(53);
-    for (let at = 0; at < 500; at += 1) {
-      const id = 1 + random.below(3);
-      const dice = random.below(6);
-      if (dice < 3) net.deliver(random.below(Math.max(1, net.wire.length)));
-      else if (dice < 4) net.persist(id);
-      else if (dice < 5) net.step(id, { type: 'tick' });
-      else net.propose(id, `c${at}`);
-      if (clones) {
-        const server = net.at(id);
-        const copy = cloneRaft(server.raft);
-        if (numbersOf(copy).join() !== numbersOf(server.raft).join()) t.fail('a clone differs');
-        // The clone now replaces the original. Changes to the original must not affect it.
-        const old = server.raft;
-        server.raft = copy;
-        for (let ticks = 0; ticks < 15; ticks += 1) old.step({ type: 'tick' });
-        old.step({ type: 'propose', commands: [text('nobody')] });
-        old.drain({ writes: [], send: [], apply: [], reads: [], fetch: [], rejected: [], snapshots: [] });
+t.test(
+  'A53 the same events give the same effects, byte for byte, and a clone behaves identically and independently',
+  (t) => {
+    const trace = (clones: boolean): number[] => {
+      const numbers: number[] = [];
+      const net = new Network({
+        count: 3,
+        seed: 53,
+        lazyDisk: true,
+        options: { tailBytesMax: 300 },
+      });
+      const random = new Prng(53);
+      for (let at = 0; at < 500; at += 1) {
+        const id = 1 + random.below(3);
+        const dice = random.below(6);
+        if (dice < 3) net.deliver(random.below(Math.max(1, net.wire.length)));
+        else if (dice < 4) net.persist(id);
+        else if (dice < 5) net.step(id, { type: 'tick' });
+        else net.propose(id, `c${at}`);
+        if (clones) {
+          const server = net.at(id);
+          const copy = cloneRaft(server.raft);
+          if (numbersOf(copy).join() !== numbersOf(server.raft).join()) t.fail('a clone differs');
+          // The clone now replaces the original. Changes to the original must not affect it.
+          const old = server.raft;
+          server.raft = copy;
+          for (let ticks = 0; ticks < 15; ticks += 1) old.step({ type: 'tick' });
+          old.step({ type: 'propose', commands: [text('nobody')] });
+          old.drain({
+            writes: [],
+            send: [],
+            apply: [],
+            reads: [],
+            fetch: [],
+            rejected: [],
+            snapshots: [],
+          });
+        }
+        for (const server of net.servers) numbers.push(...numbersOf(server.raft));
       }
-      for (const server of net.servers) numbers.push(...numbersOf(server.raft));
-    }
-    return numbers;
-  };
-  const first = trace(false);
-  t.ok(first.every(Number.isSafeInteger));
-  t.equal(hash(trace(false)), hash(first));
-  t.equal(hash(trace(true)), hash(first));
-  t.end();
-});
+      return numbers;
+    };
+    const first = trace(false);
+    t.ok(first.every(Number.isSafeInteger));
+    t.equal(hash(trace(false)), hash(first));
+    t.equal(hash(trace(true)), hash(first));
+    t.end();
+  },
+);
 
 t.test('step is total: it returns a code for any message, and never throws', (t) => {
   const big = [0, 1, 2, 3, 4, 5, 2 ** 31, 2 ** 52, 2 ** 52 + 1, Number.MAX_SAFE_INTEGER];
   for (let seed = 1; seed <= 100; seed += 1) {
     const random = new Prng(seed);
-    const pick = (): number => (random.chance(80) ? random.below(6) : (big[random.below(big.length)] as number));
-    const solo = seed % 3 === 0 ? Solo.leading({ eager: true }) : new Solo({ log: [1, 1, 2], commit: seed % 4, eager: true, witness: seed % 4 === 1 });
+    const pick = (): number =>
+      random.chance(80) ? random.below(6) : (big[random.below(big.length)] as number);
+    const solo =
+      seed % 3 === 0
+        ? Solo.leading({ eager: true })
+        : new Solo({ log: [1, 1, 2], commit: seed % 4, eager: true, witness: seed % 4 === 1 });
     for (let at = 0; at < 200; at += 1) {
       const prevIndex = pick();
-      const list = (): ReturnType<typeof sid>[] => Array.from({ length: random.below(4) }, () => sid(random.below(5)));
+      const list = (): ReturnType<typeof sid>[] =>
+        Array.from({ length: random.below(4) }, () => sid(random.below(5)));
       const configuration = (): Configuration => ({
         voters: list(),
         outgoing: random.chance(80) ? null : list(),
@@ -175,10 +252,17 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
       });
       const kinds = (one: Entry): Entry => {
         if (random.chance(70)) return one;
-        if (random.chance(50)) return { ...one, kind: 'configuration', data: random.chance(80) ? encodeConfiguration(configuration()) : one.data };
+        if (random.chance(50))
+          return {
+            ...one,
+            kind: 'configuration',
+            data: random.chance(80) ? encodeConfiguration(configuration()) : one.data,
+          };
         return { ...one, kind: 'omitted' };
       };
-      const entries = Array.from({ length: random.below(3) }, (_, place) => kinds(entry(random.chance(90) ? prevIndex + 1 + place : pick(), pick())));
+      const entries = Array.from({ length: random.below(3) }, (_, place) =>
+        kinds(entry(random.chance(90) ? prevIndex + 1 + place : pick(), pick())),
+      );
       const outcome = solo.receive(random.below(5), {
         type: MESSAGE_TYPES[random.below(MESSAGE_TYPES.length)] as (typeof MESSAGE_TYPES)[number],
         term: pick(),
@@ -214,19 +298,36 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
   t.end();
 });
 
-t.test('messages for another server, without a sender or from itself are ignored, as is TimeoutNow from a server that is not its leader', (t) => {
-  const solo = new Solo();
-  t.equal(solo.receive(0, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.receive(1, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code, 'ignored');
-  t.equal(solo.receive(2, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1, to: 3 }).code, 'ignored');
-  t.equal(solo.receive(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
-  t.equal(solo.raft.term, 0);
-  t.throws(() => new Raft(initOf({}), { ...OPTIONS, applyBytesMax: 0 }), RangeError);
-  t.end();
-});
+t.test(
+  'messages for another server, without a sender or from itself are ignored, as is TimeoutNow from a server that is not its leader',
+  (t) => {
+    const solo = new Solo();
+    t.equal(
+      solo.receive(0, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code,
+      'ignored',
+    );
+    t.equal(
+      solo.receive(1, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1 }).code,
+      'ignored',
+    );
+    t.equal(
+      solo.receive(2, { type: 'heartbeat', term: 9, commit: 0, commitTerm: 0, round: 1, to: 3 })
+        .code,
+      'ignored',
+    );
+    t.equal(solo.receive(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
+    t.equal(solo.raft.term, 0);
+    t.throws(() => new Raft(initOf({}), { ...OPTIONS, applyBytesMax: 0 }), RangeError);
+    t.end();
+  },
+);
 
 function hash(numbers: readonly number[]): number {
   let word = 0x811c9dc5;
-  for (const value of numbers) word = Math.imul(word ^ (value % 0x1_0000_0000) ^ Math.floor(value / 0x1_0000_0000), 0x01000193);
+  for (const value of numbers)
+    word = Math.imul(
+      word ^ (value % 0x1_0000_0000) ^ Math.floor(value / 0x1_0000_0000),
+      0x01000193,
+    );
   return word >>> 0;
 }

@@ -3,7 +3,10 @@ import { Raft } from '../../../raft/index.js';
 import { entry, ix, Network, OPTIONS, sid, text, tm, textOf, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
-/** Faults that real systems had (docs/raft-traps.md), by number: what must be durable, and who may lead. */
+/**
+ * Faults that real systems had (docs/raft-traps.md), by number: what must be durable, and who may
+ * lead.
+ */
 
 t.test('A0 a candidate counts votes only once its own term and vote are durable', (t) => {
   const solo = new Solo();
@@ -18,26 +21,42 @@ t.test('A0 a candidate counts votes only once its own term and vote are durable'
   t.end();
 });
 
-t.test('A0 a candidate that crashes before its vote is durable and asks again in the same term finds no old votes', (t) => {
-  const net = new Network({ count: 3, lazyDisk: true });
-  // Server 1 campaigns with an entry that is not on disk yet, and dies before anything is durable.
-  net.step(1, {
-    type: 'message',
-    message: { type: 'appendRequest', from: sid(3), to: sid(1), term: tm(1), prevIndex: ix(0), prevTerm: tm(0), commit: ix(0), entries: [entry(1, 1)] },
-  });
-  net.step(1, { type: 'campaign' });
-  net.step(1, { type: 'message', message: { type: 'preVoteResponse', from: sid(2), to: sid(1), term: tm(0), granted: true } });
-  t.equal(net.at(1).raft.status().role, 'candidate');
-  t.same(
-    net.wire.filter((message) => message.type === 'voteRequest'),
-    [],
-    'no vote was requested, so none can arrive later',
-  );
-  net.crash(1);
-  net.restart(1);
-  t.match(net.at(1).raft.status(), { term: 0, lastIndex: 0 });
-  t.end();
-});
+t.test(
+  'A0 a candidate that crashes before its vote is durable and asks again in the same term finds no old votes',
+  (t) => {
+    const net = new Network({ count: 3, lazyDisk: true });
+    // Server 1 campaigns with an entry that is not on disk yet, and dies before anything is
+    // durable.
+    net.step(1, {
+      type: 'message',
+      message: {
+        type: 'appendRequest',
+        from: sid(3),
+        to: sid(1),
+        term: tm(1),
+        prevIndex: ix(0),
+        prevTerm: tm(0),
+        commit: ix(0),
+        entries: [entry(1, 1)],
+      },
+    });
+    net.step(1, { type: 'campaign' });
+    net.step(1, {
+      type: 'message',
+      message: { type: 'preVoteResponse', from: sid(2), to: sid(1), term: tm(0), granted: true },
+    });
+    t.equal(net.at(1).raft.status().role, 'candidate');
+    t.same(
+      net.wire.filter((message) => message.type === 'voteRequest'),
+      [],
+      'no vote was requested, so none can arrive later',
+    );
+    net.crash(1);
+    net.restart(1);
+    t.match(net.at(1).raft.status(), { term: 0, lastIndex: 0 });
+    t.end();
+  },
+);
 
 t.test('A1 a vote is sent only once it is durable, and not at all if the term has changed', (t) => {
   const solo = new Solo();
@@ -100,7 +119,11 @@ t.test('A4 the leader counts itself when its own disk has the entry', (t) => {
   t.equal(one.raft.commit, 2);
   const three = Solo.leading();
   three.step({ type: 'propose', commands: [text('a')] });
-  t.equal(three.take('appendRequest').length, 2, "appends are sent in parallel with the leader's write");
+  t.equal(
+    three.take('appendRequest').length,
+    2,
+    "appends are sent in parallel with the leader's write",
+  );
   three.accept(2, 2);
   t.equal(three.raft.commit, 1);
   three.accept(3, 2);
@@ -118,32 +141,45 @@ t.test('A4 the leader counts itself when its own disk has the entry', (t) => {
   t.end();
 });
 
-t.test('A5 writes are identified by number: if the same (term, index) is written twice, only the second write is acknowledged', (t) => {
-  const solo = new Solo({ term: 2 });
-  solo.append(2, 2, 0, 0, [2]);
-  solo.append(3, 3, 0, 0, [3]);
-  // The leader of term 4 has the entry of term 2 again.
-  solo.append(2, 4, 0, 0, [2]);
-  t.equal(solo.orders.length, 3);
-  t.same(
-    solo.orders.map((order) => order.truncateFrom),
-    [null, 1, 1],
-  );
-  solo.persist(1);
-  t.same(solo.take('appendResponse'), [], 'the first write contains 1/2, but the second will remove it');
-  t.equal(solo.raft.status().durableIndex, 0);
-  solo.persist(1);
-  t.same(solo.take('appendResponse'), []);
-  solo.persist(1);
-  t.match(solo.take('appendResponse'), [{ to: 2, term: 4, accepted: true, matchIndex: 1 }]);
-  t.equal(solo.raft.status().durableIndex, 1);
-  t.end();
-});
+t.test(
+  'A5 writes are identified by number: if the same (term, index) is written twice, only the second write is acknowledged',
+  (t) => {
+    const solo = new Solo({ term: 2 });
+    solo.append(2, 2, 0, 0, [2]);
+    solo.append(3, 3, 0, 0, [3]);
+    // The leader of term 4 has the entry of term 2 again.
+    solo.append(2, 4, 0, 0, [2]);
+    t.equal(solo.orders.length, 3);
+    t.same(
+      solo.orders.map((order) => order.truncateFrom),
+      [null, 1, 1],
+    );
+    solo.persist(1);
+    t.same(
+      solo.take('appendResponse'),
+      [],
+      'the first write contains 1/2, but the second will remove it',
+    );
+    t.equal(solo.raft.status().durableIndex, 0);
+    solo.persist(1);
+    t.same(solo.take('appendResponse'), []);
+    solo.persist(1);
+    t.match(solo.take('appendResponse'), [{ to: 2, term: 4, accepted: true, matchIndex: 1 }]);
+    t.equal(solo.raft.status().durableIndex, 1);
+    t.end();
+  },
+);
 
 t.test('A5 entries truncated before their write starts are left out of that write', (t) => {
   const solo = new Solo({ log: [1, 1], commit: 1 });
   const step = (event: Parameters<Raft['step']>[0]): unknown => solo.raft.step(event);
-  const append = (from: number, term: number, prevIndex: number, prevTerm: number, terms: number[]): unknown =>
+  const append = (
+    from: number,
+    term: number,
+    prevIndex: number,
+    prevTerm: number,
+    terms: number[],
+  ): unknown =>
     step({
       type: 'message',
       message: {
@@ -175,12 +211,19 @@ t.test('A5 entries truncated before their write starts are left out of that writ
   ]);
   t.equal(solo.orders[0]?.entries.length, 2);
   solo.persist();
-  t.match(solo.take('appendResponse'), [{ term: 4, matchIndex: 3 }], 'one response covers the whole write');
+  t.match(
+    solo.take('appendResponse'),
+    [{ term: 4, matchIndex: 3 }],
+    'one response covers the whole write',
+  );
   t.end();
 });
 
 t.test('A6 a log shorter than its commit index is detected, at startup and in a heartbeat', (t) => {
-  t.throws(() => new Raft(initOf({ log: [1, 1], commit: 3 }), OPTIONS), { name: 'RangeError', message: /tail is lost/ });
+  t.throws(() => new Raft(initOf({ log: [1, 1], commit: 3 }), OPTIONS), {
+    name: 'RangeError',
+    message: /tail is lost/,
+  });
   const solo = new Solo({ log: [1, 1], eager: true });
   t.match(solo.heartbeat(2, 1, 3), { code: 'ignored', reason: /tail is lost/ });
   t.same(solo.take('heartbeatResponse'), [], 'it does not appear healthy to the leader');
@@ -194,7 +237,12 @@ t.test('A8 a failed write is final: nothing is sent afterwards', (t) => {
   t.same(solo.raft.step({ type: 'writeFailed' }), { code: 'halted' });
   t.equal(solo.raft.drain(solo.effects), false);
   t.same(solo.effects.send, []);
-  for (const event of [{ type: 'tick' }, { type: 'campaign' }, { type: 'persisted', seq: 1 as never }, { type: 'propose', commands: [text('b')] }] as const) {
+  for (const event of [
+    { type: 'tick' },
+    { type: 'campaign' },
+    { type: 'persisted', seq: 1 as never },
+    { type: 'propose', commands: [text('b')] },
+  ] as const) {
     t.same(solo.raft.step(event), { code: 'halted' });
   }
   t.equal(solo.raft.drain(solo.effects), false);
@@ -202,41 +250,48 @@ t.test('A8 a failed write is final: nothing is sent afterwards', (t) => {
   t.end();
 });
 
-t.test('A11 snapshot, truncation and hard state are one write, and a server restarts after a crash before or after it', (t) => {
-  for (const survive of [0, 1]) {
-    const net = new Network({ count: 3, seed: 5 });
-    const leader = net.elect();
-    const slow = net.servers.find((server) => server !== leader) as typeof leader;
-    net.crash(slow.id);
-    for (let at = 0; at < 12; at += 1) net.propose(leader.id, `command ${at}`);
-    net.settle();
-    net.compact(leader.id, 10);
-    net.restart(slow.id);
-    net.lazyDisk = true;
-    for (let at = 0; at < 500 && !slow.orders.some((order) => order.snapshot !== null); at += 1) {
-      if (net.wire.length > 0) net.deliver();
-      else
-        for (const server of net.servers) {
-          if (server !== slow) net.persist(server.id);
-          else net.persist(slow.id, slow.orders.findIndex((order) => order.snapshot !== null) + 1 || undefined);
-          net.step(server.id, { type: 'tick' });
-        }
+t.test(
+  'A11 snapshot, truncation and hard state are one write, and a server restarts after a crash before or after it',
+  (t) => {
+    for (const survive of [0, 1]) {
+      const net = new Network({ count: 3, seed: 5 });
+      const leader = net.elect();
+      const slow = net.servers.find((server) => server !== leader) as typeof leader;
+      net.crash(slow.id);
+      for (let at = 0; at < 12; at += 1) net.propose(leader.id, `command ${at}`);
+      net.settle();
+      net.compact(leader.id, 10);
+      net.restart(slow.id);
+      net.lazyDisk = true;
+      for (let at = 0; at < 500 && !slow.orders.some((order) => order.snapshot !== null); at += 1) {
+        if (net.wire.length > 0) net.deliver();
+        else
+          for (const server of net.servers) {
+            if (server !== slow) net.persist(server.id);
+            else
+              net.persist(
+                slow.id,
+                slow.orders.findIndex((order) => order.snapshot !== null) + 1 || undefined,
+              );
+            net.step(server.id, { type: 'tick' });
+          }
+      }
+      const order = slow.orders.find((one) => one.snapshot !== null);
+      t.ok(order, 'the write is in flight');
+      t.match(order, { snapshot: { index: 10 }, hardState: { commit: 10 } });
+      net.crash(slow.id, survive);
+      net.restart(slow.id);
+      t.equal(slow.raft.status().firstIndex, survive === 1 ? 11 : 1);
+      net.lazyDisk = false;
+      for (const server of net.servers) net.persist(server.id);
+      net.settle();
+      net.tick(6 * OPTIONS.electionTicks);
+      t.same(slow.machine, net.leader()?.machine);
+      t.equal(slow.machine.length >= 13, true);
     }
-    const order = slow.orders.find((one) => one.snapshot !== null);
-    t.ok(order, 'the write is in flight');
-    t.match(order, { snapshot: { index: 10 }, hardState: { commit: 10 } });
-    net.crash(slow.id, survive);
-    net.restart(slow.id);
-    t.equal(slow.raft.status().firstIndex, survive === 1 ? 11 : 1);
-    net.lazyDisk = false;
-    for (const server of net.servers) net.persist(server.id);
-    net.settle();
-    net.tick(6 * OPTIONS.electionTicks);
-    t.same(slow.machine, net.leader()?.machine);
-    t.equal(slow.machine.length >= 13, true);
-  }
-  t.end();
-});
+    t.end();
+  },
+);
 
 t.test('A13 a committed entry is not applied until it is durable locally', (t) => {
   const solo = new Solo();
@@ -256,7 +311,11 @@ t.test("A14 a vote is repeated only if the candidate's log is still up to date",
   solo.askVote(2, 2, 2, 1);
   t.match(solo.take('voteResponse'), [{ granted: true }]);
   solo.askVote(2, 2, 1, 1);
-  t.match(solo.take('voteResponse'), [{ granted: false }], 'the candidate returned with a shorter log');
+  t.match(
+    solo.take('voteResponse'),
+    [{ granted: false }],
+    'the candidate returned with a shorter log',
+  );
   t.end();
 });
 
@@ -267,7 +326,11 @@ t.test('A16 when a server with a higher term returns, a leader is elected in bou
       const leader = net.elect();
       const lost = net.servers.find((server) => server !== leader) as typeof leader;
       net.isolate(lost.id);
-      lost.disk.hardState = { ...lost.disk.hardState, term: tm(leader.raft.term + bump), vote: sid(0) };
+      lost.disk.hardState = {
+        ...lost.disk.hardState,
+        term: tm(leader.raft.term + bump),
+        vote: sid(0),
+      };
       net.crash(lost.id);
       net.restart(lost.id);
       net.propose(leader.id, 'meanwhile');
@@ -281,7 +344,11 @@ t.test('A16 when a server with a higher term returns, a leader is elected in bou
   }
   const solo = new Solo({ term: 3, log: [1], eager: true });
   solo.askPreVote(2, 2, 9, 1);
-  t.match(solo.take('preVoteResponse'), [{ term: 3, granted: false }], 'a pre-candidate with an old term is told the current one');
+  t.match(
+    solo.take('preVoteResponse'),
+    [{ term: 3, granted: false }],
+    'a pre-candidate with an old term is told the current one',
+  );
   const past = new Solo({ eager: true });
   past.step({ type: 'campaign' });
   past.receive(2, { type: 'preVoteResponse', term: 3, granted: false });
@@ -289,51 +356,57 @@ t.test('A16 when a server with a higher term returns, a leader is elected in bou
   t.end();
 });
 
-t.test('A18 a remembered leader does not block elections: any connected majority elects one in bounded time', (t) => {
-  for (const count of [2, 3, 5]) {
-    for (let down = 0; down < (count - 1) / 2; down += 1) {
-      const net = new Network({ count, seed: count * 10 + down });
-      for (let round = 0; round < 5; round += 1) {
-        const leader = net.elect(6 * OPTIONS.electionTicks);
-        if (count === 2) {
-          net.isolate(leader.id);
-          net.tick(3 * OPTIONS.electionTicks);
-          t.equal(
-            net.servers.some((server) => server.raft.isLeader),
-            false,
-            'half is not a majority',
-          );
-          net.heal();
-        } else {
-          net.isolate(leader.id);
-          net.tick(5 * OPTIONS.electionTicks);
-          t.not(net.elect(0).id, leader.id);
-          net.heal();
-          net.tick(OPTIONS.heartbeatTicks);
+t.test(
+  'A18 a remembered leader does not block elections: any connected majority elects one in bounded time',
+  (t) => {
+    for (const count of [2, 3, 5]) {
+      for (let down = 0; down < (count - 1) / 2; down += 1) {
+        const net = new Network({ count, seed: count * 10 + down });
+        for (let round = 0; round < 5; round += 1) {
+          const leader = net.elect(6 * OPTIONS.electionTicks);
+          if (count === 2) {
+            net.isolate(leader.id);
+            net.tick(3 * OPTIONS.electionTicks);
+            t.equal(
+              net.servers.some((server) => server.raft.isLeader),
+              false,
+              'half is not a majority',
+            );
+            net.heal();
+          } else {
+            net.isolate(leader.id);
+            net.tick(5 * OPTIONS.electionTicks);
+            t.not(net.elect(0).id, leader.id);
+            net.heal();
+            net.tick(OPTIONS.heartbeatTicks);
+          }
         }
       }
     }
-  }
-  t.end();
-});
+    t.end();
+  },
+);
 
-t.test('A18 the lease ends after the minimum election timeout, even if the leader is remembered', (t) => {
-  let seed = 1;
-  const start = (): Solo => {
-    const solo = new Solo({ eager: true, seed });
-    solo.heartbeat(2, 1);
-    solo.tick(OPTIONS.electionTicks);
-    return solo;
-  };
-  while (start().role !== 'follower') seed += 1;
-  const solo = start();
-  t.equal(solo.raft.leader, 2);
-  solo.askPreVote(3, 2, 0, 0);
-  t.match(solo.take('preVoteResponse'), [{ granted: true }]);
-  solo.askVote(3, 2, 0, 0);
-  t.match(solo.take('voteResponse'), [{ granted: true }]);
-  t.end();
-});
+t.test(
+  'A18 the lease ends after the minimum election timeout, even if the leader is remembered',
+  (t) => {
+    let seed = 1;
+    const start = (): Solo => {
+      const solo = new Solo({ eager: true, seed });
+      solo.heartbeat(2, 1);
+      solo.tick(OPTIONS.electionTicks);
+      return solo;
+    };
+    while (start().role !== 'follower') seed += 1;
+    const solo = start();
+    t.equal(solo.raft.leader, 2);
+    solo.askPreVote(3, 2, 0, 0);
+    t.match(solo.take('preVoteResponse'), [{ granted: true }]);
+    solo.askVote(3, 2, 0, 0);
+    t.match(solo.take('voteResponse'), [{ granted: true }]);
+    t.end();
+  },
+);
 
 t.test('A18 the return of a partitioned server changes neither leader nor term', (t) => {
   const net = new Network({ count: 3 });
@@ -384,22 +457,26 @@ t.test('A20 a candidate that steps down in its term keeps the vote it gave itsel
   t.end();
 });
 
-t.test('A22 a leader with a stalled disk stops its heartbeats, steps down and does not campaign', (t) => {
-  const solo = Solo.leading();
-  solo.step({ type: 'propose', commands: [text('a')] });
-  for (let at = 0; at < OPTIONS.electionTicks; at += 1) {
+t.test(
+  'A22 a leader with a stalled disk stops its heartbeats, steps down and does not campaign',
+  (t) => {
+    const solo = Solo.leading();
+    solo.step({ type: 'propose', commands: [text('a')] });
+    for (let at = 0; at < OPTIONS.electionTicks; at += 1) {
+      solo.tick();
+      for (const peer of [2, 3])
+        solo.receive(peer, { type: 'heartbeatResponse', term: 1, round: 1 });
+    }
+    t.equal(solo.role, 'follower');
+    solo.sent.length = 0;
+    solo.tick(5 * OPTIONS.electionTicks);
+    t.same(solo.sent, []);
+    solo.persist();
     solo.tick();
-    for (const peer of [2, 3]) solo.receive(peer, { type: 'heartbeatResponse', term: 1, round: 1 });
-  }
-  t.equal(solo.role, 'follower');
-  solo.sent.length = 0;
-  solo.tick(5 * OPTIONS.electionTicks);
-  t.same(solo.sent, []);
-  solo.persist();
-  solo.tick();
-  t.equal(solo.take('preVoteRequest').length, 2, 'it campaigns once the disk recovers');
-  t.end();
-});
+    t.equal(solo.take('preVoteRequest').length, 2, 'it campaigns once the disk recovers');
+    t.end();
+  },
+);
 
 t.test("A23 the commit index in a heartbeat never exceeds the receiver's match index", (t) => {
   const solo = Solo.leading({ eager: true });
@@ -415,63 +492,84 @@ t.test("A23 the commit index in a heartbeat never exceeds the receiver's match i
   t.end();
 });
 
-t.test('the commit index is sent with the next append; with commitWithTick, other peers get it once, with the next tick or read', (t) => {
-  const solo = Solo.leading({ eager: true, options: { ...OPTIONS, commitWithTick: true } });
-  solo.tick(OPTIONS.heartbeatTicks);
-  solo.sent.length = 0;
-  solo.step({ type: 'propose', commands: [text('a')] });
-  solo.sent.length = 0;
-  solo.accept(2, 2);
-  t.equal(solo.raft.commit, 2);
-  t.same(solo.sent, [], 'no message for the commit alone');
-  solo.step({ type: 'propose', commands: [text('b')] });
-  t.match(solo.take('appendRequest'), [{ to: 2, commit: 2 }, { to: 3 }]);
-  solo.accept(2, 3);
-  solo.tick();
-  t.match(solo.take('heartbeat'), [{ to: 2, commit: 3 }], 'server 3 gets it from appends in flight');
-  solo.accept(3, 3);
-  solo.step({ type: 'read', context: 1 });
-  const both = (commit: number) => [
-    { to: 2, commit },
-    { to: 3, commit },
-  ];
-  t.match(solo.take('heartbeat'), both(3), 'the round of a read sends it at once');
-  solo.tick(OPTIONS.heartbeatTicks - 1);
-  solo.take('heartbeat');
-  solo.step({ type: 'propose', commands: [text('c')] });
-  solo.accept(2, 4);
-  solo.accept(3, 4);
-  solo.sent.length = 0;
-  solo.tick();
-  t.match(solo.take('heartbeat'), both(4));
-  solo.tick(OPTIONS.heartbeatTicks);
-  t.equal(solo.take('heartbeat').length, 2, 'and not again: one round to two peers');
+t.test(
+  'the commit index is sent with the next append; with commitWithTick, other peers get it once, with the next tick or read',
+  (t) => {
+    const solo = Solo.leading({ eager: true, options: { ...OPTIONS, commitWithTick: true } });
+    solo.tick(OPTIONS.heartbeatTicks);
+    solo.sent.length = 0;
+    solo.step({ type: 'propose', commands: [text('a')] });
+    solo.sent.length = 0;
+    solo.accept(2, 2);
+    t.equal(solo.raft.commit, 2);
+    t.same(solo.sent, [], 'no message for the commit alone');
+    solo.step({ type: 'propose', commands: [text('b')] });
+    t.match(solo.take('appendRequest'), [{ to: 2, commit: 2 }, { to: 3 }]);
+    solo.accept(2, 3);
+    solo.tick();
+    t.match(
+      solo.take('heartbeat'),
+      [{ to: 2, commit: 3 }],
+      'server 3 gets it from appends in flight',
+    );
+    solo.accept(3, 3);
+    solo.step({ type: 'read', context: 1 });
+    const both = (commit: number) => [
+      { to: 2, commit },
+      { to: 3, commit },
+    ];
+    t.match(solo.take('heartbeat'), both(3), 'the round of a read sends it at once');
+    solo.tick(OPTIONS.heartbeatTicks - 1);
+    solo.take('heartbeat');
+    solo.step({ type: 'propose', commands: [text('c')] });
+    solo.accept(2, 4);
+    solo.accept(3, 4);
+    solo.sent.length = 0;
+    solo.tick();
+    t.match(solo.take('heartbeat'), both(4));
+    solo.tick(OPTIONS.heartbeatTicks);
+    t.equal(solo.take('heartbeat').length, 2, 'and not again: one round to two peers');
 
-  const atOnce = Solo.leading({ eager: true });
-  atOnce.step({ type: 'propose', commands: [text('a')] });
-  atOnce.accept(2, 2);
-  t.match(atOnce.take('heartbeat'), [{ to: 2, commit: 2 }], 'without the option it is sent at once');
-  t.throws(() => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }), /commitWithTick must be true or false/);
-  t.end();
-});
+    const atOnce = Solo.leading({ eager: true });
+    atOnce.step({ type: 'propose', commands: [text('a')] });
+    atOnce.accept(2, 2);
+    t.match(
+      atOnce.take('heartbeat'),
+      [{ to: 2, commit: 2 }],
+      'without the option it is sent at once',
+    );
+    t.throws(
+      () => new Solo({ options: { ...OPTIONS, commitWithTick: 1 as unknown as boolean } }),
+      /commitWithTick must be true or false/,
+    );
+    t.end();
+  },
+);
 
-t.test('every proposal is applied or reported as lost, and one covered by a snapshot counts as lost', (t) => {
-  const solo = Solo.leading();
-  solo.step({ type: 'propose', commands: [text('a'), text('b'), text('c')] });
-  solo.accept(2, 3);
-  solo.accept(3, 3);
-  t.equal(solo.raft.commit, 3, 'a and b are committed, but its own disk is behind');
-  solo.heartbeat(2, 2);
-  t.same(solo.rejected, [{ index: 4, term: 1, reason: 'leadershipLost' }]);
-  solo.receive(2, { type: 'installSnapshot', term: 2, snapshot: { index: ix(9), term: tm(2), configuration: voters(3) } });
-  t.same(solo.rejected.slice(1), [
-    { index: 2, term: 1, reason: 'leadershipLost' },
-    { index: 3, term: 1, reason: 'leadershipLost' },
-  ]);
-  solo.persist();
-  t.same(
-    solo.applied.map((one) => textOf(one.data)),
-    [''],
-  );
-  t.end();
-});
+t.test(
+  'every proposal is applied or reported as lost, and one covered by a snapshot counts as lost',
+  (t) => {
+    const solo = Solo.leading();
+    solo.step({ type: 'propose', commands: [text('a'), text('b'), text('c')] });
+    solo.accept(2, 3);
+    solo.accept(3, 3);
+    t.equal(solo.raft.commit, 3, 'a and b are committed, but its own disk is behind');
+    solo.heartbeat(2, 2);
+    t.same(solo.rejected, [{ index: 4, term: 1, reason: 'leadershipLost' }]);
+    solo.receive(2, {
+      type: 'installSnapshot',
+      term: 2,
+      snapshot: { index: ix(9), term: tm(2), configuration: voters(3) },
+    });
+    t.same(solo.rejected.slice(1), [
+      { index: 2, term: 1, reason: 'leadershipLost' },
+      { index: 3, term: 1, reason: 'leadershipLost' },
+    ]);
+    solo.persist();
+    t.same(
+      solo.applied.map((one) => textOf(one.data)),
+      [''],
+    );
+    t.end();
+  },
+);

@@ -1,11 +1,21 @@
-/** Start time estimates over a simulated day, with the real scheduler and state machine on virtual time. */
+/**
+ * Start time estimates over a simulated day, with the real scheduler and state machine on virtual
+ * time.
+ */
 import t from 'tap';
 import { waitsSinceMs } from '../../../src/cluster/state/queue.js';
 import { Heap } from '../../../src/cluster/state/heap.js';
 import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
 import type { Resources } from '../../../src/cluster/words/model.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
-import { STARTS_MIN, type Estimate, estimateStart, similarityKey, type Run, startText } from '../../../src/scheduler/estimate.js';
+import {
+  STARTS_MIN,
+  type Estimate,
+  estimateStart,
+  similarityKey,
+  type Run,
+  startText,
+} from '../../../src/scheduler/estimate.js';
 import { plan } from '../../../src/scheduler/plan.js';
 import { bareAt, item, register, submit } from '../cluster/kit.js';
 
@@ -22,9 +32,27 @@ interface KindOfTask {
   readonly priority: number;
 }
 const KINDS: readonly KindOfTask[] = [
-  { name: 'thumbnail', resources: { cpuMillis: 500, memoryMiB: 100 }, meanMs: 25_000, rate: 14, priority: 0 },
-  { name: 'report', resources: { cpuMillis: 1000, memoryMiB: 500 }, meanMs: 3 * MINUTE, rate: 2.4, priority: 0 },
-  { name: 'video', resources: { cpuMillis: 2000, memoryMiB: 1000 }, meanMs: 9 * MINUTE, rate: 0.45, priority: 0 },
+  {
+    name: 'thumbnail',
+    resources: { cpuMillis: 500, memoryMiB: 100 },
+    meanMs: 25_000,
+    rate: 14,
+    priority: 0,
+  },
+  {
+    name: 'report',
+    resources: { cpuMillis: 1000, memoryMiB: 500 },
+    meanMs: 3 * MINUTE,
+    rate: 2.4,
+    priority: 0,
+  },
+  {
+    name: 'video',
+    resources: { cpuMillis: 2000, memoryMiB: 1000 },
+    meanMs: 9 * MINUTE,
+    rate: 0.45,
+    priority: 0,
+  },
 ];
 
 /** The load is higher by day than at night, with a burst at nine. */
@@ -52,7 +80,9 @@ interface Said extends Estimate {
   readonly atMs: number;
 }
 
-/** A cluster on virtual time that records the estimates for waiting tasks, and their actual starts. */
+/**
+ * A cluster on virtual time that records the estimates for waiting tasks, and their actual starts.
+ */
 class Cluster {
   readonly random: () => number;
   readonly judged: (Said & { readonly startedMs: number })[] = [];
@@ -62,12 +92,19 @@ class Cluster {
   private readonly bare = bareAt();
   private readonly runs = new Map<string, Run[]>();
   private readonly meanMs = new Map<string, number>();
-  private readonly events = new Heap<{ readonly atMs: number; readonly act: () => void }>((a, b) => a.atMs < b.atMs);
+  private readonly events = new Heap<{ readonly atMs: number; readonly act: () => void }>(
+    (a, b) => a.atMs < b.atMs,
+  );
   private readonly asked = new Map<string, Said[]>();
 
-  constructor(seed: number, nodes: number, capacity: Partial<Resources & { readonly slots: number }>) {
+  constructor(
+    seed: number,
+    nodes: number,
+    capacity: Partial<Resources & { readonly slots: number }>,
+  ) {
     this.random = chance(seed);
-    for (let at = 0; at < nodes; at++) this.bare.apply(this.nowMs, register(`n${at}`, { capacity }));
+    for (let at = 0; at < nodes; at++)
+      this.bare.apply(this.nowMs, register(`n${at}`, { capacity }));
   }
 
   get pending(): number {
@@ -88,13 +125,25 @@ class Cluster {
 
   submit({ name, resources, priority, meanMs }: KindOfTask): void {
     this.meanMs.set(name, meanMs);
-    this.bare.apply(this.nowMs, submit(`t${++this.made}`, { run: { type: 'handler', name, input: null }, resources, priority }));
+    this.bare.apply(
+      this.nowMs,
+      submit(`t${++this.made}`, {
+        run: { type: 'handler', name, input: null },
+        resources,
+        priority,
+      }),
+    );
     this.place();
   }
 
   loseNode(name: string): void {
     const lost = this.bare.state.nodes.get(nodeId(name));
-    this.bare.apply(this.nowMs, { type: 'loseNode', nodeId: nodeId(name), session: lost?.session as never, reason: 'silent' });
+    this.bare.apply(this.nowMs, {
+      type: 'loseNode',
+      nodeId: nodeId(name),
+      session: lost?.session as never,
+      reason: 'silent',
+    });
     this.place();
   }
 
@@ -118,20 +167,36 @@ class Cluster {
     apply(this.nowMs, { type: 'assign', pairs });
     for (const [at, { taskId: id, nodeId: on }] of pairs.entries()) {
       const task = state.tasks.get(id) as TaskEntry;
-      for (const each of this.asked.get(id) ?? []) this.judged.push({ ...each, startedMs: this.nowMs });
+      for (const each of this.asked.get(id) ?? [])
+        this.judged.push({ ...each, startedMs: this.nowMs });
       this.asked.delete(id);
       const meanMs = this.meanMs.get((task.spec.run as { name: string }).name) as number;
       const { epoch } = task;
       const like = similarityKey(task.requirement);
-      const run = { waitedFromMs: waited[at] as number, startedMs: this.nowMs, endedMs: null as number | null };
+      const run = {
+        waitedFromMs: waited[at] as number,
+        startedMs: this.nowMs,
+        endedMs: null as number | null,
+      };
       this.runs.set(like, [run, ...(this.runs.get(like) ?? []).slice(0, 199)]);
-      apply(this.nowMs, { type: 'report', nodeId: on, session: state.nodes.get(on)?.session as never, items: [item(id, epoch, 'running')] });
+      apply(this.nowMs, {
+        type: 'report',
+        nodeId: on,
+        session: state.nodes.get(on)?.session as never,
+        items: [item(id, epoch, 'running')],
+      });
       this.later(meanMs * Math.exp(0.4 * this.normal() - 0.08), () => {
         run.endedMs = this.nowMs;
         const node = state.nodes.get(on);
         const now = state.tasks.get(id) as TaskEntry | undefined;
-        if (node === undefined || now === undefined || now.epoch !== epoch || now.nodeId !== on) return;
-        apply(this.nowMs, { type: 'report', nodeId: on, session: node.session, items: [item(id, epoch, 'succeeded')] });
+        if (node === undefined || now === undefined || now.epoch !== epoch || now.nodeId !== on)
+          return;
+        apply(this.nowMs, {
+          type: 'report',
+          nodeId: on,
+          session: node.session,
+          items: [item(id, epoch, 'succeeded')],
+        });
         this.place();
       });
     }
@@ -142,7 +207,13 @@ class Cluster {
   }
 }
 
-const isRight = ({ atMs, fromMs, toMs, startedMs }: Said & { readonly startedMs: number }): boolean => startedMs >= atMs + fromMs && startedMs <= atMs + toMs;
+const isRight = ({
+  atMs,
+  fromMs,
+  toMs,
+  startedMs,
+}: Said & { readonly startedMs: number }): boolean =>
+  startedMs >= atMs + fromMs && startedMs <= atMs + toMs;
 
 function simulateDay(seed: number): Cluster {
   const cluster = new Cluster(seed, 12, { cpuMillis: 4000, memoryMiB: 8000, slots: 16 });
@@ -160,7 +231,8 @@ function simulateDay(seed: number): Cluster {
   // In the middle of the backlog.
   cluster.later(9.6 * HOUR, () => cluster.loseNode('n3'));
   const ask = (): void => {
-    for (let tries = 0; tries < 8; tries++) cluster.ask(Math.max(1, cluster.made - Math.floor(random() * Math.max(20, cluster.pending))));
+    for (let tries = 0; tries < 8; tries++)
+      cluster.ask(Math.max(1, cluster.made - Math.floor(random() * Math.max(20, cluster.pending))));
     cluster.later(20_000, ask);
   };
   ask();
@@ -168,30 +240,43 @@ function simulateDay(seed: number): Cluster {
   return cluster;
 }
 
-t.test('four of five starts fall in the estimated range, on a day with varying load, three kinds of task, a backlog and a lost node', async (t) => {
-  for (const seed of [1, 2, 3]) {
-    const { judged: said } = simulateDay(seed);
-    t.ok(said.length > 300, `${said.length} estimates`);
-    const right = said.filter(isRight);
-    t.ok(right.length / said.length >= 0.8, `seed ${seed}: ${right.length} of ${said.length} lie in the range`);
-    t.ok(
-      said.every(({ fromMs, toMs }) => fromMs > 0 && toMs / fromMs <= 4),
-      'no range is wider than a factor of four',
-    );
-  }
-});
+t.test(
+  'four of five starts fall in the estimated range, on a day with varying load, three kinds of task, a backlog and a lost node',
+  async (t) => {
+    for (const seed of [1, 2, 3]) {
+      const { judged: said } = simulateDay(seed);
+      t.ok(said.length > 300, `${said.length} estimates`);
+      const right = said.filter(isRight);
+      t.ok(
+        right.length / said.length >= 0.8,
+        `seed ${seed}: ${right.length} of ${said.length} lie in the range`,
+      );
+      t.ok(
+        said.every(({ fromMs, toMs }) => fromMs > 0 && toMs / fromMs <= 4),
+        'no range is wider than a factor of four',
+      );
+    }
+  },
+);
 
 t.test('idle time before a burst does not lower the estimated speed of the queue', async (t) => {
   for (const meanMs of [5000, 20_000, 60_000]) {
     const cluster = new Cluster(7, 2, { cpuMillis: 4000, memoryMiB: 8000, slots: 4 });
-    const kind = { name: 'nap', resources: { cpuMillis: 100, memoryMiB: 10 }, meanMs, rate: 0, priority: 0 };
+    const kind = {
+      name: 'nap',
+      resources: { cpuMillis: 100, memoryMiB: 10 },
+      meanMs,
+      rate: 0,
+      priority: 0,
+    };
     const burst = (tasks: number) => (): void => {
       for (let at = 0; at < tasks; at++) cluster.submit(kind);
     };
     burst(60)();
     const againMs = 60 * meanMs;
     cluster.later(againMs, burst(500));
-    for (const ms of [1000, meanMs, 5 * meanMs, 20 * meanMs]) for (const number of [350, 450, 550]) cluster.later(againMs + ms, () => cluster.ask(number));
+    for (const ms of [1000, meanMs, 5 * meanMs, 20 * meanMs])
+      for (const number of [350, 450, 550]) cluster.later(againMs + ms, () => cluster.ask(number));
     cluster.runUntil(DAY);
     t.equal(cluster.judged.length, 12);
     t.same(
@@ -201,24 +286,41 @@ t.test('idle time before a burst does not lower the estimated speed of the queue
   }
 });
 
-t.test('there is no estimate with fewer than 20 similar starts, and the range is given in words', async (t) => {
-  const { state, apply } = bareAt();
-  apply(1, register('n', { capacity: { slots: 0 } }));
-  for (const id of ['a', 'b', 'c']) apply(40_000, submit(id));
-  const task = state.tasks.get(taskId('c')) as TaskEntry;
-  const runs = (many: number) =>
-    new Map([
+t.test(
+  'there is no estimate with fewer than 20 similar starts, and the range is given in words',
+  async (t) => {
+    const { state, apply } = bareAt();
+    apply(1, register('n', { capacity: { slots: 0 } }));
+    for (const id of ['a', 'b', 'c']) apply(40_000, submit(id));
+    const task = state.tasks.get(taskId('c')) as TaskEntry;
+    const runs = (many: number) =>
+      new Map([
+        [
+          similarityKey(task.requirement),
+          Array.from({ length: many }, (_, at) => ({
+            waitedFromMs: 0,
+            startedMs: 39_000 - 1000 * at,
+            endedMs: 40_000 - 1000 * at,
+          })),
+        ],
+      ]);
+    t.equal(estimateStart(state, task, task.requirement, runs(STARTS_MIN - 1), 40_000), null);
+    // 20 starts in 20 s, and two tasks ahead of this one.
+    t.same(estimateStart(state, task, task.requirement, runs(STARTS_MIN), 40_000), {
+      fromMs: 1500,
+      toMs: 6000,
+    });
+    const words = (from: number, to: number): string =>
+      startText({ fromMs: from * 1000, toMs: to * 1000 });
+    t.same(
+      [words(2, 8), words(20, 80), words(40, 160), words(240, 540), words(3000, 12_000)],
       [
-        similarityKey(task.requirement),
-        Array.from({ length: many }, (_, at) => ({ waitedFromMs: 0, startedMs: 39_000 - 1000 * at, endedMs: 40_000 - 1000 * at })),
+        'in a few seconds',
+        'in 20 to 80 seconds',
+        'in 0.5 to 3 minutes',
+        'in 4 to 9 minutes',
+        'in 1 to 3 hours',
       ],
-    ]);
-  t.equal(estimateStart(state, task, task.requirement, runs(STARTS_MIN - 1), 40_000), null);
-  // 20 starts in 20 s, and two tasks ahead of this one.
-  t.same(estimateStart(state, task, task.requirement, runs(STARTS_MIN), 40_000), { fromMs: 1500, toMs: 6000 });
-  const words = (from: number, to: number): string => startText({ fromMs: from * 1000, toMs: to * 1000 });
-  t.same(
-    [words(2, 8), words(20, 80), words(40, 160), words(240, 540), words(3000, 12_000)],
-    ['in a few seconds', 'in 20 to 80 seconds', 'in 0.5 to 3 minutes', 'in 4 to 9 minutes', 'in 1 to 3 hours'],
-  );
-});
+    );
+  },
+);

@@ -6,7 +6,12 @@ import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import type { Command, Outcome } from '../../../src/cluster/words/command.js';
 import { nodeId, revision, session } from '../../../src/cluster/words/ids.js';
 import { checkInvariants } from '../../invariants.js';
-import { type ClusterState, newState, type NodeEntry, type TaskEntry } from '../../../src/cluster/state/state.js';
+import {
+  type ClusterState,
+  newState,
+  type NodeEntry,
+  type TaskEntry,
+} from '../../../src/cluster/state/state.js';
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { newTasksOf } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
@@ -24,16 +29,27 @@ class Leader {
   /** Applies commands directly, bypassing the log. */
   apply(...commands: Command[]): Outcome[] {
     this.index++;
-    const { outcomes } = applyBlock(this.state, { atMs: this.index, commands }, revision(this.index), () => undefined);
+    const { outcomes } = applyBlock(
+      this.state,
+      { atMs: this.index, commands },
+      revision(this.index),
+      () => undefined,
+    );
     checkInvariants(this.state);
     return outcomes;
   }
 
-  /** Proposes a block, adding assignments for its new tasks and for the slots that its reports free. Returns the assigned pairs. */
+  /**
+   * Proposes a block, adding assignments for its new tasks and for the slots that its reports free.
+   * Returns the assigned pairs.
+   */
   propose(...commands: Command[]): string[] {
     const room = this.ahead.add(this.state, commands);
     const coming = newTasksOf(commands, this.state.nowMs);
-    const pairs = room || coming.length > 0 ? plan(this.state, 100, this.ahead, undefined, undefined, coming) : [];
+    const pairs =
+      room || coming.length > 0
+        ? plan(this.state, 100, this.ahead, undefined, undefined, coming)
+        : [];
     if (pairs.length > 0) {
       commands.push({ type: 'assign', pairs });
       this.ahead.complete(this.state, pairs, coming);
@@ -50,72 +66,116 @@ class Leader {
     return outcomes;
   }
 
-  report(node: string, ends: readonly (readonly [string, (typeof ENDS)[number] | 'running'])[]): Command {
+  report(
+    node: string,
+    ends: readonly (readonly [string, (typeof ENDS)[number] | 'running'])[],
+  ): Command {
     const at = this.state.nodes.get(nodeId(node));
-    const items = ends.map(([id, end]) => item(id, this.state.tasks.getForUpdate(id as never)?.epoch ?? 0, end));
+    const items = ends.map(([id, end]) =>
+      item(id, this.state.tasks.getForUpdate(id as never)?.epoch ?? 0, end),
+    );
     return { type: 'report', nodeId: nodeId(node), session: at?.session ?? session(0), items };
   }
 
   /** With no block in flight, the bookkeeping must be empty. */
   empty(): boolean {
-    for (const task of this.state.tasks.values()) if (this.ahead.assigns(task.queuedSeq)) return false;
-    for (const node of this.state.nodes.values()) if (this.ahead.usedBy(node) !== null) return false;
+    for (const task of this.state.tasks.values())
+      if (this.ahead.assigns(task.queuedSeq)) return false;
+    for (const node of this.state.nodes.values())
+      if (this.ahead.usedBy(node) !== null) return false;
     return true;
   }
 }
 
 const refused = (outcomes: readonly Outcome[]): number =>
-  outcomes.reduce((sum, outcome) => sum + (outcome.code === 'assigned' ? outcome.epochs.filter((given) => given === 0).length : 0), 0);
+  outcomes.reduce(
+    (sum, outcome) =>
+      sum +
+      (outcome.code === 'assigned' ? outcome.epochs.filter((given) => given === 0).length : 0),
+    0,
+  );
 
-t.test('a slot freed by a report is reassigned in the same block, even while earlier blocks are in flight', async (t) => {
-  const leader = new Leader();
-  leader.apply(register('n', { capacity: { slots: 2 } }), ...['a', 'b', 'c', 'd', 'e'].map((id) => submit(id)));
-  t.same(leader.propose(), [], 'a block without reports is left as it is');
-  leader.commit();
-  leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-  t.same(plan(leader.state, 100), [], 'full');
-  t.same(leader.propose(leader.report('n', [['a', 'running']])), [], 'a running report frees no slot');
-  t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['c:n']);
-  t.same(plan(leader.state, 100, leader.ahead), [], 'slots and tasks in flight are not assigned again');
-  t.same(leader.propose(leader.report('n', [['b', 'failed']])), ['d:n']);
-  t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
-  leader.commit();
-  for (const [tasks, free] of [
-    ['b,c', 0],
-    ['c,d', 0],
-  ] as const) {
-    t.equal(refused(leader.commit()), 0);
-    t.equal([...(leader.state.nodes.get(nodeId('n'))?.assigned.keys() ?? [])].join(), tasks);
-    t.equal(plan(leader.state, 100, leader.ahead).length, free);
-  }
-  t.ok(leader.empty());
-});
+t.test(
+  'a slot freed by a report is reassigned in the same block, even while earlier blocks are in flight',
+  async (t) => {
+    const leader = new Leader();
+    leader.apply(
+      register('n', { capacity: { slots: 2 } }),
+      ...['a', 'b', 'c', 'd', 'e'].map((id) => submit(id)),
+    );
+    t.same(leader.propose(), [], 'a block without reports is left as it is');
+    leader.commit();
+    leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+    t.same(plan(leader.state, 100), [], 'full');
+    t.same(
+      leader.propose(leader.report('n', [['a', 'running']])),
+      [],
+      'a running report frees no slot',
+    );
+    t.same(leader.propose(leader.report('n', [['a', 'succeeded']])), ['c:n']);
+    t.same(
+      plan(leader.state, 100, leader.ahead),
+      [],
+      'slots and tasks in flight are not assigned again',
+    );
+    t.same(leader.propose(leader.report('n', [['b', 'failed']])), ['d:n']);
+    t.equal(leader.state.counts.assigned, 2, 'a plan changes nothing');
+    leader.commit();
+    for (const [tasks, free] of [
+      ['b,c', 0],
+      ['c,d', 0],
+    ] as const) {
+      t.equal(refused(leader.commit()), 0);
+      t.equal([...(leader.state.nodes.get(nodeId('n'))?.assigned.keys() ?? [])].join(), tasks);
+      t.equal(plan(leader.state, 100, leader.ahead).length, free);
+    }
+    t.ok(leader.empty());
+  },
+);
 
-t.test('a task is assigned in the block that submits it, after the tasks already waiting', async (t) => {
-  const leader = new Leader();
-  leader.apply(register('n', { capacity: { slots: 3 } }), register('m', { capacity: { slots: 1 }, labels: { gpu: 'a' } }), submit('waits'));
-  const gpu = { constraints: [{ label: 'gpu', operator: 'exists' }] } as const;
-  t.same(leader.propose(submit('a'), submit('b', gpu), submit('c', { priority: 1 })), ['c:n', 'waits:m', 'a:n'], 'b finds no room left');
-  t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
-  t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
-  t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
-  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
-    'a assigned',
-    'b pending',
-    'c assigned',
-    'd assigned',
-    'e pending',
-    'waits assigned',
-  ]);
-  t.ok(leader.empty());
-});
+t.test(
+  'a task is assigned in the block that submits it, after the tasks already waiting',
+  async (t) => {
+    const leader = new Leader();
+    leader.apply(
+      register('n', { capacity: { slots: 3 } }),
+      register('m', { capacity: { slots: 1 }, labels: { gpu: 'a' } }),
+      submit('waits'),
+    );
+    const gpu = { constraints: [{ label: 'gpu', operator: 'exists' }] } as const;
+    t.same(
+      leader.propose(submit('a'), submit('b', gpu), submit('c', { priority: 1 })),
+      ['c:n', 'waits:m', 'a:n'],
+      'b finds no room left',
+    );
+    t.same(leader.propose(submit('d'), submit('e')), ['d:n'], 'slots in flight count as used');
+    t.equal(leader.state.counts.assigned, 0, 'a plan changes nothing');
+    t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
+    t.same(
+      [...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(),
+      ['a assigned', 'b pending', 'c assigned', 'd assigned', 'e pending', 'waits assigned'],
+    );
+    t.ok(leader.empty());
+  },
+);
 
 t.test('a task that may not start yet is not assigned in its block', async (t) => {
   const leader = new Leader();
-  leader.apply(register('n', { capacity: { slots: 9 } }), { type: 'pause', handler: 'paused' }, submit('known'));
+  leader.apply(
+    register('n', { capacity: { slots: 9 } }),
+    { type: 'pause', handler: 'paused' },
+    submit('known'),
+  );
   const later = leader.state.nowMs + 1000;
-  t.same(leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { notBefore: later })), []);
-  t.same(leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })), ['known:n'], 'its handler is paused');
+  t.same(
+    leader.propose(submit('delayed', { delay: 5 }), submit('tomorrow', { notBefore: later })),
+    [],
+  );
+  t.same(
+    leader.propose(submit('held', { run: { type: 'handler', name: 'paused' } })),
+    ['known:n'],
+    'its handler is paused',
+  );
   t.same(leader.propose(submit('known')), [], 'a repeated submit is not assigned again');
   t.same(leader.propose(submit('twice'), submit('twice')), ['twice:n', 'twice:n']);
   const outcomes = [...leader.commit(), ...leader.commit(), ...leader.commit(), ...leader.commit()];
@@ -125,86 +185,148 @@ t.test('a task that may not start yet is not assigned in its block', async (t) =
 
 t.test('a wrong prediction costs only one refused pair', async (t) => {
   const leader = new Leader();
-  leader.apply(register('n', { capacity: { slots: 1 } }), ...['a', 'b', 'c'].map((id) => submit(id)));
+  leader.apply(
+    register('n', { capacity: { slots: 1 } }),
+    ...['a', 'b', 'c'].map((id) => submit(id)),
+  );
   leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
   const said = leader.report('n', [['a', 'succeeded']]);
   t.same(leader.propose(said), ['b:n']);
   t.same(leader.propose(said), ['c:n'], 'the planner cannot tell that a report is a duplicate');
   t.equal(refused(leader.commit()), 0);
   t.equal(refused(leader.commit()), 1);
-  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), ['b assigned', 'c pending']);
+  t.same([...leader.state.tasks.values()].map(({ spec, state }) => `${spec.id} ${state}`).sort(), [
+    'b assigned',
+    'c pending',
+  ]);
   t.ok(leader.empty());
 
   const old = leader.report('n', [['b', 'succeeded']]);
   const { epoch } = leader.state.tasks.getForUpdate('b' as never) as TaskEntry;
   leader.apply(register('n', { capacity: { slots: 1 }, held: [['b', epoch]] }));
   t.same(leader.propose(old), [], 'a report from an old session');
-  t.same(leader.propose(leader.report('nobody', [['b', 'succeeded']])), [], 'a report from an unknown node');
+  t.same(
+    leader.propose(leader.report('nobody', [['b', 'succeeded']])),
+    [],
+    'a report from an unknown node',
+  );
   const { session: of } = leader.state.nodes.get(nodeId('n')) as NodeEntry;
-  t.same(leader.propose({ type: 'report', nodeId: nodeId('n'), session: of, items: [item('b', epoch - 1, 'succeeded')] }), [], 'a report for an old attempt');
+  t.same(
+    leader.propose({
+      type: 'report',
+      nodeId: nodeId('n'),
+      session: of,
+      items: [item('b', epoch - 1, 'succeeded')],
+    }),
+    [],
+    'a report for an old attempt',
+  );
   while (leader.flight.length > 0) leader.commit();
   t.equal(leader.state.tasks.getForUpdate('b' as never)?.state, 'assigned');
   t.ok(leader.empty());
 });
 
-t.test('the prediction for a block that never reached the log is undone, in any order', async (t) => {
-  const leader = new Leader();
-  leader.apply(register('n', { capacity: { slots: 2 } }), ...['a', 'b', 'c', 'd'].map((id) => submit(id)));
-  leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-  leader.propose(leader.report('n', [['a', 'succeeded']]));
-  leader.propose(leader.report('n', [['b', 'succeeded']]));
-  const last = leader.flight.pop() as Command[];
-  leader.ahead.remove(last);
-  leader.ahead.remove(last);
-  t.same(leader.propose(leader.report('n', [['b', 'succeeded']])), ['d:n'], 'the task can be assigned again');
-  t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
-  t.ok(leader.empty());
-});
-
-t.test('random pipelines: right predictions are all accepted and fill as much as planning after each commit; wrong ones leave the state valid', async (t) => {
-  let pairs = 0;
-  let wrong = 0;
-  const move = fc.record({ node: fc.nat(2), ends: fc.array(fc.nat(9), { maxLength: 3 }), depth: fc.nat(3), noise: fc.nat(19), more: fc.nat(3) });
-  const run = (noisy: boolean) => (slots: readonly number[], moves: readonly (typeof move extends fc.Arbitrary<infer Value> ? Value : never)[]) => {
+t.test(
+  'the prediction for a block that never reached the log is undone, in any order',
+  async (t) => {
     const leader = new Leader();
-    let next = 0;
-    const more = (count: number): Command[] =>
-      Array.from({ length: count }, () => submit(`t${next++}`, { priority: next % 3, resources: { slots: 1 + (next % 2) } }));
-    leader.apply(...slots.map((count, at) => register(`n${at}`, { capacity: { slots: count + 1 } })), ...more(12));
+    leader.apply(
+      register('n', { capacity: { slots: 2 } }),
+      ...['a', 'b', 'c', 'd'].map((id) => submit(id)),
+    );
     leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
-    /** Reported already, not applied yet. */
-    const said = new Set<string>();
-    for (const { node, ends, depth, noise, more: added } of moves) {
-      const name = `n${node}`;
-      const on = [...(leader.state.nodes.get(nodeId(name))?.assigned.keys() ?? [])].filter((id) => noisy || !said.has(id));
-      const picked = [...new Set(ends.flatMap((pick) => on[pick % Math.max(1, on.length)] ?? []))];
-      for (const id of picked) said.add(id);
-      const commands: Command[] = [
-        leader.report(
-          name,
-          picked.map((id, at) => [id, noisy ? (ENDS[(at + noise) % ENDS.length] as 'failed') : 'succeeded']),
-        ),
-      ];
-      if (noisy && noise === 0) commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: true });
-      if (noisy && noise === 1) commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: false });
-      if (noisy && noise === 2) commands.unshift({ type: 'cancel', taskId: `t${next - 1}` as never, reason: '' });
-      if (noisy && noise === 3) commands.unshift(register(name, { incarnation: `i${next}`, capacity: { slots: 2 } }));
-      if (noisy && noise === 4) commands.unshift({ type: 'removeNode', nodeId: nodeId(name) });
-      if (noisy && noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
-      pairs += leader.propose(...commands, ...more(added)).length;
-      while (leader.flight.length > depth) {
-        const lost = refused(leader.commit());
-        if (noisy) wrong += lost;
-        else assert.equal(lost, 0, 'each pair fits');
-      }
-    }
-    while (leader.flight.length > 0) leader.commit();
-    assert.ok(leader.empty(), 'nothing is kept for nobody');
-    assert.deepEqual(plan(leader.state, 100, leader.ahead), plan(leader.state, 100));
-  };
-  const lives = [fc.tuple(fc.nat(4), fc.nat(4), fc.nat(4)), fc.array(move, { minLength: 1, maxLength: 30, size: 'max' })] as const;
-  fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
-  t.ok(pairs > 1000, `${pairs} pairs`);
-  fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 300 });
-  t.ok(wrong > 100, `${wrong} wrong predictions`);
-});
+    leader.propose(leader.report('n', [['a', 'succeeded']]));
+    leader.propose(leader.report('n', [['b', 'succeeded']]));
+    const last = leader.flight.pop() as Command[];
+    leader.ahead.remove(last);
+    leader.ahead.remove(last);
+    t.same(
+      leader.propose(leader.report('n', [['b', 'succeeded']])),
+      ['d:n'],
+      'the task can be assigned again',
+    );
+    t.equal(refused([...leader.commit(), ...leader.commit()]), 0);
+    t.ok(leader.empty());
+  },
+);
+
+t.test(
+  'random pipelines: right predictions are all accepted and fill as much as planning after each commit; wrong ones leave the state valid',
+  async (t) => {
+    let pairs = 0;
+    let wrong = 0;
+    const move = fc.record({
+      node: fc.nat(2),
+      ends: fc.array(fc.nat(9), { maxLength: 3 }),
+      depth: fc.nat(3),
+      noise: fc.nat(19),
+      more: fc.nat(3),
+    });
+    const run =
+      (noisy: boolean) =>
+      (
+        slots: readonly number[],
+        moves: readonly (typeof move extends fc.Arbitrary<infer Value> ? Value : never)[],
+      ) => {
+        const leader = new Leader();
+        let next = 0;
+        const more = (count: number): Command[] =>
+          Array.from({ length: count }, () =>
+            submit(`t${next++}`, { priority: next % 3, resources: { slots: 1 + (next % 2) } }),
+          );
+        leader.apply(
+          ...slots.map((count, at) => register(`n${at}`, { capacity: { slots: count + 1 } })),
+          ...more(12),
+        );
+        leader.apply({ type: 'assign', pairs: plan(leader.state, 100) });
+        /** Reported already, not applied yet. */
+        const said = new Set<string>();
+        for (const { node, ends, depth, noise, more: added } of moves) {
+          const name = `n${node}`;
+          const on = [...(leader.state.nodes.get(nodeId(name))?.assigned.keys() ?? [])].filter(
+            (id) => noisy || !said.has(id),
+          );
+          const picked = [
+            ...new Set(ends.flatMap((pick) => on[pick % Math.max(1, on.length)] ?? [])),
+          ];
+          for (const id of picked) said.add(id);
+          const commands: Command[] = [
+            leader.report(
+              name,
+              picked.map((id, at) => [
+                id,
+                noisy ? (ENDS[(at + noise) % ENDS.length] as 'failed') : 'succeeded',
+              ]),
+            ),
+          ];
+          if (noisy && noise === 0)
+            commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: true });
+          if (noisy && noise === 1)
+            commands.unshift({ type: 'setDraining', nodeId: nodeId(name), draining: false });
+          if (noisy && noise === 2)
+            commands.unshift({ type: 'cancel', taskId: `t${next - 1}` as never, reason: '' });
+          if (noisy && noise === 3)
+            commands.unshift(register(name, { incarnation: `i${next}`, capacity: { slots: 2 } }));
+          if (noisy && noise === 4) commands.unshift({ type: 'removeNode', nodeId: nodeId(name) });
+          if (noisy && noise === 5) commands.push({ type: 'assign', pairs: plan(leader.state, 2) });
+          pairs += leader.propose(...commands, ...more(added)).length;
+          while (leader.flight.length > depth) {
+            const lost = refused(leader.commit());
+            if (noisy) wrong += lost;
+            else assert.equal(lost, 0, 'each pair fits');
+          }
+        }
+        while (leader.flight.length > 0) leader.commit();
+        assert.ok(leader.empty(), 'nothing is kept for nobody');
+        assert.deepEqual(plan(leader.state, 100, leader.ahead), plan(leader.state, 100));
+      };
+    const lives = [
+      fc.tuple(fc.nat(4), fc.nat(4), fc.nat(4)),
+      fc.array(move, { minLength: 1, maxLength: 30, size: 'max' }),
+    ] as const;
+    fc.assert(fc.property(...lives, run(false)), { seed: 5, numRuns: 200 });
+    t.ok(pairs > 1000, `${pairs} pairs`);
+    fc.assert(fc.property(...lives, run(true)), { seed: 6, numRuns: 300 });
+    t.ok(wrong > 100, `${wrong} wrong predictions`);
+  },
+);

@@ -8,9 +8,21 @@ import { applyBlock } from '../../../src/cluster/rules/apply.js';
 import type { Command } from '../../../src/cluster/words/command.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Needs } from '../../../src/cluster/state/entries.js';
-import { hasRoom, satisfies, satisfiesAll, mayRun, addUsage } from '../../../src/cluster/state/fit.js';
+import {
+  hasRoom,
+  satisfies,
+  satisfiesAll,
+  mayRun,
+  addUsage,
+} from '../../../src/cluster/state/fit.js';
 import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
-import { type Constraint, type DeviceCounts, NO_DEVICES, NO_SECRETS, type Resources } from '../../../src/cluster/words/model.js';
+import {
+  type Constraint,
+  type DeviceCounts,
+  NO_DEVICES,
+  NO_SECRETS,
+  type Resources,
+} from '../../../src/cluster/words/model.js';
 import { type ClusterState, newState, type TaskEntry } from '../../../src/cluster/state/state.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { whyNot } from '../../../src/scheduler/filters.js';
@@ -19,7 +31,8 @@ import { nodeView } from '../../../src/cluster/rules/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
 import { Cluster, register, submit } from '../cluster/kit.js';
 
-const into = (c: Cluster, pairsMax = 1000) => plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);
+const into = (c: Cluster, pairsMax = 1000) =>
+  plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);
 
 t.test('tasks are placed by priority and then by age, whatever their requirements', async (t) => {
   const c = new Cluster();
@@ -45,12 +58,21 @@ t.test('load spreads: each task goes to the node with the largest share left', a
   c.register('small', { capacity: { slots: 2, cpuMillis: 0, memoryMiB: 0 } });
   c.register('large', { capacity: { slots: 4, cpuMillis: 0, memoryMiB: 0 } });
   for (let i = 0; i < 8; i++) c.submit(`t${i}`);
-  t.same(into(c), ['t0:small', 't1:large', 't2:large', 't3:small', 't4:large', 't5:large'], 'on a tie, the node that registered first wins');
+  t.same(
+    into(c),
+    ['t0:small', 't1:large', 't2:large', 't3:small', 't4:large', 't5:large'],
+    'on a tie, the node that registered first wins',
+  );
   const tight = new Cluster();
   tight.register('cpu', { capacity: { slots: 10, cpuMillis: 1000, memoryMiB: 1000 } });
   tight.register('memory', { capacity: { slots: 10, cpuMillis: 2000, memoryMiB: 500 } });
-  for (let i = 0; i < 5; i++) tight.submit(`t${i}`, { resources: { cpuMillis: 500, memoryMiB: 100 } });
-  t.same(into(tight), ['t0:cpu', 't1:memory', 't2:memory', 't3:cpu', 't4:memory'], "a node's scarcest resource decides");
+  for (let i = 0; i < 5; i++)
+    tight.submit(`t${i}`, { resources: { cpuMillis: 500, memoryMiB: 100 } });
+  t.same(
+    into(tight),
+    ['t0:cpu', 't1:memory', 't2:memory', 't3:cpu', 't4:memory'],
+    "a node's scarcest resource decides",
+  );
 });
 
 t.test('a plan accounts for its own assignments, across different requirements', async (t) => {
@@ -66,8 +88,10 @@ t.test('a plan accounts for its own assignments, across different requirements',
 
 t.test('a task that fits nowhere does not block others', async (t) => {
   const c = new Cluster();
-  for (let i = 0; i < 20; i++) c.submit(`huge${i}`, { priority: 9, resources: { memoryMiB: 9_000_000 } });
-  for (let i = 0; i < 20; i++) c.submit(`nowhere${i}`, { priority: 9, constraints: [{ label: 'moon', operator: 'exists' }] });
+  for (let i = 0; i < 20; i++)
+    c.submit(`huge${i}`, { priority: 9, resources: { memoryMiB: 9_000_000 } });
+  for (let i = 0; i < 20; i++)
+    c.submit(`nowhere${i}`, { priority: 9, constraints: [{ label: 'moon', operator: 'exists' }] });
   c.submit('large', { priority: 8, resources: { slots: 3 } });
   c.submit('larger', { priority: 8, resources: { slots: 4 } });
   c.submit('plain');
@@ -75,31 +99,51 @@ t.test('a task that fits nowhere does not block others', async (t) => {
   t.same(into(c), ['large:n', 'plain:n']);
 });
 
-t.test('the oldest task still goes first after hundreds are requeued from many nodes and some are removed', async (t) => {
-  const state = newState();
-  let index = 0;
-  const apply = (...commands: Command[]) => {
-    applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
-    checkInvariants(state);
-  };
-  const ids = Array.from({ length: 400 }, (_, i) => `t${i}`);
-  const nodes = Array.from({ length: 20 }, (_, i) => `n${i}`);
-  apply(...ids.map((id) => submit(id)), ...nodes.map((id) => register(id, { capacity: { slots: 20 } })));
-  apply({ type: 'assign', pairs: ids.map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(`n${(i * 7) % 20}`) })) });
-  t.equal(state.counts.assigned, 400);
-  apply(...ids.map((id) => submit(`later-${id}`)));
-  // In an order that has nothing to do with age.
-  for (let i = 0; i < 20; i++) {
-    const node = state.nodes.get(nodeId(`n${(i * 13 + 5) % 20}`));
-    apply({ type: 'loseNode', nodeId: node?.id as never, session: node?.session as never, reason: 'silent' });
-    apply({ type: 'cancel', taskId: taskId(`t${i * 20 + (i % 3)}`), reason: 'leaves from within the heap' });
-  }
-  apply(register('big', { capacity: { slots: 10_000 } }));
-  const planned = plan(state, 10_000).map((pair) => pair.taskId as string);
-  const left = [...ids, ...ids.map((id) => `later-${id}`)].filter((id) => state.tasks.has(taskId(id)));
-  t.equal(left.length, 780);
-  t.same(planned, left);
-});
+t.test(
+  'the oldest task still goes first after hundreds are requeued from many nodes and some are removed',
+  async (t) => {
+    const state = newState();
+    let index = 0;
+    const apply = (...commands: Command[]) => {
+      applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
+      checkInvariants(state);
+    };
+    const ids = Array.from({ length: 400 }, (_, i) => `t${i}`);
+    const nodes = Array.from({ length: 20 }, (_, i) => `n${i}`);
+    apply(
+      ...ids.map((id) => submit(id)),
+      ...nodes.map((id) => register(id, { capacity: { slots: 20 } })),
+    );
+    apply({
+      type: 'assign',
+      pairs: ids.map((id, i) => ({ taskId: taskId(id), nodeId: nodeId(`n${(i * 7) % 20}`) })),
+    });
+    t.equal(state.counts.assigned, 400);
+    apply(...ids.map((id) => submit(`later-${id}`)));
+    // In an order that has nothing to do with age.
+    for (let i = 0; i < 20; i++) {
+      const node = state.nodes.get(nodeId(`n${(i * 13 + 5) % 20}`));
+      apply({
+        type: 'loseNode',
+        nodeId: node?.id as never,
+        session: node?.session as never,
+        reason: 'silent',
+      });
+      apply({
+        type: 'cancel',
+        taskId: taskId(`t${i * 20 + (i % 3)}`),
+        reason: 'leaves from within the heap',
+      });
+    }
+    apply(register('big', { capacity: { slots: 10_000 } }));
+    const planned = plan(state, 10_000).map((pair) => pair.taskId as string);
+    const left = [...ids, ...ids.map((id) => `later-${id}`)].filter((id) =>
+      state.tasks.has(taskId(id)),
+    );
+    t.equal(left.length, 780);
+    t.same(planned, left);
+  },
+);
 
 t.test('a plan uses only ready nodes, and only tasks that are due', async (t) => {
   const c = new Cluster();
@@ -146,7 +190,12 @@ t.test('label constraints match according to their operators', async (t) => {
     ['toString', 'exists', [], false],
     ['toString', 'notExists', [], true],
   ];
-  for (const [label, operator, values, kept] of table) t.equal(satisfies(labels, { label, operator, values }), kept, `${label} ${operator} [${values}]`);
+  for (const [label, operator, values, kept] of table)
+    t.equal(
+      satisfies(labels, { label, operator, values }),
+      kept,
+      `${label} ${operator} [${values}]`,
+    );
   t.equal(satisfiesAll(labels, []), true);
   t.equal(
     satisfiesAll(labels, [
@@ -160,7 +209,11 @@ t.test('label constraints match according to their operators', async (t) => {
 
 t.test('tasks bound to hosts find them through the index of labels', async (t) => {
   const c = new Cluster();
-  for (let i = 0; i < 12; i++) c.register(`n${i}`, { labels: { host: `h${i}`, zone: i % 2 === 0 ? 'even' : 'odd' }, capacity: { slots: 2 } });
+  for (let i = 0; i < 12; i++)
+    c.register(`n${i}`, {
+      labels: { host: `h${i}`, zone: i % 2 === 0 ? 'even' : 'odd' },
+      capacity: { slots: 2 },
+    });
   const bound = (id: string, constraints: Constraint[]) => c.submit(id, { constraints });
   bound('a', [{ label: 'host', operator: 'in', values: ['h7'] }]);
   bound('b', [{ label: 'host', operator: 'in', values: ['h7', 'h7'] }]);
@@ -182,18 +235,29 @@ t.test('tasks bound to hosts find them through the index of labels', async (t) =
 
 /** A naive reference scheduler that tries every task on every node. */
 function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
-  const left = new Map([...state.nodes.values()].map((node) => [node, { ...node, used: { ...node.used }, usedDevices: new Map(node.usedDevices) }]));
-  const pending = [...state.tasks.values()].filter((task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs);
+  const left = new Map(
+    [...state.nodes.values()].map((node) => [
+      node,
+      { ...node, used: { ...node.used }, usedDevices: new Map(node.usedDevices) },
+    ]),
+  );
+  const pending = [...state.tasks.values()].filter(
+    (task) => task.state === 'pending' && task.backoffUntilMs <= state.nowMs,
+  );
   pending.sort((a, b) => b.spec.priority - a.spec.priority || a.queuedSeq - b.queuedSeq);
   const share = ({ capacity, used }: { capacity: Resources; used: Resources }): number =>
     Math.min(
       1,
-      ...(['cpuMillis', 'memoryMiB', 'slots'] as const).filter((name) => capacity[name] > 0).map((name) => (capacity[name] - used[name]) / capacity[name]),
+      ...(['cpuMillis', 'memoryMiB', 'slots'] as const)
+        .filter((name) => capacity[name] > 0)
+        .map((name) => (capacity[name] - used[name]) / capacity[name]),
     );
   const pairs: Pair[] = [];
   for (const task of pending) {
     if (pairs.length >= pairsMax) break;
-    const [best] = [...left.values()].filter((node) => mayRun(node, task.spec)).sort((a, b) => share(b) - share(a) || a.session - b.session);
+    const [best] = [...left.values()]
+      .filter((node) => mayRun(node, task.spec))
+      .sort((a, b) => share(b) - share(a) || a.session - b.session);
     if (best === undefined) continue;
     addUsage(best, task.spec, 1);
     pairs.push({ taskId: task.spec.id, nodeId: best.id });
@@ -204,7 +268,11 @@ function plainPlan(state: ClusterState, pairsMax: number): Pair[] {
 const amount = fc.constantFrom(0, 0, 1, 2, 3);
 const anyTask = fc.record({
   priority: fc.constantFrom(0, 0, 0, 1, -1),
-  resources: fc.record({ cpuMillis: amount, memoryMiB: amount, slots: fc.constantFrom(0, 1, 1, 1, 2) }),
+  resources: fc.record({
+    cpuMillis: amount,
+    memoryMiB: amount,
+    slots: fc.constantFrom(0, 1, 1, 1, 2),
+  }),
   zone: fc.constantFrom('', '', 'a', 'b', 'a,b', '!a'),
   devices: fc.constantFrom<DeviceCounts>(NO_DEVICES, NO_DEVICES, { gpu: 1 }, { gpu: 2, fpga: 1 }),
   secrets: fc.constantFrom<readonly string[]>(NO_SECRETS, NO_SECRETS, ['A'], ['A', 'B']),
@@ -212,7 +280,11 @@ const anyTask = fc.record({
 const anyNode = fc.record({
   capacity: fc.record({ cpuMillis: fc.nat(40), memoryMiB: fc.nat(40), slots: fc.nat(40) }),
   zone: fc.constantFrom('a', 'b', 'c'),
-  devices: fc.constantFrom({}, { gpu: ['0', '1', '2'] }, { gpu: ['0', '1', '2', '3', '4'], fpga: ['x'] }),
+  devices: fc.constantFrom(
+    {},
+    { gpu: ['0', '1', '2'] },
+    { gpu: ['0', '1', '2', '3', '4'], fpga: ['x'] },
+  ),
   secrets: fc.constantFrom([], ['A'], ['A', 'B']),
   draining: fc.nat(5),
 });
@@ -231,21 +303,39 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
         const tasks = picks.map((pick) => kinds[pick % kinds.length] as (typeof kinds)[number]);
         const state = newState();
         let index = 0;
-        const apply = (...commands: Command[]) => applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
+        const apply = (...commands: Command[]) =>
+          applyBlock(state, { atMs: ++index, commands }, revision(index), () => undefined);
         const zoneOf = (zone: string): Constraint[] => {
           if (zone === '') return [];
           return zone.startsWith('!')
             ? [{ label: 'zone', operator: 'notIn', values: [zone.slice(1)] }]
             : [{ label: 'zone', operator: 'in', values: zone.split(',') }];
         };
-        apply(...nodes.map(({ capacity, zone, devices, secrets }, i) => register(`n${i}`, { capacity, devices, secrets, labels: { zone } })));
-        nodes.forEach(({ draining }, i) => void (draining === 0 && apply({ type: 'setDraining', nodeId: nodeId(`n${i}`), draining: true })));
-        apply(...tasks.map(({ zone, ...task }, i) => submit(`t${i}`, { ...task, constraints: zoneOf(zone) })));
+        apply(
+          ...nodes.map(({ capacity, zone, devices, secrets }, i) =>
+            register(`n${i}`, { capacity, devices, secrets, labels: { zone } }),
+          ),
+        );
+        nodes.forEach(
+          ({ draining }, i) =>
+            void (
+              draining === 0 &&
+              apply({ type: 'setDraining', nodeId: nodeId(`n${i}`), draining: true })
+            ),
+        );
+        apply(
+          ...tasks.map(({ zone, ...task }, i) =>
+            submit(`t${i}`, { ...task, constraints: zoneOf(zone) }),
+          ),
+        );
         for (let round = 0; round < 4; round++) {
           const planned = plan(state, pairsMax);
           assert.deepEqual(planned, plainPlan(state, pairsMax));
           const [outcome] = apply({ type: 'assign', pairs: planned }).outcomes;
-          assert.ok(outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0), 'each pair fits');
+          assert.ok(
+            outcome?.code === 'assigned' && outcome.epochs.every((given) => given > 0),
+            'each pair fits',
+          );
           placed += planned.length;
           // Requeue some tasks, which are older than the waiting ones, and remove some.
           for (const task of [...state.tasks.values()].filter(({ nodeId: on }) => on !== null)) {
@@ -254,7 +344,10 @@ t.test('the plan equals that of a naive scheduler, and all its pairs are accepte
             const node = task.nodeId === null ? undefined : state.nodes.get(task.nodeId);
             if (node === undefined) continue;
             const { id, session: of, capacity, labels, devices, secrets } = node;
-            apply({ type: 'loseNode', nodeId: id, session: of, reason: 'random' }, register(id, { capacity, labels, devices, secrets }));
+            apply(
+              { type: 'loseNode', nodeId: id, session: of, reason: 'random' },
+              register(id, { capacity, labels, devices, secrets }),
+            );
           }
         }
       },
@@ -270,15 +363,33 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
   fc.assert(
     fc.property(
       anyTask,
-      fc.oneof({ weight: 9, arbitrary: anyNode }, { weight: 1, arbitrary: anyNode.map((node) => ({ ...node, capacity: nothing })) }),
+      fc.oneof(
+        { weight: 9, arbitrary: anyNode },
+        { weight: 1, arbitrary: anyNode.map((node) => ({ ...node, capacity: nothing })) },
+      ),
       fc.record({ cpuMillis: amount, memoryMiB: amount, slots: amount }),
       fc.constantFrom('ready', 'draining', 'lost'),
-      fc.constantFrom(null, { programs: true, handlers: ['a'] }, { programs: false, handlers: ['a', 'b'] }),
+      fc.constantFrom(
+        null,
+        { programs: true, handlers: ['a'] },
+        { programs: false, handlers: ['a', 'b'] },
+      ),
       fc.constantFrom<Needs['run']>({ type: 'exec' }, { type: 'handler', name: 'b' }),
       fc.nat(2),
       (task, { capacity, zone, devices, secrets }, used, state, runs, run, gpus) => {
-        const constraints: Constraint[] = task.zone === '' ? [] : [{ label: 'zone', operator: 'in', values: [task.zone] }];
-        const offer = { id: nodeId('n'), labels: { zone }, capacity, used, state, runs, devices, secrets, usedDevices: new Map([['gpu', gpus]]) };
+        const constraints: Constraint[] =
+          task.zone === '' ? [] : [{ label: 'zone', operator: 'in', values: [task.zone] }];
+        const offer = {
+          id: nodeId('n'),
+          labels: { zone },
+          capacity,
+          used,
+          state,
+          runs,
+          devices,
+          secrets,
+          usedDevices: new Map([['gpu', gpus]]),
+        };
         const node = offer as unknown as Parameters<typeof mayRun>[0];
         const needs: Needs = { ...task, constraints, run };
         const reasons = whyNot(node, needs);
@@ -287,8 +398,11 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
           assert.ok(detail.length > 10);
         }
         assert.equal(reasons.length === 0, mayRun(node, needs));
-        const room = !reasons.some(({ code }) => /(cpu|memory|slots)(Busy|Insufficient)|OffersNothing/.test(code));
-        if (state !== 'lost' || capacity.slots > 0) assert.equal(hasRoom(node, task.resources), room);
+        const room = !reasons.some(({ code }) =>
+          /(cpu|memory|slots)(Busy|Insufficient)|OffersNothing/.test(code),
+        );
+        if (state !== 'lost' || capacity.slots > 0)
+          assert.equal(hasRoom(node, task.resources), room);
       },
     ),
     { seed: 12, numRuns: 2000 },
@@ -315,13 +429,31 @@ t.test('explain and plan use the same rules (P5)', async (t) => {
 t.test('explain says why a task waits, and what would help', async (t) => {
   const c = new Cluster();
   const why = (id: string) => explain(c.state, c.task(id));
-  c.submit('a', { constraints: [{ label: 'zone', operator: 'in', values: ['x', 'y'] }], backoffMs: 40 });
-  t.match(why('a'), { state: 'pending', summary: /No node is registered/, unblock: [/Start a worker/], nodes: [] });
+  c.submit('a', {
+    constraints: [{ label: 'zone', operator: 'in', values: ['x', 'y'] }],
+    backoffMs: 40,
+  });
+  t.match(why('a'), {
+    state: 'pending',
+    summary: /No node is registered/,
+    unblock: [/Start a worker/],
+    nodes: [],
+  });
   c.register('n', { labels: { zone: 'z' } });
-  t.match(why('a').nodes, [{ nodeId: 'n', fits: false, reasons: [{ code: 'labelMismatch', detail: 'wanted zone in [x, y], has zone=z' }] }]);
+  t.match(why('a').nodes, [
+    {
+      nodeId: 'n',
+      fits: false,
+      reasons: [{ code: 'labelMismatch', detail: 'wanted zone in [x, y], has zone=z' }],
+    },
+  ]);
   t.match(why('a').unblock, [/Give node n or another one the labels .* zone in \[x, y\]/]);
   c.register('n', { labels: { zone: 'x' }, capacity: { slots: 1 } });
-  t.match(why('a'), { summary: /1 node of 1 could run it now/, unblock: [/Nothing is needed/], nodes: [{ fits: true, reasons: [] }] });
+  t.match(why('a'), {
+    summary: /1 node of 1 could run it now/,
+    unblock: [/Nothing is needed/],
+    nodes: [{ fits: true, reasons: [] }],
+  });
   c.place();
   t.match(why('a').summary, /Assigned to node n \(attempt 1 of 3, epoch 1\)/);
   c.report('a', 'running');
@@ -330,18 +462,31 @@ t.test('explain says why a task waits, and what would help', async (t) => {
   t.match(why('b'), {
     summary: /could run it when other tasks end/,
     unblock: [/Wait until tasks on node n/],
-    nodes: [{ reasons: [{ code: 'slotsBusy', detail: 'needs 1 slot, 0 free of 1: busy with other tasks' }] }],
+    nodes: [
+      {
+        reasons: [
+          { code: 'slotsBusy', detail: 'needs 1 slot, 0 free of 1: busy with other tasks' },
+        ],
+      },
+    ],
   });
   c.report('a', 'failed', { exitCode: 3 });
   c.wait(10).one({ type: 'tick' }, 'ok');
   t.match(why('a'), {
-    summary: /after 1 attempt of 3: the last one ended failed \(exit code 3\)\. It waits until 1000040 \(the backoff after its last attempt\)/,
+    summary:
+      /after 1 attempt of 3: the last one ended failed \(exit code 3\)\. It waits until 1000040 \(the backoff after its last attempt\)/,
     unblock: [/Wait until 1000040/],
   });
   c.submit('later', { notBefore: c.atMs + 70, startBefore: c.atMs + 80 });
-  t.match(why('later'), { summary: /It waits until 1000080 \(its notBefore\)\. It fails if it has not begun by 1000090/, unblock: [/Wait until 1000080/] });
+  t.match(why('later'), {
+    summary: /It waits until 1000080 \(its notBefore\)\. It fails if it has not begun by 1000090/,
+    unblock: [/Wait until 1000080/],
+  });
   c.submit('delayed', { delay: 70, endBefore: c.atMs + 100 });
-  t.match(why('delayed'), { summary: /It waits until 1000080 \(its delay\)\. It fails if it has not ended by 1000110/, unblock: [/Wait until 1000080/] });
+  t.match(why('delayed'), {
+    summary: /It waits until 1000080 \(its delay\)\. It fails if it has not ended by 1000110/,
+    unblock: [/Wait until 1000080/],
+  });
   c.submit('huge', { resources: { memoryMiB: 1_000_000 } });
   t.match(why('huge'), {
     summary: /None of 1 node can run it/,
@@ -349,31 +494,66 @@ t.test('explain says why a task waits, and what would help', async (t) => {
     nodes: [{ reasons: [{ code: 'memoryInsufficient' }] }],
   });
   c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
-  t.match(why('b'), { unblock: [/Undrain node n/], nodes: [{ reasons: [{ code: 'nodeDraining' }] }] });
+  t.match(why('b'), {
+    unblock: [/Undrain node n/],
+    nodes: [{ reasons: [{ code: 'nodeDraining' }] }],
+  });
   c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: false }, 'ok');
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' }, 'ok');
-  t.match(why('b'), { unblock: [/Bring the worker of node n back: nothing else keeps/], nodes: [{ reasons: [{ code: 'nodeLost' }] }] });
+  c.one(
+    { type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' },
+    'ok',
+  );
+  t.match(why('b'), {
+    unblock: [/Bring the worker of node n back: nothing else keeps/],
+    nodes: [{ reasons: [{ code: 'nodeLost' }] }],
+  });
   c.register('n', { labels: { zone: 'x' }, capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 } });
   t.match(why('b'), {
     summary: /None of 1 node can run it/,
     unblock: [/^Start a worker for node n again, with capacity: nothing else/],
-    nodes: [{ reasons: [{ code: 'nodeOffersNothing', detail: /offers nothing at the moment: its worker is being stopped/ }] }],
+    nodes: [
+      {
+        reasons: [
+          {
+            code: 'nodeOffersNothing',
+            detail: /offers nothing at the moment: its worker is being stopped/,
+          },
+        ],
+      },
+    ],
   });
-  c.one({ type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' }, 'ok');
-  t.match(why('b'), { unblock: [/^Bring the worker of node n back: what it will offer is not known/], nodes: [{ reasons: [{ code: 'nodeLost' }] }] });
+  c.one(
+    { type: 'loseNode', nodeId: nodeId('n'), session: c.node('n').session, reason: 'silent' },
+    'ok',
+  );
+  t.match(why('b'), {
+    unblock: [/^Bring the worker of node n back: what it will offer is not known/],
+    nodes: [{ reasons: [{ code: 'nodeLost' }] }],
+  });
   c.register('small', { labels: { zone: 'x' }, capacity: { slots: 1 } });
   t.match(why('huge'), {
-    unblock: [/node n back: what it will offer is not known/, /^No node whose size is known is large enough: add one with .* 1000000 MiB/],
+    unblock: [
+      /node n back: what it will offer is not known/,
+      /^No node whose size is known is large enough: add one with .* 1000000 MiB/,
+    ],
     nodes: [{ nodeId: 'n' }, { nodeId: 'small', reasons: [{ code: 'memoryInsufficient' }] }],
   });
   c.one({ type: 'removeNode', nodeId: nodeId('small') }, 'ok');
   c.submit('b2');
   t.match(why('b2').summary, /2 tasks wait with the same needs, 1 of its priority before it\.$/);
   c.submit('first', { priority: 7 });
-  t.match(why('b2').summary, /3 tasks wait with the same needs, 1 of its priority before it; those of higher priority, up to 7, go first\.$/);
+  t.match(
+    why('b2').summary,
+    /3 tasks wait with the same needs, 1 of its priority before it; those of higher priority, up to 7, go first\.$/,
+  );
   t.match(why('first').summary, /3 tasks wait with the same needs, 0 of its priority before it\.$/);
   c.one({ type: 'cancel', taskId: taskId('b'), reason: 'typo' }, 'ok');
-  t.match(why('b'), { state: 'cancelled', summary: 'Cancelled before it ran (typo).', nodes: [], unblock: [] });
+  t.match(why('b'), {
+    state: 'cancelled',
+    summary: 'Cancelled before it ran (typo).',
+    nodes: [],
+    unblock: [],
+  });
 });
 
 t.test('devices and secrets are considered in placement and in explain', async (t) => {
@@ -397,9 +577,15 @@ t.test('devices and secrets are considered in placement and in explain', async (
     nodes: [{}, {}].map(() => ({ reasons: [{ code: /^devices/ }] })),
     unblock: [/^Wait until tasks on node n/],
   });
-  t.match(why('b').nodes.find(({ nodeId: id }) => id === 'n')?.reasons, [{ code: 'devicesBusy', detail: 'needs 2 gpu, 0 free of 3: busy with other tasks' }]);
+  t.match(why('b').nodes.find(({ nodeId: id }) => id === 'n')?.reasons, [
+    { code: 'devicesBusy', detail: 'needs 2 gpu, 0 free of 3: busy with other tasks' },
+  ]);
   // A stale plan, and a plan made while others were in flight.
-  t.same(c.one({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] }, 'assigned').epochs, [0]);
+  t.same(
+    c.one({ type: 'assign', pairs: [{ taskId: taskId('b'), nodeId: nodeId('n') }] }, 'assigned')
+      .epochs,
+    [0],
+  );
   c.report('a', 'failed');
   t.same(nodeView(c.node('n')).usedDevices, { gpu: 1 });
   t.same(c.place(), { b: 'n' });
@@ -407,74 +593,117 @@ t.test('devices and secrets are considered in placement and in explain', async (
   c.submit('s', { secrets: ['B', 'A', 'B'] });
   t.same(c.task('s').spec.secrets, ['A', 'B']);
   c.one(submit('s', { secrets: ['A', 'B'] }), 'existing');
-  t.match(why('s'), { summary: /No worker has the secrets A and B\./, unblock: [/^Put the secrets A and B into the directory of secrets of a worker/] });
+  t.match(why('s'), {
+    summary: /No worker has the secrets A and B\./,
+    unblock: [/^Put the secrets A and B into the directory of secrets of a worker/],
+  });
   c.register('m', { secrets: ['B'] });
-  t.match(why('s'), { summary: /No worker has the secret A\./, unblock: [/^Put the secret A into the directory/] });
-  t.match(why('s').nodes.find(({ nodeId: id }) => id === 'm')?.reasons, [{ code: 'secretMissing', detail: 'its worker has no secret A' }]);
+  t.match(why('s'), {
+    summary: /No worker has the secret A\./,
+    unblock: [/^Put the secret A into the directory/],
+  });
+  t.match(why('s').nodes.find(({ nodeId: id }) => id === 'm')?.reasons, [
+    { code: 'secretMissing', detail: 'its worker has no secret A' },
+  ]);
   c.register('m', { secrets: ['B', 'A'] });
   t.same(c.place(), { s: 'm' });
 });
 
-t.test('when each node lacks something different, explain lists all that one node would need', async (t) => {
-  const c = new Cluster();
-  c.register('programs', { runs: { programs: true, handlers: [] }, secrets: ['S'] });
-  c.register('gpus', { devices: { gpu: ['0', '1'] }, runs: { programs: false, handlers: ['x'] } });
-  c.submit('a', {
-    run: { type: 'exec', argv: ['x'], env: {} },
-    devices: { gpu: 2 },
-    secrets: ['S'],
-    resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
-  });
-  t.same(explain(c.state, c.task('a')).unblock, ['Add a node with at least 2 gpu and 1 slot, leave to run programs (--allow exec) and the secret S.']);
-});
+t.test(
+  'when each node lacks something different, explain lists all that one node would need',
+  async (t) => {
+    const c = new Cluster();
+    c.register('programs', { runs: { programs: true, handlers: [] }, secrets: ['S'] });
+    c.register('gpus', {
+      devices: { gpu: ['0', '1'] },
+      runs: { programs: false, handlers: ['x'] },
+    });
+    c.submit('a', {
+      run: { type: 'exec', argv: ['x'], env: {} },
+      devices: { gpu: 2 },
+      secrets: ['S'],
+      resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 },
+    });
+    t.same(explain(c.state, c.task('a')).unblock, [
+      'Add a node with at least 2 gpu and 1 slot, leave to run programs (--allow exec) and the secret S.',
+    ]);
+  },
+);
 
 t.test('explain lists at most 100 nodes, closest fit first, and gives the total', async (t) => {
   const state = newState();
-  const nodes = Array.from({ length: 150 }, (_, i) => register(`n${i}`, { labels: i === 149 ? { zone: 'a' } : {}, capacity: { slots: i === 149 ? 1 : 0 } }));
-  applyBlock(state, { atMs: 1, commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })] }, revision(1), () => undefined);
+  const nodes = Array.from({ length: 150 }, (_, i) =>
+    register(`n${i}`, {
+      labels: i === 149 ? { zone: 'a' } : {},
+      capacity: { slots: i === 149 ? 1 : 0 },
+    }),
+  );
+  applyBlock(
+    state,
+    {
+      atMs: 1,
+      commands: [...nodes, submit('a', { constraints: [{ label: 'zone', operator: 'exists' }] })],
+    },
+    revision(1),
+    () => undefined,
+  );
   const said = explain(state, state.tasks.getForUpdate(taskId('a')) as TaskEntry);
   t.equal(said.nodes.length, 100);
   t.match(said.nodes[0], { nodeId: 'n149', fits: true });
   t.match(said.summary, /1 node of 150 could run it now.*100 of 150 nodes are listed/);
 });
 
-t.test('200,000 waiting tasks take under 150 bytes of heap each, and a plan reads only the heads of the queues', async (t) => {
-  setFlagsFromString('--expose-gc');
-  const gc = runInNewContext('gc') as () => void;
-  gc();
-  const before = process.memoryUsage().heapUsed;
-  const state = newState();
-  let index = 0;
-  const apply = (...commands: Command[]) => applyBlock(state, { atMs: 1_700_000_000_000 + ++index, commands }, revision(index), () => undefined);
-  for (let n = 0; n < 200_000; n += 100) {
-    apply(
-      ...Array.from({ length: 100 }, (_, i) =>
-        submit(`0190f8a0-1234-7abc-8def-${String(n + i).padStart(12, '0')}`, {
-          run: { type: 'handler', name: 'digest', input: { path: `/srv/files/${n + i}.bin` } },
-        }),
-      ),
+t.test(
+  '200,000 waiting tasks take under 150 bytes of heap each, and a plan reads only the heads of the queues',
+  async (t) => {
+    setFlagsFromString('--expose-gc');
+    const gc = runInNewContext('gc') as () => void;
+    gc();
+    const before = process.memoryUsage().heapUsed;
+    const state = newState();
+    let index = 0;
+    const apply = (...commands: Command[]) =>
+      applyBlock(
+        state,
+        { atMs: 1_700_000_000_000 + ++index, commands },
+        revision(index),
+        () => undefined,
+      );
+    for (let n = 0; n < 200_000; n += 100) {
+      apply(
+        ...Array.from({ length: 100 }, (_, i) =>
+          submit(`0190f8a0-1234-7abc-8def-${String(n + i).padStart(12, '0')}`, {
+            run: { type: 'handler', name: 'digest', input: { path: `/srv/files/${n + i}.bin` } },
+          }),
+        ),
+      );
+    }
+    gc();
+    const each = (process.memoryUsage().heapUsed - before) / 200_000;
+    t.ok(each < 150, `${Math.round(each)} bytes of heap per task`);
+    t.equal(state.queues.requirements.size, 1);
+    apply(...Array.from({ length: 200 }, (_, i) => register(`n${i}`, { capacity: { slots: 10 } })));
+    // A plan that walked the backlog would hydrate it.
+    const dehydrated = () =>
+      [...state.tasks.inspect().packs.values()].filter((pack) => pack.dehydrated !== null).length;
+    const before2000 = dehydrated();
+    t.ok(before2000 > 11_000, `${before2000} packs are dehydrated`);
+    t.equal(plan(state, 2000).length, 2000);
+    t.equal(
+      dehydrated(),
+      before2000,
+      'the first 10,000 tasks are not dehydrated, and no other was looked at',
     );
-  }
-  gc();
-  const each = (process.memoryUsage().heapUsed - before) / 200_000;
-  t.ok(each < 150, `${Math.round(each)} bytes of heap per task`);
-  t.equal(state.queues.requirements.size, 1);
-  apply(...Array.from({ length: 200 }, (_, i) => register(`n${i}`, { capacity: { slots: 10 } })));
-  // A plan that walked the backlog would hydrate it.
-  const dehydrated = () => [...state.tasks.inspect().packs.values()].filter((pack) => pack.dehydrated !== null).length;
-  const before2000 = dehydrated();
-  t.ok(before2000 > 11_000, `${before2000} packs are dehydrated`);
-  t.equal(plan(state, 2000).length, 2000);
-  t.equal(dehydrated(), before2000, 'the first 10,000 tasks are not dehydrated, and no other was looked at');
-  let placed = 0;
-  for (let pairs = plan(state, 1000); pairs.length > 0; pairs = plan(state, 1000)) {
-    apply({ type: 'assign', pairs });
-    placed += pairs.length;
-  }
-  t.equal(placed, 2000);
-  t.ok(
-    [...state.nodes.values()].every(({ used }) => used.slots === 10),
-    'every slot is taken',
-  );
-  t.same(plan(state, 1000), []);
-});
+    let placed = 0;
+    for (let pairs = plan(state, 1000); pairs.length > 0; pairs = plan(state, 1000)) {
+      apply({ type: 'assign', pairs });
+      placed += pairs.length;
+    }
+    t.equal(placed, 2000);
+    t.ok(
+      [...state.nodes.values()].every(({ used }) => used.slots === 10),
+      'every slot is taken',
+    );
+    t.same(plan(state, 1000), []);
+  },
+);

@@ -5,7 +5,8 @@ import { systemClock } from '../../../src/clock.js';
 function timers(t: { teardown(undo: () => void): void }) {
   const real = { set: globalThis.setTimeout, clear: globalThis.clearTimeout };
   const asked: { readonly ms: number; readonly call: () => void; cancelled: boolean }[] = [];
-  globalThis.setTimeout = ((call: () => void, ms: number) => asked.push({ ms, call, cancelled: false }) - 1) as never;
+  globalThis.setTimeout = ((call: () => void, ms: number) =>
+    asked.push({ ms, call, cancelled: false }) - 1) as never;
   globalThis.clearTimeout = ((at: number) => {
     (asked[at] as { cancelled: boolean }).cancelled = true;
   }) as never;

@@ -56,28 +56,38 @@ function frame(kind: number, stamp: string, text: string): Buffer {
 }
 const at = (nanos: number): string => `2026-12-24T18:00:00.${String(nanos).padStart(9, '0')}Z`;
 
-t.test('a container log is decoded with any chunking, and repeated frames are dropped', async (t) => {
-  const log = Buffer.concat([
-    frame(1, at(1), 'one\n'),
-    frame(2, at(1), 'bad\n'),
-    frame(1, at(5), 'a long line '),
-    frame(1, at(5), 'of two pieces\n'),
-    // After a log rotation, the engine resends the contents of the old file.
-    frame(1, at(1), 'one\n'),
-    frame(1, at(5), 'a long line '),
-    frame(1, at(5), 'of two pieces\n'),
-    frame(1, at(6), '\n'),
-    frame(2, at(7), 'ü without an end'),
-  ]);
-  const expected = 'stdout:one\n|stderr:bad\n|stdout:a long line |stdout:of two pieces\n|stdout:\n|stderr:ü without an end';
-  for (const size of [1, 3, 8, 1000]) {
-    const pieces: string[] = [];
-    const frames = new LogFrames((stream, piece) => pieces.push(`${stream}:${Buffer.from(piece)}`));
-    for (let from = 0; from < log.length; from += size) frames.read(log.subarray(from, from + size));
-    t.equal(pieces.join('|'), expected, `in parts of ${size}`);
-  }
-  t.throws(() => new LogFrames(() => {}).read(Buffer.from('this is no log at all')), /unknown format/);
-});
+t.test(
+  'a container log is decoded with any chunking, and repeated frames are dropped',
+  async (t) => {
+    const log = Buffer.concat([
+      frame(1, at(1), 'one\n'),
+      frame(2, at(1), 'bad\n'),
+      frame(1, at(5), 'a long line '),
+      frame(1, at(5), 'of two pieces\n'),
+      // After a log rotation, the engine resends the contents of the old file.
+      frame(1, at(1), 'one\n'),
+      frame(1, at(5), 'a long line '),
+      frame(1, at(5), 'of two pieces\n'),
+      frame(1, at(6), '\n'),
+      frame(2, at(7), 'ü without an end'),
+    ]);
+    const expected =
+      'stdout:one\n|stderr:bad\n|stdout:a long line |stdout:of two pieces\n|stdout:\n|stderr:ü without an end';
+    for (const size of [1, 3, 8, 1000]) {
+      const pieces: string[] = [];
+      const frames = new LogFrames((stream, piece) =>
+        pieces.push(`${stream}:${Buffer.from(piece)}`),
+      );
+      for (let from = 0; from < log.length; from += size)
+        frames.read(log.subarray(from, from + size));
+      t.equal(pieces.join('|'), expected, `in parts of ${size}`);
+    }
+    t.throws(
+      () => new LogFrames(() => {}).read(Buffer.from('this is no log at all')),
+      /unknown format/,
+    );
+  },
+);
 
 t.test("a container's access to the host is checked against the worker's rules", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-rules-'));
@@ -88,8 +98,16 @@ t.test("a container's access to the host is checked against the worker's rules",
   writeFileSync(join(folder, 'secret'), '');
   symlinkSync(join(folder, 'secret'), join(data, 'way-out'));
   symlinkSync(join(data, 'in'), join(data, 'way-in'));
-  const run = (more: Partial<ContainerRun>): ContainerRun => ({ type: 'container', image: 'a', ...more });
-  const strict: ContainerRules = { mounts: [data], users: ['1000:1000', '1001'], networks: ['jobs'] };
+  const run = (more: Partial<ContainerRun>): ContainerRun => ({
+    type: 'container',
+    image: 'a',
+    ...more,
+  });
+  const strict: ContainerRules = {
+    mounts: [data],
+    users: ['1000:1000', '1001'],
+    networks: ['jobs'],
+  };
   const nothing: ContainerRules = { mounts: [], users: [], networks: [] };
   const mount = (source: string) => run({ mounts: [{ source, target: '/x', readOnly: false }] });
   const code = (what: ContainerRun, rules: ContainerRules): string => {
@@ -100,9 +118,17 @@ t.test("a container's access to the host is checked against the worker's rules",
       return (error as { readonly code: string }).code;
     }
   };
-  t.equal(permitted(run({}), strict).user, '1000:1000', 'a task without a user gets the first allowed one');
+  t.equal(
+    permitted(run({}), strict).user,
+    '1000:1000',
+    'a task without a user gets the first allowed one',
+  );
   t.equal(permitted(run({}), nothing).user, null);
-  t.equal(permitted(mount(join(data, 'way-in')), strict).mounts?.[0]?.source, join(data, 'in'), 'the engine gets the resolved path');
+  t.equal(
+    permitted(mount(join(data, 'way-in')), strict).mounts?.[0]?.source,
+    join(data, 'in'),
+    'the engine gets the resolved path',
+  );
   for (const [what, rules, expected] of [
     [run({ user: '1001' }), strict, 'allowed'],
     [run({ user: '1001:0' }), strict, 'userNotAllowed'],
@@ -131,24 +157,42 @@ t.test("registry credentials and the engine's socket are found", async (t) => {
   const environment = { DOCKER_CONFIG: folder };
   t.equal(credentialsFor('alpine', environment), null, 'no credentials are stored');
   const auth = (text: string) => ({ auth: Buffer.from(text).toString('base64') });
-  writeFileSync(join(folder, 'config.json'), JSON.stringify({ auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') } }));
+  writeFileSync(
+    join(folder, 'config.json'),
+    JSON.stringify({
+      auths: { 'ghcr.io': auth('ann:a:b'), 'https://index.docker.io/v1/': auth('bob:c') },
+    }),
+  );
   const told = (image: string) => credentialsFor(image, environment);
-  t.same(told('ghcr.io/team/app:1'), { username: 'ann', password: 'a:b', serveraddress: 'ghcr.io' });
-  for (const image of ['team/app', 'docker.io/team/app']) t.match(told(image), { username: 'bob' }, image);
+  t.same(told('ghcr.io/team/app:1'), {
+    username: 'ann',
+    password: 'a:b',
+    serveraddress: 'ghcr.io',
+  });
+  for (const image of ['team/app', 'docker.io/team/app'])
+    t.match(told(image), { username: 'bob' }, image);
   t.equal(told('other.example/app'), null);
 
   t.equal(engineSocket({ DOCKER_HOST: 'unix:///x/y' }), '/x/y');
   t.equal(engineSocket({ DOCKER_HOST: 'tcp://elsewhere:2375' }), null);
   mkdirSync(join(folder, 'podman'));
   writeFileSync(join(folder, 'podman', 'podman.sock'), '');
-  t.ok([join(folder, 'podman', 'podman.sock'), '/var/run/docker.sock'].includes(engineSocket({ XDG_RUNTIME_DIR: folder }) as string));
+  t.ok(
+    [join(folder, 'podman', 'podman.sock'), '/var/run/docker.sock'].includes(
+      engineSocket({ XDG_RUNTIME_DIR: folder }) as string,
+    ),
+  );
 });
 
 t.test('a worker logs once that the container engine does not answer', async (t) => {
   const lines: string[] = [];
-  const logger: Logger = { log: (level, message) => void lines.push(`${level} ${message}`), child: () => logger };
+  const logger: Logger = {
+    log: (level, message) => void lines.push(`${level} ${message}`),
+    child: () => logger,
+  };
   const clock = new ManualClock();
-  const sweepScheduled = (): Promise<void> => until(() => clock.pending > 0, 'the next sweep is scheduled');
+  const sweepScheduled = (): Promise<void> =>
+    until(() => clock.pending > 0, 'the next sweep is scheduled');
   const socket = join(t.testdir(), 'none.sock');
   const executor = new ContainerExecutor({
     socket,
@@ -163,25 +207,30 @@ t.test('a worker logs once that the container engine does not answer', async (t)
   });
   t.same(await executor.open(), []);
   t.equal(executor.available, false);
-  t.same(lines, [`info the container engine at ${socket} does not answer: no containers are started here until it does`]);
+  t.same(lines, [
+    `info the container engine at ${socket} does not answer: no containers are started here until it does`,
+  ]);
   await sweepScheduled();
   await clock.step();
   await sweepScheduled();
   t.equal(lines.length, 1);
 });
 
-t.test('requests go to the given socket despite DOCKER_HOST, keep secrets out of the URL, and time out', async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'quorate-socket-'));
-  const server = createServer((request, response) => {
-    if (request.method === 'POST') response.end(JSON.stringify({ Id: request.url }));
-  }).listen(join(folder, 'socket'));
-  await once(server, 'listening');
-  t.teardown(() => {
-    server.close();
-    rmSync(folder, { recursive: true });
-  });
-  t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
-  const engine = new Engine(join(folder, 'socket'));
-  t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
-  await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
-});
+t.test(
+  'requests go to the given socket despite DOCKER_HOST, keep secrets out of the URL, and time out',
+  async (t) => {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-socket-'));
+    const server = createServer((request, response) => {
+      if (request.method === 'POST') response.end(JSON.stringify({ Id: request.url }));
+    }).listen(join(folder, 'socket'));
+    await once(server, 'listening');
+    t.teardown(() => {
+      server.close();
+      rmSync(folder, { recursive: true });
+    });
+    t.intercept(process, 'env', { value: { ...process.env, DOCKER_HOST: 'tcp://127.0.0.1:2376' } });
+    const engine = new Engine(join(folder, 'socket'));
+    t.equal(await engine.create('a', { Env: ['TOKEN=secret'] }), '/containers/create?name=a');
+    await t.rejects(engine.list('a=b', 10), /no response within 10 ms/);
+  },
+);

@@ -19,29 +19,36 @@ function disk() {
 
 const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-t.test('a failed log write is counted, is not fatal, and is reported when writing works again', async (t) => {
-  const { lines, state, stream } = disk();
-  // As with stdout and stderr, a failed write does not end the stream.
-  stream.on('error', () => {
-    (stream as unknown as { _undestroy(): void })._undestroy();
-  });
-  const logger = stderrLogger('info', { manager: 1 }, stream);
-  logger.log('info', 'one');
-  state.full = true;
-  for (const word of ['two', 'three', 'four']) {
-    logger.child({ part: 'x' }).log('warn', word);
+t.test(
+  'a failed log write is counted, is not fatal, and is reported when writing works again',
+  async (t) => {
+    const { lines, state, stream } = disk();
+    // As with stdout and stderr, a failed write does not end the stream.
+    stream.on('error', () => {
+      (stream as unknown as { _undestroy(): void })._undestroy();
+    });
+    const logger = stderrLogger('info', { manager: 1 }, stream);
+    logger.log('info', 'one');
+    state.full = true;
+    for (const word of ['two', 'three', 'four']) {
+      logger.child({ part: 'x' }).log('warn', word);
+      await settled();
+    }
+    state.full = false;
+    logger.log('info', 'five');
     await settled();
-  }
-  state.full = false;
-  logger.log('info', 'five');
-  await settled();
-  const said = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
-  t.match(said, [{ message: 'one', manager: 1 }, { message: 'five' }, { level: 'warn', message: /dropped/, dropped: 3 }]);
-  t.equal(said.length, 3);
-  logger.log('info', 'six');
-  await settled();
-  t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'it is reported only once');
-});
+    const said = lines.map((line) => JSON.parse(line) as Record<string, unknown>);
+    t.match(said, [
+      { message: 'one', manager: 1 },
+      { message: 'five' },
+      { level: 'warn', message: /dropped/, dropped: 3 },
+    ]);
+    t.equal(said.length, 3);
+    logger.log('info', 'six');
+    await settled();
+    t.match(JSON.parse(lines.at(-1) as string), { message: 'six' }, 'it is reported only once');
+  },
+);
 
 t.test('a record is one line of JSON with each field once, whatever the values are', async (t) => {
   const { lines, stream } = disk();
@@ -52,6 +59,8 @@ t.test('a record is one line of JSON with each field once, whatever the values a
   logger.log('warn', '100%s\n', { node: 'b', big: 1n, cycle });
   t.same(
     lines.map((line) => line.replace(/\d{4}-[\d-]+T[\d:.]+Z/, 'TIME')),
-    ['{"level":"warn","time":"TIME","node":"b","big":1,"cycle":{"self":"[Circular]"},"message":"100%s\\n"}\n'],
+    [
+      '{"level":"warn","time":"TIME","node":"b","big":1,"cycle":{"self":"[Circular]"},"message":"100%s\\n"}\n',
+    ],
   );
 });

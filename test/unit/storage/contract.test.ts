@@ -18,7 +18,10 @@ storageContract(t, 'LevelDB', (inner: Test): Home => {
   const home = (): Home => {
     homes += 1;
     const directory = join(folder, String(homes));
-    return { open: (options) => openLevelStorage({ ...OPTIONS, directory, ...options }), another: home };
+    return {
+      open: (options) => openLevelStorage({ ...OPTIONS, directory, ...options }),
+      another: home,
+    };
   };
   return home();
 });

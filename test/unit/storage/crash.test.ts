@@ -5,7 +5,19 @@ import type { SnapshotReader, Storage, StorageError } from '../../../storage/sto
 import { decodePosition } from '../../../storage/position.js';
 import { ManualClock } from '../../manual-clock.js';
 import { SimDisk } from '../../sim/disk.js';
-import { batch, chunksOf, hard, meta, OPTIONS, put, readAll, run, seeded, show, state } from './kit.js';
+import {
+  batch,
+  chunksOf,
+  hard,
+  meta,
+  OPTIONS,
+  put,
+  readAll,
+  run,
+  seeded,
+  show,
+  state,
+} from './kit.js';
 import { draw, Model, picture } from './model.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
@@ -26,55 +38,70 @@ async function through<T>(clock: ManualClock, work: Promise<T>): Promise<T> {
   for (let steps = 0; ; steps += 1) {
     await settled();
     if (over) return done;
-    if (!(await clock.step()) && !over && steps > 10) throw new Error('nothing is due, and the work is not done');
+    if (!(await clock.step()) && !over && steps > 10)
+      throw new Error('nothing is due, and the work is not done');
   }
 }
 
-t.test('a crash at any point keeps all acknowledged writes, and all or none of the batch in flight (traps A11, A12)', async (t) => {
-  let survived = 0;
-  let lost = 0;
-  for (let seed = 1; seed <= 40; seed += 1) {
-    const random = seeded(seed);
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random, writeMs: (bytes, from) => 1 + (from.uint32() % 5) + bytes / 10_000 });
-    let model = new Model();
-    for (let life = 0; life < 8; life += 1) {
-      const storage = await through(clock, disk.open(OPTIONS));
-      deepStrictEqual(await picture(storage), model.picture(), `seed ${seed}, life ${life}`);
-      for (let writes = random.uint32() % 12; writes > 0; writes -= 1) {
-        const next = draw(model, random);
-        await through(clock, storage.write(next.batch));
-        model = next.after;
-      }
-      if (random.uint32() % 6 === 0) {
-        await through(clock, storage.close());
-        continue;
-      }
-      const next = draw(model, random);
-      let acknowledged = false;
-      void storage.write(next.batch).then(() => {
-        acknowledged = true;
+t.test(
+  'a crash at any point keeps all acknowledged writes, and all or none of the batch in flight (traps A11, A12)',
+  async (t) => {
+    let survived = 0;
+    let lost = 0;
+    for (let seed = 1; seed <= 40; seed += 1) {
+      const random = seeded(seed);
+      const clock = new ManualClock();
+      const disk = new SimDisk({
+        clock,
+        random,
+        writeMs: (bytes, from) => 1 + (from.uint32() % 5) + bytes / 10_000,
       });
-      for (let steps = random.uint32() % 3; steps > 0; steps -= 1) await clock.step();
-      await settled();
-      disk.crash();
-      while (await clock.step());
-      const copy = disk.copy();
-      const found = await picture(await through(clock, disk.open(OPTIONS)));
-      const without = isDeepStrictEqual(found, model.picture());
-      if (acknowledged || !without) {
-        deepStrictEqual(found, next.after.picture(), `seed ${seed}, life ${life}: only part of the batch in flight survived`);
-        model = next.after;
-        survived += acknowledged ? 0 : 1;
-      } else {
-        lost += 1;
+      let model = new Model();
+      for (let life = 0; life < 8; life += 1) {
+        const storage = await through(clock, disk.open(OPTIONS));
+        deepStrictEqual(await picture(storage), model.picture(), `seed ${seed}, life ${life}`);
+        for (let writes = random.uint32() % 12; writes > 0; writes -= 1) {
+          const next = draw(model, random);
+          await through(clock, storage.write(next.batch));
+          model = next.after;
+        }
+        if (random.uint32() % 6 === 0) {
+          await through(clock, storage.close());
+          continue;
+        }
+        const next = draw(model, random);
+        let acknowledged = false;
+        void storage.write(next.batch).then(() => {
+          acknowledged = true;
+        });
+        for (let steps = random.uint32() % 3; steps > 0; steps -= 1) await clock.step();
+        await settled();
+        disk.crash();
+        while (await clock.step());
+        const copy = disk.copy();
+        const found = await picture(await through(clock, disk.open(OPTIONS)));
+        const without = isDeepStrictEqual(found, model.picture());
+        if (acknowledged || !without) {
+          deepStrictEqual(
+            found,
+            next.after.picture(),
+            `seed ${seed}, life ${life}: only part of the batch in flight survived`,
+          );
+          model = next.after;
+          survived += acknowledged ? 0 : 1;
+        } else {
+          lost += 1;
+        }
+        disk.crash();
+        if (random.uint32() % 2 === 0) disk.restore(copy);
       }
-      disk.crash();
-      if (random.uint32() % 2 === 0) disk.restore(copy);
     }
-  }
-  t.ok(survived > 10 && lost > 10, `both outcomes occurred: the batch in flight survived ${survived} times, and was lost ${lost} times`);
-});
+    t.ok(
+      survived > 10 && lost > 10,
+      `both outcomes occurred: the batch in flight survived ${survived} times, and was lost ${lost} times`,
+    );
+  },
+);
 
 t.test('the first failed write is final', async (t) => {
   for (const full of [false, true]) {
@@ -84,9 +111,14 @@ t.test('the first failed write is final', async (t) => {
     await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1) })));
     if (full) disk.setFull(true);
     else disk.failNextWrite();
-    await t.rejects(through(clock, storage.write(batch({ entries: run(4, 4, 1) }))), { code: 'storageWriteFailed', message: full ? /ENOSPC/ : /EIO/ });
+    await t.rejects(through(clock, storage.write(batch({ entries: run(4, 4, 1) }))), {
+      code: 'storageWriteFailed',
+      message: full ? /ENOSPC/ : /EIO/,
+    });
     disk.setFull(false);
-    await t.rejects(storage.write(batch({ entries: run(4, 4, 1) })), { code: 'storageWriteFailed' });
+    await t.rejects(storage.write(batch({ entries: run(4, 4, 1) })), {
+      code: 'storageWriteFailed',
+    });
     await t.rejects(readAll(storage), { code: 'storageWriteFailed' });
     await t.rejects(storage.stageSnapshot(meta(9, 1)), { code: 'storageWriteFailed' });
     t.throws(() => storage.getState('a'), { code: 'storageWriteFailed' });
@@ -106,11 +138,28 @@ t.test('installing a snapshot is atomic, at whichever step a crash occurs', asyn
     const from = await through(clock, source.open(OPTIONS));
     await through(
       clock,
-      from.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 30, 1), state: [put('a', 'new'), put('b', 'new')], applied: meta(30, 1) })),
+      from.write(
+        batch({
+          hardState: hard(1, 0, 0),
+          entries: run(1, 30, 1),
+          state: [put('a', 'new'), put('b', 'new')],
+          applied: meta(30, 1),
+        }),
+      ),
     );
     const chunks = await chunksOf(await from.openSnapshot());
     const to = await through(clock, disk.open(OPTIONS));
-    await through(clock, to.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 8, 1), state: [put('a', 'old'), put('c', 'old')], applied: meta(5, 1) })));
+    await through(
+      clock,
+      to.write(
+        batch({
+          hardState: hard(1, 0, 0),
+          entries: run(1, 8, 1),
+          state: [put('a', 'old'), put('c', 'old')],
+          applied: meta(5, 1),
+        }),
+      ),
+    );
     void (async () => {
       const stage = await to.stageSnapshot(meta(30, 1));
       for (const chunk of chunks) await stage.add(chunk);
@@ -124,34 +173,56 @@ t.test('installing a snapshot is atomic, at whichever step a crash occurs', asyn
     const flipped = found.base === 30;
     outcomes.set(flipped ? 'new' : 'old', (outcomes.get(flipped ? 'new' : 'old') ?? 0) + 1);
     deepStrictEqual(found.state, flipped ? { a: 'new', b: 'new' } : { a: 'old', c: 'old' });
-    deepStrictEqual([found.applied, found.log.length, found.commit], flipped ? [30, 0, 30] : [5, 8, 0]);
+    deepStrictEqual(
+      [found.applied, found.log.length, found.commit],
+      flipped ? [30, 0, 30] : [5, 8, 0],
+    );
     disk.crash();
   }
-  t.ok((outcomes.get('new') ?? 0) > 5 && (outcomes.get('old') ?? 0) > 5, JSON.stringify([...outcomes]));
+  t.ok(
+    (outcomes.get('new') ?? 0) > 5 && (outcomes.get('old') ?? 0) > 5,
+    JSON.stringify([...outcomes]),
+  );
 });
 
-t.test('a snapshot opened while a batch is durable but unacknowledged reports the true index of its state', async (t) => {
-  const clock = new ManualClock();
-  const disk = new SimDisk({ clock, random: seeded(2) });
-  const storage = await through(clock, disk.open(OPTIONS));
-  await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 9, 1), state: [put('a', '5')], applied: meta(5, 1) })));
-  const write = storage.write(batch({ state: [put('a', '6')], applied: meta(6, 1) }));
-  const opened = new Promise<SnapshotReader>((done) => {
-    clock.after(1, () => done(storage.openSnapshot()));
-  });
-  await settled();
-  clock.jump(clock.nextDueMs - clock.nowMs());
-  const reader = await opened;
-  const to = await through(clock, new SimDisk({ clock, random: seeded(2) }).open(OPTIONS));
-  const stage = await to.stageSnapshot(reader.meta);
-  for (const chunk of await chunksOf(reader)) await through(clock, stage.add(chunk));
-  await stage.finish();
-  await through(clock, to.write(batch({ snapshot: reader.meta })));
-  t.same({ ...(await state(to)), applied: reader.meta.index }, { a: '6', applied: 6 });
-  await write;
-});
+t.test(
+  'a snapshot opened while a batch is durable but unacknowledged reports the true index of its state',
+  async (t) => {
+    const clock = new ManualClock();
+    const disk = new SimDisk({ clock, random: seeded(2) });
+    const storage = await through(clock, disk.open(OPTIONS));
+    await through(
+      clock,
+      storage.write(
+        batch({
+          hardState: hard(1, 0, 0),
+          entries: run(1, 9, 1),
+          state: [put('a', '5')],
+          applied: meta(5, 1),
+        }),
+      ),
+    );
+    const write = storage.write(batch({ state: [put('a', '6')], applied: meta(6, 1) }));
+    const opened = new Promise<SnapshotReader>((done) => {
+      clock.after(1, () => done(storage.openSnapshot()));
+    });
+    await settled();
+    clock.jump(clock.nextDueMs - clock.nowMs());
+    const reader = await opened;
+    const to = await through(clock, new SimDisk({ clock, random: seeded(2) }).open(OPTIONS));
+    const stage = await to.stageSnapshot(reader.meta);
+    for (const chunk of await chunksOf(reader)) await through(clock, stage.add(chunk));
+    await stage.finish();
+    await through(clock, to.write(batch({ snapshot: reader.meta })));
+    t.same({ ...(await state(to)), applied: reader.meta.index }, { a: '6', applied: 6 });
+    await write;
+  },
+);
 
-/** A damaged directory may report only what it knows for certain, and the index up to which it may have acknowledged more. */
+/**
+ * A damaged directory may report only what it knows for certain, and the index up to which it may
+ * have acknowledged more.
+ */
 async function repaired(
   t: Test,
   clock: ManualClock,
@@ -161,128 +232,219 @@ async function repaired(
 ): Promise<Storage> {
   const storage = await through(clock, disk.open(OPTIONS));
   const { hardState, damage } = storage.recovered;
-  t.match(hardState, { term: want.term, vote: want.vote, repair: { index: want.until[0], term: want.until[1] } }, `${what}: ${damage}`);
+  t.match(
+    hardState,
+    { term: want.term, vote: want.vote, repair: { index: want.until[0], term: want.until[1] } },
+    `${what}: ${damage}`,
+  );
   t.ok(hardState.commit <= storage.recovered.lastIndex && damage !== null, what);
   return storage;
 }
 
-t.test('a flipped bit on the simulated disk is detected, the damaged data is dropped, and the repair mark covers it', async (t) => {
-  const seen = new Set<string>();
-  for (let seed = 1; seed <= 120; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    const storage = await through(clock, disk.open(OPTIONS));
-    const changes = Array.from({ length: 20 }, (_, at) => put(`k/${at}`, `value ${at}`));
-    await through(clock, storage.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 30, 1), state: changes, applied: meta(20, 1) })));
-    const written = await state(storage);
-    await through(clock, storage.close());
-    const place = ['l', 'l', 's', 'h', 'i'][seed % 5] as string;
-    const what = disk.flipBit(place);
-    const again = await through(clock, disk.open(OPTIONS));
-    const { hardState, lastIndex, base, damage } = again.recovered;
-    t.match(hardState, { term: 3, vote: 2 }, what);
-    t.ok(damage, what);
-    if (place === 'l') {
-      t.same(await state(again), written, what);
-      if (lastIndex === 30) {
-        seen.add('below applied');
-        t.notOk(hardState.repair, `${what}: the state covers the lost entries`);
-        t.equal(base.index, 20);
-      } else {
-        seen.add('above applied');
-        t.match(hardState.repair, { index: 30, term: 1 }, what);
-        t.ok(lastIndex >= 20 && (await readAll(again, base.index + 1)).every((one, at) => one.index === base.index + 1 + at), what);
-      }
-    } else {
-      seen.add(place);
-      t.match(hardState.repair, { index: 30, term: 1 }, what);
-      t.same([lastIndex, base.index, await state(again)], [0, 0, {}], 'an untrusted state is dropped completely');
-    }
-    if (hardState.repair != null) {
-      // The repair mark is durable: it survives a crash and later writes.
-      disk.crash();
-      const third = await repaired(t, clock, disk, `${what}, and a crash`, { term: 3, vote: 2, until: [30, 1] });
-      const next = third.recovered.lastIndex + 1;
-      await through(clock, third.write(batch({ hardState: { ...hard(4, 0, 0), repair: hardState.repair }, entries: run(next, next + 1, 4) })));
-      await through(clock, third.close());
-      const fourth = await through(clock, disk.open(OPTIONS));
-      t.match([fourth.recovered.lastIndex, fourth.recovered.hardState], [next + 1, { term: 4, repair: { index: 30 } }]);
-      await through(clock, fourth.write(batch({ hardState: hard(5, 0, 0) })));
-      await through(clock, fourth.close());
-      t.match((await through(clock, disk.open(OPTIONS))).recovered, { damage: null, hardState: { term: 5 } }, 'the core has ended the repair');
-    }
-  }
-  t.same([...seen].sort(), ['above applied', 'below applied', 'h', 'i', 's'], 'each kind of record was hit');
-});
-
-t.test('a missing or stale log record breaks the chain, and the log is truncated there (trap A10)', async (t) => {
-  for (let seed = 1; seed <= 30; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    let storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 20, 1) })));
-    await through(clock, storage.close());
-    const old = disk.copy();
-    storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ hardState: hard(2, 0, 0), truncateFrom: 8, entries: run(8, 20, 2) })));
-    const entries = show(await readAll(storage));
-    await through(clock, storage.close());
-    const whole = disk.copy();
-    for (const from of [null, old]) {
-      disk.restore(whole);
-      const what = disk.lose('l', from);
-      const cut = await repaired(t, clock, disk, what, { term: 2, vote: 0, until: [20, 2] });
-      const left = show(await readAll(cut));
-      t.ok(left.length < 20, what);
-      // A stale record at the very end is valid, because the log once ended that way.
-      t.same(left.slice(0, -1), entries.slice(0, Math.max(0, left.length - 1)), what);
-      disk.crash();
-      disk.restore(whole);
-      storage = await through(clock, disk.open(OPTIONS));
-      const rotten = disk.loseUnderWay('l', from);
-      if (rotten !== null) await t.rejects(through(clock, readAll(storage)), { code: 'storageDamaged' }, `while the storage is open: ${rotten}`);
-      disk.crash();
-    }
-    for (const key of ['h', 'i']) {
-      disk.restore(whole);
-      disk.lose(key);
-      const empty = await repaired(t, clock, disk, key, { term: 2, vote: 0, until: [20, 2] });
-      t.equal(empty.recovered.lastIndex, 0);
-      disk.crash();
-    }
-  }
-});
-
-t.test('a sole manager with a lost record refuses to open and names the record, unless the state covers it', async (t) => {
-  const alone = { ...OPTIONS, bootstrap: { ...OPTIONS.bootstrap, voters: OPTIONS.bootstrap.voters.slice(0, 1) } };
-  const refused: string[] = [];
-  let opened = 0;
-  for (let seed = 1; seed <= 60; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    const storage = await through(clock, disk.open(alone));
-    const applied = { ...meta(20, 1), configuration: alone.bootstrap };
-    await through(clock, storage.write(batch({ hardState: hard(3, 1, 0), entries: run(1, 30, 1), state: [put('k', 'v')], applied })));
-    await through(clock, storage.close());
-    const what = disk.flipBit(['l', 's', 'h', 'i'][seed % 4]);
-    const before = disk.copy();
-    const again = await through(clock, disk.open(alone)).catch((error: StorageError) => error);
-    if (again instanceof Error) {
-      t.match(
-        again,
-        { code: 'storageDamaged', message: /(log entry|record).* It cannot be repaired: .*alone in its cluster.*starts again without its data/ },
-        what,
+t.test(
+  'a flipped bit on the simulated disk is detected, the damaged data is dropped, and the repair mark covers it',
+  async (t) => {
+    const seen = new Set<string>();
+    for (let seed = 1; seed <= 120; seed += 1) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(seed) });
+      const storage = await through(clock, disk.open(OPTIONS));
+      const changes = Array.from({ length: 20 }, (_, at) => put(`k/${at}`, `value ${at}`));
+      await through(
+        clock,
+        storage.write(
+          batch({
+            hardState: hard(3, 2, 0),
+            entries: run(1, 30, 1),
+            state: changes,
+            applied: meta(20, 1),
+          }),
+        ),
       );
-      refused.push(again.message.slice(0, 9));
-      t.same(disk.copy(), before, 'nothing was changed');
-    } else {
-      opened += 1;
-      t.match([again.recovered.lastIndex, again.recovered.hardState.repair ?? null], [30, null], what);
-      t.same(await state(again), { k: 'v' });
+      const written = await state(storage);
+      await through(clock, storage.close());
+      const place = ['l', 'l', 's', 'h', 'i'][seed % 5] as string;
+      const what = disk.flipBit(place);
+      const again = await through(clock, disk.open(OPTIONS));
+      const { hardState, lastIndex, base, damage } = again.recovered;
+      t.match(hardState, { term: 3, vote: 2 }, what);
+      t.ok(damage, what);
+      if (place === 'l') {
+        t.same(await state(again), written, what);
+        if (lastIndex === 30) {
+          seen.add('below applied');
+          t.notOk(hardState.repair, `${what}: the state covers the lost entries`);
+          t.equal(base.index, 20);
+        } else {
+          seen.add('above applied');
+          t.match(hardState.repair, { index: 30, term: 1 }, what);
+          t.ok(
+            lastIndex >= 20 &&
+              (await readAll(again, base.index + 1)).every(
+                (one, at) => one.index === base.index + 1 + at,
+              ),
+            what,
+          );
+        }
+      } else {
+        seen.add(place);
+        t.match(hardState.repair, { index: 30, term: 1 }, what);
+        t.same(
+          [lastIndex, base.index, await state(again)],
+          [0, 0, {}],
+          'an untrusted state is dropped completely',
+        );
+      }
+      if (hardState.repair != null) {
+        // The repair mark is durable: it survives a crash and later writes.
+        disk.crash();
+        const third = await repaired(t, clock, disk, `${what}, and a crash`, {
+          term: 3,
+          vote: 2,
+          until: [30, 1],
+        });
+        const next = third.recovered.lastIndex + 1;
+        await through(
+          clock,
+          third.write(
+            batch({
+              hardState: { ...hard(4, 0, 0), repair: hardState.repair },
+              entries: run(next, next + 1, 4),
+            }),
+          ),
+        );
+        await through(clock, third.close());
+        const fourth = await through(clock, disk.open(OPTIONS));
+        t.match(
+          [fourth.recovered.lastIndex, fourth.recovered.hardState],
+          [next + 1, { term: 4, repair: { index: 30 } }],
+        );
+        await through(clock, fourth.write(batch({ hardState: hard(5, 0, 0) })));
+        await through(clock, fourth.close());
+        t.match(
+          (await through(clock, disk.open(OPTIONS))).recovered,
+          { damage: null, hardState: { term: 5 } },
+          'the core has ended the repair',
+        );
+      }
     }
-  }
-  t.ok(new Set(refused).size > 2 && opened > 5, `${refused.length} refused (${[...new Set(refused)].join(', ')}), ${opened} opened`);
-});
+    t.same(
+      [...seen].sort(),
+      ['above applied', 'below applied', 'h', 'i', 's'],
+      'each kind of record was hit',
+    );
+  },
+);
+
+t.test(
+  'a missing or stale log record breaks the chain, and the log is truncated there (trap A10)',
+  async (t) => {
+    for (let seed = 1; seed <= 30; seed += 1) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(seed) });
+      let storage = await through(clock, disk.open(OPTIONS));
+      await through(
+        clock,
+        storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 20, 1) })),
+      );
+      await through(clock, storage.close());
+      const old = disk.copy();
+      storage = await through(clock, disk.open(OPTIONS));
+      await through(
+        clock,
+        storage.write(batch({ hardState: hard(2, 0, 0), truncateFrom: 8, entries: run(8, 20, 2) })),
+      );
+      const entries = show(await readAll(storage));
+      await through(clock, storage.close());
+      const whole = disk.copy();
+      for (const from of [null, old]) {
+        disk.restore(whole);
+        const what = disk.lose('l', from);
+        const cut = await repaired(t, clock, disk, what, { term: 2, vote: 0, until: [20, 2] });
+        const left = show(await readAll(cut));
+        t.ok(left.length < 20, what);
+        // A stale record at the very end is valid, because the log once ended that way.
+        t.same(left.slice(0, -1), entries.slice(0, Math.max(0, left.length - 1)), what);
+        disk.crash();
+        disk.restore(whole);
+        storage = await through(clock, disk.open(OPTIONS));
+        const rotten = disk.loseUnderWay('l', from);
+        if (rotten !== null)
+          await t.rejects(
+            through(clock, readAll(storage)),
+            { code: 'storageDamaged' },
+            `while the storage is open: ${rotten}`,
+          );
+        disk.crash();
+      }
+      for (const key of ['h', 'i']) {
+        disk.restore(whole);
+        disk.lose(key);
+        const empty = await repaired(t, clock, disk, key, { term: 2, vote: 0, until: [20, 2] });
+        t.equal(empty.recovered.lastIndex, 0);
+        disk.crash();
+      }
+    }
+  },
+);
+
+t.test(
+  'a sole manager with a lost record refuses to open and names the record, unless the state covers it',
+  async (t) => {
+    const alone = {
+      ...OPTIONS,
+      bootstrap: { ...OPTIONS.bootstrap, voters: OPTIONS.bootstrap.voters.slice(0, 1) },
+    };
+    const refused: string[] = [];
+    let opened = 0;
+    for (let seed = 1; seed <= 60; seed += 1) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(seed) });
+      const storage = await through(clock, disk.open(alone));
+      const applied = { ...meta(20, 1), configuration: alone.bootstrap };
+      await through(
+        clock,
+        storage.write(
+          batch({
+            hardState: hard(3, 1, 0),
+            entries: run(1, 30, 1),
+            state: [put('k', 'v')],
+            applied,
+          }),
+        ),
+      );
+      await through(clock, storage.close());
+      const what = disk.flipBit(['l', 's', 'h', 'i'][seed % 4]);
+      const before = disk.copy();
+      const again = await through(clock, disk.open(alone)).catch((error: StorageError) => error);
+      if (again instanceof Error) {
+        t.match(
+          again,
+          {
+            code: 'storageDamaged',
+            message:
+              /(log entry|record).* It cannot be repaired: .*alone in its cluster.*starts again without its data/,
+          },
+          what,
+        );
+        refused.push(again.message.slice(0, 9));
+        t.same(disk.copy(), before, 'nothing was changed');
+      } else {
+        opened += 1;
+        t.match(
+          [again.recovered.lastIndex, again.recovered.hardState.repair ?? null],
+          [30, null],
+          what,
+        );
+        t.same(await state(again), { k: 'v' });
+      }
+    }
+    t.ok(
+      new Set(refused).size > 2 && opened > 5,
+      `${refused.length} refused (${[...new Set(refused)].join(', ')}), ${opened} opened`,
+    );
+  },
+);
 
 t.test(
   'a rolled-back database opens with a repair mark from the slots, a rolled-back position file is refused, and a rollback of both is undetectable',
@@ -299,18 +461,30 @@ t.test(
     disk.crash('process');
     const now = disk.copy();
     disk.restore(old, 'database');
-    const back = await repaired(t, clock, disk, 'an old database', { term: 7, vote: 3, until: [5, 2] });
-    t.match(back.recovered, { lastIndex: 3, damage: /older than what the position file remembers/ });
+    const back = await repaired(t, clock, disk, 'an old database', {
+      term: 7,
+      vote: 3,
+      until: [5, 2],
+    });
+    t.match(back.recovered, {
+      lastIndex: 3,
+      damage: /older than what the position file remembers/,
+    });
     disk.crash('process');
     // The mark survives a second damage, because it is in the slots too.
     disk.lose('h');
-    t.equal((await repaired(t, clock, disk, 'and its head', { term: 7, vote: 3, until: [5, 2] })).recovered.lastIndex, 0);
+    t.equal(
+      (await repaired(t, clock, disk, 'and its head', { term: 7, vote: 3, until: [5, 2] }))
+        .recovered.lastIndex,
+      0,
+    );
     disk.crash();
     disk.restore(now);
     disk.restore(old, 'position');
     await t.rejects(through(clock, disk.open(OPTIONS)), {
       code: 'storageDamaged',
-      message: /newer than what the position file remembers.* It cannot be repaired: .*contradict each other.*\. Once the other managers have/,
+      message:
+        /newer than what the position file remembers.* It cannot be repaired: .*contradict each other.*\. Once the other managers have/,
     });
     disk.restore(now);
     t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, 5);
@@ -328,14 +502,27 @@ t.test(
     const lost = await through(clock, disk.open(OPTIONS)).catch((error: StorageError) => error);
     t.match(lost, {
       code: 'storageDamaged',
-      message: /^Neither slot of the position file can be read\. It cannot be repaired: no slot .* not known\. Once the other managers have .* no quorum\.$/,
+      message:
+        /^Neither slot of the position file can be read\. It cannot be repaired: no slot .* not known\. Once the other managers have .* no quorum\.$/,
     });
-    t.notMatch((lost as StorageError).message, /Start the manager again/, 'the error gives only the remedy that works');
+    t.notMatch(
+      (lost as StorageError).message,
+      /Start the manager again/,
+      'the error gives only the remedy that works',
+    );
   },
 );
 
-/** Opens the storage, writes `count` one-entry batches in the same term, and crashes. Most acknowledged batches are recorded only in notes, not in a slot. */
-async function diesAfter(clock: ManualClock, disk: SimDisk, count: number, of: 'process' | 'machine'): Promise<unknown[]> {
+/**
+ * Opens the storage, writes `count` one-entry batches in the same term, and crashes. Most
+ * acknowledged batches are recorded only in notes, not in a slot.
+ */
+async function diesAfter(
+  clock: ManualClock,
+  disk: SimDisk,
+  count: number,
+  of: 'process' | 'machine',
+): Promise<unknown[]> {
   const storage = await through(clock, disk.open(OPTIONS));
   await through(clock, storage.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 1, 3) })));
   const copies = [disk.copy()];
@@ -347,100 +534,148 @@ async function diesAfter(clock: ManualClock, disk: SimDisk, count: number, of: '
   return copies;
 }
 
-t.test('after a machine crash leaves an old or torn note, the database is still complete and is accepted', async (t) => {
-  let older = 0;
-  for (let seed = 1; seed <= 80; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    const count = 2 + (seed % 90);
-    const copies = await diesAfter(clock, disk, count, 'machine');
-    const copy = disk.copy() as { readonly note: Uint8Array | null };
-    if (!isDeepStrictEqual(copy.note, (copies.at(-1) as typeof copy).note)) older += 1;
-    const again = await through(clock, disk.open(OPTIONS));
-    t.match(again.recovered, { lastIndex: count, damage: null, hardState: { term: 3, vote: 2 } }, `seed ${seed}`);
-    await through(clock, again.write(batch({ entries: run(count + 1, count + 1, 3) })));
-    await through(clock, again.close());
-    t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, count + 1);
-  }
-  t.ok(older > 30, `${older} notes were older, or torn`);
-});
-
-t.test('without a machine crash a note is as reliable as a slot: a database that is older or newer by a batch is detected', async (t) => {
-  for (const count of [3, 40, 64, 65, 66, 70, 140]) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(count) });
-    const copies = await diesAfter(clock, disk, count, 'process');
-    const now = disk.copy();
-    // The position file allows that the newest batch was still in flight. The one before it was acknowledged.
-    disk.restore(copies.at(-3), 'database');
-    t.equal((await repaired(t, clock, disk, `${count} batches, two lost`, { term: 3, vote: 2, until: [count, 3] })).recovered.lastIndex, count - 2);
-    disk.crash('process');
-    disk.restore(now);
-    disk.restore(copies.at(-3), 'position');
-    await t.rejects(through(clock, disk.open(OPTIONS)), { code: 'storageDamaged', message: /newer than what the position file remembers/ });
-  }
-});
-
-t.test('if the database and the note are both lost, term and vote survive, and the mark covers all that may have been acknowledged', async (t) => {
-  let covered = 0;
-  for (let seed = 1; seed <= 60; seed += 1) {
-    for (const of of ['process', 'machine'] as const) {
+t.test(
+  'after a machine crash leaves an old or torn note, the database is still complete and is accepted',
+  async (t) => {
+    let older = 0;
+    for (let seed = 1; seed <= 80; seed += 1) {
       const clock = new ManualClock();
       const disk = new SimDisk({ clock, random: seeded(seed) });
-      const count = 2 + ((seed * 7) % 150);
-      await diesAfter(clock, disk, count, of);
-      disk.lose('h');
-      const again = await through(clock, disk.open(OPTIONS)).catch((error: StorageError) => error);
-      if (again instanceof Error) throw again;
-      const { repair, term, vote } = again.recovered.hardState;
-      t.same([term, vote, repair?.term], [3, 2, 3], `seed ${seed}, ${of}`);
-      const until = repair?.index ?? 0;
-      if (of === 'process') t.equal(until, count);
-      else t.ok(until >= count && until <= count + 64 + 128, `seed ${seed}: ${until} covers ${count}`);
-      if (until > count) covered += 1;
-      disk.crash('process');
+      const count = 2 + (seed % 90);
+      const copies = await diesAfter(clock, disk, count, 'machine');
+      const copy = disk.copy() as { readonly note: Uint8Array | null };
+      if (!isDeepStrictEqual(copy.note, (copies.at(-1) as typeof copy).note)) older += 1;
+      const again = await through(clock, disk.open(OPTIONS));
+      t.match(
+        again.recovered,
+        { lastIndex: count, damage: null, hardState: { term: 3, vote: 2 } },
+        `seed ${seed}`,
+      );
+      await through(clock, again.write(batch({ entries: run(count + 1, count + 1, 3) })));
+      await through(clock, again.close());
+      t.equal((await through(clock, disk.open(OPTIONS))).recovered.lastIndex, count + 1);
     }
-  }
-  t.ok(covered > 20, `${covered} marks reach further than the log did`);
-});
+    t.ok(older > 30, `${older} notes were older, or torn`);
+  },
+);
 
-t.test('a machine crash in the first position write after a restart keeps the newest slot, whichever it is, and the storage reopens', async (t) => {
-  const seen = new Set<string>();
-  for (let seed = 1; seed <= 24; seed += 1) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
-    const first = await through(clock, disk.open(OPTIONS));
-    await through(clock, first.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 5, 3) })));
-    // Write one more slot, so that the other slot is the newest.
-    if (seed % 2 === 0) await through(clock, first.write(batch({ hardState: hard(4, 2, 0) })));
-    await through(clock, first.close());
-    const word = { term: seed % 2 === 0 ? 4 : 3, vote: 2 };
-    const second = await through(clock, disk.open(OPTIONS));
-    for (let index = 6; index <= 9; index += 1) await through(clock, second.write(batch({ entries: run(index, index, 3) })));
-    disk.crash('machine');
-    const damaged = seed % 4 < 2;
-    if (damaged) disk.lose('h');
+t.test(
+  'without a machine crash a note is as reliable as a slot: a database that is older or newer by a batch is detected',
+  async (t) => {
+    for (const count of [3, 40, 64, 65, 66, 70, 140]) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(count) });
+      const copies = await diesAfter(clock, disk, count, 'process');
+      const now = disk.copy();
+      // The position file allows that the newest batch was still in flight. The one before it was
+      // acknowledged.
+      disk.restore(copies.at(-3), 'database');
+      t.equal(
+        (
+          await repaired(t, clock, disk, `${count} batches, two lost`, {
+            term: 3,
+            vote: 2,
+            until: [count, 3],
+          })
+        ).recovered.lastIndex,
+        count - 2,
+      );
+      disk.crash('process');
+      disk.restore(now);
+      disk.restore(copies.at(-3), 'position');
+      await t.rejects(through(clock, disk.open(OPTIONS)), {
+        code: 'storageDamaged',
+        message: /newer than what the position file remembers/,
+      });
+    }
+  },
+);
 
-    const slots = (): readonly Uint8Array[] => (disk.copy() as { readonly slots: readonly Uint8Array[] }).slots;
-    const before = slots();
-    const [a, b] = before.map((bytes) => decodePosition(bytes)?.slotSequence ?? 0) as [number, number];
-    const newest = a > b ? 0 : 1;
-    disk.dieInNextSlot();
-    void disk.open(OPTIONS);
-    while (await clock.step());
-    const after = slots();
-    const what = `seed ${seed}: slot ${newest} is the newest${damaged ? ', and the database is damaged' : ''}`;
-    t.same(after[newest], before[newest], what);
-    t.notSame(after[1 - newest], before[1 - newest], 'the other one is torn');
-    const again = await through(clock, disk.open(OPTIONS));
-    t.match(again.recovered.hardState, word, what);
-    if (damaged) t.ok((again.recovered.hardState.repair?.index ?? 0) >= 9, `${what}: the mark covers all that was acknowledged`);
-    else t.match(again.recovered, { lastIndex: 9, damage: null }, what);
-    seen.add(`${newest} ${damaged}`);
-    disk.crash();
-  }
-  t.equal(seen.size, 4, 'each slot was the newest, with an intact database and with a damaged one');
-});
+t.test(
+  'if the database and the note are both lost, term and vote survive, and the mark covers all that may have been acknowledged',
+  async (t) => {
+    let covered = 0;
+    for (let seed = 1; seed <= 60; seed += 1) {
+      for (const of of ['process', 'machine'] as const) {
+        const clock = new ManualClock();
+        const disk = new SimDisk({ clock, random: seeded(seed) });
+        const count = 2 + ((seed * 7) % 150);
+        await diesAfter(clock, disk, count, of);
+        disk.lose('h');
+        const again = await through(clock, disk.open(OPTIONS)).catch(
+          (error: StorageError) => error,
+        );
+        if (again instanceof Error) throw again;
+        const { repair, term, vote } = again.recovered.hardState;
+        t.same([term, vote, repair?.term], [3, 2, 3], `seed ${seed}, ${of}`);
+        const until = repair?.index ?? 0;
+        if (of === 'process') t.equal(until, count);
+        else
+          t.ok(
+            until >= count && until <= count + 64 + 128,
+            `seed ${seed}: ${until} covers ${count}`,
+          );
+        if (until > count) covered += 1;
+        disk.crash('process');
+      }
+    }
+    t.ok(covered > 20, `${covered} marks reach further than the log did`);
+  },
+);
+
+t.test(
+  'a machine crash in the first position write after a restart keeps the newest slot, whichever it is, and the storage reopens',
+  async (t) => {
+    const seen = new Set<string>();
+    for (let seed = 1; seed <= 24; seed += 1) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(seed) });
+      const first = await through(clock, disk.open(OPTIONS));
+      await through(clock, first.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 5, 3) })));
+      // Write one more slot, so that the other slot is the newest.
+      if (seed % 2 === 0) await through(clock, first.write(batch({ hardState: hard(4, 2, 0) })));
+      await through(clock, first.close());
+      const word = { term: seed % 2 === 0 ? 4 : 3, vote: 2 };
+      const second = await through(clock, disk.open(OPTIONS));
+      for (let index = 6; index <= 9; index += 1)
+        await through(clock, second.write(batch({ entries: run(index, index, 3) })));
+      disk.crash('machine');
+      const damaged = seed % 4 < 2;
+      if (damaged) disk.lose('h');
+
+      const slots = (): readonly Uint8Array[] =>
+        (disk.copy() as { readonly slots: readonly Uint8Array[] }).slots;
+      const before = slots();
+      const [a, b] = before.map((bytes) => decodePosition(bytes)?.slotSequence ?? 0) as [
+        number,
+        number,
+      ];
+      const newest = a > b ? 0 : 1;
+      disk.dieInNextSlot();
+      void disk.open(OPTIONS);
+      while (await clock.step());
+      const after = slots();
+      const what = `seed ${seed}: slot ${newest} is the newest${damaged ? ', and the database is damaged' : ''}`;
+      t.same(after[newest], before[newest], what);
+      t.notSame(after[1 - newest], before[1 - newest], 'the other one is torn');
+      const again = await through(clock, disk.open(OPTIONS));
+      t.match(again.recovered.hardState, word, what);
+      if (damaged)
+        t.ok(
+          (again.recovered.hardState.repair?.index ?? 0) >= 9,
+          `${what}: the mark covers all that was acknowledged`,
+        );
+      else t.match(again.recovered, { lastIndex: 9, damage: null }, what);
+      seen.add(`${newest} ${damaged}`);
+      disk.crash();
+    }
+    t.equal(
+      seen.size,
+      4,
+      'each slot was the newest, with an intact database and with a damaged one',
+    );
+  },
+);
 
 t.test('an unreadable note counts as lost, and is not needed after a clean close', async (t) => {
   const clock = new ManualClock();
@@ -467,115 +702,165 @@ t.test('an unreadable note counts as lost, and is not needed after a clean close
   await repaired(t, clock, disk, 'closed, then damaged', { term: 3, vote: 2, until: [21, 3] });
 });
 
-t.test('a term, a vote and the first entry of a term are written to a slot before they are acknowledged; otherwise every 64th batch is', async (t) => {
-  const clock = new ManualClock();
-  const disk = new SimDisk({ clock, random: seeded(1) });
-  const storage = await through(clock, disk.open(OPTIONS));
-  const slots = (): unknown => (disk.copy() as { readonly slots: unknown }).slots;
-  const writesSlot = async (what: Parameters<typeof batch>[0]): Promise<boolean> => {
-    const before = slots();
-    await through(clock, storage.write(batch(what)));
-    return !isDeepStrictEqual(before, slots());
-  };
-  t.equal(await writesSlot({ hardState: hard(1, 0, 0) }), true, 'a term');
-  t.equal(await writesSlot({ hardState: hard(1, 3, 0) }), true, 'a vote');
-  t.equal(await writesSlot({ entries: run(1, 1, 1) }), true, 'the first entry of a term');
-  t.equal(await writesSlot({ entries: run(2, 2, 1) }), false);
-  t.equal(await writesSlot({ hardState: hard(1, 3, 2) }), false, 'a commit index needs no slot');
-  let written = 0;
-  for (let index = 3; index < 3 + 640; index += 1) if (await writesSlot({ entries: run(index, index, 1) })) written += 1;
-  t.ok(written >= 9 && written <= 11, `${written} slots in 640 batches`);
-  t.equal(await writesSlot({ entries: run(643, 900, 1) }), true, 'more entries than a slot covers');
-  await through(clock, storage.close());
-});
-
-t.test('a crash during the repair of a directory leaves either the evidence of the damage or the mark', async (t) => {
-  const outcomes = new Set<number>();
-  for (let seed = 1; seed <= 60; seed += 1) {
+t.test(
+  'a term, a vote and the first entry of a term are written to a slot before they are acknowledged; otherwise every 64th batch is',
+  async (t) => {
     const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(seed) });
+    const disk = new SimDisk({ clock, random: seeded(1) });
     const storage = await through(clock, disk.open(OPTIONS));
-    await through(clock, storage.write(batch({ hardState: hard(3, 2, 0), entries: run(1, 30, 1), state: [put('k', 'v')], applied: meta(9, 1) })));
+    const slots = (): unknown => (disk.copy() as { readonly slots: unknown }).slots;
+    const writesSlot = async (what: Parameters<typeof batch>[0]): Promise<boolean> => {
+      const before = slots();
+      await through(clock, storage.write(batch(what)));
+      return !isDeepStrictEqual(before, slots());
+    };
+    t.equal(await writesSlot({ hardState: hard(1, 0, 0) }), true, 'a term');
+    t.equal(await writesSlot({ hardState: hard(1, 3, 0) }), true, 'a vote');
+    t.equal(await writesSlot({ entries: run(1, 1, 1) }), true, 'the first entry of a term');
+    t.equal(await writesSlot({ entries: run(2, 2, 1) }), false);
+    t.equal(await writesSlot({ hardState: hard(1, 3, 2) }), false, 'a commit index needs no slot');
+    let written = 0;
+    for (let index = 3; index < 3 + 640; index += 1)
+      if (await writesSlot({ entries: run(index, index, 1) })) written += 1;
+    t.ok(written >= 9 && written <= 11, `${written} slots in 640 batches`);
+    t.equal(
+      await writesSlot({ entries: run(643, 900, 1) }),
+      true,
+      'more entries than a slot covers',
+    );
     await through(clock, storage.close());
-    if (seed % 2 === 0) disk.lose('h');
-    else disk.lose('l');
-    void disk.open(OPTIONS).catch(() => undefined);
-    for (let steps = seed % 4; steps > 0; steps -= 1) await clock.step();
-    disk.crash();
-    const again = await through(clock, disk.open(OPTIONS));
-    const { repair } = again.recovered.hardState;
-    if (repair != null)
-      t.match(
-        [repair, again.recovered.hardState],
-        [
-          { index: 30, term: 1 },
-          { term: 3, vote: 2 },
-        ],
+  },
+);
+
+t.test(
+  'a crash during the repair of a directory leaves either the evidence of the damage or the mark',
+  async (t) => {
+    const outcomes = new Set<number>();
+    for (let seed = 1; seed <= 60; seed += 1) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(seed) });
+      const storage = await through(clock, disk.open(OPTIONS));
+      await through(
+        clock,
+        storage.write(
+          batch({
+            hardState: hard(3, 2, 0),
+            entries: run(1, 30, 1),
+            state: [put('k', 'v')],
+            applied: meta(9, 1),
+          }),
+        ),
       );
-    else t.equal(again.recovered.lastIndex, 30);
-    outcomes.add(again.recovered.lastIndex);
-    disk.crash();
-  }
-  t.ok(outcomes.size > 3);
-});
-
-t.test('a stage finishes only when all its records are on disk, and fails if any write fails', async (t) => {
-  for (const fails of [false, true]) {
-    const clock = new ManualClock();
-    const disk = new SimDisk({ clock, random: seeded(4) });
-    const from = await through(clock, new SimDisk({ clock, random: seeded(4) }).open(OPTIONS));
-    await through(clock, from.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 30, 1), state: [put('a', 'new')], applied: meta(30, 1) })));
-    const chunks = await chunksOf(await from.openSnapshot());
-    const storage = await through(clock, disk.open(OPTIONS));
-    const stage = await storage.stageSnapshot(meta(30, 1));
-    if (fails) disk.failNextWrite();
-    // Chunks are added without waiting for the previous one.
-    const written = Promise.allSettled(chunks.map((chunk) => stage.add(chunk)));
-    let finished = false;
-    const finish = stage.finish().then(() => {
-      finished = true;
-    });
-    finish.catch(() => undefined);
-    await settled();
-    t.equal(finished, false, 'a chunk is still being written');
-    await t.rejects(storage.write(batch({ snapshot: meta(30, 1) })), /no finished snapshot is staged/);
-    if (fails) {
-      await t.rejects(through(clock, finish), { code: 'storageWriteFailed' });
-      continue;
+      await through(clock, storage.close());
+      if (seed % 2 === 0) disk.lose('h');
+      else disk.lose('l');
+      void disk.open(OPTIONS).catch(() => undefined);
+      for (let steps = seed % 4; steps > 0; steps -= 1) await clock.step();
+      disk.crash();
+      const again = await through(clock, disk.open(OPTIONS));
+      const { repair } = again.recovered.hardState;
+      if (repair != null)
+        t.match(
+          [repair, again.recovered.hardState],
+          [
+            { index: 30, term: 1 },
+            { term: 3, vote: 2 },
+          ],
+        );
+      else t.equal(again.recovered.lastIndex, 30);
+      outcomes.add(again.recovered.lastIndex);
+      disk.crash();
     }
-    await through(clock, finish);
-    t.ok((await written).every(({ status }) => status === 'fulfilled'));
-    await through(clock, storage.write(batch({ snapshot: meta(30, 1) })));
-    t.same(await state(storage), { a: 'new' });
-  }
-});
+    t.ok(outcomes.size > 3);
+  },
+);
 
-t.test('a stage left by a crash is deleted, and its generation is not reused until then', async (t) => {
-  const clock = new ManualClock();
-  const disk = new SimDisk({ clock, random: seeded(9) });
-  const from = await through(clock, new SimDisk({ clock, random: seeded(9) }).open(OPTIONS));
-  await through(
-    clock,
-    from.write(
-      batch({
-        hardState: hard(1, 0, 0),
-        entries: run(1, 30, 1),
-        state: Array.from({ length: 700 }, (_, at) => put(`k/${at}`, 'x'.repeat(1000))),
-        applied: meta(30, 1),
-      }),
-    ),
-  );
-  const chunks = await chunksOf(await from.openSnapshot());
-  let storage = await through(clock, disk.open(OPTIONS));
-  await through(clock, storage.write(batch({ hardState: hard(1, 0, 0), entries: run(1, 3, 1), state: [put('mine', 'mine')], applied: meta(1, 1) })));
-  const empty = disk.bytes;
-  const stage = await storage.stageSnapshot(meta(30, 1));
-  await through(clock, stage.add(chunks[0] as Uint8Array));
-  await through(clock, stage.add(chunks[1] as Uint8Array));
-  t.ok(disk.bytes > empty + 200_000);
-  disk.crash();
-  storage = await through(clock, disk.open(OPTIONS));
-  while (await clock.step());
-  t.equal(disk.bytes, empty, 'deleted after opening');
-  t.same(await state(storage), { mine: 'mine' });
-});
+t.test(
+  'a stage finishes only when all its records are on disk, and fails if any write fails',
+  async (t) => {
+    for (const fails of [false, true]) {
+      const clock = new ManualClock();
+      const disk = new SimDisk({ clock, random: seeded(4) });
+      const from = await through(clock, new SimDisk({ clock, random: seeded(4) }).open(OPTIONS));
+      await through(
+        clock,
+        from.write(
+          batch({
+            hardState: hard(1, 0, 0),
+            entries: run(1, 30, 1),
+            state: [put('a', 'new')],
+            applied: meta(30, 1),
+          }),
+        ),
+      );
+      const chunks = await chunksOf(await from.openSnapshot());
+      const storage = await through(clock, disk.open(OPTIONS));
+      const stage = await storage.stageSnapshot(meta(30, 1));
+      if (fails) disk.failNextWrite();
+      // Chunks are added without waiting for the previous one.
+      const written = Promise.allSettled(chunks.map((chunk) => stage.add(chunk)));
+      let finished = false;
+      const finish = stage.finish().then(() => {
+        finished = true;
+      });
+      finish.catch(() => undefined);
+      await settled();
+      t.equal(finished, false, 'a chunk is still being written');
+      await t.rejects(
+        storage.write(batch({ snapshot: meta(30, 1) })),
+        /no finished snapshot is staged/,
+      );
+      if (fails) {
+        await t.rejects(through(clock, finish), { code: 'storageWriteFailed' });
+        continue;
+      }
+      await through(clock, finish);
+      t.ok((await written).every(({ status }) => status === 'fulfilled'));
+      await through(clock, storage.write(batch({ snapshot: meta(30, 1) })));
+      t.same(await state(storage), { a: 'new' });
+    }
+  },
+);
+
+t.test(
+  'a stage left by a crash is deleted, and its generation is not reused until then',
+  async (t) => {
+    const clock = new ManualClock();
+    const disk = new SimDisk({ clock, random: seeded(9) });
+    const from = await through(clock, new SimDisk({ clock, random: seeded(9) }).open(OPTIONS));
+    await through(
+      clock,
+      from.write(
+        batch({
+          hardState: hard(1, 0, 0),
+          entries: run(1, 30, 1),
+          state: Array.from({ length: 700 }, (_, at) => put(`k/${at}`, 'x'.repeat(1000))),
+          applied: meta(30, 1),
+        }),
+      ),
+    );
+    const chunks = await chunksOf(await from.openSnapshot());
+    let storage = await through(clock, disk.open(OPTIONS));
+    await through(
+      clock,
+      storage.write(
+        batch({
+          hardState: hard(1, 0, 0),
+          entries: run(1, 3, 1),
+          state: [put('mine', 'mine')],
+          applied: meta(1, 1),
+        }),
+      ),
+    );
+    const empty = disk.bytes;
+    const stage = await storage.stageSnapshot(meta(30, 1));
+    await through(clock, stage.add(chunks[0] as Uint8Array));
+    await through(clock, stage.add(chunks[1] as Uint8Array));
+    t.ok(disk.bytes > empty + 200_000);
+    disk.crash();
+    storage = await through(clock, disk.open(OPTIONS));
+    while (await clock.step());
+    t.equal(disk.bytes, empty, 'deleted after opening');
+    t.same(await state(storage), { mine: 'mine' });
+  },
+);

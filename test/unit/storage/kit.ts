@@ -24,9 +24,14 @@ export const OPTIONS: EngineOptions = {
 };
 
 export const bytes = (text: string): Uint8Array => Buffer.from(text);
-export const text = (data: Uint8Array | undefined): string | undefined => (data === undefined ? undefined : Buffer.from(data).toString());
+export const text = (data: Uint8Array | undefined): string | undefined =>
+  data === undefined ? undefined : Buffer.from(data).toString();
 
-export const entry = (index: number, inTerm: number, data: Uint8Array | string = `${inTerm}.${index}`): Entry => ({
+export const entry = (
+  index: number,
+  inTerm: number,
+  data: Uint8Array | string = `${inTerm}.${index}`,
+): Entry => ({
   index: logIndex(index),
   term: term(inTerm),
   kind: 'command',
@@ -34,11 +39,20 @@ export const entry = (index: number, inTerm: number, data: Uint8Array | string =
 });
 
 /** The entries from `from` to `to`, inclusive. */
-export const run = (from: number, to: number, inTerm: number): Entry[] => Array.from({ length: to - from + 1 }, (_, at) => entry(from + at, inTerm));
+export const run = (from: number, to: number, inTerm: number): Entry[] =>
+  Array.from({ length: to - from + 1 }, (_, at) => entry(from + at, inTerm));
 
-export const meta = (index: number, inTerm: number): SnapshotMeta => ({ index: logIndex(index), term: term(inTerm), configuration: CONFIGURATION });
+export const meta = (index: number, inTerm: number): SnapshotMeta => ({
+  index: logIndex(index),
+  term: term(inTerm),
+  configuration: CONFIGURATION,
+});
 
-export const hard = (inTerm: number, vote: number, commit: number): HardState => ({ term: term(inTerm), vote: serverId(vote), commit: logIndex(commit) });
+export const hard = (inTerm: number, vote: number, commit: number): HardState => ({
+  term: term(inTerm),
+  vote: serverId(vote),
+  commit: logIndex(commit),
+});
 
 export const put = (key: string, value: string): StateChange => ({ key, value: bytes(value) });
 
@@ -68,20 +82,39 @@ export interface BatchParts extends OrderParts {
 }
 /** One batch with at most one order, unless `orders` are given. */
 export function batch(parts: BatchParts): Batch {
-  const single = parts.hardState !== undefined || parts.truncateFrom !== undefined || parts.entries !== undefined || parts.snapshot !== undefined;
-  return { orders: parts.orders ?? (single ? [order(parts)] : []), state: parts.state ?? [], applied: parts.applied ?? null, compact: parts.compact ?? null };
+  const single =
+    parts.hardState !== undefined ||
+    parts.truncateFrom !== undefined ||
+    parts.entries !== undefined ||
+    parts.snapshot !== undefined;
+  return {
+    orders: parts.orders ?? (single ? [order(parts)] : []),
+    state: parts.state ?? [],
+    applied: parts.applied ?? null,
+    compact: parts.compact ?? null,
+  };
 }
 
 export const readAll = (storage: Storage, from = 1): Promise<Entry[]> =>
-  storage.readEntries(from as LogIndex, Number.MAX_SAFE_INTEGER as LogIndex, Number.MAX_SAFE_INTEGER);
+  storage.readEntries(
+    from as LogIndex,
+    Number.MAX_SAFE_INTEGER as LogIndex,
+    Number.MAX_SAFE_INTEGER,
+  );
 
-export async function state(storage: Storage, gte = '', lt = '\u{10ffff}'): Promise<Record<string, string>> {
+export async function state(
+  storage: Storage,
+  gte = '',
+  lt = '\u{10ffff}',
+): Promise<Record<string, string>> {
   const found: Record<string, string> = {};
-  for await (const [key, value] of storage.scanState({ gte, lt, limit: 1_000_000, reverse: false })) found[key] = text(value) as string;
+  for await (const [key, value] of storage.scanState({ gte, lt, limit: 1_000_000, reverse: false }))
+    found[key] = text(value) as string;
   return found;
 }
 
-export const show = (entries: readonly Entry[]): string[] => entries.map((one) => `${one.index}:${one.term}:${one.kind}:${text(one.data)}`);
+export const show = (entries: readonly Entry[]): string[] =>
+  entries.map((one) => `${one.index}:${one.term}:${one.kind}:${text(one.data)}`);
 
 export async function chunksOf(reader: SnapshotReader): Promise<Uint8Array[]> {
   const chunks: Uint8Array[] = [];

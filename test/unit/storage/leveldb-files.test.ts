@@ -1,4 +1,11 @@
-import { copyFileSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  copyFileSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { Level } from 'level';
@@ -8,7 +15,9 @@ import { flip, footerMeaning, makeSpecimen } from './rot.js';
 
 t.setTimeout(120_000);
 
-/** A database with only tables, of 200 blocks each. That is enough for Snappy to compress the index. */
+/**
+ * A database with only tables, of 200 blocks each. That is enough for Snappy to compress the index.
+ */
 async function tablesWith(t: Test, compression: boolean): Promise<string> {
   const path = mkdtempSync(join(tmpdir(), 'quorate-tables-'));
   t.teardown(() => rmSync(path, { recursive: true, force: true }));
@@ -19,7 +28,10 @@ async function tablesWith(t: Test, compression: boolean): Promise<string> {
     const batch = database.batch();
     if (round < 2)
       for (let at = 0; at < 10_000; at += 1)
-        batch.put(`task/${String(at).padStart(8, '0')}/${round}`, `{"n":${at},"name":"resize","priority":50,"state":"pending"}`);
+        batch.put(
+          `task/${String(at).padStart(8, '0')}/${round}`,
+          `{"n":${at},"name":"resize","priority":50,"state":"pending"}`,
+        );
     await batch.write();
     await database.close();
   }
@@ -44,39 +56,55 @@ t.test("a manager's tables are compressed", async (t) => {
   const tables = tablesIn(join(directory, 'db'));
   t.ok(tables.length > 0, 'there are tables');
   // Each value of the specimen is one repeated string.
-  for (const table of tables) t.notMatch(readFileSync(table, 'latin1'), /(\d\.\d\.\d )\1{10}/, 'no value is stored uncompressed');
+  for (const table of tables)
+    t.notMatch(
+      readFileSync(table, 'latin1'),
+      /(\d\.\d\.\d )\1{10}/,
+      'no value is stored uncompressed',
+    );
 });
 
 for (const compression of [true, false])
-  t.test(`tables ${compression ? 'with' : 'without'} compression: intact ones pass, and every flipped bit is detected`, async (t) => {
-    const path = await tablesWith(t, compression);
-    const tables = tablesIn(path);
-    t.ok(tables.length > 0, 'there are tables');
-    t.equal(await findTableDamage(path), null);
-    for (const table of tables) {
-      const bytes = readFileSync(table);
-      const index = indexOf(table);
-      t.equal(bytes[index.offset + index.size], compression ? 1 : 0, 'the index has the expected compression');
-      copyFileSync(table, `${table}.whole`);
-      // Data, filter, the index in both halves, its type, its checksum, the footer.
-      const places = [
-        17,
-        index.offset >> 1,
-        index.offset - 9,
-        index.offset,
-        index.offset + (index.size >> 1),
-        index.offset + index.size,
-        index.offset + index.size + 1,
-        bytes.length - 48,
-      ];
-      for (const place of places) {
-        flip(table, place, place % 8);
-        t.match(await findTableDamage(path), /^table file \d{6}\.ldb: /, `bit ${place % 8} of byte ${place} of ${bytes.length}`);
-        copyFileSync(`${table}.whole`, table);
-      }
+  t.test(
+    `tables ${compression ? 'with' : 'without'} compression: intact ones pass, and every flipped bit is detected`,
+    async (t) => {
+      const path = await tablesWith(t, compression);
+      const tables = tablesIn(path);
+      t.ok(tables.length > 0, 'there are tables');
       t.equal(await findTableDamage(path), null);
-    }
-  });
+      for (const table of tables) {
+        const bytes = readFileSync(table);
+        const index = indexOf(table);
+        t.equal(
+          bytes[index.offset + index.size],
+          compression ? 1 : 0,
+          'the index has the expected compression',
+        );
+        copyFileSync(table, `${table}.whole`);
+        // Data, filter, the index in both halves, its type, its checksum, the footer.
+        const places = [
+          17,
+          index.offset >> 1,
+          index.offset - 9,
+          index.offset,
+          index.offset + (index.size >> 1),
+          index.offset + index.size,
+          index.offset + index.size + 1,
+          bytes.length - 48,
+        ];
+        for (const place of places) {
+          flip(table, place, place % 8);
+          t.match(
+            await findTableDamage(path),
+            /^table file \d{6}\.ldb: /,
+            `bit ${place % 8} of byte ${place} of ${bytes.length}`,
+          );
+          copyFileSync(`${table}.whole`, table);
+        }
+        t.equal(await findTableDamage(path), null);
+      }
+    },
+  );
 
 t.test('an index with a valid checksum but invalid compressed data is detected', async (t) => {
   const path = await tablesWith(t, true);
@@ -88,5 +116,8 @@ t.test('an index with a valid checksum but invalid compressed data is detected',
   const check = crc32c(bytes, offset, offset + size + 1);
   bytes.writeUInt32LE((((check >>> 15) | (check << 17)) + 0xa282ead8) >>> 0, offset + size + 1);
   writeFileSync(table, bytes);
-  t.match(await findTableDamage(path), new RegExp(`^table file \\d{6}\\.ldb: the block at byte ${offset} does not decompress$`));
+  t.match(
+    await findTableDamage(path),
+    new RegExp(`^table file \\d{6}\\.ldb: the block at byte ${offset} does not decompress$`),
+  );
 });

@@ -16,7 +16,13 @@ export interface Picture {
 
 export async function picture(storage: Storage): Promise<Picture> {
   const { hardState, base, applied } = storage.recovered;
-  return { ...hardState, base: base.index, applied: applied.index, log: show(await readAll(storage, base.index + 1)), state: await state(storage) };
+  return {
+    ...hardState,
+    base: base.index,
+    applied: applied.index,
+    log: show(await readAll(storage, base.index + 1)),
+    state: await state(storage),
+  };
 }
 
 /** A naive reference storage, made of arrays and objects. */
@@ -36,7 +42,15 @@ export class Model {
   }
 
   picture(): Picture {
-    return { term: this.term, vote: this.vote, commit: 0, base: this.base, applied: this.applied, log: show(this.log), state: { ...this.state } };
+    return {
+      term: this.term,
+      vote: this.vote,
+      commit: 0,
+      base: this.base,
+      applied: this.applied,
+      log: show(this.log),
+      state: { ...this.state },
+    };
   }
 
   get last(): number {
@@ -64,7 +78,10 @@ export async function modelOf(storage: Storage): Promise<Model> {
 }
 
 /** Returns a random batch, and the model after it. */
-export function draw(before: Model, random: Random): { readonly batch: Batch; readonly after: Model } {
+export function draw(
+  before: Model,
+  random: Random,
+): { readonly batch: Batch; readonly after: Model } {
   const after = before.clone();
   const orders = [];
   for (let count = random.uint32() % 3; count >= 0; count -= 1) {
@@ -74,16 +91,31 @@ export function draw(before: Model, random: Random): { readonly batch: Batch; re
     }
     if (after.vote === 0 && random.uint32() % 3 === 0) after.vote = 1 + (random.uint32() % 3);
     const floor = after.applied + 1;
-    const cut = random.uint32() % 3 === 0 && after.last > after.applied ? floor + (random.uint32() % (after.last - after.applied)) : null;
+    const cut =
+      random.uint32() % 3 === 0 && after.last > after.applied
+        ? floor + (random.uint32() % (after.last - after.applied))
+        : null;
     if (cut !== null) after.log = after.log.slice(0, cut - after.base - 1);
     const entries = Array.from({ length: random.uint32() % 5 }, (_, at) =>
-      entry(after.last + 1 + at, Math.max(after.term, 1), `${random.uint32()}`.repeat(1 + (random.uint32() % 30))),
+      entry(
+        after.last + 1 + at,
+        Math.max(after.term, 1),
+        `${random.uint32()}`.repeat(1 + (random.uint32() % 30)),
+      ),
     );
     after.log.push(...entries);
-    orders.push(order({ hardState: hard(after.term, after.vote, 0), ...(cut === null ? {} : { truncateFrom: cut }), entries }));
+    orders.push(
+      order({
+        hardState: hard(after.term, after.vote, 0),
+        ...(cut === null ? {} : { truncateFrom: cut }),
+        entries,
+      }),
+    );
   }
   const changes = [];
-  const applied = after.applied + (after.last > after.applied ? random.uint32() % (after.last - after.applied + 1) : 0);
+  const applied =
+    after.applied +
+    (after.last > after.applied ? random.uint32() % (after.last - after.applied + 1) : 0);
   if (applied > after.applied) {
     for (let count = random.uint32() % 6; count > 0; count -= 1) {
       const key = `k/${random.uint32() % 20}`;
@@ -110,6 +142,11 @@ export function draw(before: Model, random: Random): { readonly batch: Batch; re
   }
   return {
     after,
-    batch: batch({ orders, state: changes, applied: meta(applied, appliedTerm), ...(compact === null ? {} : { compact }) }),
+    batch: batch({
+      orders,
+      state: changes,
+      applied: meta(applied, appliedTerm),
+      ...(compact === null ? {} : { compact }),
+    }),
   };
 }

@@ -1,4 +1,14 @@
-import { closeSync, cpSync, openSync, readdirSync, readFileSync, readSync, rmSync, statSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  cpSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  readSync,
+  rmSync,
+  statSync,
+  writeSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { deepStrictEqual } from 'node:assert';
 import type { Random } from '../../../src/random.js';
@@ -6,7 +16,10 @@ import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './kit.js';
 
-/** A closed data directory with every kind of LevelDB content: several tables, old versions, deletions and a write-ahead file. */
+/**
+ * A closed data directory with every kind of LevelDB content: several tables, old versions,
+ * deletions and a write-ahead file.
+ */
 export interface Specimen {
   readonly directory: string;
   readonly entries: readonly string[];
@@ -22,7 +35,9 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
     // Each open turns the previous round's write-ahead file into a table.
     const storage = await openLevelStorage({ ...OPTIONS, directory });
     for (let step = 0; step < 8; step += 1) {
-      const entries = Array.from({ length: 8 }, (_, at) => entry(index + 1 + at, round, `${round}.${step}.${at} `.repeat(20)));
+      const entries = Array.from({ length: 8 }, (_, at) =>
+        entry(index + 1 + at, round, `${round}.${step}.${at} `.repeat(20)),
+      );
       index += 8;
       const changes = [];
       for (let at = 0; at < 12; at += 1) {
@@ -50,12 +65,26 @@ export async function makeSpecimen(directory: string): Promise<Specimen> {
     await storage.close();
   }
   const check = await openLevelStorage({ ...OPTIONS, directory });
-  const specimen = { directory, entries: show(await readAll(check, check.recovered.base.index + 1)), state: await state(check), gone };
+  const specimen = {
+    directory,
+    entries: show(await readAll(check, check.recovered.base.index + 1)),
+    state: await state(check),
+    gone,
+  };
   deepStrictEqual(specimen.state, content);
   // The last round stays in the write-ahead file, because the directory is not opened again.
-  await check.write(batch({ state: [put('wal/1', 'in the write-ahead file')], applied: meta(index, 5) }));
-  await check.write(batch({ entries: [entry(index + 1, 5, 'the last one '.repeat(10))], hardState: hard(6, 0, index) }));
-  await check.write(batch({ state: [put('wal/1', 'newer'), put('wal/2', 'second')], applied: meta(index + 1, 5) }));
+  await check.write(
+    batch({ state: [put('wal/1', 'in the write-ahead file')], applied: meta(index, 5) }),
+  );
+  await check.write(
+    batch({
+      entries: [entry(index + 1, 5, 'the last one '.repeat(10))],
+      hardState: hard(6, 0, index),
+    }),
+  );
+  await check.write(
+    batch({ state: [put('wal/1', 'newer'), put('wal/2', 'second')], applied: meta(index + 1, 5) }),
+  );
   await check.close();
   return {
     ...specimen,
@@ -70,7 +99,10 @@ export interface Verdict {
   readonly file: string;
 }
 
-/** Flips one bit in a copy of the specimen, opens it and reads everything. LevelDB's info and lock files hold no data, and are skipped. */
+/**
+ * Flips one bit in a copy of the specimen, opens it and reads everything. LevelDB's info and lock
+ * files hold no data, and are skipped.
+ */
 export async function flipOnce(specimen: Specimen, copy: string, random: Random): Promise<Verdict> {
   rmSync(copy, { recursive: true, force: true });
   cpSync(specimen.directory, copy, { recursive: true });
@@ -113,8 +145,9 @@ export async function flipOnce(specimen: Specimen, copy: string, random: Random)
 const FOOTER = 48;
 
 /**
- * The last 48 bytes of a table (LevelDB's doc/table_format.md) hold two handles, each an offset and a size as varints, then zeros up to byte 40, then a magic
- * number. The zeros are neither checksummed nor read, so a flipped bit there changes nothing.
+ * The last 48 bytes of a table (LevelDB's doc/table_format.md) hold two handles, each an offset and
+ * a size as varints, then zeros up to byte 40, then a magic number. The zeros are neither
+ * checksummed nor read, so a flipped bit there changes nothing.
  */
 export function footerMeaning(file: string): string {
   const bytes = readFileSync(file).subarray(-FOOTER);
@@ -144,8 +177,9 @@ export function flip(file: string, offset: number, bit: number): void {
 }
 
 /**
- * Returns 'exact' if the storage opened with exactly what was written. Returns 'repaired' if it opened with a repair mark, the newest term, and only data
- * that was written. Returns 'refused' on a StorageError. Any other result describes a silent error.
+ * Returns 'exact' if the storage opened with exactly what was written. Returns 'repaired' if it
+ * opened with a repair mark, the newest term, and only data that was written. Returns 'refused' on
+ * a StorageError. Any other result describes a silent error.
  */
 export async function readEverything(specimen: Specimen, directory: string): Promise<string> {
   let storage: Storage;
@@ -159,21 +193,29 @@ export async function readEverything(specimen: Specimen, directory: string): Pro
     const { repair, term, vote } = storage.recovered.hardState;
     if (repair != null) {
       const last = 40 + specimen.entries.length;
-      if (term !== 6 || vote !== 0 || repair.index !== last || repair.term !== 5) return `a wrong mark: ${JSON.stringify(storage.recovered.hardState)}`;
-      if (entries.some((one) => !specimen.entries.includes(one))) return 'a log entry that was never written';
-      if (storage.recovered.lastIndex > 0 && storage.recovered.applied.index < 40) return 'a log without its state';
+      if (term !== 6 || vote !== 0 || repair.index !== last || repair.term !== 5)
+        return `a wrong mark: ${JSON.stringify(storage.recovered.hardState)}`;
+      if (entries.some((one) => !specimen.entries.includes(one)))
+        return 'a log entry that was never written';
+      if (storage.recovered.lastIndex > 0 && storage.recovered.applied.index < 40)
+        return 'a log without its state';
       for (const [key, value] of Object.entries(await state(storage)))
-        if (!(key in specimen.state) || value === '') return `a record ${key} that was never written`;
+        if (!(key in specimen.state) || value === '')
+          return `a record ${key} that was never written`;
       return 'repaired';
     }
-    if (JSON.stringify(entries) !== JSON.stringify(specimen.entries)) return `other log entries, ${entries.length} for ${specimen.entries.length}`;
-    if (storage.recovered.hardState.term !== 6) return `another hard state, term ${storage.recovered.hardState.term}`;
+    if (JSON.stringify(entries) !== JSON.stringify(specimen.entries))
+      return `other log entries, ${entries.length} for ${specimen.entries.length}`;
+    if (storage.recovered.hardState.term !== 6)
+      return `another hard state, term ${storage.recovered.hardState.term}`;
     const content = await state(storage);
     const keys = Object.keys(specimen.state);
-    if (Object.keys(content).length !== keys.length) return `other keys: ${Object.keys(content).length} for ${keys.length}`;
+    if (Object.keys(content).length !== keys.length)
+      return `other keys: ${Object.keys(content).length} for ${keys.length}`;
     for (const key of keys) {
       if (content[key] !== specimen.state[key]) return `scan gives another value of ${key}`;
-      if (text(storage.getState(key)) !== specimen.state[key]) return `getState gives another value of ${key}`;
+      if (text(storage.getState(key)) !== specimen.state[key])
+        return `getState gives another value of ${key}`;
     }
     for (const key of specimen.gone) {
       if (storage.getState(key) !== undefined) return `${key} came back`;

@@ -13,16 +13,23 @@ const MEBI = 1 << 20;
 
 t.test('the managers of a cluster have clearly different write buffer sizes', (t) => {
   for (let first = 1; first <= 1000; first += 1) {
-    const sizes = [0, 1, 2, 3, 4].map((at) => writeBufferBytes(serverId(first + at))).sort((a, b) => a - b);
-    if ((sizes[0] as number) < 36 * MEBI || (sizes[4] as number) > 64 * MEBI) t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
+    const sizes = [0, 1, 2, 3, 4]
+      .map((at) => writeBufferBytes(serverId(first + at)))
+      .sort((a, b) => a - b);
+    if ((sizes[0] as number) < 36 * MEBI || (sizes[4] as number) > 64 * MEBI)
+      t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
     for (let at = 1; at < sizes.length; at += 1)
-      if ((sizes[at] as number) - (sizes[at - 1] as number) < 3 * MEBI) t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
+      if ((sizes[at] as number) - (sizes[at - 1] as number) < 3 * MEBI)
+        t.fail(`servers ${first} to ${first + 4}: ${sizes.join(', ')}`);
   }
   t.pass('for any five consecutive server ids');
   t.end();
 });
 
-/** The MiB of log written until LevelDB starts a new write-ahead file. It does so during the write that finds the buffer full. */
+/**
+ * The MiB of log written until LevelDB starts a new write-ahead file. It does so during the write
+ * that finds the buffer full.
+ */
 async function filledBy(t: Test, server: number): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-buffer-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
@@ -47,7 +54,13 @@ async function filledBy(t: Test, server: number): Promise<number> {
 
 t.test("each manager's database uses its own write buffer size", async (t) => {
   for (const server of [1, 2, 3]) {
-    const [filled, expected] = [await filledBy(t, server), writeBufferBytes(serverId(server)) / MEBI];
-    t.ok(filled >= expected && filled <= expected + 2, `server ${server}: after ${filled} MiB, expected ${expected.toFixed(1)}`);
+    const [filled, expected] = [
+      await filledBy(t, server),
+      writeBufferBytes(serverId(server)) / MEBI,
+    ];
+    t.ok(
+      filled >= expected && filled <= expected + 2,
+      `server ${server}: after ${filled} MiB, expected ${expected.toFixed(1)}`,
+    );
   }
 });

@@ -1,4 +1,7 @@
-/** The path from a batch to bytes: validation, the head record, the sealer's buffer, and device failures. */
+/**
+ * The path from a batch to bytes: validation, the head record, the sealer's buffer, and device
+ * failures.
+ */
 import t from 'tap';
 import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
@@ -30,61 +33,92 @@ function headOf(lastIndex: number, lastTerm: number, base: number, more: Partial
   };
 }
 
-t.test('a batch that breaks a rule of the port is refused before anything is written', async (t) => {
-  const head = headOf(3, 2, 0);
-  const broken = {
-    'without a gap': batch({ entries: run(5, 6, 2) }),
-    'terms in the log never decrease': batch({ entries: [entry(4, 1)] }),
-    'the term never decreases': batch({ entries: run(4, 4, 2), hardState: hard(1, 2, 0) }),
-    'a vote never changes within its term': batch({ entries: run(4, 4, 2), hardState: hard(2, 3, 0) }),
-  };
-  for (const [rule, one] of Object.entries(broken)) {
-    t.throws(() => planWrite(head, one, noRecord), { message: new RegExp(rule) }, rule);
-  }
-});
+t.test(
+  'a batch that breaks a rule of the port is refused before anything is written',
+  async (t) => {
+    const head = headOf(3, 2, 0);
+    const broken = {
+      'without a gap': batch({ entries: run(5, 6, 2) }),
+      'terms in the log never decrease': batch({ entries: [entry(4, 1)] }),
+      'the term never decreases': batch({ entries: run(4, 4, 2), hardState: hard(1, 2, 0) }),
+      'a vote never changes within its term': batch({
+        entries: run(4, 4, 2),
+        hardState: hard(2, 3, 0),
+      }),
+    };
+    for (const [rule, one] of Object.entries(broken)) {
+      t.throws(() => planWrite(head, one, noRecord), { message: new RegExp(rule) }, rule);
+    }
+  },
+);
 
 t.test('a head is written as equivalent JSON', async (t) => {
   const repair = { index: logIndex(7), term: term(3) };
-  const words: HardState[] = [hard(3, 2, 1), { ...hard(3, 2, 1), repair }, { ...hard(3, 2, 1), repair: null }];
+  const words: HardState[] = [
+    hard(3, 2, 1),
+    { ...hard(3, 2, 1), repair },
+    { ...hard(3, 2, 1), repair: null },
+  ];
   for (const hardState of words)
     for (const damage of [null, undefined, 'a "text"\n with ümläuts']) {
       const head = headOf(3, 2, 1, { hardState, ...(damage === undefined ? {} : { damage }) });
       const said = JSON.parse(headText(head)) as Head;
-      t.same(said, { ...(JSON.parse(JSON.stringify(head)) as Head), hardState: said.hardState, damage: damage ?? null });
-      t.same({ repair: null, ...said.hardState }, { ...hard(3, 2, 1), repair: hardState.repair ?? null });
+      t.same(said, {
+        ...(JSON.parse(JSON.stringify(head)) as Head),
+        hardState: said.hardState,
+        damage: damage ?? null,
+      });
+      t.same(
+        { repair: null, ...said.hardState },
+        { ...hard(3, 2, 1), repair: hardState.repair ?? null },
+      );
       t.same(unsealHead(sealHead(head)).base, head.base);
     }
 });
 
-t.test("a sealer's output matches the record, and stays valid until the sealer is used again", async (t) => {
-  const sealer = new Sealer(16);
-  const key = Buffer.from('s0000key');
-  for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
-    const body = Buffer.alloc(bytes, bytes & 0xff);
-    const value = sealer.seal(key, body);
-    t.ok(unseal(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4, `${bytes} bytes`);
-    t.equal(value.readUInt32BE(0), sealer.checksum);
-    t.same(value, seal(key, body));
-    t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'unused buffer space is freed');
-  }
-  const text = 'äöü 漢字 🚀 "\n';
-  t.equal(Buffer.from(unseal(key, sealer.sealText(key, text))).toString(), text);
-  const record = unsealEntry(key, sealer.sealEntry(key, entry(5, 2), 99));
-  t.match(record, { index: 5, term: 2, previousHash: 99, hash: sealer.checksum });
-});
+t.test(
+  "a sealer's output matches the record, and stays valid until the sealer is used again",
+  async (t) => {
+    const sealer = new Sealer(16);
+    const key = Buffer.from('s0000key');
+    for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
+      const body = Buffer.alloc(bytes, bytes & 0xff);
+      const value = sealer.seal(key, body);
+      t.ok(
+        unseal(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4,
+        `${bytes} bytes`,
+      );
+      t.equal(value.readUInt32BE(0), sealer.checksum);
+      t.same(value, seal(key, body));
+      t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'unused buffer space is freed');
+    }
+    const text = 'äöü 漢字 🚀 "\n';
+    t.equal(Buffer.from(unseal(key, sealer.sealText(key, text))).toString(), text);
+    const record = unsealEntry(key, sealer.sealEntry(key, entry(5, 2), 99));
+    t.match(record, { index: 5, term: 2, previousHash: 99, hash: sealer.checksum });
+  },
+);
 
-t.test('a device that throws instead of rejecting counts as failed, and nothing more is written', async (t) => {
-  const storage = await openLevelStorage({ ...OPTIONS, directory: t.testdir() });
-  await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
-  const { writeNote } = PositionFile.prototype;
-  PositionFile.prototype.writeNote = () => {
-    throw new Error('thrown at once');
-  };
-  try {
-    await t.rejects(storage.write(batch({ entries: run(2, 2, 1) })), { code: 'storageWriteFailed', message: /thrown at once/ });
-  } finally {
-    PositionFile.prototype.writeNote = writeNote;
-  }
-  await t.rejects(storage.write(batch({ entries: run(3, 3, 1) })), { code: 'storageWriteFailed' });
-  await storage.close();
-});
+t.test(
+  'a device that throws instead of rejecting counts as failed, and nothing more is written',
+  async (t) => {
+    const storage = await openLevelStorage({ ...OPTIONS, directory: t.testdir() });
+    await storage.write(batch({ hardState: hard(1, 1, 0), entries: run(1, 1, 1) }));
+    const { writeNote } = PositionFile.prototype;
+    PositionFile.prototype.writeNote = () => {
+      throw new Error('thrown at once');
+    };
+    try {
+      await t.rejects(storage.write(batch({ entries: run(2, 2, 1) })), {
+        code: 'storageWriteFailed',
+        message: /thrown at once/,
+      });
+    } finally {
+      PositionFile.prototype.writeNote = writeNote;
+    }
+    await t.rejects(storage.write(batch({ entries: run(3, 3, 1) })), {
+      code: 'storageWriteFailed',
+    });
+    await storage.close();
+  },
+);

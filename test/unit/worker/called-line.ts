@@ -4,8 +4,16 @@ import type { CallPort } from '../../../src/protocol/call.js';
 import type { Random } from '../../../src/random.js';
 import type { BeatOrder, LinePort } from '../../../src/worker/line/line-port.js';
 
-/** A worker's line to a fake cluster that supports only calls. It looks the leader up, and sends empty reports as heartbeats. */
-export function calledLine(call: CallPort, addresses: readonly string[], clock: Clock, random: Random): LinePort {
+/**
+ * A worker's line to a fake cluster that supports only calls. It looks the leader up, and sends
+ * empty reports as heartbeats.
+ */
+export function calledLine(
+  call: CallPort,
+  addresses: readonly string[],
+  clock: Clock,
+  random: Random,
+): LinePort {
   const managers = new Managers({ addresses, call, clock, random });
   let beating: { readonly to: BeatOrder; timer: Timer } | null = null;
   let broken = new AbortController();
@@ -13,12 +21,19 @@ export function calledLine(call: CallPort, addresses: readonly string[], clock: 
     if (beating === null) return;
     const { address, nodeId, session, everyMs } = beating.to;
     beating.timer = clock.after(everyMs, beat);
-    void call.call(address, 'reportNode', { params: { id: nodeId }, query: {}, body: { session, items: [] } }, { timeoutMs: 2 * everyMs }).then((result) => {
-      // A silent line is closed, together with its streams.
-      if (result.kind !== 'unreachable') return;
-      broken.abort();
-      broken = new AbortController();
-    });
+    void call
+      .call(
+        address,
+        'reportNode',
+        { params: { id: nodeId }, query: {}, body: { session, items: [] } },
+        { timeoutMs: 2 * everyMs },
+      )
+      .then((result) => {
+        // A silent line is closed, together with its streams.
+        if (result.kind !== 'unreachable') return;
+        broken.abort();
+        broken = new AbortController();
+      });
   };
   return {
     call: async (address, route, input, options) => {
@@ -26,7 +41,11 @@ export function calledLine(call: CallPort, addresses: readonly string[], clock: 
       if (route === 'registerNode' && result.kind === 'ok') managers.succeeded(address);
       return result;
     },
-    watch: (address, input, options) => call.watch(address, input, { ...options, signal: AbortSignal.any([options.signal, broken.signal]) }),
+    watch: (address, input, options) =>
+      call.watch(address, input, {
+        ...options,
+        signal: AbortSignal.any([options.signal, broken.signal]),
+      }),
     find: (timeoutMs) => managers.find(timeoutMs),
     failed: (address, said, leader) => {
       managers.failed(address, said);

@@ -4,13 +4,30 @@ import { createExecExecutor } from '../../../src/worker/executors/exec.js';
 import type { Containment } from '../../../src/worker/executors/host.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
-/** A stand-in for a worker process. Runs each argument after the first as a shell script, prints which have ended, and stays until it is killed. */
+/**
+ * A stand-in for a worker process. Runs each argument after the first as a shell script, prints
+ * which have ended, and stays until it is killed.
+ */
 const [containment, ...scripts] = process.argv.slice(2) as [Containment, ...string[]];
-const executor = createExecExecutor({ nodeId: 'host', clock: systemClock, logger: silentLogger, containment });
+const executor = createExecExecutor({
+  nodeId: 'host',
+  clock: systemClock,
+  logger: silentLogger,
+  containment,
+});
 for (const [at, script] of scripts.entries()) {
   const run = { type: 'exec', argv: ['bash', '-c', script], env: {}, cwd: null } as const;
   const attempt = executor.start(
-    { taskId: `task-${at}`, epoch: at + 1, attempt: 1, run, timeoutMs: 0, graceMs: 1000, attemptsMax: 3, keepLog: 0 },
+    {
+      taskId: `task-${at}`,
+      epoch: at + 1,
+      attempt: 1,
+      run,
+      timeoutMs: 0,
+      graceMs: 1000,
+      attemptsMax: 3,
+      keepLog: 0,
+    },
     { progress() {}, output: new AttemptOutput() },
   );
   void attempt.done.then(() => process.stdout.write(`ended ${at}\n`));

@@ -9,57 +9,118 @@ import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
 import type { HandlerContext, Handlers } from '../../../src/protocol/jobs.js';
 import { createHandlerExecutor, StoppedError } from '../../../src/worker/executors/handler.js';
 import { responsible } from '../../../src/worker/executors/responsible.js';
-import { AttemptOutput, CHANGES_MAX, OUTPUT_BYTES, OutputRing } from '../../../src/worker/executors/output.js';
+import {
+  AttemptOutput,
+  CHANGES_MAX,
+  OUTPUT_BYTES,
+  OutputRing,
+} from '../../../src/worker/executors/output.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
 
 function assignment(run: Assignment['run'], more: Partial<Assignment> = {}): Assignment {
-  return { taskId: 'task-1', epoch: 7, attempt: 2, run, timeoutMs: 0, graceMs: 1000, attemptsMax: 3, keepLog: 0, ...more };
+  return {
+    taskId: 'task-1',
+    epoch: 7,
+    attempt: 2,
+    run,
+    timeoutMs: 0,
+    graceMs: 1000,
+    attemptsMax: 3,
+    keepLog: 0,
+    ...more,
+  };
 }
-const program = (argv: string[], env: Record<string, string> = {}, cwd: string | null = null): Assignment => assignment({ type: 'exec', argv, env, cwd });
-const sh = (script: string, env: Record<string, string> = {}): Assignment => program(['/bin/sh', '-c', script], env);
+const program = (
+  argv: string[],
+  env: Record<string, string> = {},
+  cwd: string | null = null,
+): Assignment => assignment({ type: 'exec', argv, env, cwd });
+const sh = (script: string, env: Record<string, string> = {}): Assignment =>
+  program(['/bin/sh', '-c', script], env);
 /** Hooks for one attempt. */
 const hooks = (): ExecutorHooks => ({ progress() {}, output: new AttemptOutput() });
 
 function exec(t: Test, environment?: { readonly [name: string]: string | undefined }) {
-  const executor = createExecExecutor({ nodeId: 'node-9', clock: systemClock, logger: silentLogger, ...(environment === undefined ? {} : { environment }) });
+  const executor = createExecExecutor({
+    nodeId: 'node-9',
+    clock: systemClock,
+    logger: silentLogger,
+    ...(environment === undefined ? {} : { environment }),
+  });
   t.teardown(() => executor.close());
   return executor;
 }
 
 t.setTimeout(300_000);
 
-t.test('exec: passes the environment, and returns the exit code and the output of both pipes', async (t) => {
-  const executor = exec(t, { PATH: process.env['PATH'], HOME: '/home/x', SECRET: 'do not pass on', LANG: 'C.UTF-8' });
-  t.match(await executor.start(sh('echo out; echo err >&2; exit 0'), hooks()).done, {
-    state: 'succeeded',
-    result: { exitCode: 0, signal: null, output: /out\n|err\n/, outputTruncated: false, value: null, error: null },
-  });
-  t.match(await executor.start(sh('echo grüße; exit 3'), hooks()).done, {
-    state: 'failed',
-    result: { exitCode: 3, output: 'grüße\n', error: 'exited with code 3' },
-  });
-  t.match(await executor.start(sh('kill -KILL $$'), hooks()).done, {
-    state: 'failed',
-    result: { exitCode: null, signal: 'SIGKILL', error: 'killed by SIGKILL' },
-  });
-  const { result } = await executor.start(program(['env'], { A: '1', PATH: process.env['PATH'] as string, QUORATE_EPOCH: 'forged' }, '/'), hooks()).done;
-  const seen = Object.fromEntries(
-    result.output
-      .trim()
-      .split('\n')
-      .map((line) => line.split('=')),
-  );
-  t.match(seen, { A: '1', HOME: '/home/x', LANG: 'C.UTF-8', QUORATE_TASK_ID: 'task-1', QUORATE_EPOCH: '7', QUORATE_ATTEMPT: '2', QUORATE_NODE_ID: 'node-9' });
-  t.notOk('SECRET' in seen);
-  t.match(await executor.start(program(['pwd'], {}, '/usr'), hooks()).done, { result: { output: '/usr\n' } });
-  t.match(await executor.start(program(['cat']), hooks()).done, { state: 'succeeded', result: { output: '' } }, 'stdin is empty');
-  t.match(
-    await executor.start(program(['echo', '$HOME; rm -rf "x"', '*']), hooks()).done,
-    { result: { output: '$HOME; rm -rf "x" *\n' } },
-    'there is no shell',
-  );
-});
+t.test(
+  'exec: passes the environment, and returns the exit code and the output of both pipes',
+  async (t) => {
+    const executor = exec(t, {
+      PATH: process.env['PATH'],
+      HOME: '/home/x',
+      SECRET: 'do not pass on',
+      LANG: 'C.UTF-8',
+    });
+    t.match(await executor.start(sh('echo out; echo err >&2; exit 0'), hooks()).done, {
+      state: 'succeeded',
+      result: {
+        exitCode: 0,
+        signal: null,
+        output: /out\n|err\n/,
+        outputTruncated: false,
+        value: null,
+        error: null,
+      },
+    });
+    t.match(await executor.start(sh('echo grüße; exit 3'), hooks()).done, {
+      state: 'failed',
+      result: { exitCode: 3, output: 'grüße\n', error: 'exited with code 3' },
+    });
+    t.match(await executor.start(sh('kill -KILL $$'), hooks()).done, {
+      state: 'failed',
+      result: { exitCode: null, signal: 'SIGKILL', error: 'killed by SIGKILL' },
+    });
+    const { result } = await executor.start(
+      program(
+        ['env'],
+        { A: '1', PATH: process.env['PATH'] as string, QUORATE_EPOCH: 'forged' },
+        '/',
+      ),
+      hooks(),
+    ).done;
+    const seen = Object.fromEntries(
+      result.output
+        .trim()
+        .split('\n')
+        .map((line) => line.split('=')),
+    );
+    t.match(seen, {
+      A: '1',
+      HOME: '/home/x',
+      LANG: 'C.UTF-8',
+      QUORATE_TASK_ID: 'task-1',
+      QUORATE_EPOCH: '7',
+      QUORATE_ATTEMPT: '2',
+      QUORATE_NODE_ID: 'node-9',
+    });
+    t.notOk('SECRET' in seen);
+    t.match(await executor.start(program(['pwd'], {}, '/usr'), hooks()).done, {
+      result: { output: '/usr\n' },
+    });
+    t.match(
+      await executor.start(program(['cat']), hooks()).done,
+      { state: 'succeeded', result: { output: '' } },
+      'stdin is empty',
+    );
+    t.match(
+      await executor.start(program(['echo', '$HOME; rm -rf "x"', '*']), hooks()).done,
+      { result: { output: '$HOME; rm -rf "x" *\n' } },
+      'there is no shell',
+    );
+  },
+);
 
 t.test('exec: a program that cannot start fails with the reason', async (t) => {
   const executor = exec(t);
@@ -72,20 +133,36 @@ t.test('exec: a program that cannot start fails with the reason', async (t) => {
     t.equal(end.state, 'failed');
     return end.result.error;
   };
-  t.match(await why(program(['no-such-program-here'])), /no-such-program-here: not found on this node \(ENOENT\)/);
+  t.match(
+    await why(program(['no-such-program-here'])),
+    /no-such-program-here: not found on this node \(ENOENT\)/,
+  );
   t.match(await why(program([file])), /\(EACCES\)/);
-  t.match(await why(program(['true'], {}, join(dir, 'absent'))), /working directory .*absent cannot be used \(ENOENT\)/);
+  t.match(
+    await why(program(['true'], {}, join(dir, 'absent'))),
+    /working directory .*absent cannot be used \(ENOENT\)/,
+  );
   t.match(await why(program(['true'], {}, file)), /working directory .* \(ENOTDIR\)/);
   t.match(await why(program(['true', 'a\0b'])), /cannot start true/);
-  t.match(await why(program(['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))])), /E2BIG|too long/);
+  t.match(
+    await why(program(['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))])),
+    /E2BIG|too long/,
+  );
   t.match(await why(assignment({ type: 'handler', name: 'h', input: null })), /cannot run/);
 });
 
 t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', async (t) => {
   const executor = exec(t);
-  const { result } = await executor.start(sh('i=0; while [ $i -lt 30000 ]; do echo "line $i ü"; i=$((i+1)); done'), hooks()).done;
+  const { result } = await executor.start(
+    sh('i=0; while [ $i -lt 30000 ]; do echo "line $i ü"; i=$((i+1)); done'),
+    hooks(),
+  ).done;
   t.equal(result.outputTruncated, true);
-  t.ok(Buffer.byteLength(result.output) <= OUTPUT_BYTES && Buffer.byteLength(result.output) > OUTPUT_BYTES - 4, `${Buffer.byteLength(result.output)} bytes`);
+  t.ok(
+    Buffer.byteLength(result.output) <= OUTPUT_BYTES &&
+      Buffer.byteLength(result.output) > OUTPUT_BYTES - 4,
+    `${Buffer.byteLength(result.output)} bytes`,
+  );
   t.match(result.output, /line 29999 ü\n$/);
   t.notMatch(result.output, /\ufffd/);
 
@@ -103,28 +180,46 @@ t.test('exec: keeps the last 64 KiB of output, cut at a character boundary', asy
   t.same([ring.begin, ring.total, ring.slice(5, 18).bytes.toString()], [3, 19, '56789abcdefgh']);
   write('漢字漢字漢字漢字');
   t.equal(text(), '字漢字漢字', 'a character that lost its first byte is dropped');
-  // For any sequence of writes, the result is the tail of the output, and each byte keeps its stream.
+  // For any sequence of writes, the result is the tail of the output, and each byte keeps its
+  // stream.
   let whole: [string, string][] = [];
   const other = new OutputRing(100);
   for (let at = 0; at < 500; at++) {
     const chunk = String.fromCharCode(97 + (at % 26)).repeat((at * 7) % 230);
     const stream = at % 3 === 0 ? 'stderr' : 'stdout';
-    whole = [...whole, ...[...chunk].map((letter): [string, string] => [letter, stream])].slice(-100);
+    whole = [...whole, ...[...chunk].map((letter): [string, string] => [letter, stream])].slice(
+      -100,
+    );
     other.write(stream, Buffer.from(chunk));
     const { bytes, turns } = other.output();
-    const told = turns.flatMap((length, turn) => Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')));
+    const told = turns.flatMap((length, turn) =>
+      Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
+    );
     const [begin, end] = [other.begin + (at % 7), other.total - (at % 5)];
     if (begin < end) {
       const part = other.slice(begin, end);
-      const of = part.turns.flatMap((length, turn) => Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')));
-      const wanted = whole.slice(begin - other.total + whole.length, end - other.total + whole.length);
-      if (part.bytes.toString() !== wanted.map(([letter]) => letter).join('') || of.join() !== wanted.map(([, stream]) => stream).join())
+      const of = part.turns.flatMap((length, turn) =>
+        Array.from({ length }, () => (turn % 2 === 0 ? 'stdout' : 'stderr')),
+      );
+      const wanted = whole.slice(
+        begin - other.total + whole.length,
+        end - other.total + whole.length,
+      );
+      if (
+        part.bytes.toString() !== wanted.map(([letter]) => letter).join('') ||
+        of.join() !== wanted.map(([, stream]) => stream).join()
+      )
         t.fail(`a part differs after ${at} writes`);
     }
-    if (bytes.toString() !== whole.map(([letter]) => letter).join('') || told.join() !== whole.map(([, of]) => of).join()) t.fail(`differs after ${at} writes`);
+    if (
+      bytes.toString() !== whole.map(([letter]) => letter).join('') ||
+      told.join() !== whole.map(([, of]) => of).join()
+    )
+      t.fail(`differs after ${at} writes`);
   }
   const restless = new OutputRing(1 << 16);
-  for (let at = 0; at < 30_000; at++) restless.write(at % 2 === 0 ? 'stdout' : 'stderr', Buffer.from(at % 2 === 0 ? 'o' : 'e'));
+  for (let at = 0; at < 30_000; at++)
+    restless.write(at % 2 === 0 ? 'stdout' : 'stderr', Buffer.from(at % 2 === 0 ? 'o' : 'e'));
   const { from, bytes, turns } = restless.output();
   t.ok(
     turns.length <= CHANGES_MAX &&
@@ -142,7 +237,10 @@ function handlers(table: Handlers) {
   const executor = createHandlerExecutor({ handlers: table, clock, logger, maxBlockMs: 300_000 });
   const progress: unknown[] = [];
   const start = (name: string, input: unknown = null, more: Partial<Assignment> = {}) =>
-    executor.start(assignment({ type: 'handler', name, input }, more), { ...hooks(), progress: (fraction, message) => progress.push([fraction, message]) });
+    executor.start(assignment({ type: 'handler', name, input }, more), {
+      ...hooks(),
+      progress: (fraction, message) => progress.push([fraction, message]),
+    });
   return { clock, logged, progress, start };
 }
 
@@ -162,9 +260,16 @@ t.test('handler: receives its input and context, and returns a result', async (t
     nothing: () => {},
     seven: async () => 7,
   });
-  t.match(await start('echo', { a: [1, 'ü'] }).done, { state: 'succeeded', result: { value: { a: [1, 'ü'] }, exitCode: null, output: '', error: null } });
+  t.match(await start('echo', { a: [1, 'ü'] }).done, {
+    state: 'succeeded',
+    result: { value: { a: [1, 'ü'] }, exitCode: null, output: '', error: null },
+  });
   const late = await start('late', 'in').done;
-  t.strictSame(late.result.value, { got: 'in', at: '1970-01-01T00:00:00.000Z' }, 'the value after a JSON round trip');
+  t.strictSame(
+    late.result.value,
+    { got: 'in', at: '1970-01-01T00:00:00.000Z' },
+    'the value after a JSON round trip',
+  );
   t.equal(late.result.output, 'begins\n', 'its log is the output');
   t.same(seen, [['task-1', 7, 2]]);
   t.match(progress, [
@@ -294,69 +399,83 @@ t.test('handler: whatever it returns or throws ends only its own attempt', async
   t.match(await error('endless'), /cannot be written as JSON: .*stack|nests deeper than 64 levels/);
   t.match(await error('tooDeep'), /nests deeper than 64 levels/);
   t.match(await start('deepEnough').done, { state: 'succeeded', result: { value: deep(64) } });
-  t.match(await start('both').done, { state: 'succeeded', result: { value: 1 } }, 'the first outcome counts');
+  t.match(
+    await start('both').done,
+    { state: 'succeeded', result: { value: 1 } },
+    'the first outcome counts',
+  );
 });
 
-t.test('handler: stop aborts the signal with the reason, and an attempt that ignores it ends after the grace period', async (t) => {
-  const reasons: unknown[] = [];
-  const owners: unknown[] = [];
-  let release: () => void = () => {};
-  const { start, clock, logged, progress } = handlers({
-    listens: (_input, { signal }) =>
-      new Promise((_resolve, reject) => {
-        signal.addEventListener('abort', () => {
-          reasons.push(signal.reason);
-          owners.push(responsible()?.epoch);
-          reject(signal.reason);
-        });
-      }),
-    finishes: (_input, { signal }) =>
-      new Promise((resolve) => {
-        signal.addEventListener('abort', () => resolve('done anyway'));
-      }),
-    ignores: (_input, context: HandlerContext) =>
-      new Promise((resolve) => {
-        release = () => {
-          context.progress(0.9);
-          t.equal(context.signal.aborted, true, 'a signal first accessed after the stop is aborted too');
-          resolve('too late');
-        };
-      }),
-  });
-  for (const [reason, state] of [
-    ['cancelled', 'cancelled'],
-    ['superseded', 'cancelled'],
-    ['timeout', 'timedOut'],
-    ['shutdown', 'returned'],
-  ] as const) {
-    const attempt = start('listens', null, { timeoutMs: 250 });
-    attempt.stop(reason, 1000);
-    t.equal((await attempt.done).state, state);
-    const seen = reasons.pop();
-    t.ok(seen instanceof StoppedError && seen.reason === reason);
-    t.equal(owners.pop(), 7, 'an exception in an abort listener is attributed to this attempt');
-  }
-  const finishes = start('finishes');
-  finishes.stop('shutdown', 1000);
-  t.match(await finishes.done, { state: 'returned', result: { error: 'worker shutting down', value: null } });
-  t.equal(clock.pending, 0, 'the grace timers are gone');
+t.test(
+  'handler: stop aborts the signal with the reason, and an attempt that ignores it ends after the grace period',
+  async (t) => {
+    const reasons: unknown[] = [];
+    const owners: unknown[] = [];
+    let release: () => void = () => {};
+    const { start, clock, logged, progress } = handlers({
+      listens: (_input, { signal }) =>
+        new Promise((_resolve, reject) => {
+          signal.addEventListener('abort', () => {
+            reasons.push(signal.reason);
+            owners.push(responsible()?.epoch);
+            reject(signal.reason);
+          });
+        }),
+      finishes: (_input, { signal }) =>
+        new Promise((resolve) => {
+          signal.addEventListener('abort', () => resolve('done anyway'));
+        }),
+      ignores: (_input, context: HandlerContext) =>
+        new Promise((resolve) => {
+          release = () => {
+            context.progress(0.9);
+            t.equal(
+              context.signal.aborted,
+              true,
+              'a signal first accessed after the stop is aborted too',
+            );
+            resolve('too late');
+          };
+        }),
+    });
+    for (const [reason, state] of [
+      ['cancelled', 'cancelled'],
+      ['superseded', 'cancelled'],
+      ['timeout', 'timedOut'],
+      ['shutdown', 'returned'],
+    ] as const) {
+      const attempt = start('listens', null, { timeoutMs: 250 });
+      attempt.stop(reason, 1000);
+      t.equal((await attempt.done).state, state);
+      const seen = reasons.pop();
+      t.ok(seen instanceof StoppedError && seen.reason === reason);
+      t.equal(owners.pop(), 7, 'an exception in an abort listener is attributed to this attempt');
+    }
+    const finishes = start('finishes');
+    finishes.stop('shutdown', 1000);
+    t.match(await finishes.done, {
+      state: 'returned',
+      result: { error: 'worker shutting down', value: null },
+    });
+    t.equal(clock.pending, 0, 'the grace timers are gone');
 
-  const ignores = start('ignores', null, { timeoutMs: 250 });
-  ignores.stop('timeout', 1000);
-  let done = false;
-  void ignores.done.then(() => {
-    done = true;
-  });
-  await clock.advance(999);
-  t.notOk(done);
-  await clock.advance(1);
-  await settle();
-  t.ok(done);
-  t.match(await ignores.done, { state: 'timedOut', result: { error: 'timed out after 250 ms' } });
-  t.match(logged, [/ignores its signal/]);
-  release();
-  await settle();
-  t.same(progress, []);
-  ignores.stop('cancelled', 0);
-  t.equal(clock.pending, 0);
-});
+    const ignores = start('ignores', null, { timeoutMs: 250 });
+    ignores.stop('timeout', 1000);
+    let done = false;
+    void ignores.done.then(() => {
+      done = true;
+    });
+    await clock.advance(999);
+    t.notOk(done);
+    await clock.advance(1);
+    await settle();
+    t.ok(done);
+    t.match(await ignores.done, { state: 'timedOut', result: { error: 'timed out after 250 ms' } });
+    t.match(logged, [/ignores its signal/]);
+    release();
+    await settle();
+    t.same(progress, []);
+    ignores.stop('cancelled', 0);
+    t.equal(clock.pending, 0);
+  },
+);

@@ -16,27 +16,39 @@ import { handler, started } from './worker-kit.js';
 
 const GPUS = { gpu: ['0', '1', '2', '3'] };
 
-t.test('devices are allocated all or nothing, lowest first, and those of hung attempts are not offered', async (t) => {
-  const devices = new Devices({ ...GPUS, fpga: ['x'] });
-  t.same(devices.take({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
-  t.equal(devices.take({ gpu: 1, fpga: 1 }), null);
-  t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
-  t.equal(devices.take({ gpu: 1 }), null);
-  t.equal(devices.take({ tpu: 1 }), null);
-  devices.mark({ gpu: ['1', '3'] }, 'free');
-  devices.mark({ gpu: ['2'] }, 'stuck');
-  t.same(devices.offer, { gpu: ['0', '1', '3'], fpga: ['x'] });
-  t.same([devices.offers({ gpu: 3 }), devices.offers({ gpu: 4 }), devices.offers({ tpu: 1 })], [true, false, false]);
-  t.same(devices.take({ gpu: 1 }), { gpu: ['1'] });
-});
+t.test(
+  'devices are allocated all or nothing, lowest first, and those of hung attempts are not offered',
+  async (t) => {
+    const devices = new Devices({ ...GPUS, fpga: ['x'] });
+    t.same(devices.take({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
+    t.equal(devices.take({ gpu: 1, fpga: 1 }), null);
+    t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
+    t.equal(devices.take({ gpu: 1 }), null);
+    t.equal(devices.take({ tpu: 1 }), null);
+    devices.mark({ gpu: ['1', '3'] }, 'free');
+    devices.mark({ gpu: ['2'] }, 'stuck');
+    t.same(devices.offer, { gpu: ['0', '1', '3'], fpga: ['x'] });
+    t.same(
+      [devices.offers({ gpu: 3 }), devices.offers({ gpu: 4 }), devices.offers({ tpu: 1 })],
+      [true, false, false],
+    );
+    t.same(devices.take({ gpu: 1 }), { gpu: ['1'] });
+  },
+);
 
 t.test('devices and secrets become environment variables of a program', async (t) => {
-  t.same(variablesOf({ devices: { gpu: ['0', 'GPU-5c'], 'usb-stick': ['/dev/sdb'] }, secrets: { DB_PASSWORD: 'hunter2' } }), {
-    DB_PASSWORD: 'hunter2',
-    QUORATE_DEVICE_GPU: '0,GPU-5c',
-    QUORATE_DEVICE_USB_STICK: '/dev/sdb',
-    CUDA_VISIBLE_DEVICES: '0,GPU-5c',
-  });
+  t.same(
+    variablesOf({
+      devices: { gpu: ['0', 'GPU-5c'], 'usb-stick': ['/dev/sdb'] },
+      secrets: { DB_PASSWORD: 'hunter2' },
+    }),
+    {
+      DB_PASSWORD: 'hunter2',
+      QUORATE_DEVICE_GPU: '0,GPU-5c',
+      QUORATE_DEVICE_USB_STICK: '/dev/sdb',
+      CUDA_VISIBLE_DEVICES: '0,GPU-5c',
+    },
+  );
   t.same(variablesOf({ devices: {}, secrets: {} }), {});
 });
 
@@ -54,14 +66,18 @@ t.test('GPUs are identified by UUID, and partitioned ones by their instances', a
 
 t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', async (t) => {
   const logged: string[] = [];
-  const logger: Logger = { log: (level, message, fields) => logged.push(`${level}: ${message} ${fields?.['reason']}`), child: () => logger };
+  const logger: Logger = {
+    log: (level, message, fields) => logged.push(`${level}: ${message} ${fields?.['reason']}`),
+    child: () => logger,
+  };
   const path = process.env['PATH'];
   t.teardown(() => {
     process.env['PATH'] = path;
   });
   const directory = folder(t);
   const find = async (script: string | null) => {
-    if (script !== null) writeFileSync(join(directory, 'nvidia-smi'), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    if (script !== null)
+      writeFileSync(join(directory, 'nvidia-smi'), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
     process.env['PATH'] = directory;
     const found = await findGpus(systemClock, logger);
     process.env['PATH'] = path;
@@ -73,48 +89,68 @@ t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', asy
   t.same(await find('echo "GPU 0: A (UUID: GPU-1)"'), ['GPU-1']);
 });
 
-t.test('an attempt has exclusive devices, and waits while a stopping attempt still holds them', async (t) => {
-  const { clock, cluster, gates, worker } = await started(t, { devices: GPUS });
-  t.match(cluster.calls.find(({ name }) => name === 'registerNode')?.input.body, { devices: GPUS, secrets: [], limits: false });
-  const start = (id: string, gpu: number, name = 'hold') => cluster.assign('n1', id, handler(name), { devices: { gpu }, graceMs: 1000 });
-  const has = () => Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
-  start('a', 1);
-  const b = start('b', 2, 'deaf');
-  await settle();
-  t.same(has(), { a: ['0'], b: ['1', '2'] });
-  // The cluster has withdrawn b, and reassigns its devices while it is still stopping.
-  cluster.stop('n1', b, 'superseded');
-  start('c', 3);
-  start('d', 1);
-  cluster.assign('n1', 'e', handler('hold'));
-  await settle();
-  t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined }, 'd does not overtake c, and a task without devices does not wait');
-  gates.find(({ context }) => context.taskId === 'b')?.finish();
-  await settle();
-  t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
-  gates[0]?.finish();
-  await settle();
-  t.same(has()['d'], ['0']);
-  t.equal(worker.stats.running, 3);
+t.test(
+  'an attempt has exclusive devices, and waits while a stopping attempt still holds them',
+  async (t) => {
+    const { clock, cluster, gates, worker } = await started(t, { devices: GPUS });
+    t.match(cluster.calls.find(({ name }) => name === 'registerNode')?.input.body, {
+      devices: GPUS,
+      secrets: [],
+      limits: false,
+    });
+    const start = (id: string, gpu: number, name = 'hold') =>
+      cluster.assign('n1', id, handler(name), { devices: { gpu }, graceMs: 1000 });
+    const has = () =>
+      Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
+    start('a', 1);
+    const b = start('b', 2, 'deaf');
+    await settle();
+    t.same(has(), { a: ['0'], b: ['1', '2'] });
+    // The cluster has withdrawn b, and reassigns its devices while it is still stopping.
+    cluster.stop('n1', b, 'superseded');
+    start('c', 3);
+    start('d', 1);
+    cluster.assign('n1', 'e', handler('hold'));
+    await settle();
+    t.same(
+      has(),
+      { a: ['0'], b: ['1', '2'], e: undefined },
+      'd does not overtake c, and a task without devices does not wait',
+    );
+    gates.find(({ context }) => context.taskId === 'b')?.finish();
+    await settle();
+    t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
+    gates[0]?.finish();
+    await settle();
+    t.same(has()['d'], ['0']);
+    t.equal(worker.stats.running, 3);
 
-  // An attempt that does not end keeps its devices, even if the cluster counts them as free.
-  const registrations = cluster.count('registerNode');
-  const stubborn = start('stubborn', 1, 'deaf');
-  gates.find(({ context }) => context.taskId === 'd')?.finish();
-  await settle();
-  t.same(has()['stubborn'], ['0']);
-  cluster.stop('n1', stubborn, 'cancelled');
-  await clock.until(() => cluster.ends('stubborn').length > 0, 'its grace is over');
-  await clock.until(() => cluster.count('registerNode') > registrations, 'the worker says what it offers now');
-  const offered = () => cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body;
-  t.match(offered(), { devices: { gpu: ['1', '2', '3'] } });
-  start('four', 4);
-  await clock.until(() => cluster.ends('four').length > 0, 'there will not be four of them');
-  t.match(cluster.ends('four'), [{ state: 'returned', result: { error: /still used/ } }]);
-  gates.find(({ context }) => context.taskId === 'stubborn')?.finish();
-  await clock.until(() => cluster.count('registerNode') > registrations + 1, 'it has ended after all');
-  t.match(offered(), { devices: GPUS });
-});
+    // An attempt that does not end keeps its devices, even if the cluster counts them as free.
+    const registrations = cluster.count('registerNode');
+    const stubborn = start('stubborn', 1, 'deaf');
+    gates.find(({ context }) => context.taskId === 'd')?.finish();
+    await settle();
+    t.same(has()['stubborn'], ['0']);
+    cluster.stop('n1', stubborn, 'cancelled');
+    await clock.until(() => cluster.ends('stubborn').length > 0, 'its grace is over');
+    await clock.until(
+      () => cluster.count('registerNode') > registrations,
+      'the worker says what it offers now',
+    );
+    const offered = () =>
+      cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body;
+    t.match(offered(), { devices: { gpu: ['1', '2', '3'] } });
+    start('four', 4);
+    await clock.until(() => cluster.ends('four').length > 0, 'there will not be four of them');
+    t.match(cluster.ends('four'), [{ state: 'returned', result: { error: /still used/ } }]);
+    gates.find(({ context }) => context.taskId === 'stubborn')?.finish();
+    await clock.until(
+      () => cluster.count('registerNode') > registrations + 1,
+      'it has ended after all',
+    );
+    t.match(offered(), { devices: GPUS });
+  },
+);
 
 t.test('an attempt that waits for devices can be stopped', async (t) => {
   const { cluster, gates } = await started(t, { devices: { gpu: ['0'] } });
@@ -127,7 +163,9 @@ t.test('an attempt that waits for devices can be stopped', async (t) => {
   await settle();
   cluster.stop('n1', second, 'cancelled');
   await settle();
-  t.match(cluster.ends('second'), [{ state: 'cancelled', result: { error: 'cancelled before it was started' } }]);
+  t.match(cluster.ends('second'), [
+    { state: 'cancelled', result: { error: 'cancelled before it was started' } },
+  ]);
   gates[0]?.finish();
   await settle();
   t.same(
@@ -136,64 +174,98 @@ t.test('an attempt that waits for devices can be stopped', async (t) => {
   );
 });
 
-t.test('secrets: each is a file that is read for every attempt; new names are registered, but never values', async (t) => {
-  const directory = folder(t);
-  const put = (name: string, value: string | Uint8Array) => writeFileSync(join(directory, name), value, { mode: 0o600 });
-  put('DB_PASSWORD', 'hunter2\n');
-  put('.hidden', 'x');
-  put('BINARY', Uint8Array.of(0xff, 0xfe));
-  mkdirSync(join(directory, 'folder'));
-  const clock = new ManualClock();
-  const { cluster, gates, logged } = await started(t, { secrets: directory, clock });
-  const offered = () => cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body as { secrets: string[] };
-  t.same(offered().secrets, ['BINARY', 'DB_PASSWORD']);
-  const want = (id: string, ...secrets: string[]) => cluster.assign('n1', id, handler('hold'), { secrets });
-  want('a', 'DB_PASSWORD');
-  await settle();
-  t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2' });
-  gates[0]?.context.progress(0.5, 'with hunter2');
-  gates[0]?.finish({ hunter2: ['say hunter2', 7], fine: true });
-  await settle();
-  t.match(cluster.ends('a'), [{ state: 'succeeded', result: { value: { '***': ['say ***', 7], fine: true } } }]);
+t.test(
+  'secrets: each is a file that is read for every attempt; new names are registered, but never values',
+  async (t) => {
+    const directory = folder(t);
+    const put = (name: string, value: string | Uint8Array) =>
+      writeFileSync(join(directory, name), value, { mode: 0o600 });
+    put('DB_PASSWORD', 'hunter2\n');
+    put('.hidden', 'x');
+    put('BINARY', Uint8Array.of(0xff, 0xfe));
+    mkdirSync(join(directory, 'folder'));
+    const clock = new ManualClock();
+    const { cluster, gates, logged } = await started(t, { secrets: directory, clock });
+    const offered = () =>
+      cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body as {
+        secrets: string[];
+      };
+    t.same(offered().secrets, ['BINARY', 'DB_PASSWORD']);
+    const want = (id: string, ...secrets: string[]) =>
+      cluster.assign('n1', id, handler('hold'), { secrets });
+    want('a', 'DB_PASSWORD');
+    await settle();
+    t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2' });
+    gates[0]?.context.progress(0.5, 'with hunter2');
+    gates[0]?.finish({ hunter2: ['say hunter2', 7], fine: true });
+    await settle();
+    t.match(cluster.ends('a'), [
+      { state: 'succeeded', result: { value: { '***': ['say ***', 7], fine: true } } },
+    ]);
 
-  put('DB_PASSWORD', 'changed');
-  put('NEW', 'n');
-  await clock.until(() => offered().secrets.includes('NEW'), 'the new name is registered');
-  want('b', 'DB_PASSWORD', 'NEW');
-  want('c', 'GONE');
-  want('d', 'BINARY');
-  await settle();
-  t.same(gates[1]?.context.secrets, { DB_PASSWORD: 'changed', NEW: 'n' });
-  t.match(cluster.ends('c'), [
-    { state: 'failed', result: { error: 'secretMissing: the secret GONE cannot be read: its file is gone', thrown: [{ code: 'secretMissing' }] } },
-  ]);
-  t.match(cluster.ends('d'), [{ state: 'failed', result: { error: /BINARY cannot be read: it is not text/ } }]);
-  t.notMatch(JSON.stringify([cluster.calls, logged]), /hunter2|changed/, 'no value leaves the worker');
-});
+    put('DB_PASSWORD', 'changed');
+    put('NEW', 'n');
+    await clock.until(() => offered().secrets.includes('NEW'), 'the new name is registered');
+    want('b', 'DB_PASSWORD', 'NEW');
+    want('c', 'GONE');
+    want('d', 'BINARY');
+    await settle();
+    t.same(gates[1]?.context.secrets, { DB_PASSWORD: 'changed', NEW: 'n' });
+    t.match(cluster.ends('c'), [
+      {
+        state: 'failed',
+        result: {
+          error: 'secretMissing: the secret GONE cannot be read: its file is gone',
+          thrown: [{ code: 'secretMissing' }],
+        },
+      },
+    ]);
+    t.match(cluster.ends('d'), [
+      { state: 'failed', result: { error: /BINARY cannot be read: it is not text/ } },
+    ]);
+    t.notMatch(
+      JSON.stringify([cluster.calls, logged]),
+      /hunter2|changed/,
+      'no value leaves the worker',
+    );
+  },
+);
 
-t.test('secrets work in a Kubernetes volume, whose files are links into an atomically replaced ..data', async (t) => {
-  const directory = folder(t);
-  const version = (name: string, value: string): void => {
-    mkdirSync(join(directory, name));
-    writeFileSync(join(directory, name, 'TOKEN'), value);
-    symlinkSync(name, join(directory, '..data_tmp'));
-    renameSync(join(directory, '..data_tmp'), join(directory, '..data'));
-  };
-  version('..2026_1', 'one');
-  symlinkSync('..data/TOKEN', join(directory, 'TOKEN'));
-  const logged: string[] = [];
-  const logger: Logger = { log: (level, message) => logged.push(`${level}: ${message}`), child: () => logger };
-  chmodSync(directory, 0o755);
-  const secrets = await Secrets.open(directory, { clock: new ManualClock(), logger, onChange() {} });
-  t.same([secrets.names, secrets.read(['TOKEN'])], [['TOKEN'], { TOKEN: 'one' }]);
-  t.match(logged, [/^warn: every user of this machine can read secrets in .*: chmod -R o= /]);
-  version('..2026_2', 'two');
-  t.same(secrets.read(['TOKEN']), { TOKEN: 'two' });
-  rmSync(join(directory, 'TOKEN'));
-  t.throws(() => secrets.read(['TOKEN']), { message: 'the secret TOKEN cannot be read: its file is gone' });
-  t.throws(() => secrets.read(['../passwd']), { message: /not a valid name of a secret/ });
-  secrets.close();
-});
+t.test(
+  'secrets work in a Kubernetes volume, whose files are links into an atomically replaced ..data',
+  async (t) => {
+    const directory = folder(t);
+    const version = (name: string, value: string): void => {
+      mkdirSync(join(directory, name));
+      writeFileSync(join(directory, name, 'TOKEN'), value);
+      symlinkSync(name, join(directory, '..data_tmp'));
+      renameSync(join(directory, '..data_tmp'), join(directory, '..data'));
+    };
+    version('..2026_1', 'one');
+    symlinkSync('..data/TOKEN', join(directory, 'TOKEN'));
+    const logged: string[] = [];
+    const logger: Logger = {
+      log: (level, message) => logged.push(`${level}: ${message}`),
+      child: () => logger,
+    };
+    chmodSync(directory, 0o755);
+    const secrets = await Secrets.open(directory, {
+      clock: new ManualClock(),
+      logger,
+      onChange() {},
+    });
+    t.same([secrets.names, secrets.read(['TOKEN'])], [['TOKEN'], { TOKEN: 'one' }]);
+    t.match(logged, [/^warn: every user of this machine can read secrets in .*: chmod -R o= /]);
+    version('..2026_2', 'two');
+    t.same(secrets.read(['TOKEN']), { TOKEN: 'two' });
+    rmSync(join(directory, 'TOKEN'));
+    t.throws(() => secrets.read(['TOKEN']), {
+      message: 'the secret TOKEN cannot be read: its file is gone',
+    });
+    t.throws(() => secrets.read(['../passwd']), { message: /not a valid name of a secret/ });
+    secrets.close();
+  },
+);
 
 t.test('a secret is redacted however the output is chunked', async (t) => {
   const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
@@ -201,7 +273,21 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
   t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
   fc.assert(
     fc.property(
-      fc.array(fc.constantFrom('secret', 'secretive-word', 'ette-two', '\n', 'lines of a key', 'sec', 'ette', 'ü', 'no', 's'), { maxLength: 12 }),
+      fc.array(
+        fc.constantFrom(
+          'secret',
+          'secretive-word',
+          'ette-two',
+          '\n',
+          'lines of a key',
+          'sec',
+          'ette',
+          'ü',
+          'no',
+          's',
+        ),
+        { maxLength: 12 },
+      ),
       fc.array(fc.integer({ min: 1, max: 9 })),
       (words, cuts) => {
         const bytes = Buffer.from(words.join(''));
@@ -215,7 +301,10 @@ t.test('a secret is redacted however the output is chunked', async (t) => {
         parts.push(stream.end());
         const text = Buffer.concat(parts).toString();
         const whole = mask.stream();
-        return !/secret|ette-two|lines of a key/.test(text) && text === Buffer.concat([whole.write(bytes), whole.end()]).toString();
+        return (
+          !/secret|ette-two|lines of a key/.test(text) &&
+          text === Buffer.concat([whole.write(bytes), whole.end()]).toString()
+        );
       },
     ),
     { seed: 1, numRuns: 2000 },

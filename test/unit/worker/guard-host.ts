@@ -3,9 +3,15 @@ import { closeSync, openSync } from 'node:fs';
 import type { Logger } from '../../../src/logger.js';
 import { Guard } from '../../../src/worker/executors/guard.js';
 
-/** A worker that is out of file descriptors when its first program needs a guard, but not for the second. Run it with a low descriptor limit. */
+/**
+ * A worker that is out of file descriptors when its first program needs a guard, but not for the
+ * second. Run it with a low descriptor limit.
+ */
 const warned: string[] = [];
-const logger: Logger = { log: (level, text) => warned.push(`${level} ${text}`), child: () => logger };
+const logger: Logger = {
+  log: (level, text) => warned.push(`${level} ${text}`),
+  child: () => logger,
+};
 const program = (): ChildProcess => spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
 const guard = new Guard(logger);
 const [first, second] = [program(), program()];

@@ -14,25 +14,29 @@ function folder(t: Test): string {
   return path;
 }
 
-t.test('each worker process gets its own identity, and finds it again after a restart', async (t) => {
-  const state = folder(t);
-  const open = (name = 'w', managers = MANAGERS) => openIdentity(state, name, managers, systemRandom, silentLogger);
-  const first = await open();
-  const second = await open('w', [...MANAGERS].reverse());
-  t.same([first.nodeId, second.nodeId], ['w', 'w-2']);
-  t.not(first.key, second.key);
-  await first.release();
-  const again = await open();
-  t.match(again, { nodeId: 'w', key: first.key }, 'the first identity is free again');
-  again.rename('w-abc');
-  const other = await open('v');
-  const elsewhere = await open('w', ['http://c:1']);
-  t.same([other.nodeId, elsewhere.nodeId], ['v', 'w'], 'another name, another cluster');
-  await Promise.all([again, second, other, elsewhere].map((each) => each.release()));
-  const renamed = await open();
-  t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
-  await renamed.release();
-});
+t.test(
+  'each worker process gets its own identity, and finds it again after a restart',
+  async (t) => {
+    const state = folder(t);
+    const open = (name = 'w', managers = MANAGERS) =>
+      openIdentity(state, name, managers, systemRandom, silentLogger);
+    const first = await open();
+    const second = await open('w', [...MANAGERS].reverse());
+    t.same([first.nodeId, second.nodeId], ['w', 'w-2']);
+    t.not(first.key, second.key);
+    await first.release();
+    const again = await open();
+    t.match(again, { nodeId: 'w', key: first.key }, 'the first identity is free again');
+    again.rename('w-abc');
+    const other = await open('v');
+    const elsewhere = await open('w', ['http://c:1']);
+    t.same([other.nodeId, elsewhere.nodeId], ['v', 'w'], 'another name, another cluster');
+    await Promise.all([again, second, other, elsewhere].map((each) => each.release()));
+    const renamed = await open();
+    t.match(renamed, { nodeId: 'w-abc', key: first.key }, 'an assigned name is kept');
+    await renamed.release();
+  },
+);
 
 t.test('an unusable folder is reported', async (t) => {
   const file = join(folder(t), 'file');
@@ -40,15 +44,24 @@ t.test('an unusable folder is reported', async (t) => {
   await t.rejects(openIdentity(file, 'w', MANAGERS, systemRandom, silentLogger), /ENOTDIR|EEXIST/);
 });
 
-t.test('external loggers are adapted: console takes the message first, and pino the fields', async (t) => {
-  const said: unknown[][] = [];
-  const levels = { debug() {}, info() {}, error() {}, warn: (...args: unknown[]) => said.push(args) };
-  const log = (to: Parameters<typeof anyLogger>[0]): void => anyLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
-  log({ ...levels, log() {} } as never);
-  log({ ...levels, child() {} } as never);
-  t.same(said, [
-    ['words', { a: 1, b: 2 }],
-    [{ a: 1, b: 2 }, 'words'],
-  ]);
-  t.equal(anyLogger(silentLogger), silentLogger);
-});
+t.test(
+  'external loggers are adapted: console takes the message first, and pino the fields',
+  async (t) => {
+    const said: unknown[][] = [];
+    const levels = {
+      debug() {},
+      info() {},
+      error() {},
+      warn: (...args: unknown[]) => said.push(args),
+    };
+    const log = (to: Parameters<typeof anyLogger>[0]): void =>
+      anyLogger(to).child({ a: 1 }).log('warn', 'words', { b: 2 });
+    log({ ...levels, log() {} } as never);
+    log({ ...levels, child() {} } as never);
+    t.same(said, [
+      ['words', { a: 1, b: 2 }],
+      [{ a: 1, b: 2 }, 'words'],
+    ]);
+    t.equal(anyLogger(silentLogger), silentLogger);
+  },
+);

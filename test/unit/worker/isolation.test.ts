@@ -1,4 +1,6 @@
-/** The user, scratch directory and common limits of programs. `make test-systemd` covers cgroup v2. */
+/**
+ * The user, scratch directory and common limits of programs. `make test-systemd` covers cgroup v2.
+ */
 import { execFileSync } from 'node:child_process';
 import { chmodSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { userInfo } from 'node:os';
@@ -27,7 +29,12 @@ const needsRoot = { skip: isRoot ? false : 'needs root' };
 
 /** Returns null, and reports a skip, if the containment does not work here. */
 async function shell(t: Test, options: Partial<ExecOptions>) {
-  const executor = createExecExecutor({ nodeId: 'n', clock: systemClock, logger: silentLogger, ...options });
+  const executor = createExecExecutor({
+    nodeId: 'n',
+    clock: systemClock,
+    logger: silentLogger,
+    ...options,
+  });
   t.teardown(() => executor.close());
   try {
     await executor.containment;
@@ -51,50 +58,82 @@ async function shell(t: Test, options: Partial<ExecOptions>) {
 }
 
 for (const containment of CONTAINMENTS) {
-  t.test(`${containment}: programs run as another user, in a scratch directory`, needsRoot, async (t) => {
-    const start = await shell(t, { containment, user: chooseExecUser('54321', false) });
-    if (start === null) return;
-    const output = async (script: string) => (await start(script).done).result.output.trim();
-    const shared = folder(t);
-    chmodSync(shared, 0o777);
-    writeFileSync(join(shared, 'key'), 'secret', { mode: 0o660 });
-    t.match(await output(`cat ${shared}/key`), /Permission denied/);
-    t.match(await output('cat /proc/$PPID/environ'), /Permission denied/);
-    t.match(await output('cat /proc/self/status'), /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s);
-    const [user, scratch = '', ...rest] = (
-      await output(`[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`)
-    ).split(' ');
-    t.strictSame([user, ...rest], ['54321', scratch, scratch]);
-    await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
-    t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
-    const cancelled = start(`touch $TMPDIR/file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`);
-    await waitUntil('it runs', () => existsSync(join(shared, 'started')));
-    cancelled.stop('superseded', 60_000);
-    const path = (await cancelled.done).result.output.trim();
-    t.match(path, /quorate-/, 'the stop signal reaches it');
-    await waitUntil('its scratch directory is removed too', () => !existsSync(path));
-  });
+  t.test(
+    `${containment}: programs run as another user, in a scratch directory`,
+    needsRoot,
+    async (t) => {
+      const start = await shell(t, { containment, user: chooseExecUser('54321', false) });
+      if (start === null) return;
+      const output = async (script: string) => (await start(script).done).result.output.trim();
+      const shared = folder(t);
+      chmodSync(shared, 0o777);
+      writeFileSync(join(shared, 'key'), 'secret', { mode: 0o660 });
+      t.match(await output(`cat ${shared}/key`), /Permission denied/);
+      t.match(await output('cat /proc/$PPID/environ'), /Permission denied/);
+      t.match(
+        await output('cat /proc/self/status'),
+        /Uid:(\t54321){4}\nGid:(\t54321){4}\n.*Groups:\s+(54321 )?\n.*CapPrm:\t0+\n/s,
+      );
+      const [user, scratch = '', ...rest] = (
+        await output(
+          `[ $PWD = $TMPDIR ] && mkdir -p a/b/c && ln -s ${shared} link && chmod 0 a/b a . && echo $USER $PWD $HOME $TMPDIR`,
+        )
+      ).split(' ');
+      t.strictSame([user, ...rest], ['54321', scratch, scratch]);
+      await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
+      t.strictSame(readdirSync(shared), ['key'], 'links are not followed');
+      const cancelled = start(
+        `touch $TMPDIR/file; trap 'echo $PWD; exit' TERM; touch ${shared}/started; while :; do sleep 1 & wait; done`,
+      );
+      await waitUntil('it runs', () => existsSync(join(shared, 'started')));
+      cancelled.stop('superseded', 60_000);
+      const path = (await cancelled.done).result.output.trim();
+      t.match(path, /quorate-/, 'the stop signal reaches it');
+      await waitUntil('its scratch directory is removed too', () => !existsSync(path));
+    },
+  );
 
-  t.test(`${containment}: programs share a memory limit, and their processes are limited`, needsRoot, async (t) => {
-    const limits = ownPlace('pids')?.version === 1 ? openLimits(systemClock, silentLogger, { maxMemoryMiB: 64, maxProcesses: 20 }) : null;
-    if (limits === null) return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
-    t.teardown(() => limits.close());
-    const start = await shell(t, { containment, limits, user: chooseExecUser('54321', false) });
-    if (start === null) return;
-    t.match(await start(`${allocate(40)} | cat`, 16).done, { state: 'failed', result: { error: /^outOfMemory: it took more than the 16 MiB/ } });
-    for (const memoryMiB of [0, 200])
-      t.match(await start(`${allocate(100)} | cat`, memoryMiB).done, { state: 'failed', result: { error: /^outOfMemory: the node ran out/ } });
-    const requested = start(allocate(40, 500), 50);
-    t.match(await start(allocate(30, 500)).done, { result: { error: /^outOfMemory/ } }, 'the task without a request is killed, although it is smaller');
-    requested.stop('superseded', 60_000);
-    t.equal((await requested.done).result.signal, 'SIGTERM');
-    t.equal((await start(`exec ${forkUntilRejected(50)}`).done).result.output, '19');
-  });
+  t.test(
+    `${containment}: programs share a memory limit, and their processes are limited`,
+    needsRoot,
+    async (t) => {
+      const limits =
+        ownPlace('pids')?.version === 1
+          ? openLimits(systemClock, silentLogger, { maxMemoryMiB: 64, maxProcesses: 20 })
+          : null;
+      if (limits === null)
+        return void t.pass('limits', { skip: 'needs writable control groups of version 1' });
+      t.teardown(() => limits.close());
+      const start = await shell(t, { containment, limits, user: chooseExecUser('54321', false) });
+      if (start === null) return;
+      t.match(await start(`${allocate(40)} | cat`, 16).done, {
+        state: 'failed',
+        result: { error: /^outOfMemory: it took more than the 16 MiB/ },
+      });
+      for (const memoryMiB of [0, 200])
+        t.match(await start(`${allocate(100)} | cat`, memoryMiB).done, {
+          state: 'failed',
+          result: { error: /^outOfMemory: the node ran out/ },
+        });
+      const requested = start(allocate(40, 500), 50);
+      t.match(
+        await start(allocate(30, 500)).done,
+        { result: { error: /^outOfMemory/ } },
+        'the task without a request is killed, although it is smaller',
+      );
+      requested.stop('superseded', 60_000);
+      t.equal((await requested.done).result.signal, 'SIGTERM');
+      t.equal((await start(`exec ${forkUntilRejected(50)}`).done).result.output, '19');
+    },
+  );
 }
 
 t.test('a worker that was started without HOME and USER still sets them', async (t) => {
   const start = await shell(t, { environment: { PATH: process.env['PATH'] } });
-  const [home, user, scratch = ''] = (await start?.('touch $TMPDIR/file && echo $HOME $USER $TMPDIR').done)?.result.output.trim().split(' ') ?? [];
+  const [home, user, scratch = ''] =
+    (await start?.('touch $TMPDIR/file && echo $HOME $USER $TMPDIR').done)?.result.output
+      .trim()
+      .split(' ') ?? [];
   t.strictSame([home, user], [userInfo().homedir, userInfo().username]);
   await waitUntil('the scratch directory is removed', () => !existsSync(scratch));
 });
@@ -130,33 +169,52 @@ t.test('data that is mounted in a scratch directory is not deleted', needsRoot, 
 t.test('a worker switches users by default, or warns that it cannot', async (t) => {
   const open = async (options: Partial<WorkerOptions>) => {
     const warnings: string[] = [];
-    const logger: Logger = { ...silentLogger, log: (level, message) => void (level === 'warn' && warnings.push(message)) };
+    const logger: Logger = {
+      ...silentLogger,
+      log: (level, message) => void (level === 'warn' && warnings.push(message)),
+    };
     const all = { nodeId: 'n', managers: ['https://127.0.0.1:1'], token: 'token', ...options };
-    const { execUser, containment, close } = executorsOf(all, new Devices({}), () => 'n', systemClock, logger);
+    const { execUser, containment, close } = executorsOf(
+      all,
+      new Devices({}),
+      () => 'n',
+      systemClock,
+      logger,
+    );
     await containment;
     close();
     return { user: execUser?.name ?? null, warnings: warnings.join('\n') };
   };
-  await t.rejects(open({ execUser: 'no-such-user' }), { code: 'invalidConfig', message: /no user "no-such-user"/ });
+  await t.rejects(open({ execUser: 'no-such-user' }), {
+    code: 'invalidConfig',
+    message: /no user "no-such-user"/,
+  });
   await t.rejects(open({ maxProcesses: 0 }), /maxProcesses/);
   t.equal((await open({ execUser: userInfo().username })).user, null);
   if (isRoot) {
     const secrets = folder(t);
     t.match(await open({ secrets }), { user: /^(nobody|quorate-task)$/, warnings: /^$/ });
-    t.not((await open({ token: undefined, managers: ['http://10.0.0.1:1'], exec: true })).user, null);
+    t.not(
+      (await open({ token: undefined, managers: ['http://10.0.0.1:1'], exec: true })).user,
+      null,
+    );
     chmodSync(secrets, 0o711);
     t.match((await open({ secrets })).warnings, `can read ${secrets}`);
     t.capture(process as { getuid(): number }, 'getuid', () => 1000);
   }
   t.match(await open({}), { user: null, warnings: /can read its key/ });
   t.equal((await open({ token: undefined })).warnings, '', 'a development cluster has no key');
-  await t.rejects(open({ execUser: '54321' }), { code: 'invalidConfig', message: /start it as root/ });
+  await t.rejects(open({ execUser: '54321' }), {
+    code: 'invalidConfig',
+    message: /start it as root/,
+  });
 });
 
 t.test("a kill at a container's limit is attributed only on evidence", async (t) => {
   const directory = folder(t);
   const cgroup = { version: 2, mount: directory, directory } as const;
-  const setKills = (count: number) => writeFileSync(join(directory, 'memory.events'), `oom_kill ${count}\n`);
+  const setKills = (count: number) =>
+    writeFileSync(join(directory, 'memory.events'), `oom_kill ${count}\n`);
   t.equal(SharedMemoryLimit.open(cgroup), null);
   writeFileSync(join(directory, 'memory.max'), '1000000');
   setKills(1);

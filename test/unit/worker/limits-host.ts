@@ -1,4 +1,7 @@
-/** A worker process that runs one program under limits, for a test that kills it. The arguments are its memory and CPU control groups. */
+/**
+ * A worker process that runs one program under limits, for a test that kills it. The arguments are
+ * its memory and CPU control groups.
+ */
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { systemClock } from '../../../src/clock.js';
@@ -8,7 +11,9 @@ import { RUN_OPTIONS } from '../../../src/cluster/words/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 import { Limits } from '../../../src/worker/executors/limits.js';
 
-const [memory, cpu] = process.argv.slice(2).map((directory) => ({ version: 1, mount: directory, directory }) as const);
+const [memory, cpu] = process.argv
+  .slice(2)
+  .map((directory) => ({ version: 1, mount: directory, directory }) as const);
 if (memory === undefined || cpu === undefined) throw new Error('two directories are needed');
 const executor = createExecExecutor({
   nodeId: 'n',
@@ -16,12 +21,26 @@ const executor = createExecExecutor({
   logger: silentLogger,
   limits: new Limits(systemClock, { cgroups: { memory, cpu, pids: null } }),
 });
-const run = { type: 'exec', argv: ['sh', '-c', 'trap "" TERM; sleep 1 & wait; sleep 1'], env: {}, cwd: null } as const;
+const run = {
+  type: 'exec',
+  argv: ['sh', '-c', 'trap "" TERM; sleep 1 & wait; sleep 1'],
+  env: {},
+  cwd: null,
+} as const;
 const resources = { cpuMillis: 500, memoryMiB: 32, slots: 1 };
-executor.start({ taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, graceMs: 1000, resources }, { progress() {}, output: new AttemptOutput() });
+executor.start(
+  { taskId: 't', epoch: 1, attempt: 1, run, ...RUN_OPTIONS, graceMs: 1000, resources },
+  { progress() {}, output: new AttemptOutput() },
+);
 const look = setInterval(() => {
-  const group = readdirSync(memory.directory, { recursive: true, encoding: 'utf8' }).find((name) => /attempt-[\d-]+$/.test(name));
-  if (group === undefined || readFileSync(join(memory.directory, group, 'cgroup.procs'), 'utf8') === '') return;
+  const group = readdirSync(memory.directory, { recursive: true, encoding: 'utf8' }).find((name) =>
+    /attempt-[\d-]+$/.test(name),
+  );
+  if (
+    group === undefined ||
+    readFileSync(join(memory.directory, group, 'cgroup.procs'), 'utf8') === ''
+  )
+    return;
   console.log('runs');
   clearInterval(look);
 }, 10);

@@ -1,6 +1,13 @@
 /** Memory and CPU limits, of the worker itself and of its programs. */
 import { execFileSync, spawn } from 'node:child_process';
-import { existsSync, mkdirSync, readdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs';
+import {
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import t from 'tap';
@@ -15,16 +22,40 @@ import { packageRoot } from '../../package-root.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 
 t.test('the worker finds its own control group', async (t) => {
-  const mounts = (...lines: string[]) => lines.map((line, at) => `${30 + at} 25 0:${at} ${line}`).join('\n');
-  const v1 = mounts('/ /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu,cpuacct', '/ /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory');
+  const mounts = (...lines: string[]) =>
+    lines.map((line, at) => `${30 + at} 25 0:${at} ${line}`).join('\n');
+  const v1 = mounts(
+    '/ /sys/fs/cgroup/cpu rw - cgroup cgroup rw,cpu,cpuacct',
+    '/ /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory',
+  );
   const groups1 = '9:memory:/system.slice/q.service\n4:cpu,cpuacct:/\n0::/system.slice/q.service\n';
-  t.same(placeOf('memory', groups1, v1), { version: 1, mount: '/sys/fs/cgroup/memory', directory: '/sys/fs/cgroup/memory/system.slice/q.service' });
-  t.same(placeOf('cpu', groups1, v1), { version: 1, mount: '/sys/fs/cgroup/cpu', directory: '/sys/fs/cgroup/cpu' });
+  t.same(placeOf('memory', groups1, v1), {
+    version: 1,
+    mount: '/sys/fs/cgroup/memory',
+    directory: '/sys/fs/cgroup/memory/system.slice/q.service',
+  });
+  t.same(placeOf('cpu', groups1, v1), {
+    version: 1,
+    mount: '/sys/fs/cgroup/cpu',
+    directory: '/sys/fs/cgroup/cpu',
+  });
   const docker1 = mounts('/docker/5f /sys/fs/cgroup/memory ro - cgroup cgroup rw,memory');
-  t.same(placeOf('memory', '9:memory:/docker/5f\n', docker1), { version: 1, mount: '/sys/fs/cgroup/memory', directory: '/sys/fs/cgroup/memory' });
-  t.same(placeOf('memory', '9:memory:/\n', docker1)?.directory, '/sys/fs/cgroup/memory', 'with a namespace of its own');
+  t.same(placeOf('memory', '9:memory:/docker/5f\n', docker1), {
+    version: 1,
+    mount: '/sys/fs/cgroup/memory',
+    directory: '/sys/fs/cgroup/memory',
+  });
+  t.same(
+    placeOf('memory', '9:memory:/\n', docker1)?.directory,
+    '/sys/fs/cgroup/memory',
+    'with a namespace of its own',
+  );
   const v2 = mounts('/ /sys/fs/cgroup rw,nosuid - cgroup2 cgroup2 rw,nsdelegate');
-  t.same(placeOf('cpu', '0::/user.slice/q.scope\n', v2), { version: 2, mount: '/sys/fs/cgroup', directory: '/sys/fs/cgroup/user.slice/q.scope' });
+  t.same(placeOf('cpu', '0::/user.slice/q.scope\n', v2), {
+    version: 2,
+    mount: '/sys/fs/cgroup',
+    directory: '/sys/fs/cgroup/user.slice/q.scope',
+  });
   t.equal(placeOf('memory', '', v2), null);
   t.equal(placeOf('memory', '0::/\n', mounts('/ /proc rw - proc proc rw')), null);
 });
@@ -34,7 +65,10 @@ t.test('the smallest limit of a control group and its ancestors applies', async 
   const directory = join(mount, 'pod', 'container');
   mkdirSync(directory, { recursive: true });
   const put = (path: string, text: string) => writeFileSync(join(mount, path), `${text}\n`);
-  const limits = (version: 1 | 2) => (['memory', 'cpu'] as const).map((controller) => limitAt(controller, { version, mount, directory }));
+  const limits = (version: 1 | 2) =>
+    (['memory', 'cpu'] as const).map((controller) =>
+      limitAt(controller, { version, mount, directory }),
+    );
   t.same(limits(1), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
   t.same(limits(2), [Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY]);
   put('pod/container/memory.max', 'max');
@@ -68,7 +102,10 @@ t.test('cgroup v2: the worker moves into its own group, and creates sibling grou
   t.equal(group.outOfMemory(false), 'task');
 });
 
-/** Creates a control group as systemd or a container engine would. Returns null if this machine does not allow it. */
+/**
+ * Creates a control group as systemd or a container engine would. Returns null if this machine does
+ * not allow it.
+ */
 function serviceGroup(): { readonly memory: string; readonly cpu: string } | null {
   const memory = ownPlace('memory');
   const cpu = ownPlace('cpu');
@@ -86,14 +123,17 @@ function serviceGroup(): { readonly memory: string; readonly cpu: string } | nul
 t.test('real control groups limit programs to the resources that they requested', async (t) => {
   const service = serviceGroup();
   if (service === null) {
-    console.error('SKIPPED: limits of programs were not tested: that needs root, and control groups of version 1');
+    console.error(
+      'SKIPPED: limits of programs were not tested: that needs root, and control groups of version 1',
+    );
     t.pass('skipped');
     return;
   }
   t.teardown(async () => {
     await waitUntil('the groups are gone', () => {
       try {
-        for (const directory of Object.values(service)) if (existsSync(directory)) rmdirSync(directory);
+        for (const directory of Object.values(service))
+          if (existsSync(directory)) rmdirSync(directory);
         return true;
       } catch {
         return false;
@@ -105,11 +145,20 @@ t.test('real control groups limit programs to the resources that they requested'
     cpu: { version: 1, mount: service.cpu, directory: service.cpu },
     pids: null,
   } as const;
-  const groups = () => Object.values(service).flatMap((directory) => readdirSync(directory).filter((name) => name.startsWith('quorate-')));
+  const groups = () =>
+    Object.values(service).flatMap((directory) =>
+      readdirSync(directory).filter((name) => name.startsWith('quorate-')),
+    );
 
   for (const containment of ['namespace', 'tree', 'group'] as const) {
     const limits = new Limits(systemClock, { cgroups: places });
-    const executor = createExecExecutor({ nodeId: 'n', clock: systemClock, logger: silentLogger, containment, limits });
+    const executor = createExecExecutor({
+      nodeId: 'n',
+      clock: systemClock,
+      logger: silentLogger,
+      containment,
+      limits,
+    });
     let epoch = 0;
     const run = (script: string, memoryMiB: number, cpuMillis = 0) =>
       executor.start(
@@ -126,24 +175,42 @@ t.test('real control groups limit programs to the resources that they requested'
       ).done;
     // The process that exceeds the limit is a child of the program.
     const [greedy, modest] = await Promise.all([
-      run('system "perl", "-e", q{my $x = "x" x (200 << 20); print "had it"}; exit(($? & 127) || 1)', 64),
+      run(
+        'system "perl", "-e", q{my $x = "x" x (200 << 20); print "had it"}; exit(($? & 127) || 1)',
+        64,
+      ),
       run('my $x = "x" x (20 << 20); print length $x', 64),
     ]);
     t.match(
       greedy,
       {
         state: 'failed',
-        result: { error: /^outOfMemory: it took more than the 64 MiB of memory that it asked for/, output: '', thrown: [{ code: 'outOfMemory' }] },
+        result: {
+          error: /^outOfMemory: it took more than the 64 MiB of memory that it asked for/,
+          output: '',
+          thrown: [{ code: 'outOfMemory' }],
+        },
       },
       containment,
     );
     t.match(modest, { state: 'succeeded', result: { output: String(20 << 20) } }, containment);
-    // Half a second of CPU time takes two seconds on a quarter of a core. A busy machine only makes it longer.
-    const slow = await run('use Time::HiRes "time"; my $from = time; 1 while (times)[0] < 0.5; print time - $from', 0, 250);
+    // Half a second of CPU time takes two seconds on a quarter of a core. A busy machine only makes
+    // it longer.
+    const slow = await run(
+      'use Time::HiRes "time"; my $from = time; 1 while (times)[0] < 0.5; print time - $from',
+      0,
+      250,
+    );
     t.ok(Number(slow.result.output) > 1.5, `${containment}: ${slow.result.output} s`);
     t.match(
       await executor.start(
-        { taskId: 't', epoch: ++epoch, attempt: 1, run: { type: 'exec', argv: ['true'], env: {}, cwd: null }, ...RUN_OPTIONS },
+        {
+          taskId: 't',
+          epoch: ++epoch,
+          attempt: 1,
+          run: { type: 'exec', argv: ['true'], env: {}, cwd: null },
+          ...RUN_OPTIONS,
+        },
         { progress() {}, output: new AttemptOutput() },
       ).done,
       { state: 'succeeded' },
@@ -156,9 +223,17 @@ t.test('real control groups limit programs to the resources that they requested'
   // A worker in a container or a systemd unit offers its own limits as capacity.
   writeFileSync(join(service.memory, 'memory.limit_in_bytes'), String(768 << 20));
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '50000');
-  const inside = ['-c', 'echo 0 > "$0/cgroup.procs"; echo 0 > "$1/cgroup.procs"; exec "$2" --input-type=module -e "$3"', service.memory, service.cpu];
+  const inside = [
+    '-c',
+    'echo 0 > "$0/cgroup.procs"; echo 0 > "$1/cgroup.procs"; exec "$2" --input-type=module -e "$3"',
+    service.memory,
+    service.cpu,
+  ];
   const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/control-groups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
-  t.same(JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })), { cpuMillis: 500, memoryMiB: 768 });
+  t.same(
+    JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })),
+    { cpuMillis: 500, memoryMiB: 768 },
+  );
   const limits = new Limits(systemClock, { cgroups: places });
   t.doesNotThrow(
     () => limits.make(1_000_000, { cpuMillis: 4000, memoryMiB: 4096 }).remove(),
@@ -168,9 +243,13 @@ t.test('real control groups limit programs to the resources that they requested'
   writeFileSync(join(service.cpu, 'cpu.cfs_quota_us'), '-1');
 
   // The next worker cleans up after a killed one when it starts.
-  const host = spawn(process.execPath, [join(packageRoot(), 'dist/test/unit/worker/limits-host.js'), service.memory, service.cpu], {
-    stdio: ['ignore', 'pipe', 'inherit'],
-  });
+  const host = spawn(
+    process.execPath,
+    [join(packageRoot(), 'dist/test/unit/worker/limits-host.js'), service.memory, service.cpu],
+    {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    },
+  );
   await new Promise((resolve) => host.stdout.once('data', resolve));
   t.equal(groups().length, 2);
   host.kill('SIGKILL');

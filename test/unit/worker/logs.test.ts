@@ -12,8 +12,14 @@ import { assignment } from './worker-kit.js';
 
 const HOUR = 3_600_000;
 
-/** Reads until the log ends or has nothing new. Returns the output of each stream, and the number of lost bytes. */
-async function readAll(read: (from: number) => Promise<LogAnswer>, begin = 0): Promise<{ out: string; err: string; gone: number; over: boolean }> {
+/**
+ * Reads until the log ends or has nothing new. Returns the output of each stream, and the number of
+ * lost bytes.
+ */
+async function readAll(
+  read: (from: number) => Promise<LogAnswer>,
+  begin = 0,
+): Promise<{ out: string; err: string; gone: number; over: boolean }> {
   const [out, err]: [Buffer[], Buffer[]] = [[], []];
   let gone = 0;
   for (let from = begin; ; ) {
@@ -21,81 +27,120 @@ async function readAll(read: (from: number) => Promise<LogAnswer>, begin = 0): P
     if (answer === null) throw new Error('nothing is known of it');
     gone += answer.from - from;
     for (const { stream, bytes } of piecesOf(answer)) (stream === 'stdout' ? out : err).push(bytes);
-    if (answer.over || answer.to === from) return { out: Buffer.concat(out).toString(), err: Buffer.concat(err).toString(), gone, over: answer.over };
+    if (answer.over || answer.to === from)
+      return {
+        out: Buffer.concat(out).toString(),
+        err: Buffer.concat(err).toString(),
+        gone,
+        over: answer.over,
+      };
     from = answer.to;
   }
 }
 
-t.test('output can be read as it is written, from any offset, without splitting characters', async (t) => {
-  const clock = new ManualClock();
-  const output = new AttemptOutput();
-  const answers: LogAnswer[] = [];
-  void output.read(0, 1000, clock).then((answer) => answers.push(answer));
-  await settle();
-  t.same(answers, [], 'it waits');
-  output.write('stdout', Buffer.from('grün').subarray(0, 3));
-  await settle();
-  t.match(answers, [{ from: 0, to: 2, output: 'gr', over: false }], 'an incomplete character is held back');
-  output.write('stdout', Buffer.from('grün').subarray(3));
-  output.write('stderr', Buffer.from('!'));
-  t.match(await output.read(2, 1000, clock), { from: 2, to: 6, output: 'ün!', outputTurns: [3, 1] });
-  const late = output.read(6, 1000, clock);
-  await clock.advance(1000);
-  t.match(await late, { from: 6, to: 6, output: '', over: false });
-  const last = output.read(6, 1000, clock);
-  output.end();
-  t.match(await last, { from: 6, to: 6, over: true });
-  t.match(await output.read(0, 0, clock), { output: 'grün!', over: true }, 'it can be read after the attempt has ended');
-  t.match(await output.read(-2, 0, clock), { from: 4, output: 'n!'.slice(0, 2), over: true }, 'the last bytes');
-  output.write('stdout', Buffer.from('too late'));
-  t.equal(output.total, 6);
-});
+t.test(
+  'output can be read as it is written, from any offset, without splitting characters',
+  async (t) => {
+    const clock = new ManualClock();
+    const output = new AttemptOutput();
+    const answers: LogAnswer[] = [];
+    void output.read(0, 1000, clock).then((answer) => answers.push(answer));
+    await settle();
+    t.same(answers, [], 'it waits');
+    output.write('stdout', Buffer.from('grün').subarray(0, 3));
+    await settle();
+    t.match(
+      answers,
+      [{ from: 0, to: 2, output: 'gr', over: false }],
+      'an incomplete character is held back',
+    );
+    output.write('stdout', Buffer.from('grün').subarray(3));
+    output.write('stderr', Buffer.from('!'));
+    t.match(await output.read(2, 1000, clock), {
+      from: 2,
+      to: 6,
+      output: 'ün!',
+      outputTurns: [3, 1],
+    });
+    const late = output.read(6, 1000, clock);
+    await clock.advance(1000);
+    t.match(await late, { from: 6, to: 6, output: '', over: false });
+    const last = output.read(6, 1000, clock);
+    output.end();
+    t.match(await last, { from: 6, to: 6, over: true });
+    t.match(
+      await output.read(0, 0, clock),
+      { output: 'grün!', over: true },
+      'it can be read after the attempt has ended',
+    );
+    t.match(
+      await output.read(-2, 0, clock),
+      { from: 4, output: 'n!'.slice(0, 2), over: true },
+      'the last bytes',
+    );
+    output.write('stdout', Buffer.from('too late'));
+    t.equal(output.total, 6);
+  },
+);
 
-t.test('output that exceeds the memory buffer is read from disk, and short output stays in memory', async (t) => {
-  const clock = new ManualClock();
-  const logs = new Logs(clock, silentLogger);
-  const directory = folder(t);
-  logs.storeIn(directory, 10 << 20);
-  t.teardown(() => logs.close());
-  const read = (epoch: number) => (from: number) => logs.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
+t.test(
+  'output that exceeds the memory buffer is read from disk, and short output stays in memory',
+  async (t) => {
+    const clock = new ManualClock();
+    const logs = new Logs(clock, silentLogger);
+    const directory = folder(t);
+    logs.storeIn(directory, 10 << 20);
+    t.teardown(() => logs.close());
+    const read = (epoch: number) => (from: number) =>
+      logs.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
 
-  const short = logs.begin(assignment(1, 'task-1'));
-  short.write('stdout', Buffer.alloc(OUTPUT_BYTES, 'x'));
-  t.same(readdirSync(directory), [], 'short output stays in memory');
-  logs.end(assignment(1, 'task-1'));
-  t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, over: true });
+    const short = logs.begin(assignment(1, 'task-1'));
+    short.write('stdout', Buffer.alloc(OUTPUT_BYTES, 'x'));
+    t.same(readdirSync(directory), [], 'short output stays in memory');
+    logs.end(assignment(1, 'task-1'));
+    t.match(await readAll(read(1)), { out: 'x'.repeat(OUTPUT_BYTES), gone: 0, over: true });
 
-  const long = logs.begin(assignment(2, 'task-1'));
-  const said = { stdout: '', stderr: '' };
-  for (let at = 0; at < 30_000; at++) {
-    const stream = at % 3 === 0 ? 'stderr' : 'stdout';
-    const line = `${at} ü\n`;
-    said[stream] += line;
-    long.write(stream, Buffer.from(line));
-  }
-  t.equal(readdirSync(directory).length, 2);
-  t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: false });
-  logs.end(assignment(2, 'task-1'));
-  t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: true });
+    const long = logs.begin(assignment(2, 'task-1'));
+    const said = { stdout: '', stderr: '' };
+    for (let at = 0; at < 30_000; at++) {
+      const stream = at % 3 === 0 ? 'stderr' : 'stdout';
+      const line = `${at} ü\n`;
+      said[stream] += line;
+      long.write(stream, Buffer.from(line));
+    }
+    t.equal(readdirSync(directory).length, 2);
+    t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: false });
+    logs.end(assignment(2, 'task-1'));
+    t.same(await readAll(read(2)), { out: said.stdout, err: said.stderr, gone: 0, over: true });
 
-  const program = { ...assignment(9, 'task-1'), run: { type: 'exec' as const, argv: ['true'], env: {}, cwd: null } };
-  logs.begin(program);
-  logs.end(program);
-  t.match(await read(9)(0), { output: '', over: true }, 'a silent program has an empty log');
+    const program = {
+      ...assignment(9, 'task-1'),
+      run: { type: 'exec' as const, argv: ['true'], env: {}, cwd: null },
+    };
+    logs.begin(program);
+    logs.end(program);
+    t.match(await read(9)(0), { output: '', over: true }, 'a silent program has an empty log');
 
-  // The worker restarts.
-  const kept = logs.begin({ ...assignment(3, 'task-1'), keepLog: HOUR });
-  kept.write('stderr', Buffer.from('in short'));
-  logs.end(assignment(3, 'task-1'));
-  const later = new Logs(clock, silentLogger);
-  later.storeIn(directory, 10 << 20);
-  t.teardown(() => later.close());
-  const readLater = (epoch: number) => (from: number) => later.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
-  t.same(await readAll(readLater(2)), { out: said.stdout, err: said.stderr, gone: 0, over: true });
-  t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, over: true });
-  t.match(await readLater(3)(-5), { from: 3, output: 'short', outputTurns: [0, 5], over: true });
-  t.equal(await later.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
-});
+    // The worker restarts.
+    const kept = logs.begin({ ...assignment(3, 'task-1'), keepLog: HOUR });
+    kept.write('stderr', Buffer.from('in short'));
+    logs.end(assignment(3, 'task-1'));
+    const later = new Logs(clock, silentLogger);
+    later.storeIn(directory, 10 << 20);
+    t.teardown(() => later.close());
+    const readLater = (epoch: number) => (from: number) =>
+      later.read({ taskId: 'task-1', epoch, from, waitMs: 0 });
+    t.same(await readAll(readLater(2)), {
+      out: said.stdout,
+      err: said.stderr,
+      gone: 0,
+      over: true,
+    });
+    t.same(await readAll(readLater(3)), { out: '', err: 'in short', gone: 0, over: true });
+    t.match(await readLater(3)(-5), { from: 3, output: 'short', outputTurns: [0, 5], over: true });
+    t.equal(await later.read({ taskId: 'another', epoch: 3, from: 0, waitMs: 0 }), null);
+  },
+);
 
 t.test('logs on disk have a size limit, and the oldest are deleted first', async (t) => {
   const clock = new ManualClock();
@@ -105,9 +150,11 @@ t.test('logs on disk have a size limit, and the oldest are deleted first', async
   t.teardown(() => logs.close());
   const write = (epoch: number, bytes: number, keepLog = 0): void => {
     const output = logs.begin({ ...assignment(epoch, 'task-1'), keepLog });
-    for (let at = 0; at < bytes; at += 50_000) output.write('stdout', Buffer.alloc(50_000, String(epoch)));
+    for (let at = 0; at < bytes; at += 50_000)
+      output.write('stdout', Buffer.alloc(50_000, String(epoch)));
   };
-  const epochs = (): string[] => [...new Set(readdirSync(directory).map((name) => name.split('-')[0] as string))].sort();
+  const epochs = (): string[] =>
+    [...new Set(readdirSync(directory).map((name) => name.split('-')[0] as string))].sort();
   write(1, 400_000, HOUR);
   logs.end(assignment(1, 'task-1'));
   write(2, 400_000);
@@ -115,7 +162,12 @@ t.test('logs on disk have a size limit, and the oldest are deleted first', async
   t.same(epochs(), ['1', '2', '3'], 'a log with keepLog is not evicted for one without');
   t.same(
     await readAll((from) => logs.read({ taskId: 'task-1', epoch: 3, from, waitMs: 0 })),
-    { out: '3'.repeat(150_000 + OUTPUT_BYTES), err: '', gone: 400_000 - 150_000 - OUTPUT_BYTES, over: false },
+    {
+      out: '3'.repeat(150_000 + OUTPUT_BYTES),
+      err: '',
+      gone: 400_000 - 150_000 - OUTPUT_BYTES,
+      over: false,
+    },
     'a log that does not fit keeps its beginning and its end',
   );
   logs.end(assignment(2, 'task-1'));

@@ -6,20 +6,39 @@ import t, { type Test } from 'tap';
 import type { Containment } from '../../../src/worker/executors/host.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
 
-/** An attempt includes every process that its program starts. Uses real processes, with each kind of containment. */
+/**
+ * An attempt includes every process that its program starts. Uses real processes, with each kind of
+ * containment.
+ */
 t.setTimeout(300_000);
 
 /** Works until SIGTERM, then needs a moment to save. */
-const saver = (file: string): string => `bash -c 'trap "sleep 0.3; echo saved >> ${file}; exit" TERM; echo up >> ${file}; while :; do sleep 0.02; done'`;
+const saver = (file: string): string =>
+  `bash -c 'trap "sleep 0.3; echo saved >> ${file}; exit" TERM; echo up >> ${file}; while :; do sleep 0.02; done'`;
 
-/** Common ways to start a program. In most, the first process exits before the one that does the work. */
-const SHAPES: readonly { readonly name: string; readonly script: (saver: string, folder: string) => string; readonly leavesGroup?: true }[] = [
+/**
+ * Common ways to start a program. In most, the first process exits before the one that does the
+ * work.
+ */
+const SHAPES: readonly {
+  readonly name: string;
+  readonly script: (saver: string, folder: string) => string;
+  readonly leavesGroup?: true;
+}[] = [
   { name: 'a command followed by another', script: (saver) => `${saver}; true` },
   { name: 'a pipe', script: (saver, at) => `${saver} | tee ${at}/log` },
   { name: 'a program in the background', script: (saver) => `${saver} & wait` },
   { name: 'a process substitution', script: (saver) => `cat < <(${saver})` },
-  { name: 'timeout(1), which makes a process group', script: (saver) => `timeout 1h ${saver}; true`, leavesGroup: true },
-  { name: 'a session of its own', script: (saver) => `setsid -w ${saver}; true`, leavesGroup: true },
+  {
+    name: 'timeout(1), which makes a process group',
+    script: (saver) => `timeout 1h ${saver}; true`,
+    leavesGroup: true,
+  },
+  {
+    name: 'a session of its own',
+    script: (saver) => `setsid -w ${saver}; true`,
+    leavesGroup: true,
+  },
   {
     name: 'a daemon: forked twice, all descriptors closed',
     script: (saver) => `(setsid ${saver} < /dev/null > /dev/null 2>&1 &); sleep 1000`,
@@ -27,47 +46,71 @@ const SHAPES: readonly { readonly name: string; readonly script: (saver: string,
   },
 ];
 
-for (const containment of ['namespace', 'tree', 'group'] as const satisfies readonly Containment[]) {
-  const shapes = SHAPES.filter(({ leavesGroup }) => leavesGroup !== true || containment !== 'group');
+for (const containment of [
+  'namespace',
+  'tree',
+  'group',
+] as const satisfies readonly Containment[]) {
+  const shapes = SHAPES.filter(
+    ({ leavesGroup }) => leavesGroup !== true || containment !== 'group',
+  );
 
-  t.test(`${containment}: the grace period covers every process of the attempt, and ends with the last one`, async (t) => {
-    const { sh } = launcher(t, containment);
-    await Promise.all(
-      shapes.map(async ({ name, script }) => {
-        const at = folder(t);
-        const attempt = sh(script(saver(`${at}/file`), at));
-        await waitUntil(`${name}: it runs`, () => written(`${at}/file`) === 'up\n');
-        const startMs = performance.now();
-        attempt.stop('timeout', 60_000);
-        t.match(await attempt.done, { state: 'timedOut' }, name);
-        t.equal(written(`${at}/file`), 'up\nsaved\n', name);
-        t.ok(performance.now() - startMs < 50_000, `${name}: the grace period was not used up`);
-      }),
-    );
-  });
+  t.test(
+    `${containment}: the grace period covers every process of the attempt, and ends with the last one`,
+    async (t) => {
+      const { sh } = launcher(t, containment);
+      await Promise.all(
+        shapes.map(async ({ name, script }) => {
+          const at = folder(t);
+          const attempt = sh(script(saver(`${at}/file`), at));
+          await waitUntil(`${name}: it runs`, () => written(`${at}/file`) === 'up\n');
+          const startMs = performance.now();
+          attempt.stop('timeout', 60_000);
+          t.match(await attempt.done, { state: 'timedOut' }, name);
+          t.equal(written(`${at}/file`), 'up\nsaved\n', name);
+          t.ok(performance.now() - startMs < 50_000, `${name}: the grace period was not used up`);
+        }),
+      );
+    },
+  );
 
-  t.test(`${containment}: a process that is still writing when the program exits may finish`, async (t) => {
-    const { sh } = launcher(t, containment);
-    const at = folder(t);
-    t.match(await sh(`seq 300000 > >(sleep 0.2; gzip > ${at}/dump.gz)`).done, { state: 'succeeded' });
-    t.match(gunzipSync(readFileSync(`${at}/dump.gz`)).toString(), /\n300000\n$/);
-    t.match(await sh('(sleep 0.2; echo last) & echo first').done, { state: 'succeeded', result: { output: 'first\nlast\n' } });
-  });
+  t.test(
+    `${containment}: a process that is still writing when the program exits may finish`,
+    async (t) => {
+      const { sh } = launcher(t, containment);
+      const at = folder(t);
+      t.match(await sh(`seq 300000 > >(sleep 0.2; gzip > ${at}/dump.gz)`).done, {
+        state: 'succeeded',
+      });
+      t.match(gunzipSync(readFileSync(`${at}/dump.gz`)).toString(), /\n300000\n$/);
+      t.match(await sh('(sleep 0.2; echo last) & echo first').done, {
+        state: 'succeeded',
+        result: { output: 'first\nlast\n' },
+      });
+    },
+  );
 
-  t.test(`${containment}: a process that outlives the program is asked to stop, and then killed`, async (t) => {
-    const { sh } = launcher(t, containment);
-    const at = folder(t);
-    const mark = uniqueSleep();
-    const deaf = `bash -c 'trap "echo asked >> ${at}/asked" TERM; echo up > ${at}/up; while :; do sleep ${mark}; done'`;
-    const end = await sh(
-      `${containment === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
-      { finishMs: 50 },
-      { graceMs: 300 },
-    ).done;
-    t.match(end, { state: 'failed', result: { exitCode: 3, output: /^done\n/ } }, 'the outcome is that of the program');
-    t.equal(written(`${at}/asked`), 'asked\n', 'it was signalled once');
-    t.same(processes(mark), []);
-  });
+  t.test(
+    `${containment}: a process that outlives the program is asked to stop, and then killed`,
+    async (t) => {
+      const { sh } = launcher(t, containment);
+      const at = folder(t);
+      const mark = uniqueSleep();
+      const deaf = `bash -c 'trap "echo asked >> ${at}/asked" TERM; echo up > ${at}/up; while :; do sleep ${mark}; done'`;
+      const end = await sh(
+        `${containment === 'group' ? '' : 'setsid '}${deaf} & until [ -s ${at}/up ]; do sleep 0.01; done; echo done; exit 3`,
+        { finishMs: 50 },
+        { graceMs: 300 },
+      ).done;
+      t.match(
+        end,
+        { state: 'failed', result: { exitCode: 3, output: /^done\n/ } },
+        'the outcome is that of the program',
+      );
+      t.equal(written(`${at}/asked`), 'asked\n', 'it was signalled once');
+      t.same(processes(mark), []);
+    },
+  );
 
   t.test(`${containment}: no program outlives a killed worker`, async (t) => {
     const at = folder(t);
@@ -93,52 +136,79 @@ for (const containment of ['namespace', 'tree', 'group'] as const satisfies read
     host.stdout.setEncoding('utf8').on('data', (text: string) => {
       said += text;
     });
-    await waitUntil('the first has ended, the others run', () => said === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${at}/${name}`) !== ''));
+    await waitUntil(
+      'the first has ended, the others run',
+      () => said === 'ended 0\n' && [1, 2, 3, 4].every((name) => written(`${at}/${name}`) !== ''),
+    );
     await waitUntil('all sleep', () => processes(mark).length >= 3);
     host.kill('SIGKILL');
-    await waitUntil('all have ended', () => processes(mark).length === 0 && processes(at).length === 0);
+    await waitUntil(
+      'all have ended',
+      () => processes(mark).length === 0 && processes(at).length === 0,
+    );
     t.equal(written(`${at}/asked`), 'asked\n', 'they got the stop signal first');
     // Without a supervisor, that is left to the next worker.
-    if (containment !== 'group') await waitUntil('their scratch directories are removed', () => readdirSync(TMPDIR).length === 0);
+    if (containment !== 'group')
+      await waitUntil(
+        'their scratch directories are removed',
+        () => readdirSync(TMPDIR).length === 0,
+      );
   });
 }
 
 const helpers = (): number[] => processes('quorate-supervisor');
 
-t.test('killing a supervisor kills its programs, and the next attempt gets a new one', async (t) => {
-  const { sh, executor } = launcher(t, 'namespace');
-  await executor.containment;
-  const before = new Set(helpers());
-  const mark = uniqueSleep();
-  const attempt = sh(`setsid sleep ${mark} & exec sleep ${mark}`);
-  await waitUntil('it runs', () => processes(mark).length >= 2);
-  // Find the supervisor that is an ancestor of this program.
-  const above = (pid: number): number => Number(/^PPid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]);
-  const supervisor = above(processes(`sleep ${mark}`).find((pid) => before.has(above(pid)) || helpers().includes(above(pid))) as number);
-  process.kill(supervisor, 'SIGKILL');
-  t.match(await attempt.done, { state: 'failed', result: { signal: 'SIGKILL' } });
-  await waitUntil('nothing is left', () => processes(mark).length === 0);
-  t.match(await sh('echo next').done, { state: 'succeeded', result: { output: 'next\n' } });
-});
+t.test(
+  'killing a supervisor kills its programs, and the next attempt gets a new one',
+  async (t) => {
+    const { sh, executor } = launcher(t, 'namespace');
+    await executor.containment;
+    const before = new Set(helpers());
+    const mark = uniqueSleep();
+    const attempt = sh(`setsid sleep ${mark} & exec sleep ${mark}`);
+    await waitUntil('it runs', () => processes(mark).length >= 2);
+    // Find the supervisor that is an ancestor of this program.
+    const above = (pid: number): number =>
+      Number(/^PPid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1]);
+    const supervisor = above(
+      processes(`sleep ${mark}`).find(
+        (pid) => before.has(above(pid)) || helpers().includes(above(pid)),
+      ) as number,
+    );
+    process.kill(supervisor, 'SIGKILL');
+    t.match(await attempt.done, { state: 'failed', result: { signal: 'SIGKILL' } });
+    await waitUntil('nothing is left', () => processes(mark).length === 0);
+    t.match(await sh('echo next').done, { state: 'succeeded', result: { output: 'next\n' } });
+  },
+);
 
-t.test('output that a program writes while it shuts down reaches the end of its pipeline', async (t) => {
-  const { sh } = launcher(t);
-  const at = folder(t);
-  const work = `bash -c 'trap "echo saving; sleep 0.3; echo saved > ${at}/work; echo bye; exit" TERM; echo > ${at}/up; sleep 1000 & wait'`;
-  // A shell builds a pipeline from left to right, so wait until every part has started.
-  const attempt = sh(`${work} | (echo > ${at}/up2; exec tee ${at}/log) | (echo > ${at}/up3; exec gzip) > ${at}/log.gz`);
-  await waitUntil('the whole pipe runs', () => ['up', 'up2', 'up3'].every((name) => written(`${at}/${name}`) !== ''));
-  attempt.stop('timeout', 60_000);
-  t.match(await attempt.done, { state: 'timedOut' });
-  t.equal(written(`${at}/work`), 'saved\n');
-  t.equal(written(`${at}/log`), 'saving\nbye\n');
-  t.equal(gunzipSync(readFileSync(`${at}/log.gz`)).toString(), 'saving\nbye\n');
-  // A part that does not exit at the end of its input is signalled too.
-  const loop = sh(`echo x | (trap 'echo asked; exit' TERM; echo > ${at}/loop; sleep 1000 & wait)`);
-  await waitUntil('it runs', () => written(`${at}/loop`) !== '');
-  loop.stop('timeout', 20_000);
-  t.match(await loop.done, { result: { output: 'asked\n' } });
-});
+t.test(
+  'output that a program writes while it shuts down reaches the end of its pipeline',
+  async (t) => {
+    const { sh } = launcher(t);
+    const at = folder(t);
+    const work = `bash -c 'trap "echo saving; sleep 0.3; echo saved > ${at}/work; echo bye; exit" TERM; echo > ${at}/up; sleep 1000 & wait'`;
+    // A shell builds a pipeline from left to right, so wait until every part has started.
+    const attempt = sh(
+      `${work} | (echo > ${at}/up2; exec tee ${at}/log) | (echo > ${at}/up3; exec gzip) > ${at}/log.gz`,
+    );
+    await waitUntil('the whole pipe runs', () =>
+      ['up', 'up2', 'up3'].every((name) => written(`${at}/${name}`) !== ''),
+    );
+    attempt.stop('timeout', 60_000);
+    t.match(await attempt.done, { state: 'timedOut' });
+    t.equal(written(`${at}/work`), 'saved\n');
+    t.equal(written(`${at}/log`), 'saving\nbye\n');
+    t.equal(gunzipSync(readFileSync(`${at}/log.gz`)).toString(), 'saving\nbye\n');
+    // A part that does not exit at the end of its input is signalled too.
+    const loop = sh(
+      `echo x | (trap 'echo asked; exit' TERM; echo > ${at}/loop; sleep 1000 & wait)`,
+    );
+    await waitUntil('it runs', () => written(`${at}/loop`) !== '');
+    loop.stop('timeout', 20_000);
+    t.match(await loop.done, { result: { output: 'asked\n' } });
+  },
+);
 
 t.test('a process that starts during the grace period also gets the stop signal', async (t) => {
   const { sh } = launcher(t);
@@ -153,7 +223,9 @@ t.test('a process that starts during the grace period also gets the stop signal'
 t.test('programs suspended by SIGSTOP receive the stop signal', async (t) => {
   const { sh } = launcher(t);
   const at = folder(t);
-  const attempt = sh(`trap 'echo heard; exit' TERM; echo > ${at}/up; kill -STOP $$; while :; do sleep 0.02; done`);
+  const attempt = sh(
+    `trap 'echo heard; exit' TERM; echo > ${at}/up; kill -STOP $$; while :; do sleep 0.02; done`,
+  );
   await waitUntil('it stands still', () => written(`${at}/up`) !== '');
   attempt.stop('cancelled', 60_000);
   t.match(await attempt.done, { state: 'cancelled', result: { output: 'heard\n' } });
@@ -168,7 +240,10 @@ t.test('--stop-signal sets the signal that stops programs', async (t) => {
     ['10', 'USR1'],
     ['SIGRTMIN+3', 'RTMIN+3'],
   ] as const) {
-    const attempt = sh(`trap 'echo ${caught}; exit' ${caught}; echo > ${at}/${caught}; while :; do sleep 0.02; done`, { stopSignal });
+    const attempt = sh(
+      `trap 'echo ${caught}; exit' ${caught}; echo > ${at}/${caught}; while :; do sleep 0.02; done`,
+      { stopSignal },
+    );
     await waitUntil('it runs', () => written(`${at}/${caught}`) !== '');
     attempt.stop('cancelled', 60_000);
     t.match(await attempt.done, { state: 'cancelled', result: { output: `${caught}\n` } });
@@ -178,7 +253,10 @@ t.test('--stop-signal sets the signal that stops programs', async (t) => {
 t.test('a script started by npm run gets its grace period', async (t: Test) => {
   const { start } = launcher(t);
   const at = folder(t);
-  writeFileSync(`${at}/package.json`, JSON.stringify({ name: 'x', scripts: { train: saver(`${at}/file`) } }));
+  writeFileSync(
+    `${at}/package.json`,
+    JSON.stringify({ name: 'x', scripts: { train: saver(`${at}/file`) } }),
+  );
   const attempt = start(['npm', 'run', 'train'], { cwd: at });
   await waitUntil('it runs', () => written(`${at}/file`) === 'up\n');
   attempt.stop('cancelled', 60_000);

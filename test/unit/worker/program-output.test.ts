@@ -8,118 +8,245 @@ import { folder, launcher, written } from './programs.js';
 /** The output, exit status and start failures of real programs. */
 t.setTimeout(300_000);
 
-t.test('signals are reported by name, and real-time signals as 128 + number, as in shells', async (t) => {
-  const { sh, start } = launcher(t);
-  const told = await Promise.all(
-    [1, 2, 4, 6, 8, 9, 11, 13, 14, 15, ...Array.from({ length: 31 }, (_, at) => 34 + at)].map(async (signal) => {
-      const { state, result } = await start(['sh', '-c', `kill -${signal} $$; sleep 1000`]).done;
-      return { signal, state, code: result.exitCode, name: result.signal };
-    }),
-  );
-  for (const { signal, state, code, name } of told) {
-    t.equal(state, 'failed', `signal ${signal}`);
-    if (signal >= 34) t.equal(code, 128 + signal);
-    else t.match({ code, name }, { code: null, name: /^SIG[A-Z]+$/ }, `signal ${signal}`);
-  }
-  const { result } = await sh('grep -E "Sig(Ign|Blk)" /proc/self/status').done;
-  const masks = [...result.output.matchAll(/^Sig(?:Blk|Ign):\t([0-9a-f]{16})$/gm)].map(([, mask]) => BigInt(`0x${mask}`));
-  // The C library reserves signals 32 and 33, so they stay as the worker's parent left them.
-  const LIBRARY = (1n << 31n) | (1n << 32n);
-  t.same(
-    masks.map((mask) => mask & ~LIBRARY),
-    [0n, 0n],
-    'programs start with no signal blocked or ignored',
-  );
-  t.match(await sh('exit 137').done, { state: 'failed', result: { exitCode: 137, signal: null } }, 'an exit code is not mistaken for a signal');
-});
+t.test(
+  'signals are reported by name, and real-time signals as 128 + number, as in shells',
+  async (t) => {
+    const { sh, start } = launcher(t);
+    const told = await Promise.all(
+      [1, 2, 4, 6, 8, 9, 11, 13, 14, 15, ...Array.from({ length: 31 }, (_, at) => 34 + at)].map(
+        async (signal) => {
+          const { state, result } = await start(['sh', '-c', `kill -${signal} $$; sleep 1000`])
+            .done;
+          return { signal, state, code: result.exitCode, name: result.signal };
+        },
+      ),
+    );
+    for (const { signal, state, code, name } of told) {
+      t.equal(state, 'failed', `signal ${signal}`);
+      if (signal >= 34) t.equal(code, 128 + signal);
+      else t.match({ code, name }, { code: null, name: /^SIG[A-Z]+$/ }, `signal ${signal}`);
+    }
+    const { result } = await sh('grep -E "Sig(Ign|Blk)" /proc/self/status').done;
+    const masks = [...result.output.matchAll(/^Sig(?:Blk|Ign):\t([0-9a-f]{16})$/gm)].map(
+      ([, mask]) => BigInt(`0x${mask}`),
+    );
+    // The C library reserves signals 32 and 33, so they stay as the worker's parent left them.
+    const LIBRARY = (1n << 31n) | (1n << 32n);
+    t.same(
+      masks.map((mask) => mask & ~LIBRARY),
+      [0n, 0n],
+      'programs start with no signal blocked or ignored',
+    );
+    t.match(
+      await sh('exit 137').done,
+      { state: 'failed', result: { exitCode: 137, signal: null } },
+      'an exit code is not mistaken for a signal',
+    );
+  },
+);
 
-t.test('/dev/stdout and /dev/stderr can be opened by name without truncating the output', async (t) => {
-  const { sh, start } = launcher(t);
-  const script =
-    'echo 1; echo 2 | tee /dev/stderr > /dev/null; sleep 0.05; echo 3 > /dev/stdout; echo 4 > /proc/self/fd/1; cat /etc/hostname > /dev/null; echo 5 >> /dev/stdout; [ -p /dev/stdout ]';
-  for (const mergeOutput of [false, true]) t.match(await sh(script, { mergeOutput }).done, { state: 'succeeded', result: { output: '1\n2\n3\n4\n5\n' } });
-  if (process.getuid?.() === 0) {
-    const asNobody = ['setpriv', '--reuid', '65534', '--regid', '65534', '--clear-groups', 'sh', '-c', 'echo hi > /dev/stdout; echo ho > /dev/stderr'];
-    t.match(await start(asNobody).done, { state: 'succeeded', result: { output: 'hi\nho\n' } }, 'also by another user');
-  }
-});
+t.test(
+  '/dev/stdout and /dev/stderr can be opened by name without truncating the output',
+  async (t) => {
+    const { sh, start } = launcher(t);
+    const script =
+      'echo 1; echo 2 | tee /dev/stderr > /dev/null; sleep 0.05; echo 3 > /dev/stdout; echo 4 > /proc/self/fd/1; cat /etc/hostname > /dev/null; echo 5 >> /dev/stdout; [ -p /dev/stdout ]';
+    for (const mergeOutput of [false, true])
+      t.match(await sh(script, { mergeOutput }).done, {
+        state: 'succeeded',
+        result: { output: '1\n2\n3\n4\n5\n' },
+      });
+    if (process.getuid?.() === 0) {
+      const asNobody = [
+        'setpriv',
+        '--reuid',
+        '65534',
+        '--regid',
+        '65534',
+        '--clear-groups',
+        'sh',
+        '-c',
+        'echo hi > /dev/stdout; echo ho > /dev/stderr',
+      ];
+      t.match(
+        await start(asNobody).done,
+        { state: 'succeeded', result: { output: 'hi\nho\n' } },
+        'also by another user',
+      );
+    }
+  },
+);
 
-t.test('writes a few milliseconds apart keep their order, and with merged output all writes do', async (t) => {
-  const { sh } = launcher(t);
-  // Far enough apart for a machine that is busy with other tests.
-  t.match(await sh('for i in 1 3 5 7 9; do echo $i; sleep 0.1; echo $((i+1)) >&2; sleep 0.1; done').done, {
-    result: { output: '1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n' },
-  });
-  const all = Array.from({ length: 2000 }, (_, at) => `${at + 1}\n`).join('');
-  t.equal((await sh('for ((i = 1; i < 2000; i += 2)); do echo $i; echo $((i+1)) >&2; done', { mergeOutput: true }).done).result.output, all);
-});
+t.test(
+  'writes a few milliseconds apart keep their order, and with merged output all writes do',
+  async (t) => {
+    const { sh } = launcher(t);
+    // Far enough apart for a machine that is busy with other tests.
+    t.match(
+      await sh('for i in 1 3 5 7 9; do echo $i; sleep 0.1; echo $((i+1)) >&2; sleep 0.1; done')
+        .done,
+      {
+        result: { output: '1\n2\n3\n4\n5\n6\n7\n8\n9\n10\n' },
+      },
+    );
+    const all = Array.from({ length: 2000 }, (_, at) => `${at + 1}\n`).join('');
+    t.equal(
+      (
+        await sh('for ((i = 1; i < 2000; i += 2)); do echo $i; echo $((i+1)) >&2; done', {
+          mergeOutput: true,
+        }).done
+      ).result.output,
+      all,
+    );
+  },
+);
 
-t.test('each part of the output keeps its stream, and bytes that are not UTF-8 survive', async (t) => {
-  const { sh } = launcher(t);
-  const said = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
-  t.match(said, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
-  t.match(await sh('echo err >&2').done, { result: { outputTurns: [0, 4] } });
-  t.match(await sh('echo out').done, { result: { outputTurns: [], outputBase64: null } }, 'all of it is stdout');
-  const all = Buffer.from(Array.from({ length: 256 }, (_, at) => at));
-  const { result } = await sh(`printf '${[...all].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('')}'`).done;
-  t.same(Buffer.from(result.outputBase64 as string, 'base64'), all);
-});
+t.test(
+  'each part of the output keeps its stream, and bytes that are not UTF-8 survive',
+  async (t) => {
+    const { sh } = launcher(t);
+    const said = await sh('echo 1; sleep 0.1; echo two >&2; sleep 0.1; echo 3').done;
+    t.match(said, { result: { output: '1\ntwo\n3\n', outputTurns: [2, 4, 2] } });
+    t.match(await sh('echo err >&2').done, { result: { outputTurns: [0, 4] } });
+    t.match(
+      await sh('echo out').done,
+      { result: { outputTurns: [], outputBase64: null } },
+      'all of it is stdout',
+    );
+    const all = Buffer.from(Array.from({ length: 256 }, (_, at) => at));
+    const { result } = await sh(
+      `printf '${[...all].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('')}'`,
+    ).done;
+    t.same(Buffer.from(result.outputBase64 as string, 'base64'), all);
+  },
+);
 
 t.test('the last line of output is not lost, however quickly the program exits', async (t) => {
   const { sh } = launcher(t);
-  const ends = await Promise.all(Array.from({ length: 40 }, (_, at) => sh(`seq ${at * 1000}; echo the last line; echo of both >&2`).done));
-  for (const { result } of ends) t.ok(result.output.includes('the last line\n') && result.output.includes('of both\n'), result.output.slice(-40));
+  const ends = await Promise.all(
+    Array.from(
+      { length: 40 },
+      (_, at) => sh(`seq ${at * 1000}; echo the last line; echo of both >&2`).done,
+    ),
+  );
+  for (const { result } of ends)
+    t.ok(
+      result.output.includes('the last line\n') && result.output.includes('of both\n'),
+      result.output.slice(-40),
+    );
 });
 
-t.test("env names may contain dots and dashes, and the worker's other variables are not inherited", async (t) => {
-  const { start } = launcher(t);
-  const { result } = await start(['env', '-0'], { env: { 'spring.profiles-active': 'a=b\nc', EMPTY: '', UID: '7', PATH: process.env['PATH'] as string } }).done;
-  const names = result.output.split('\0').map((line) => line.split('=')[0]);
-  t.ok(result.output.includes('spring.profiles-active=a=b\nc\0') && result.output.includes('\0UID=7\0') && result.output.includes('EMPTY=\0'));
-  t.same(
-    names
-      .filter((name) => !['', 'HOME', 'USER', 'LOGNAME', 'SHELL', 'LANG', 'LANGUAGE', 'LC_ALL', 'LC_CTYPE', 'TZ', 'TMPDIR'].includes(name as string))
-      .toSorted(),
-    ['EMPTY', 'PATH', 'QUORATE_ATTEMPT', 'QUORATE_EPOCH', 'QUORATE_NODE_ID', 'QUORATE_TASK_ID', 'UID', 'spring.profiles-active'],
-  );
-});
+t.test(
+  "env names may contain dots and dashes, and the worker's other variables are not inherited",
+  async (t) => {
+    const { start } = launcher(t);
+    const { result } = await start(['env', '-0'], {
+      env: {
+        'spring.profiles-active': 'a=b\nc',
+        EMPTY: '',
+        UID: '7',
+        PATH: process.env['PATH'] as string,
+      },
+    }).done;
+    const names = result.output.split('\0').map((line) => line.split('=')[0]);
+    t.ok(
+      result.output.includes('spring.profiles-active=a=b\nc\0') &&
+        result.output.includes('\0UID=7\0') &&
+        result.output.includes('EMPTY=\0'),
+    );
+    t.same(
+      names
+        .filter(
+          (name) =>
+            ![
+              '',
+              'HOME',
+              'USER',
+              'LOGNAME',
+              'SHELL',
+              'LANG',
+              'LANGUAGE',
+              'LC_ALL',
+              'LC_CTYPE',
+              'TZ',
+              'TMPDIR',
+            ].includes(name as string),
+        )
+        .toSorted(),
+      [
+        'EMPTY',
+        'PATH',
+        'QUORATE_ATTEMPT',
+        'QUORATE_EPOCH',
+        'QUORATE_NODE_ID',
+        'QUORATE_TASK_ID',
+        'UID',
+        'spring.profiles-active',
+      ],
+    );
+  },
+);
 
 for (const containment of ['tree', 'group'] as const)
-  t.test(`${containment}: a program that cannot start fails with the reason, and the exit code that a shell would give`, async (t) => {
-    const { start } = launcher(t, containment);
-    const at = folder(t);
-    const file = (name: string, text: string, mode = 0o755): string => {
-      writeFileSync(`${at}/${name}`, text);
-      chmodSync(`${at}/${name}`, mode);
-      return `${at}/${name}`;
-    };
-    mkdirSync(`${at}/directory`);
-    const cases: [string[], number, RegExp, string?][] = [
-      [['no-such-program'], 127, /cannot start no-such-program: not found on this node/],
-      [['echo hi | wc'], 127, /if it is a line for the shell, run sh -c 'echo hi \| wc'/],
-      [[`${at}/absent`], 127, /absent: not found/],
-      [['./absent'], 127, /not found/, at],
-      [[file('windows', '#!/bin/bash\r\necho hi\r\n')], 126, /windows is there, but its interpreter "\/bin\/bash\\r" is not found.*Windows line ends/],
-      [['./no-python'], 126, /its interpreter "\/opt\/none\/python" is not found/, at],
-      [[file('text', 'echo hi', 0o644)], 126, /not executable/],
-      [[`${at}/directory`], 126, /is a directory/],
-      [[`${at}/text/below`], 127, /not a directory/],
-      [['true'], 126, /working directory .*gone cannot be used \(ENOENT\)/, `${at}/gone`],
-      [['true'], 126, /working directory .*text is not a directory/, `${at}/text`],
-      [['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))], 126, /too long/],
-    ];
-    file('no-python', '#! /opt/none/python -u\n');
-    for (const [argv, exitCode, error, cwd] of cases)
-      t.match(await start(argv, cwd === undefined ? {} : { cwd }).done, { state: 'failed', result: { exitCode, error, output: '' } }, `${error}`);
-    t.match(await start([file('no-line', 'echo a shell runs this')]).done, { state: 'succeeded', result: { output: 'a shell runs this\n' } });
-    t.match(await start(['sh', '-c', 'exit 127']).done, { result: { exitCode: 127, error: 'exited with code 127' } });
-  });
+  t.test(
+    `${containment}: a program that cannot start fails with the reason, and the exit code that a shell would give`,
+    async (t) => {
+      const { start } = launcher(t, containment);
+      const at = folder(t);
+      const file = (name: string, text: string, mode = 0o755): string => {
+        writeFileSync(`${at}/${name}`, text);
+        chmodSync(`${at}/${name}`, mode);
+        return `${at}/${name}`;
+      };
+      mkdirSync(`${at}/directory`);
+      const cases: [string[], number, RegExp, string?][] = [
+        [['no-such-program'], 127, /cannot start no-such-program: not found on this node/],
+        [['echo hi | wc'], 127, /if it is a line for the shell, run sh -c 'echo hi \| wc'/],
+        [[`${at}/absent`], 127, /absent: not found/],
+        [['./absent'], 127, /not found/, at],
+        [
+          [file('windows', '#!/bin/bash\r\necho hi\r\n')],
+          126,
+          /windows is there, but its interpreter "\/bin\/bash\\r" is not found.*Windows line ends/,
+        ],
+        [['./no-python'], 126, /its interpreter "\/opt\/none\/python" is not found/, at],
+        [[file('text', 'echo hi', 0o644)], 126, /not executable/],
+        [[`${at}/directory`], 126, /is a directory/],
+        [[`${at}/text/below`], 127, /not a directory/],
+        [['true'], 126, /working directory .*gone cannot be used \(ENOENT\)/, `${at}/gone`],
+        [['true'], 126, /working directory .*text is not a directory/, `${at}/text`],
+        [['true', ...Array.from({ length: 60 }, () => 'x'.repeat(120_000))], 126, /too long/],
+      ];
+      file('no-python', '#! /opt/none/python -u\n');
+      for (const [argv, exitCode, error, cwd] of cases)
+        t.match(
+          await start(argv, cwd === undefined ? {} : { cwd }).done,
+          { state: 'failed', result: { exitCode, error, output: '' } },
+          `${error}`,
+        );
+      t.match(await start([file('no-line', 'echo a shell runs this')]).done, {
+        state: 'succeeded',
+        result: { output: 'a shell runs this\n' },
+      });
+      t.match(await start(['sh', '-c', 'exit 127']).done, {
+        result: { exitCode: 127, error: 'exited with code 127' },
+      });
+    },
+  );
 
 t.test('programs have the soft limit on open files that the worker was started with', async (t) => {
   const at = folder(t);
-  const worker = [process.execPath, join(import.meta.dirname, 'exec-host.js'), 'tree', `ulimit -S -n > ${at}/soft; ulimit -H -n > ${at}/hard`];
+  const worker = [
+    process.execPath,
+    join(import.meta.dirname, 'exec-host.js'),
+    'tree',
+    `ulimit -S -n > ${at}/soft; ulimit -H -n > ${at}/hard`,
+  ];
   const limits = async (script: string): Promise<[string, string]> => {
-    const host = spawn('bash', ['-c', script, 'bash', ...worker], { stdio: ['ignore', 'pipe', 'inherit'], detached: true });
+    const host = spawn('bash', ['-c', script, 'bash', ...worker], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+      detached: true,
+    });
     t.teardown(() => process.kill(-(host.pid as number), 'SIGKILL'));
     await once(host.stdout, 'data');
     return [written(`${at}/soft`), written(`${at}/hard`)];

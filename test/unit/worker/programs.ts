@@ -20,7 +20,11 @@ export function folder(t: Test): string {
   return path;
 }
 
-export async function waitUntil(what: string, holds: () => boolean, withinMs = 90_000): Promise<void> {
+export async function waitUntil(
+  what: string,
+  holds: () => boolean,
+  withinMs = 90_000,
+): Promise<void> {
   const untilMs = performance.now() + withinMs;
   while (!holds()) {
     if (performance.now() > untilMs) throw new Error(`not within ${withinMs} ms: ${what}`);
@@ -28,10 +32,14 @@ export async function waitUntil(what: string, holds: () => boolean, withinMs = 9
   }
 }
 
-export const written = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
+export const written = (path: string): string =>
+  existsSync(path) ? readFileSync(path, 'utf8') : '';
 
 let marks = 0;
-/** A unique sleep duration that identifies a process. Process ids cannot, because they differ inside a PID namespace. */
+/**
+ * A unique sleep duration that identifies a process. Process ids cannot, because they differ inside
+ * a PID namespace.
+ */
 export const uniqueSleep = (): string => `86${process.pid}.${String(++marks).padStart(4, '0')}`;
 
 /** The processes of this machine whose command line contains `text`, without zombies. */
@@ -41,7 +49,10 @@ export function processes(text: string): number[] {
     .map(Number)
     .filter((pid) => {
       try {
-        return readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').includes(text) && isRunning(pid);
+        return (
+          readFileSync(`/proc/${pid}/cmdline`, 'utf8').replaceAll('\0', ' ').includes(text) &&
+          isRunning(pid)
+        );
       } catch {
         return false;
       }
@@ -64,24 +75,51 @@ export interface Launched {
     settings?: Partial<ProgramOptions> & { env?: Record<string, string>; cwd?: string },
     more?: Partial<Assignment>,
   ): RunningAttempt;
-  sh(script: string, settings?: Partial<ProgramOptions>, more?: Partial<Assignment>): RunningAttempt;
+  sh(
+    script: string,
+    settings?: Partial<ProgramOptions>,
+    more?: Partial<Assignment>,
+  ): RunningAttempt;
 }
 
 /** An executor for programs that is closed after the test. */
 export function launcher(t: Test, containment: Containment | null = null): Launched {
-  const executor = createExecExecutor({ nodeId: 'node-9', clock: systemClock, logger: silentLogger, containment });
+  const executor = createExecExecutor({
+    nodeId: 'node-9',
+    clock: systemClock,
+    logger: silentLogger,
+    containment,
+  });
   t.teardown(() => executor.close());
   let epoch = 0;
   const start: Launched['start'] = (
     argv,
-    { env = {}, cwd = null, ...settings }: Partial<ProgramOptions> & { env?: Record<string, string>; cwd?: string | null } = {},
+    {
+      env = {},
+      cwd = null,
+      ...settings
+    }: Partial<ProgramOptions> & { env?: Record<string, string>; cwd?: string | null } = {},
     more = {},
   ) => {
     const run = { type: 'exec', argv, env, cwd, ...settings } as const;
     return executor.start(
-      { taskId: 'task-1', epoch: ++epoch, attempt: 1, run, timeoutMs: 0, graceMs: 1000, attemptsMax: 3, keepLog: 0, ...more },
+      {
+        taskId: 'task-1',
+        epoch: ++epoch,
+        attempt: 1,
+        run,
+        timeoutMs: 0,
+        graceMs: 1000,
+        attemptsMax: 3,
+        keepLog: 0,
+        ...more,
+      },
       { progress() {}, output: new AttemptOutput() },
     );
   };
-  return { executor, start, sh: (script, settings, more) => start(['bash', '-c', script], settings, more) };
+  return {
+    executor,
+    start,
+    sh: (script, settings, more) => start(['bash', '-c', script], settings, more),
+  };
 }

@@ -12,7 +12,12 @@ import { AttemptOutput } from '../../../src/worker/executors/output.js';
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
 
 function open(t: Test, threads: number, module = MODULE) {
-  const executor = createHandlerThreads({ module, threads, clock: systemClock, logger: silentLogger });
+  const executor = createHandlerThreads({
+    module,
+    threads,
+    clock: systemClock,
+    logger: silentLogger,
+  });
   t.teardown(() => executor.close());
   let epoch = 0;
   const progress: unknown[] = [];
@@ -21,19 +26,31 @@ function open(t: Test, threads: number, module = MODULE) {
       { ...assignment(++epoch), run: handler(name, { x: 1 }), ...more },
       { progress: (...told) => progress.push(told), output: new AttemptOutput() },
     );
-  return { executor, start, progress, run: (name: string): Promise<AttemptEnding> => start(name).done };
+  return {
+    executor,
+    start,
+    progress,
+    run: (name: string): Promise<AttemptEnding> => start(name).done,
+  };
 }
 
 t.test('a handler gets the same input and context in a thread as in the main thread', async (t) => {
   const { executor, run, progress } = open(t, 2);
   t.match(await executor.handlers, ['tell', 'throws']);
   const given = { devices: { gpu: ['1'] }, secrets: { TOKEN: 'x' } };
-  const told = executor.start({ ...assignment(99), run: handler('given') }, { progress() {}, output: new AttemptOutput() }, given);
+  const told = executor.start(
+    { ...assignment(99), run: handler('given') },
+    { progress() {}, output: new AttemptOutput() },
+    given,
+  );
   t.match(await told.done, { state: 'succeeded', result: { value: given } });
   const value = { input: { x: 1 }, taskId: 't1', epoch: 1, attempt: 1, aborted: false };
   t.match(await run('tell'), { state: 'succeeded', result: { value, output: 'grüße\n' } });
   t.same(progress, [[0.5, 'half way']]);
-  t.match(await run('throws'), { state: 'failed', result: { error: /^TypeError: wrong input\n.*thread-handlers\.js/s } });
+  t.match(await run('throws'), {
+    state: 'failed',
+    result: { error: /^TypeError: wrong input\n.*thread-handlers\.js/s },
+  });
   t.match(await run('nobody'), { state: 'failed', result: { error: /^handlerNotFound/ } });
 });
 
@@ -46,29 +63,45 @@ t.test('a faulty handler ends only its own attempt', async (t) => {
     ['microtask', /^Error: out of place/],
   ] as const) {
     t.match(await run(name), { state: 'failed', result: { error } }, name);
-    t.match(await run('tell'), { state: 'succeeded' }, `its thread is available again after ${name}`);
+    t.match(
+      await run('tell'),
+      { state: 'succeeded' },
+      `its thread is available again after ${name}`,
+    );
   }
   beside.stop('cancelled', 60_000);
   t.match(await beside.done, { state: 'cancelled' });
 });
 
-t.test('if leftovers of an attempt kill its thread, the next attempt there is returned and does not count', async (t) => {
-  const { run } = open(t, 1);
-  t.match(await run('exitsLater'), { state: 'succeeded' });
-  t.match(await run('holds'), { state: 'returned', result: { error: /an earlier task ended the thread: .*process\.exit\(3\)/ } });
-  t.match(await run('tell'), { state: 'succeeded' });
-});
+t.test(
+  'if leftovers of an attempt kill its thread, the next attempt there is returned and does not count',
+  async (t) => {
+    const { run } = open(t, 1);
+    t.match(await run('exitsLater'), { state: 'succeeded' });
+    t.match(await run('holds'), {
+      state: 'returned',
+      result: { error: /an earlier task ended the thread: .*process\.exit\(3\)/ },
+    });
+    t.match(await run('tell'), { state: 'succeeded' });
+  },
+);
 
-t.test('the thread of a handler that does not stop is terminated after the grace period', async (t) => {
-  const { start, run } = open(t, 2);
-  const beside = start('holds');
-  const blocks = start('block', { timeoutMs: 50 });
-  blocks.stop('timeout', 50);
-  t.match(await blocks.done, { state: 'timedOut', result: { error: /^timed out after 50 ms, and its thread was ended/ } });
-  t.match(await run('tell'), { state: 'succeeded' });
-  beside.stop('shutdown', 60_000);
-  t.match(await beside.done, { state: 'returned' }, 'the other attempt survived');
-});
+t.test(
+  'the thread of a handler that does not stop is terminated after the grace period',
+  async (t) => {
+    const { start, run } = open(t, 2);
+    const beside = start('holds');
+    const blocks = start('block', { timeoutMs: 50 });
+    blocks.stop('timeout', 50);
+    t.match(await blocks.done, {
+      state: 'timedOut',
+      result: { error: /^timed out after 50 ms, and its thread was ended/ },
+    });
+    t.match(await run('tell'), { state: 'succeeded' });
+    beside.stop('shutdown', 60_000);
+    t.match(await beside.done, { state: 'returned' }, 'the other attempt survived');
+  },
+);
 
 t.test('attempts wait when all threads are busy', async (t) => {
   const { start } = open(t, 1);
@@ -79,16 +112,32 @@ t.test('attempts wait when all threads are busy', async (t) => {
   t.match(await third.done, { state: 'cancelled', result: { error: /before a thread was free/ } });
   const fourth = start('tell', { timeoutMs: 50 });
   fourth.stop('timeout', 0);
-  t.match(await fourth.done, { state: 'returned', result: { error: /no thread was free within its timeout of 50 ms/ } }, 'the attempt does not count');
+  t.match(
+    await fourth.done,
+    { state: 'returned', result: { error: /no thread was free within its timeout of 50 ms/ } },
+    'the attempt does not count',
+  );
   first.stop('timeout', 60_000);
   t.match(await first.done, { state: 'timedOut' });
   t.match(await second.done, { state: 'succeeded' });
 });
 
 t.test('an invalid module and invalid options are refused', async (t) => {
-  await t.rejects(open(t, 1, new URL('./nowhere.js', import.meta.url)).executor.handlers, /could not be loaded: .*nowhere/);
-  await t.rejects(open(t, 1, new URL('./worker-kit.js', import.meta.url)).executor.handlers, /not defineHandlers/);
+  await t.rejects(
+    open(t, 1, new URL('./nowhere.js', import.meta.url)).executor.handlers,
+    /could not be loaded: .*nowhere/,
+  );
+  await t.rejects(
+    open(t, 1, new URL('./worker-kit.js', import.meta.url)).executor.handlers,
+    /not defineHandlers/,
+  );
   const managers = ['http://127.0.0.1:1'];
-  t.throws(() => new Worker({ nodeId: 'n', managers, handlers: {}, threads: 2 }), /as the URL of their module/);
-  t.throws(() => new Worker({ nodeId: 'n', managers, handlers: MODULE, threads: 0 }), /whole number/);
+  t.throws(
+    () => new Worker({ nodeId: 'n', managers, handlers: {}, threads: 2 }),
+    /as the URL of their module/,
+  );
+  t.throws(
+    () => new Worker({ nodeId: 'n', managers, handlers: MODULE, threads: 0 }),
+    /whole number/,
+  );
 });

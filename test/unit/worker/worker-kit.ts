@@ -1,7 +1,12 @@
 import type { Test } from 'tap';
 import type { Logger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import { defineHandlers, type HandlerContext, Worker, type WorkerOptions } from '../../../src/worker/index.js';
+import {
+  defineHandlers,
+  type HandlerContext,
+  Worker,
+  type WorkerOptions,
+} from '../../../src/worker/index.js';
 import { FakeCluster } from '../client/fake-cluster.js';
 import { ManualClock } from '../../manual-clock.js';
 import { seededRandom } from '../../seeded-random.js';
@@ -19,7 +24,11 @@ export const assignment = (epoch: number, taskId = `t${epoch}`): Assignment => (
   keepLog: 0,
 });
 
-export const handler = (name: string, input: unknown = null): Assignment['run'] => ({ type: 'handler', name, input });
+export const handler = (name: string, input: unknown = null): Assignment['run'] => ({
+  type: 'handler',
+  name,
+  input,
+});
 
 export interface Gate {
   readonly context: HandlerContext;
@@ -29,13 +38,21 @@ export interface Gate {
 
 export async function setUp(
   t: Test,
-  options: Partial<WorkerOptions> & { readonly cluster?: FakeCluster; readonly clock?: ManualClock; readonly seed?: number } = {},
+  options: Partial<WorkerOptions> & {
+    readonly cluster?: FakeCluster;
+    readonly clock?: ManualClock;
+    readonly seed?: number;
+  } = {},
 ) {
   const clock = options.clock ?? new ManualClock();
   const cluster = options.cluster ?? new FakeCluster(clock);
   const gates: Gate[] = [];
   const logged: string[] = [];
-  const logger: Logger = { log: (level, message, fields) => logged.push(`${level}: ${message} ${JSON.stringify(fields ?? {})}`), child: () => logger };
+  const logger: Logger = {
+    log: (level, message, fields) =>
+      logged.push(`${level}: ${message} ${JSON.stringify(fields ?? {})}`),
+    child: () => logger,
+  };
   const handlers = defineHandlers({
     now: (input) => input,
     hold: (input, context) =>
@@ -43,12 +60,18 @@ export async function setUp(
         context.signal.addEventListener('abort', () => reject(context.signal.reason));
         gates.push({ context, input, finish: resolve });
       }),
-    deaf: (input, context) => new Promise((resolve) => gates.push({ context, input, finish: resolve })),
+    deaf: (input, context) =>
+      new Promise((resolve) => gates.push({ context, input, finish: resolve })),
   });
   const worker = new Worker({
     nodeId: 'n1',
     managers: cluster.addresses,
-    line: calledLine(cluster.port(), options.managers ?? cluster.addresses, clock, seededRandom(options.seed ?? 1)),
+    line: calledLine(
+      cluster.port(),
+      options.managers ?? cluster.addresses,
+      clock,
+      seededRandom(options.seed ?? 1),
+    ),
     clock,
     random: seededRandom(options.seed ?? 1),
     logger,

@@ -8,43 +8,50 @@ import { handler, setUp } from './worker-kit.js';
 
 const listenMetrics = { host: '127.0.0.1', port: 0 };
 
-t.test("a worker's metrics show whether it is registered, and count its finished attempts", async (t) => {
-  const { clock, cluster, worker } = await setUp(t, { listenMetrics });
-  const ready = worker.start();
-  await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
-  await ready;
-  const [said] = cluster.calls.filter(({ name }) => name === 'registerNode');
-  t.match(said, { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } }, 'it registers its metrics address');
-  const base = `http://127.0.0.1:${worker.metricsPort}`;
-  const ask = (path: string, method = 'GET'): Promise<Response> => fetch(base + path, { method });
-  t.equal((await ask('/healthz')).status, 200);
-  t.equal((await ask('/readyz')).status, 200);
-  t.equal((await ask('/v1/tasks')).status, 404);
-  t.equal((await ask('/metrics', 'POST')).status, 405);
+t.test(
+  "a worker's metrics show whether it is registered, and count its finished attempts",
+  async (t) => {
+    const { clock, cluster, worker } = await setUp(t, { listenMetrics });
+    const ready = worker.start();
+    await clock.until(() => cluster.open > 0, 'the stream is open', 20_000);
+    await ready;
+    const [said] = cluster.calls.filter(({ name }) => name === 'registerNode');
+    t.match(
+      said,
+      { input: { body: { metrics: `127.0.0.1:${worker.metricsPort}` } } },
+      'it registers its metrics address',
+    );
+    const base = `http://127.0.0.1:${worker.metricsPort}`;
+    const ask = (path: string, method = 'GET'): Promise<Response> => fetch(base + path, { method });
+    t.equal((await ask('/healthz')).status, 200);
+    t.equal((await ask('/readyz')).status, 200);
+    t.equal((await ask('/v1/tasks')).status, 404);
+    t.equal((await ask('/metrics', 'POST')).status, 405);
 
-  for (const id of ['a', 'b']) cluster.assign('n1', id, handler('now'));
-  cluster.assign('n1', 'c', handler('nobody-has-it'));
-  cluster.assign('n1', 'd', handler('hold'));
-  await settle();
-  const text = await (await ask('/metrics')).text();
-  t.same(faultsOf(text), []);
-  promtool(t, ['check', 'metrics'], text);
-  t.same(
-    missingIn(text, (name) => name.startsWith('quorate_worker_')),
-    [],
-  );
-  t.match(text, /^quorate_worker_attempts_total\{handler="now",outcome="succeeded"\} 2$/m);
-  t.match(text, /^quorate_worker_attempts_total\{handler="nobody-has-it",outcome="failed"\} 1$/m);
-  t.match(text, /^quorate_worker_running 1$/m);
-  t.match(text, /^quorate_worker_slots 10$/m);
-  t.match(text, /^quorate_worker_log_bytes 0$/m);
-  t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
+    for (const id of ['a', 'b']) cluster.assign('n1', id, handler('now'));
+    cluster.assign('n1', 'c', handler('nobody-has-it'));
+    cluster.assign('n1', 'd', handler('hold'));
+    await settle();
+    const text = await (await ask('/metrics')).text();
+    t.same(faultsOf(text), []);
+    promtool(t, ['check', 'metrics'], text);
+    t.same(
+      missingIn(text, (name) => name.startsWith('quorate_worker_')),
+      [],
+    );
+    t.match(text, /^quorate_worker_attempts_total\{handler="now",outcome="succeeded"\} 2$/m);
+    t.match(text, /^quorate_worker_attempts_total\{handler="nobody-has-it",outcome="failed"\} 1$/m);
+    t.match(text, /^quorate_worker_running 1$/m);
+    t.match(text, /^quorate_worker_slots 10$/m);
+    t.match(text, /^quorate_worker_log_bytes 0$/m);
+    t.match(text, /^quorate_worker_run_duration_seconds_count 3$/m);
 
-  const stopped = worker.stop({ graceMs: 0 });
-  await clock.advance(30_000);
-  await stopped;
-  await t.rejects(ask('/healthz'), 'a worker that was stopped serves nothing');
-});
+    const stopped = worker.stop({ graceMs: 0 });
+    await clock.advance(30_000);
+    await stopped;
+    await t.rejects(ask('/healthz'), 'a worker that was stopped serves nothing');
+  },
+);
 
 t.test('a worker without a leader is healthy but not ready', async (t) => {
   const { worker, clock, cluster } = await setUp(t, { listenMetrics });

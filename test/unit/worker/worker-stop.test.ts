@@ -2,78 +2,96 @@ import t from 'tap';
 import { settle } from '../../manual-clock.js';
 import { handler, setUp, started } from './worker-kit.js';
 
-t.test('stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes', async (t) => {
-  const { clock, cluster, worker, gates, logged } = await started(t);
-  cluster.assign('n1', 'a', handler('hold'), { graceMs: 3_600_000 });
-  cluster.assign('n1', 'b', handler('deaf'), { graceMs: 3_600_000 });
-  await settle();
-  let stopped = false;
-  const stopping = worker.stop({ graceMs: 2000 }).then(() => {
-    stopped = true;
-  });
-  await clock.advance(500);
-  t.ok(gates[0]?.context.signal.aborted);
-  t.match(cluster.ends('a'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-  t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 }, 'the node offers no capacity');
-  const registrations = logged.filter((line) => /^info: registered/.test(line)).map((line) => line.replace(/ \{.*/, ''));
-  t.same(registrations, ['info: registered', 'info: registered without capacity, to stop: no more tasks arrive']);
-  cluster.assign('n1', 'c', handler('now'));
-  await settle();
-  t.match(cluster.ends('c'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-  t.notOk(stopped);
-  await clock.advance(1600);
-  await stopping;
-  t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-  t.equal(gates.length, 2);
-  await settle();
-  t.equal(cluster.open, 0);
-  await clock.advance(60_000);
-  t.equal(clock.pending, 0, 'no timer is left');
-  const calls = cluster.calls.length;
-  await clock.advance(60_000);
-  t.equal(cluster.calls.length, calls);
-});
-
-t.test('stop right after start: the worker leaves at once, and offers no capacity meanwhile', async (t) => {
-  const { clock, cluster, worker } = await setUp(t);
-  let stopped = false;
-  void worker
-    .start()
-    .then(() => worker.stop())
-    .then(() => {
+t.test(
+  'stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes',
+  async (t) => {
+    const { clock, cluster, worker, gates, logged } = await started(t);
+    cluster.assign('n1', 'a', handler('hold'), { graceMs: 3_600_000 });
+    cluster.assign('n1', 'b', handler('deaf'), { graceMs: 3_600_000 });
+    await settle();
+    let stopped = false;
+    const stopping = worker.stop({ graceMs: 2000 }).then(() => {
       stopped = true;
     });
-  await clock.until(() => cluster.nodes.has('n1'), 'registered');
-  await settle();
-  t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
-  t.ok((await clock.until(() => stopped, 'stopped')) < 500);
-});
+    await clock.advance(500);
+    t.ok(gates[0]?.context.signal.aborted);
+    t.match(cluster.ends('a'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.same(
+      cluster.node('n1').capacity,
+      { cpuMillis: 0, memoryMiB: 0, slots: 0 },
+      'the node offers no capacity',
+    );
+    const registrations = logged
+      .filter((line) => /^info: registered/.test(line))
+      .map((line) => line.replace(/ \{.*/, ''));
+    t.same(registrations, [
+      'info: registered',
+      'info: registered without capacity, to stop: no more tasks arrive',
+    ]);
+    cluster.assign('n1', 'c', handler('now'));
+    await settle();
+    t.match(cluster.ends('c'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.notOk(stopped);
+    await clock.advance(1600);
+    await stopping;
+    t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.equal(gates.length, 2);
+    await settle();
+    t.equal(cluster.open, 0);
+    await clock.advance(60_000);
+    t.equal(clock.pending, 0, 'no timer is left');
+    const calls = cluster.calls.length;
+    await clock.advance(60_000);
+    t.equal(cluster.calls.length, calls);
+  },
+);
 
-t.test('stop with a drain: running attempts may finish, waiting ones are returned at once, and the rest at the timeout', async (t) => {
-  const { clock, cluster, worker, gates } = await started(t);
-  cluster.assign('n1', 'a', handler('hold'));
-  cluster.assign('n1', 'b', handler('hold'));
-  await settle();
-  let stopped = false;
-  const stopping = worker.stop({ drainMs: 2000, graceMs: 100 }).then(() => {
-    stopped = true;
-  });
-  cluster.assign('n1', 'c', handler('now'));
-  await clock.advance(500);
-  t.match(cluster.ends('c'), [{ state: 'returned' }], 'nothing is started any more');
-  t.notOk(gates.some(({ context }) => context.signal.aborted));
-  gates[0]?.finish();
-  await clock.advance(500);
-  t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
-  t.notOk(stopped);
-  await clock.advance(1100);
-  t.ok(gates[1]?.context.signal.aborted);
-  await stopping;
-  t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
-  t.match(worker.stats, { succeeded: 1, returned: 1, failed: 0 });
-  await clock.advance(60_000);
-  t.equal(clock.pending, 0, 'no timer is left');
-});
+t.test(
+  'stop right after start: the worker leaves at once, and offers no capacity meanwhile',
+  async (t) => {
+    const { clock, cluster, worker } = await setUp(t);
+    let stopped = false;
+    void worker
+      .start()
+      .then(() => worker.stop())
+      .then(() => {
+        stopped = true;
+      });
+    await clock.until(() => cluster.nodes.has('n1'), 'registered');
+    await settle();
+    t.same(cluster.node('n1').capacity, { cpuMillis: 0, memoryMiB: 0, slots: 0 });
+    t.ok((await clock.until(() => stopped, 'stopped')) < 500);
+  },
+);
+
+t.test(
+  'stop with a drain: running attempts may finish, waiting ones are returned at once, and the rest at the timeout',
+  async (t) => {
+    const { clock, cluster, worker, gates } = await started(t);
+    cluster.assign('n1', 'a', handler('hold'));
+    cluster.assign('n1', 'b', handler('hold'));
+    await settle();
+    let stopped = false;
+    const stopping = worker.stop({ drainMs: 2000, graceMs: 100 }).then(() => {
+      stopped = true;
+    });
+    cluster.assign('n1', 'c', handler('now'));
+    await clock.advance(500);
+    t.match(cluster.ends('c'), [{ state: 'returned' }], 'nothing is started any more');
+    t.notOk(gates.some(({ context }) => context.signal.aborted));
+    gates[0]?.finish();
+    await clock.advance(500);
+    t.match(cluster.ends('a'), [{ state: 'succeeded' }]);
+    t.notOk(stopped);
+    await clock.advance(1100);
+    t.ok(gates[1]?.context.signal.aborted);
+    await stopping;
+    t.match(cluster.ends('b'), [{ state: 'returned', result: { error: 'worker shutting down' } }]);
+    t.match(worker.stats, { succeeded: 1, returned: 1, failed: 0 });
+    await clock.advance(60_000);
+    t.equal(clock.pending, 0, 'no timer is left');
+  },
+);
 
 t.test('stop completes in bounded time when the cluster is down', async (t) => {
   const { clock, cluster, worker, logged } = await started(t);

@@ -6,132 +6,160 @@ import { refusal } from '../client/fake-cluster.js';
 import { settle } from '../../manual-clock.js';
 import { assignment, handler, setUp, started } from './worker-kit.js';
 
-t.test('a worker registers with the leader, runs its assignments, and reports in batches', async (t) => {
-  const { clock, cluster, worker, gates } = await started(t, { managers: ['http://m3:1'], labels: { zone: 'a' } });
-  t.match(
-    cluster.calls.find((call) => call.name === 'registerNode'),
-    {
-      address: 'http://m1:1',
-      input: {
-        body: {
-          id: 'n1',
-          labels: { zone: 'a' },
-          capacity: { cpuMillis: 4000, memoryMiB: 1024, slots: 10 },
-          held: [],
-          incarnation: /^[0-9a-f-]{36}\.[0-9a-f]{8}$/,
+t.test(
+  'a worker registers with the leader, runs its assignments, and reports in batches',
+  async (t) => {
+    const { clock, cluster, worker, gates } = await started(t, {
+      managers: ['http://m3:1'],
+      labels: { zone: 'a' },
+    });
+    t.match(
+      cluster.calls.find((call) => call.name === 'registerNode'),
+      {
+        address: 'http://m1:1',
+        input: {
+          body: {
+            id: 'n1',
+            labels: { zone: 'a' },
+            capacity: { cpuMillis: 4000, memoryMiB: 1024, slots: 10 },
+            held: [],
+            incarnation: /^[0-9a-f-]{36}\.[0-9a-f]{8}$/,
+          },
         },
       },
-    },
-  );
-  for (let at = 0; at < 10; at++) cluster.assign('n1', `fast${at}`, handler('now', at));
-  await settle();
-  t.equal(cluster.ends().length, 10);
-  t.match(cluster.ends('fast3'), [{ state: 'succeeded', result: { value: 3 } }]);
-  t.equal(cluster.accepted.length, 10, 'a fast attempt is never reported as running');
-  t.ok(cluster.count('reportNode') <= 2, `${cluster.count('reportNode')} reports`);
+    );
+    for (let at = 0; at < 10; at++) cluster.assign('n1', `fast${at}`, handler('now', at));
+    await settle();
+    t.equal(cluster.ends().length, 10);
+    t.match(cluster.ends('fast3'), [{ state: 'succeeded', result: { value: 3 } }]);
+    t.equal(cluster.accepted.length, 10, 'a fast attempt is never reported as running');
+    t.ok(cluster.count('reportNode') <= 2, `${cluster.count('reportNode')} reports`);
 
-  const epoch = cluster.assign('n1', 'slow', handler('hold', 'in'));
-  await settle();
-  t.match(cluster.accepted.slice(-1), [{ taskId: 'slow', epoch, state: 'running', progress: null }]);
-  const reports = cluster.count('reportNode');
-  await clock.advance(300);
-  t.equal(cluster.count('reportNode'), reports, 'running without progress is reported once');
-  gates[0]?.context.progress(0.25, 'a quarter');
-  await settle();
-  gates[0]?.context.progress(0.3);
-  gates[0]?.context.progress(0.5, 'half');
-  await settle();
-  t.equal(cluster.count('reportNode'), reports + 1, 'rapid progress updates are throttled');
-  await clock.advance(cluster.heartbeatMs);
-  const progress = cluster.accepted
-    .filter((item) => item.state === 'running' && item.progress !== null)
-    .map((item) => item.state === 'running' && item.progress?.fraction);
-  t.same(progress, [0.25, 0.5], 'the latest wins');
-  gates[0]?.finish('out');
-  await settle();
-  t.match(cluster.ends('slow'), [{ epoch, state: 'succeeded', result: { value: 'out' } }]);
-  t.match(worker.stats, { started: 11, succeeded: 11, running: 0, registrations: 1 });
+    const epoch = cluster.assign('n1', 'slow', handler('hold', 'in'));
+    await settle();
+    t.match(cluster.accepted.slice(-1), [
+      { taskId: 'slow', epoch, state: 'running', progress: null },
+    ]);
+    const reports = cluster.count('reportNode');
+    await clock.advance(300);
+    t.equal(cluster.count('reportNode'), reports, 'running without progress is reported once');
+    gates[0]?.context.progress(0.25, 'a quarter');
+    await settle();
+    gates[0]?.context.progress(0.3);
+    gates[0]?.context.progress(0.5, 'half');
+    await settle();
+    t.equal(cluster.count('reportNode'), reports + 1, 'rapid progress updates are throttled');
+    await clock.advance(cluster.heartbeatMs);
+    const progress = cluster.accepted
+      .filter((item) => item.state === 'running' && item.progress !== null)
+      .map((item) => item.state === 'running' && item.progress?.fraction);
+    t.same(progress, [0.25, 0.5], 'the latest wins');
+    gates[0]?.finish('out');
+    await settle();
+    t.match(cluster.ends('slow'), [{ epoch, state: 'succeeded', result: { value: 'out' } }]);
+    t.match(worker.stats, { started: 11, succeeded: 11, running: 0, registrations: 1 });
 
-  const before = cluster.count('reportNode');
-  await clock.advance(10 * cluster.heartbeatMs);
-  const beats = cluster.count('reportNode') - before;
-  t.ok(beats >= 9 && beats <= 11, `${beats} heartbeats in ten intervals`);
-});
+    const before = cluster.count('reportNode');
+    await clock.advance(10 * cluster.heartbeatMs);
+    const beats = cluster.count('reportNode') - before;
+    t.ok(beats >= 9 && beats <= 11, `${beats} heartbeats in ten intervals`);
+  },
+);
 
-t.test('a task that comes with the answer to a report, and ends at once, is never reported as running', async (t) => {
-  const brief = async (): Promise<void> => {
-    for (let turn = 0; turn < 100; turn++) await null;
-  };
-  const { cluster } = await started(t, { handlers: { brief } });
-  cluster.intercept = ({ name }) => {
-    if (name !== 'reportNode') return null;
-    cluster.intercept = () => null;
-    cluster.assign('n1', 'second', handler('brief'));
-    return { kind: 'ok', answer: { revision: cluster.revision, verdicts: ['accepted'] } } as ReturnType<typeof cluster.intercept>;
-  };
-  cluster.assign('n1', 'first', handler('brief'));
-  await settle();
-  t.match(cluster.ends('second'), [{ state: 'succeeded' }]);
-  t.equal(cluster.accepted.length, 1);
-});
+t.test(
+  'a task that comes with the answer to a report, and ends at once, is never reported as running',
+  async (t) => {
+    const brief = async (): Promise<void> => {
+      for (let turn = 0; turn < 100; turn++) await null;
+    };
+    const { cluster } = await started(t, { handlers: { brief } });
+    cluster.intercept = ({ name }) => {
+      if (name !== 'reportNode') return null;
+      cluster.intercept = () => null;
+      cluster.assign('n1', 'second', handler('brief'));
+      return {
+        kind: 'ok',
+        answer: { revision: cluster.revision, verdicts: ['accepted'] },
+      } as ReturnType<typeof cluster.intercept>;
+    };
+    cluster.assign('n1', 'first', handler('brief'));
+    await settle();
+    t.match(cluster.ends('second'), [{ state: 'succeeded' }]);
+    t.equal(cluster.accepted.length, 1);
+  },
+);
 
-t.test('an epoch is started at most once, and cancelled or superseded attempts are stopped', async (t) => {
-  const { clock, cluster, gates, worker } = await started(t);
-  const first = cluster.assign('n1', 'a', handler('hold'));
-  await settle();
-  cluster.send('n1', cluster.set('n1'));
-  cluster.send('n1', { type: 'change', term: 1, revision: cluster.revision, start: [...cluster.node('n1').assigned.values()], stop: [] });
-  await settle();
-  t.equal(gates.length, 1);
-  const stale = cluster.set('n1');
-  gates[0]?.finish();
-  await settle();
-  t.equal(cluster.ends('a').length, 1);
-  cluster.send('n1', { ...stale, revision: (stale as { revision: number }).revision } as typeof stale);
-  await settle();
-  t.equal(gates.length, 1, 'a stale line does not restart a finished attempt');
+t.test(
+  'an epoch is started at most once, and cancelled or superseded attempts are stopped',
+  async (t) => {
+    const { clock, cluster, gates, worker } = await started(t);
+    const first = cluster.assign('n1', 'a', handler('hold'));
+    await settle();
+    cluster.send('n1', cluster.set('n1'));
+    cluster.send('n1', {
+      type: 'change',
+      term: 1,
+      revision: cluster.revision,
+      start: [...cluster.node('n1').assigned.values()],
+      stop: [],
+    });
+    await settle();
+    t.equal(gates.length, 1);
+    const stale = cluster.set('n1');
+    gates[0]?.finish();
+    await settle();
+    t.equal(cluster.ends('a').length, 1);
+    cluster.send('n1', {
+      ...stale,
+      revision: (stale as { revision: number }).revision,
+    } as typeof stale);
+    await settle();
+    t.equal(gates.length, 1, 'a stale line does not restart a finished attempt');
 
-  const second = cluster.assign('n1', 'b', handler('hold'));
-  await settle();
-  cluster.stop('n1', second, 'cancelled');
-  await settle();
-  t.match(cluster.ends('b'), [{ epoch: second, state: 'cancelled', result: { error: 'cancelled' } }]);
+    const second = cluster.assign('n1', 'b', handler('hold'));
+    await settle();
+    cluster.stop('n1', second, 'cancelled');
+    await settle();
+    t.match(cluster.ends('b'), [
+      { epoch: second, state: 'cancelled', result: { error: 'cancelled' } },
+    ]);
 
-  const third = cluster.assign('n1', 'c', handler('hold'));
-  await settle();
-  cluster.stop('n1', third, 'superseded');
-  await settle();
-  t.same(cluster.ends('c'), []);
-  t.equal(worker.stats.superseded, 1);
-  t.ok(gates[2]?.context.signal.aborted);
+    const third = cluster.assign('n1', 'c', handler('hold'));
+    await settle();
+    cluster.stop('n1', third, 'superseded');
+    await settle();
+    t.same(cluster.ends('c'), []);
+    t.equal(worker.stats.superseded, 1);
+    t.ok(gates[2]?.context.signal.aborted);
 
-  const fourth = cluster.assign('n1', 'd', handler('hold'));
-  await settle();
-  cluster.node('n1').assigned.delete(fourth);
-  cluster.revision++;
-  cluster.send('n1', cluster.set('n1'));
-  await settle();
-  t.ok(gates[3]?.context.signal.aborted, 'an attempt missing from the set is stopped');
+    const fourth = cluster.assign('n1', 'd', handler('hold'));
+    await settle();
+    cluster.node('n1').assigned.delete(fourth);
+    cluster.revision++;
+    cluster.send('n1', cluster.set('n1'));
+    await settle();
+    t.ok(gates[3]?.context.signal.aborted, 'an attempt missing from the set is stopped');
 
-  // The task is reassigned while its reports are in flight, so the verdict stops it.
-  const fifth = cluster.assign('n1', 'e', handler('hold'));
-  cluster.node('n1').assigned.delete(fifth);
-  await settle();
-  t.ok(gates[4]?.context.signal.aborted);
+    // The task is reassigned while its reports are in flight, so the verdict stops it.
+    const fifth = cluster.assign('n1', 'e', handler('hold'));
+    cluster.node('n1').assigned.delete(fifth);
+    await settle();
+    t.ok(gates[4]?.context.signal.aborted);
 
-  // Cancelled before it was ever started here.
-  const sixth = cluster.epoch + 1;
-  cluster.epoch = sixth;
-  cluster.node('n1').assigned.set(sixth, assignment(sixth, 'f'));
-  cluster.node('n1').stops.add(sixth);
-  cluster.send('n1', cluster.set('n1'));
-  await settle();
-  t.match(cluster.ends('f'), [{ epoch: sixth, state: 'cancelled' }]);
-  t.equal(gates.length, 5);
-  t.ok(first < second);
-  await clock.advance(5000);
-  t.equal(worker.stats.running, 0);
-});
+    // Cancelled before it was ever started here.
+    const sixth = cluster.epoch + 1;
+    cluster.epoch = sixth;
+    cluster.node('n1').assigned.set(sixth, assignment(sixth, 'f'));
+    cluster.node('n1').stops.add(sixth);
+    cluster.send('n1', cluster.set('n1'));
+    await settle();
+    t.match(cluster.ends('f'), [{ epoch: sixth, state: 'cancelled' }]);
+    t.equal(gates.length, 5);
+    t.ok(first < second);
+    await clock.advance(5000);
+    t.equal(worker.stats.running, 0);
+  },
+);
 
 t.test('a newer attempt of a task waits until the older one has ended', async (t) => {
   const { clock, cluster, gates } = await started(t);
@@ -156,7 +184,9 @@ t.test('a newer attempt of a task waits until the older one has ended', async (t
   await settle();
   cluster.stop('n1', fourth, 'cancelled');
   await settle();
-  t.match(cluster.ends('b'), [{ epoch: fourth, state: 'cancelled', result: { error: /before it was started/ } }]);
+  t.match(cluster.ends('b'), [
+    { epoch: fourth, state: 'cancelled', result: { error: /before it was started/ } },
+  ]);
   await clock.advance(1000);
   t.equal(gates.length, 3);
 });
@@ -176,75 +206,88 @@ t.test("the worker enforces timeouts, with the task's grace period", async (t) =
   t.ok(logged.some((line) => /ignores its signal/.test(line)));
 });
 
-t.test('failover: attempts keep running, held attempts are kept, and unanswered results are reported once', async (t) => {
-  for (const seed of [1, 2, 3, 4]) {
-    const { clock, cluster, gates, worker } = await started(t, { seed });
-    const kept = cluster.assign('n1', 'kept', handler('hold'));
+t.test(
+  'failover: attempts keep running, held attempts are kept, and unanswered results are reported once',
+  async (t) => {
+    for (const seed of [1, 2, 3, 4]) {
+      const { clock, cluster, gates, worker } = await started(t, { seed });
+      const kept = cluster.assign('n1', 'kept', handler('hold'));
+      const lost = cluster.assign('n1', 'lost', handler('hold'));
+      const ending = cluster.assign('n1', 'ending', handler('hold'));
+      await settle();
+      cluster.kill('http://m1:1');
+      gates[2]?.finish('ended while nobody led');
+      await clock.advance(1500);
+      t.equal(worker.stats.running, 2, 'they keep running');
+      cluster.node('n1').assigned.delete(lost);
+      cluster.elect('http://m2:1');
+      const tookMs = await clock.until(
+        () => cluster.ends('ending').length === 1 && cluster.open === 1,
+        'back at the new leader',
+        2000,
+        () => cluster.calls.slice(-6),
+      );
+      t.ok(tookMs <= 150, `${tookMs} ms after the election`);
+      const registered = cluster.calls
+        .filter((call) => call.name === 'registerNode')
+        .map((call) => call.input.body as { incarnation: string; held: { epoch: number }[] });
+      t.equal(new Set(registered.map((body) => body.incarnation)).size, 1, 'the same incarnation');
+      t.same(
+        registered
+          .at(-1)
+          ?.held.map(({ epoch }) => epoch)
+          .sort(),
+        [kept, lost, ending],
+      );
+      t.match(cluster.ends('ending'), [
+        { epoch: ending, result: { value: 'ended while nobody led' } },
+      ]);
+      t.ok(gates[1]?.context.signal.aborted, 'an attempt that is not kept is stopped');
+      t.notOk(gates[0]?.context.signal.aborted);
+      gates[0]?.finish();
+      await settle();
+      t.equal(cluster.ends('kept').length, 1);
+      t.equal(cluster.ends('lost').length, 0);
+      t.equal(gates.length, 3, 'nothing was started twice');
+    }
+  },
+);
+
+t.test(
+  'an attempt that the registration does not keep is stopped at once, before any assignment line',
+  async (t) => {
+    const { clock, cluster, gates, worker, logged } = await started(t);
     const lost = cluster.assign('n1', 'lost', handler('hold'));
-    const ending = cluster.assign('n1', 'ending', handler('hold'));
+    const ended = cluster.assign('n1', 'ended', handler('hold'));
     await settle();
     cluster.kill('http://m1:1');
-    gates[2]?.finish('ended while nobody led');
-    await clock.advance(1500);
-    t.equal(worker.stats.running, 2, 'they keep running');
+    gates[1]?.finish();
+    cluster.intercept = ({ name }) =>
+      name === 'watchAssignments' || name === 'reportNode'
+        ? refusal('overloaded', 'busy', 5000)
+        : null;
     cluster.node('n1').assigned.delete(lost);
+    cluster.node('n1').assigned.delete(ended);
     cluster.elect('http://m2:1');
-    const tookMs = await clock.until(
-      () => cluster.ends('ending').length === 1 && cluster.open === 1,
-      'back at the new leader',
-      2000,
-      () => cluster.calls.slice(-6),
-    );
-    t.ok(tookMs <= 150, `${tookMs} ms after the election`);
-    const registered = cluster.calls
-      .filter((call) => call.name === 'registerNode')
-      .map((call) => call.input.body as { incarnation: string; held: { epoch: number }[] });
-    t.equal(new Set(registered.map((body) => body.incarnation)).size, 1, 'the same incarnation');
-    t.same(
-      registered
-        .at(-1)
-        ?.held.map(({ epoch }) => epoch)
-        .sort(),
-      [kept, lost, ending],
-    );
-    t.match(cluster.ends('ending'), [{ epoch: ending, result: { value: 'ended while nobody led' } }]);
-    t.ok(gates[1]?.context.signal.aborted, 'an attempt that is not kept is stopped');
-    t.notOk(gates[0]?.context.signal.aborted);
-    gates[0]?.finish();
+    await clock.until(() => worker.stats.registrations === 2, 'registered', 2000);
     await settle();
-    t.equal(cluster.ends('kept').length, 1);
-    t.equal(cluster.ends('lost').length, 0);
-    t.equal(gates.length, 3, 'nothing was started twice');
-  }
-});
-
-t.test('an attempt that the registration does not keep is stopped at once, before any assignment line', async (t) => {
-  const { clock, cluster, gates, worker, logged } = await started(t);
-  const lost = cluster.assign('n1', 'lost', handler('hold'));
-  const ended = cluster.assign('n1', 'ended', handler('hold'));
-  await settle();
-  cluster.kill('http://m1:1');
-  gates[1]?.finish();
-  cluster.intercept = ({ name }) => (name === 'watchAssignments' || name === 'reportNode' ? refusal('overloaded', 'busy', 5000) : null);
-  cluster.node('n1').assigned.delete(lost);
-  cluster.node('n1').assigned.delete(ended);
-  cluster.elect('http://m2:1');
-  await clock.until(() => worker.stats.registrations === 2, 'registered', 2000);
-  await settle();
-  t.ok(logged.some((line) => /^info: the assignment stream ended unexpectedly/.test(line)));
-  t.ok(gates[0]?.context.signal.aborted);
-  cluster.intercept = () => null;
-  await clock.advance(20_000);
-  t.same(
-    cluster.calls.filter(
-      (call) =>
-        call.name === 'reportNode' &&
-        (call.input.body as { items: { taskId: string }[] }).items.some((item) => item.taskId === 'ended' && call.address === 'http://m2:1'),
-    ),
-    [],
-    'its result is no longer reported',
-  );
-});
+    t.ok(logged.some((line) => /^info: the assignment stream ended unexpectedly/.test(line)));
+    t.ok(gates[0]?.context.signal.aborted);
+    cluster.intercept = () => null;
+    await clock.advance(20_000);
+    t.same(
+      cluster.calls.filter(
+        (call) =>
+          call.name === 'reportNode' &&
+          (call.input.body as { items: { taskId: string }[] }).items.some(
+            (item) => item.taskId === 'ended' && call.address === 'http://m2:1',
+          ),
+      ),
+      [],
+      'its result is no longer reported',
+    );
+  },
+);
 
 t.test('when an answer is lost, the result is sent again and counts once', async (t) => {
   const { clock, cluster, gates } = await started(t);
@@ -259,7 +302,9 @@ t.test('when an answer is lost, the result is sent again and counts once', async
   await clock.until(() => cluster.open === 1, 'registered again', 5000);
   await clock.advance(100);
   t.equal(cluster.ends('a').length, 1);
-  const last = cluster.calls.filter((call) => call.name === 'registerNode').at(-1)?.input.body as { held: unknown[] };
+  const last = cluster.calls.filter((call) => call.name === 'registerNode').at(-1)?.input.body as {
+    held: unknown[];
+  };
   t.equal(last.held.length, 1, 'an attempt with an unanswered result counts as held');
 });
 
@@ -267,17 +312,28 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
   const { clock, cluster, gates, worker } = await started(t);
   cluster.assign('n1', 'a', handler('hold'));
   await settle();
-  for (const code of ['overloaded', 'outcomeUnknown', 'internal', 'noLeader', 'shuttingDown'] as const) {
+  for (const code of [
+    'overloaded',
+    'outcomeUnknown',
+    'internal',
+    'noLeader',
+    'shuttingDown',
+  ] as const) {
     const epoch = cluster.assign('n1', `x-${code}`, handler('hold'));
     await settle();
     let times = 0;
-    cluster.intercept = ({ name }) => (name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null);
+    cluster.intercept = ({ name }) =>
+      name === 'reportNode' && times++ < 3 ? refusal(code, 'x', 200) : null;
     gates.at(-1)?.finish(code);
     await clock.until(() => cluster.ends(`x-${code}`).length === 1, `${code} is got over`, 10_000);
     t.match(cluster.ends(`x-${code}`), [{ epoch, result: { value: code } }]);
   }
   cluster.intercept = ({ name }) =>
-    name === 'registerNode' ? refusal('overloaded', 'x', 100) : name === 'watchAssignments' ? refusal('overloaded', 'x', 100) : null;
+    name === 'registerNode'
+      ? refusal('overloaded', 'x', 100)
+      : name === 'watchAssignments'
+        ? refusal('overloaded', 'x', 100)
+        : null;
   cluster.endStreams();
   await clock.advance(3000);
   const registrations = cluster.count('registerNode');
@@ -291,31 +347,44 @@ t.test('temporary refusals lose no report and stop no attempt', async (t) => {
 t.test('a report that the manager always refuses is isolated from its batch', async (t) => {
   const { clock, cluster } = await started(t);
   cluster.intercept = ({ name, input }) =>
-    name === 'reportNode' && (input.body as { items: { result?: { value: unknown } }[] }).items.some((item) => item.result?.value === 'poison')
+    name === 'reportNode' &&
+    (input.body as { items: { result?: { value: unknown } }[] }).items.some(
+      (item) => item.result?.value === 'poison',
+    )
       ? refusal('invalidRequest', 'items/3 is no good')
       : null;
-  for (let at = 0; at < 20; at++) cluster.assign('n1', `t${at}`, handler('now', at === 7 ? 'poison' : at));
+  for (let at = 0; at < 20; at++)
+    cluster.assign('n1', `t${at}`, handler('now', at === 7 ? 'poison' : at));
   await clock.until(
     () => cluster.ends().length === 20,
     'all are reported',
     20_000,
     () => cluster.ends().length,
   );
-  t.match(cluster.ends('t7'), [{ state: 'failed', result: { value: null, error: /refused: items\/3 is no good/ } }]);
+  t.match(cluster.ends('t7'), [
+    { state: 'failed', result: { value: null, error: /refused: items\/3 is no good/ } },
+  ]);
   t.match(cluster.ends('t8'), [{ state: 'succeeded', result: { value: 8 } }]);
 });
 
-t.test('with a silent leader, unanswered reports end the session but not the attempts', async (t) => {
-  const { clock, cluster, worker } = await started(t);
-  cluster.assign('n1', 'a', handler('hold'));
-  await settle();
-  cluster.frozen.add('http://m1:1');
-  await clock.advance(1000);
-  cluster.elect('http://m2:1');
-  const tookMs = await clock.until(() => cluster.open === 1 && cluster.calls.at(-1)?.address === 'http://m2:1', 'at the new leader', 20_000);
-  t.ok(tookMs < 5000, `${tookMs} ms`);
-  t.equal(worker.stats.running, 1);
-});
+t.test(
+  'with a silent leader, unanswered reports end the session but not the attempts',
+  async (t) => {
+    const { clock, cluster, worker } = await started(t);
+    cluster.assign('n1', 'a', handler('hold'));
+    await settle();
+    cluster.frozen.add('http://m1:1');
+    await clock.advance(1000);
+    cluster.elect('http://m2:1');
+    const tookMs = await clock.until(
+      () => cluster.open === 1 && cluster.calls.at(-1)?.address === 'http://m2:1',
+      'at the new leader',
+      20_000,
+    );
+    t.ok(tookMs < 5000, `${tookMs} ms`);
+    t.equal(worker.stats.running, 1);
+  },
+);
 
 t.test('assignment lines from older terms are ignored', async (t) => {
   const { clock, cluster, gates } = await started(t);
@@ -327,8 +396,18 @@ t.test('assignment lines from older terms are ignored', async (t) => {
   cluster.send('n1', { type: 'set', term: 4, revision: 9999, assignments: [], stop: [] });
   await settle();
   t.notOk(gates[0]?.context.signal.aborted);
-  await clock.until(() => cluster.count('registerNode') === registrations + 1 && cluster.open > 0, 'a deposed leader is left', 2000);
-  cluster.send('n1', { type: 'change', term: 5, revision: 3, start: [{ ...assignment(99), run: handler('hold') }], stop: [] });
+  await clock.until(
+    () => cluster.count('registerNode') === registrations + 1 && cluster.open > 0,
+    'a deposed leader is left',
+    2000,
+  );
+  cluster.send('n1', {
+    type: 'change',
+    term: 5,
+    revision: 3,
+    start: [{ ...assignment(99), run: handler('hold') }],
+    stop: [],
+  });
   await settle();
   t.equal(gates.length, 1, 'so are older revisions of the same term');
 });
@@ -379,38 +458,54 @@ t.test('a worker does not mistake its own lost registration for another worker',
   t.equal(failure.error, null);
 });
 
-t.test('of two workers with one node id, the newer keeps it, and the older stops and never registers again', async (t) => {
-  for (const seed of [1, 2, 3]) {
-    const first = await started(t, { seed });
-    const { clock, cluster } = first;
-    cluster.assign('n1', 'a', handler('hold'));
-    await settle();
-    const second = await setUp(t, { cluster, clock, seed: seed + 100 });
-    await clock.until(() => second.worker.start() !== null && first.failure.error !== null, 'the first gives up', 20_000);
-    t.match(first.failure.error, { code: 'sessionSuperseded', message: /node n1 was taken over by another worker .*an id of its own/ });
-    t.equal(first.worker.stats.running, 0, 'it runs nothing any more');
-    await clock.advance(60_000);
-    t.equal(cluster.count('registerNode'), 2, 'one registration each');
-    t.equal(cluster.open, 1);
-    cluster.assign('n1', 'b', handler('now', 5));
-    await settle();
-    t.match(cluster.ends('b'), [{ state: 'succeeded' }]);
-    t.equal(second.failure.error, null);
-  }
-});
+t.test(
+  'of two workers with one node id, the newer keeps it, and the older stops and never registers again',
+  async (t) => {
+    for (const seed of [1, 2, 3]) {
+      const first = await started(t, { seed });
+      const { clock, cluster } = first;
+      cluster.assign('n1', 'a', handler('hold'));
+      await settle();
+      const second = await setUp(t, { cluster, clock, seed: seed + 100 });
+      await clock.until(
+        () => second.worker.start() !== null && first.failure.error !== null,
+        'the first gives up',
+        20_000,
+      );
+      t.match(first.failure.error, {
+        code: 'sessionSuperseded',
+        message: /node n1 was taken over by another worker .*an id of its own/,
+      });
+      t.equal(first.worker.stats.running, 0, 'it runs nothing any more');
+      await clock.advance(60_000);
+      t.equal(cluster.count('registerNode'), 2, 'one registration each');
+      t.equal(cluster.open, 1);
+      cluster.assign('n1', 'b', handler('now', 5));
+      await settle();
+      t.match(cluster.ends('b'), [{ state: 'succeeded' }]);
+      t.equal(second.failure.error, null);
+    }
+  },
+);
 
 t.test('a failover during a takeover does not return the node to the older worker', async (t) => {
   const first = await started(t);
   const { clock, cluster } = first;
-  // The leader dies before it tells the first worker of the takeover, so that worker sees only a failover.
+  // The leader dies before it tells the first worker of the takeover, so that worker sees only a
+  // failover.
   const second = await setUp(t, { cluster, clock, seed: 100, managers: ['http://m2:1'] });
   cluster.intercept = ({ name, input }) => {
-    if (name !== 'registerNode' || (input.body as { session?: number }).session !== undefined) return null;
+    if (name !== 'registerNode' || (input.body as { session?: number }).session !== undefined)
+      return null;
     cluster.kill('http://m1:1');
     cluster.elect('http://m2:1');
     return null;
   };
-  await clock.until(() => second.worker.start() !== null && first.failure.error !== null, 'the first gives up', 20_000);
+  await clock.until(
+    () => second.worker.start() !== null && first.failure.error !== null,
+    'the first gives up',
+    20_000,
+  );
   t.match(first.failure.error, { code: 'sessionSuperseded' });
   await clock.advance(10_000);
   t.equal(second.failure.error, null);
@@ -418,27 +513,40 @@ t.test('a failover during a takeover does not return the node to the older worke
   t.equal(cluster.open, 1);
 });
 
-t.test('a worker that cannot find out who took over its node asks again, and does not take it back', async (t) => {
-  const first = await started(t);
-  const { clock, cluster } = first;
-  cluster.intercept = ({ name }) => (name === 'getNode' ? refusal('noLeader') : null);
-  const second = await setUp(t, { cluster, clock, seed: 100 });
-  await clock.until(() => second.worker.start() !== null && cluster.count('registerNode') === 2, 'the second registers', 20_000);
-  await clock.advance(10_000);
-  t.equal(cluster.count('registerNode'), 2);
-  t.ok(cluster.count('getNode') < 250, `${cluster.count('getNode')} requests in ten seconds`);
-  cluster.intercept = () => null;
-  await clock.until(() => first.failure.error !== null, 'the first gives up', 5000);
-  t.equal(cluster.count('registerNode'), 2);
-});
+t.test(
+  'a worker that cannot find out who took over its node asks again, and does not take it back',
+  async (t) => {
+    const first = await started(t);
+    const { clock, cluster } = first;
+    cluster.intercept = ({ name }) => (name === 'getNode' ? refusal('noLeader') : null);
+    const second = await setUp(t, { cluster, clock, seed: 100 });
+    await clock.until(
+      () => second.worker.start() !== null && cluster.count('registerNode') === 2,
+      'the second registers',
+      20_000,
+    );
+    await clock.advance(10_000);
+    t.equal(cluster.count('registerNode'), 2);
+    t.ok(cluster.count('getNode') < 250, `${cluster.count('getNode')} requests in ten seconds`);
+    cluster.intercept = () => null;
+    await clock.until(() => first.failure.error !== null, 'the first gives up', 5000);
+    t.equal(cluster.count('registerNode'), 2);
+  },
+);
 
 t.test('start rejects with the reason if the node cannot be registered', async (t) => {
   const { clock, cluster, worker, failure } = await setUp(t);
-  cluster.intercept = ({ name }) => (name === 'registerNode' ? { kind: 'refused', problem: problem('invalidRequest', 'body/labels: must match') } : null);
+  cluster.intercept = ({ name }) =>
+    name === 'registerNode'
+      ? { kind: 'refused', problem: problem('invalidRequest', 'body/labels: must match') }
+      : null;
   const start = worker.start();
   start.catch(() => {});
   await clock.until(() => failure.error !== null, 'gives up', 5000);
-  await t.rejects(start, { code: 'invalidRequest', message: /n1 cannot be registered: body\/labels/ });
+  await t.rejects(start, {
+    code: 'invalidRequest',
+    message: /n1 cannot be registered: body\/labels/,
+  });
 });
 
 t.test('start retries until there is a cluster, and logs why it is waiting', async (t) => {
@@ -452,7 +560,9 @@ t.test('start retries until there is a cluster, and logs why it is waiting', asy
   await clock.advance(4900);
   t.same(warnings(), [], 'a wait as short as an election is not logged');
   await clock.advance(200);
-  t.match(warnings(), [/^warn: .*http:\/\/m1:1: not reached \(ECONNREFUSED\); http:\/\/m2:1: not reached/]);
+  t.match(warnings(), [
+    /^warn: .*http:\/\/m1:1: not reached \(ECONNREFUSED\); http:\/\/m2:1: not reached/,
+  ]);
   await clock.advance(54_900);
   t.equal(warnings().length, 2, 'the warning repeats every 30 s');
   t.notOk(ready);
@@ -478,7 +588,10 @@ t.test('an executor that breaks its contract fails only its own attempt', async 
       const stopped = new Promise<AttemptEnding>((resolve) => {
         stop = () => resolve(failed('stopped'));
       });
-      return { stop, done: taskId === 'rejects' ? Promise.reject(new Error('cannot end')) : stopped };
+      return {
+        stop,
+        done: taskId === 'rejects' ? Promise.reject(new Error('cannot end')) : stopped,
+      };
     },
   };
   const { cluster, worker, failure } = await started(t, { executors: { handler: executor } });

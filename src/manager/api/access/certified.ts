@@ -16,7 +16,10 @@ import { wasRemoved } from '../../members/book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from './roles.js';
 
-/** PERF: parsed once per connection. Only facts that cannot change are kept, so a certificate can become invalid while its connection is open. */
+/**
+ * PERF: parsed once per connection. Only facts that cannot change are kept, so a certificate can
+ * become invalid while its connection is open.
+ */
 interface PeerCertificate {
   readonly x509: X509Certificate;
   /** null if the certificate names no holder in this cluster. */
@@ -38,7 +41,10 @@ interface VerifierOptions {
 const CONFIRMATION_MS = 3000;
 const LEADER_TIMEOUT_MS = 2000;
 
-/** Holds every rule for certificates on the API: one is valid while its CA is trusted, its dates fit, and its holder is a member. */
+/**
+ * Holds every rule for certificates on the API: one is valid while its CA is trusted, its dates
+ * fit, and its holder is a member.
+ */
 export class CertificateVerifier {
   readonly #options: VerifierOptions;
   readonly #certificates = new WeakMap<Socket, PeerCertificate | null>();
@@ -49,25 +55,48 @@ export class CertificateVerifier {
   }
 
   /**
-   * Returns the holder of the connection's certificate, or the caller for which a manager forwards the request. Returns null if the request does not rely on a
-   * certificate. Throws or rejects with a QuorateError. Dates do not matter for a renewal, so that machines can return after a long time.
+   * Returns the holder of the connection's certificate, or the caller for which a manager forwards
+   * the request. Returns null if the request does not rely on a certificate. Throws or rejects with
+   * a QuorateError. Dates do not matter for a renewal, so that machines can return after a long
+   * time.
    */
-  authenticate(socket: Socket, authorization: string | undefined, isRenewal: boolean): Caller | Promise<Caller> | null {
-    if (authorization?.startsWith(PASSED_ON) === false || !(socket instanceof TLSSocket)) return null;
+  authenticate(
+    socket: Socket,
+    authorization: string | undefined,
+    isRenewal: boolean,
+  ): Caller | Promise<Caller> | null {
+    if (authorization?.startsWith(PASSED_ON) === false || !(socket instanceof TLSSocket))
+      return null;
     const certificate = this.#certificateOn(socket);
     if (certificate === null) return null;
     const holder = certificate.caller;
-    if (holder === null || (!socket.authorized && !this.#isTrusted(certificate))) throw this.#untrusted();
-    const caller = authorization === undefined ? holder : holder.role === 'manager' ? callerPassedOn(authorization) : null;
+    if (holder === null || (!socket.authorized && !this.#isTrusted(certificate)))
+      throw this.#untrusted();
+    const caller =
+      authorization === undefined
+        ? holder
+        : holder.role === 'manager'
+          ? callerPassedOn(authorization)
+          : null;
     if (caller === null) return null;
     const { clock, replica } = this.#options;
     const nowMs = clock.wallMs();
-    if (!(isRenewal && caller === holder) && (nowMs < certificate.validFromMs || nowMs > certificate.validToMs))
-      throw new QuorateError('certificateTime', timeErrorText(`the certificate of ${holder.name}`, certificate.x509, clock));
+    if (
+      !(isRenewal && caller === holder) &&
+      (nowMs < certificate.validFromMs || nowMs > certificate.validToMs)
+    )
+      throw new QuorateError(
+        'certificateTime',
+        timeErrorText(`the certificate of ${holder.name}`, certificate.x509, clock),
+      );
 
-    const check = (): QuorateError | null => (this.#isTrusted(certificate) ? (this.#checkMember(holder) ?? this.#checkMember(caller)) : this.#untrusted());
+    const check = (): QuorateError | null =>
+      this.#isTrusted(certificate)
+        ? (this.#checkMember(holder) ?? this.#checkMember(caller))
+        : this.#untrusted();
     const error = check();
-    if (error === null) return replica.isWitness && caller.role === 'worker' ? this.#confirm(caller) : caller;
+    if (error === null)
+      return replica.isWitness && caller.role === 'worker' ? this.#confirm(caller) : caller;
     if (replica.isWitness) throw error;
     // The member or the CA may be newer than this manager's state.
     return replica.read().then(() => {
@@ -87,10 +116,16 @@ export class CertificateVerifier {
     return certificate;
   }
 
-  /** Requires the CA's own signature. The verdict of the handshake may be out of date, and allows intermediates. */
+  /**
+   * Requires the CA's own signature. The verdict of the handshake may be out of date, and allows
+   * intermediates.
+   */
   #isTrusted(peer: PeerCertificate): boolean {
     const authorities = trustedAuthorities(this.#options.replica, this.#options.ring);
-    peer.issuer ??= authorities.find(({ certificate }) => peer.x509.verify(new X509Certificate(certificate).publicKey))?.certificate ?? null;
+    peer.issuer ??=
+      authorities.find(({ certificate }) =>
+        peer.x509.verify(new X509Certificate(certificate).publicKey),
+      )?.certificate ?? null;
     return authorities.some(({ certificate }) => certificate === peer.issuer);
   }
 
@@ -105,11 +140,17 @@ export class CertificateVerifier {
   #checkMember({ name, role, boundTo, token, key = '' }: Caller): QuorateError | null {
     if (boundTo === null) return null;
     const { replica } = this.#options;
-    if (role === 'worker') return replica.isWitness || ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key }) ? null : certificateRevoked(boundTo);
+    if (role === 'worker')
+      return replica.isWitness || ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key })
+        ? null
+        : certificateRevoked(boundTo);
     const id = serverId(Number(boundTo));
     if (replica.members.entry(id) !== null) return null;
     const status = wasRemoved(replica.members.book, id) ? 'was removed from' : 'is not a member of';
-    return new QuorateError('certificateForeign', `${name} ${status} the cluster, so its certificate is not valid: run quorate join --again`);
+    return new QuorateError(
+      'certificateForeign',
+      `${name} ${status} the cluster, so its certificate is not valid: run quorate join --again`,
+    );
   }
 
   /** A witness has no state, so it asks the leader whether the worker still owns its node. */
@@ -118,22 +159,50 @@ export class CertificateVerifier {
     if (clock.nowMs() < (this.#confirmedUntilMs.get(caller) ?? 0)) return caller;
     const { leader } = replica;
     if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
-    const options = { timeoutMs: LEADER_TIMEOUT_MS, forwarded: true, authorization: caller.authorization };
-    const result = await call.call(leader.api, 'getCaller', { params: {}, query: {}, body: null }, options);
-    if (result.kind === 'refused' && result.problem.code === 'certificateRevoked') throw new QuorateError(result.problem.code, result.problem.detail);
-    if (result.kind !== 'ok') throw new QuorateError('noLeader', `manager ${leader.name} leads, but did not confirm the certificate of ${caller.name}`, 200);
+    const options = {
+      timeoutMs: LEADER_TIMEOUT_MS,
+      forwarded: true,
+      authorization: caller.authorization,
+    };
+    const result = await call.call(
+      leader.api,
+      'getCaller',
+      { params: {}, query: {}, body: null },
+      options,
+    );
+    if (result.kind === 'refused' && result.problem.code === 'certificateRevoked')
+      throw new QuorateError(result.problem.code, result.problem.detail);
+    if (result.kind !== 'ok')
+      throw new QuorateError(
+        'noLeader',
+        `manager ${leader.name} leads, but did not confirm the certificate of ${caller.name}`,
+        200,
+      );
     this.#confirmedUntilMs.set(caller, clock.nowMs() + CONFIRMATION_MS);
     return caller;
   }
 }
 
 function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
-  const facts = { x509, validFromMs: Date.parse(x509.validFrom), validToMs: Date.parse(x509.validTo), issuer: null };
+  const facts = {
+    x509,
+    validFromMs: Date.parse(x509.validFrom),
+    validToMs: Date.parse(x509.validTo),
+    issuer: null,
+  };
   const holder = certifiedAs(x509.subjectAltName);
   if (holder?.clusterId !== clusterId) return { ...facts, caller: null };
   const { kind, name, token } = holder;
-  const caller: Caller = { name: `${kind} ${name}`, role: kind, boundTo: name, token, key: keyFingerprint(x509.publicKey), authorization: null };
-  // Needed even for a renewal, so that the leader does not take the forwarding manager for the caller.
+  const caller: Caller = {
+    name: `${kind} ${name}`,
+    role: kind,
+    boundTo: name,
+    token,
+    key: keyFingerprint(x509.publicKey),
+    authorization: null,
+  };
+  // Needed even for a renewal, so that the leader does not take the forwarding manager for the
+  // caller.
   return { ...facts, caller: { ...caller, authorization: passedOn(caller) } };
 }
 
@@ -143,19 +212,36 @@ export const certificateRevoked = (node: string): QuorateError =>
     `the certificate of node ${node} is no longer valid: its join token was revoked, or the node was removed or has a new worker. Join again with a valid token`,
   );
 
-/** The authorities in the cluster's state. A witness and a new cluster have none there, so they use those in the files of the manager. */
-export const trustedAuthorities = (replica: Replica, ring: Keyring | null | undefined): readonly Authority[] =>
-  replica.state.access.authorities.length > 0 ? replica.state.access.authorities : (ring?.authorities ?? []);
+/**
+ * The authorities in the cluster's state. A witness and a new cluster have none there, so they use
+ * those in the files of the manager.
+ */
+export const trustedAuthorities = (
+  replica: Replica,
+  ring: Keyring | null | undefined,
+): readonly Authority[] =>
+  replica.state.access.authorities.length > 0
+    ? replica.state.access.authorities
+    : (ring?.authorities ?? []);
 
 const PASSED_ON = 'Quorate ';
 
-/** Describes a caller without a token to the leader, when a manager forwards its call. Accepted only on a connection with a manager's certificate. */
-export const passedOn = (caller: Caller): string => PASSED_ON + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
+/**
+ * Describes a caller without a token to the leader, when a manager forwards its call. Accepted only
+ * on a connection with a manager's certificate.
+ */
+export const passedOn = (caller: Caller): string =>
+  PASSED_ON + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
 
 /** Returns null if the header does not describe a caller. */
 function callerPassedOn(authorization: string): Caller | null {
   try {
-    return { ...(JSON.parse(Buffer.from(authorization.slice(PASSED_ON.length), 'base64url').toString()) as Caller), authorization };
+    return {
+      ...(JSON.parse(
+        Buffer.from(authorization.slice(PASSED_ON.length), 'base64url').toString(),
+      ) as Caller),
+      authorization,
+    };
   } catch {
     return null;
   }

@@ -5,19 +5,40 @@ import type { Replica } from '../../replica/replica.js';
 import { certificateRevoked } from './certified.js';
 import type { Caller } from './roles.js';
 
-/** Returns null for callers that may act for any node: admins, managers with a certificate, and everybody in a cluster without tokens. */
+/**
+ * Returns null for callers that may act for any node: admins, managers with a certificate, and
+ * everybody in a cluster without tokens.
+ */
 export function credentialOf(caller: Caller | null | undefined): WorkerCredential | null {
-  return caller == null || caller.role === 'admin' || caller.token === '' ? null : { tokenId: caller.token, key: caller.key ?? null };
+  return caller == null || caller.role === 'admin' || caller.token === ''
+    ? null
+    : { tokenId: caller.token, key: caller.key ?? null };
 }
 
-/** The error for a worker that did not get the name of a node. It has `retryAfterMs` if the name may become free soon. */
+/**
+ * The error for a worker that did not get the name of a node. It has `retryAfterMs` if the name may
+ * become free soon.
+ */
 export function ownershipError(replica: Replica, outcome: ClaimRejection): QuorateError {
   if (outcome.code === 'credentialRevoked') return certificateRevoked(outcome.nodeId);
   const { nodeId, reason } = outcome;
   if (reason === 'otherToken')
-    return new QuorateError('nodeTaken', `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`);
+    return new QuorateError(
+      'nodeTaken',
+      `node ${nodeId} joined with another token: use another name, or free this one with quorate nodes remove ${nodeId}`,
+    );
   // Without an owner, the connected worker has just been revoked.
-  if (replica.state.access.nodeOwners.has(nodeId) && replica.leadership?.watches.get(nodeId) !== undefined)
-    return new QuorateError('nodeTaken', `another connected worker serves node ${nodeId}: use another name`);
-  return new QuorateError('nodeTaken', `node ${nodeId} belongs to another worker until it is lost: try again in a few seconds`, 1000);
+  if (
+    replica.state.access.nodeOwners.has(nodeId) &&
+    replica.leadership?.watches.get(nodeId) !== undefined
+  )
+    return new QuorateError(
+      'nodeTaken',
+      `another connected worker serves node ${nodeId}: use another name`,
+    );
+  return new QuorateError(
+    'nodeTaken',
+    `node ${nodeId} belongs to another worker until it is lost: try again in a few seconds`,
+    1000,
+  );
 }

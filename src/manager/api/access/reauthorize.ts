@@ -4,10 +4,17 @@ const INTERVAL_MS = 1000;
 const BATCH_PAUSE_MS = 50;
 
 /**
- * Calls `check` about once a second for each open stream or connection, until the returned timer is cancelled. `check` authorizes its item
- * like a new request, ends it if that fails, and never rejects. An item has at most one check in progress. Between batches of `batchSize` checks, the sweep pauses.
+ * Calls `check` about once a second for each open stream or connection, until the returned timer is
+ * cancelled. `check` authorizes its item like a new request, ends it if that fails, and never
+ * rejects. An item has at most one check in progress. Between batches of `batchSize` checks, the
+ * sweep pauses.
  */
-export function reauthorizePeriodically<Item>(clock: Clock, open: ReadonlySet<Item>, check: (item: Item) => Promise<void>, batchSize = 500): Timer {
+export function reauthorizePeriodically<Item>(
+  clock: Clock,
+  open: ReadonlySet<Item>,
+  check: (item: Item) => Promise<void>,
+  batchSize = 500,
+): Timer {
   const inProgress = new Set<Item>();
   let remaining: Item[] = [];
   const sweep = (): void => {

@@ -10,9 +10,14 @@ export interface Caller {
   readonly name: string;
   /** null for a caller without a token. */
   readonly role: Role | null;
-  /** The owner of its certificate: the node of a worker, or the server id of a manager. null for a caller with a token. */
+  /**
+   * The owner of its certificate: the node of a worker, or the server id of a manager. null for a
+   * caller with a token.
+   */
   readonly boundTo: string | null;
-  /** The id of its token, or of the token with which it got its certificate. Empty if there is none. */
+  /**
+   * The id of its token, or of the token with which it got its certificate. Empty if there is none.
+   */
   readonly token: string;
   /** The fingerprint of the key in its certificate. Absent for a caller with a token. */
   readonly key?: string;
@@ -20,7 +25,13 @@ export interface Caller {
   readonly authorization: string | null;
 }
 
-export const ANYBODY: Caller = { name: 'anybody', role: null, boundTo: null, token: '', authorization: null };
+export const ANYBODY: Caller = {
+  name: 'anybody',
+  role: null,
+  boundTo: null,
+  token: '',
+  authorization: null,
+};
 
 /** The roles of people. Each includes all roles before it. */
 const PEOPLE: readonly Role[] = ['metrics', 'read', 'submit', 'execute', 'operate', 'admin'];
@@ -36,8 +47,14 @@ export function allows(role: Role | null, need: Need): boolean {
   return wanted >= 0 && PEOPLE.indexOf(role) >= wanted;
 }
 
-/** Returns why this caller may not submit the task, or null. Programs can do anything on a node that their worker can do, so they need a higher role than handlers. */
-export function refusalOf(run: { readonly type: TaskRequest['run']['type'] }, caller: Caller | null): string | null {
+/**
+ * Returns why this caller may not submit the task, or null. Programs can do anything on a node that
+ * their worker can do, so they need a higher role than handlers.
+ */
+export function refusalOf(
+  run: { readonly type: TaskRequest['run']['type'] },
+  caller: Caller | null,
+): string | null {
   if (caller === null || run.type === 'handler' || allows(caller.role, 'execute')) return null;
   return `token ${caller.name} has the role ${caller.role}, which submits tasks for handlers; programs and containers need execute`;
 }
@@ -45,7 +62,10 @@ export function refusalOf(run: { readonly type: TaskRequest['run']['type'] }, ca
 /** A worker can use its certificate only for its own node. */
 export function refuseOtherNode(caller: Caller | null | undefined, nodeId: string): void {
   if (caller?.role === 'worker' && caller.boundTo !== null && caller.boundTo !== nodeId)
-    throw new QuorateError('certificateForeign', `the certificate belongs to node ${caller.boundTo}, and cannot be used for node ${nodeId}`);
+    throw new QuorateError(
+      'certificateForeign',
+      `the certificate belongs to node ${caller.boundTo}, and cannot be used for node ${nodeId}`,
+    );
 }
 
 export const roleMissing = ({ name, role }: Caller, need: Need): QuorateError =>
@@ -55,9 +75,19 @@ export const roleMissing = ({ name, role }: Caller, need: Need): QuorateError =>
   );
 
 /** Values of `env` are often secrets, so only the submitter and admins see them. */
-export function shownTo<View extends Pick<TaskView, 'run' | 'submittedBy'>>(caller: Caller | null | undefined, task: View): View {
+export function shownTo<View extends Pick<TaskView, 'run' | 'submittedBy'>>(
+  caller: Caller | null | undefined,
+  task: View,
+): View {
   const { run, submittedBy } = task;
-  if (caller == null || run.type === 'handler' || run.env === undefined || caller.role === 'admin' || caller.name === submittedBy) return task;
+  if (
+    caller == null ||
+    run.type === 'handler' ||
+    run.env === undefined ||
+    caller.role === 'admin' ||
+    caller.name === submittedBy
+  )
+    return task;
   const env = Object.fromEntries(Object.keys(run.env).map((name) => [name, HIDDEN]));
   return { ...task, run: { ...run, env } };
 }

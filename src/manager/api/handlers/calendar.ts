@@ -12,7 +12,10 @@ const TURN_MS = 5;
 const COUNT_MS = 500;
 
 /** Counts the due times of all schedules by hour, so that people see busy and free hours. */
-export function calendarHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'getCalendar'> {
+export function calendarHandlers({
+  replica,
+  clock,
+}: HandlersOptions): Pick<Handlers, 'getCalendar'> {
   return {
     getCalendar: async ({ query }) => {
       await untilConsistent(replica, query.consistency);
@@ -23,7 +26,8 @@ export function calendarHandlers({ replica, clock }: HandlersOptions): Pick<Hand
       const known = new Map<string, readonly number[]>();
       const countsOf = ({ timetable, dueAtMs }: Schedule): readonly number[] => {
         if (timetable.type !== 'cron') {
-          const date = dueAtMs !== null && timetable.type === 'every' ? dateOf(stretches, dueAtMs) : dueAtMs;
+          const date =
+            dueAtMs !== null && timetable.type === 'every' ? dateOf(stretches, dueAtMs) : dueAtMs;
           return duesByHour({ timetable, dueAtMs: date }, fromMs, HOURS);
         }
         const key = `${timetable.pattern} ${timetable.timeZone}`;
@@ -39,7 +43,8 @@ export function calendarHandlers({ replica, clock }: HandlersOptions): Pick<Hand
         counted++;
         if (schedule.paused) continue;
         try {
-          for (const [hour, runs] of countsOf(schedule).entries()) dues[hour] = (dues[hour] ?? 0) + runs;
+          for (const [hour, runs] of countsOf(schedule).entries())
+            dues[hour] = (dues[hour] ?? 0) + runs;
         } catch (error) {
           // This manager does not know the time zone.
           if (!(error instanceof TimetableError)) throw error;

@@ -20,42 +20,88 @@ import { ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
-type CertificateHandlers = Pick<Handlers, 'getAuthority' | 'certify' | 'recordCertificate' | 'changeAuthority' | 'dropAuthorities' | 'setRecoveryKey'>;
+type CertificateHandlers = Pick<
+  Handlers,
+  | 'getAuthority'
+  | 'certify'
+  | 'recordCertificate'
+  | 'changeAuthority'
+  | 'dropAuthorities'
+  | 'setRecoveryKey'
+>;
 
-/** Signing takes several milliseconds, so with more requests waiting, their callers would time out. */
+/**
+ * Signing takes several milliseconds, so with more requests waiting, their callers would time out.
+ */
 const WAITING_MAX = 100;
 
-export function certificateHandlers({ replica, config, clock, random, ring }: HandlersOptions): CertificateHandlers {
+export function certificateHandlers({
+  replica,
+  config,
+  clock,
+  random,
+  ring,
+}: HandlersOptions): CertificateHandlers {
   const signing = new OnePerPass(clock);
   const authorities = (): readonly Authority[] => replica.state.access.authorities;
-  const answer = (all: readonly Authority[]): { certificates: string[] } => ({ certificates: all.map(({ certificate }) => certificate) });
+  const answer = (all: readonly Authority[]): { certificates: string[] } => ({
+    certificates: all.map(({ certificate }) => certificate),
+  });
   const newest = (): Authority => {
     const authority = authorities().at(-1);
-    if (authority === undefined) throw new QuorateError('invalidRequest', 'this cluster has no authority, because it was not founded with quorate init');
+    if (authority === undefined)
+      throw new QuorateError(
+        'invalidRequest',
+        'this cluster has no authority, because it was not founded with quorate init',
+      );
     return authority;
   };
   return {
     getAuthority: async () => answer(trustedAuthorities(replica, ring)),
 
     certify: async ({ body }, { caller = null }) => {
-      if (caller === null) throw new QuorateError('invalidRequest', 'this manager requires no tokens, so it issues no certificates');
+      if (caller === null)
+        throw new QuorateError(
+          'invalidRequest',
+          'this manager requires no tokens, so it issues no certificates',
+        );
       refuseOther(caller, body);
-      if (signing.waiting >= WAITING_MAX) throw new QuorateError('overloaded', `${WAITING_MAX} certificates are waiting to be signed: try again later`, 1000);
+      if (signing.waiting >= WAITING_MAX)
+        throw new QuorateError(
+          'overloaded',
+          `${WAITING_MAX} certificates are waiting to be signed: try again later`,
+          1000,
+        );
       await signing.wait();
       if (!replica.leadershipConfirmed) await replica.read();
       const { kind, name, publicKey, hosts = [] } = body;
       const key = requestedKey(publicKey);
       if (kind === 'manager') requireMember(replica, caller, body);
       // A new cluster commits its CA shortly after its first token.
-      if (authorities().length === 0 && ring != null) throw new QuorateError('noLeader', 'this cluster is new, and can issue certificates in a moment', 200);
+      if (authorities().length === 0 && ring != null)
+        throw new QuorateError(
+          'noLeader',
+          'this cluster is new, and can issue certificates in a moment',
+          200,
+        );
       const authority = newest();
       const worker = kind === 'worker' ? workerClaim(replica, caller, name, key) : null;
       const holder = { clusterId: config.clusterId, kind, name, token: worker?.tokenId ?? '' };
-      const certificate = certify(random, authority, { holder, publicKey, hosts: kind === 'manager' ? hosts : [], nowMs: clock.wallMs() });
+      const certificate = certify(random, authority, {
+        holder,
+        publicKey,
+        hosts: kind === 'manager' ? hosts : [],
+        nowMs: clock.wallMs(),
+      });
       // The certificate leaves this manager only after it is committed to the audit log.
       const id = `${kind}/${name}/${new X509Certificate(certificate).serialNumber}`;
-      const outcome = await proposeOne(replica, { type: 'issueCertificate', id, ...(worker === null ? {} : { worker }) }, caller);
-      if (outcome.code === 'nodeOwned' || outcome.code === 'credentialRevoked') throw ownershipError(replica, outcome);
+      const outcome = await proposeOne(
+        replica,
+        { type: 'issueCertificate', id, ...(worker === null ? {} : { worker }) },
+        caller,
+      );
+      if (outcome.code === 'nodeOwned' || outcome.code === 'credentialRevoked')
+        throw ownershipError(replica, outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       const all = authorities();
       return { certificate, chain: chainOf(all), authorities: answer(all).certificates };
@@ -63,8 +109,15 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
 
     recordCertificate: async ({ body: { serial } }, { caller }) => {
       if (caller?.boundTo == null)
-        throw new QuorateError('invalidRequest', 'only a manager can report its certificates: connect with its certificate, not a token');
-      const outcome = await proposeOne(replica, { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` }, caller);
+        throw new QuorateError(
+          'invalidRequest',
+          'only a manager can report its certificates: connect with its certificate, not a token',
+        );
+      const outcome = await proposeOne(
+        replica,
+        { type: 'issueCertificate', id: `manager/${caller.boundTo}/${serial}` },
+        caller,
+      );
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return { revision: outcome.revision };
     },
@@ -72,8 +125,16 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
     changeAuthority: async (_input, { caller }) => {
       const before = newest();
       const authority = makeAuthority(random, config.clusterId, clock.wallMs(), before);
-      const outcome = await proposeOne(replica, { type: 'putAuthority', authority, after: before.certificate }, caller);
-      if (outcome.code !== 'ok') throw new QuorateError('changeUnderWay', 'another caller has just changed the authority: check it, and try again if needed');
+      const outcome = await proposeOne(
+        replica,
+        { type: 'putAuthority', authority, after: before.certificate },
+        caller,
+      );
+      if (outcome.code !== 'ok')
+        throw new QuorateError(
+          'changeUnderWay',
+          'another caller has just changed the authority: check it, and try again if needed',
+        );
       return answer(authorities());
     },
 
@@ -83,7 +144,11 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
     },
 
     setRecoveryKey: async ({ body: { publicKey } }, { caller }) => {
-      if (!isPublicKey(publicKey)) throw new QuorateError('invalidRequest', 'body.publicKey: this is not the public half of a recovery key');
+      if (!isPublicKey(publicKey))
+        throw new QuorateError(
+          'invalidRequest',
+          'body.publicKey: this is not the public half of a recovery key',
+        );
       const outcome = await proposeOne(replica, { type: 'setRecoveryKey', publicKey }, caller);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return { revision: outcome.revision };
@@ -91,11 +156,17 @@ export function certificateHandlers({ replica, config, clock, random, ring }: Ha
   };
 }
 
-/** A token with the role worker can certify only workers, and one with the role manager only managers. A certificate can be renewed only by its owner. */
+/**
+ * A token with the role worker can certify only workers, and one with the role manager only
+ * managers. A certificate can be renewed only by its owner.
+ */
 function refuseOther(caller: Caller, { kind, name }: CertifyBody): void {
   if (caller.role !== 'admin' && caller.role !== kind) throw roleMissing(caller, kind);
   if (caller.boundTo !== null && caller.boundTo !== name)
-    throw new QuorateError('certificateForeign', `the certificate of ${caller.name} can be renewed only for its owner, not for ${kind} ${name}`);
+    throw new QuorateError(
+      'certificateForeign',
+      `the certificate of ${caller.name} can be renewed only for its owner, not for ${kind} ${name}`,
+    );
 }
 
 function requestedKey(publicKey: string): string {
@@ -106,25 +177,49 @@ function requestedKey(publicKey: string): string {
   }
 }
 
-/** A token alone is not enough for a manager's certificate, not even an admin's: the certificate would outlive it, under the name of another machine. */
+/**
+ * A token alone is not enough for a manager's certificate, not even an admin's: the certificate
+ * would outlive it, under the name of another machine.
+ */
 function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertifyBody): void {
-  const entry = bookOf(replica.status().configuration).managers.find(({ id }) => String(id) === name);
-  if (entry !== undefined && (caller.boundTo === name || (joinSecret !== undefined && joinKeyOf(joinSecret) === entry.key))) return;
+  const entry = bookOf(replica.status().configuration).managers.find(
+    ({ id }) => String(id) === name,
+  );
+  if (
+    entry !== undefined &&
+    (caller.boundTo === name || (joinSecret !== undefined && joinKeyOf(joinSecret) === entry.key))
+  )
+    return;
   const reason =
-    entry === undefined ? `server ${name} is not a member of the cluster` : `a token obtains the certificate of server ${name} only while that server joins`;
-  throw new QuorateError('certificateForeign', `${reason}: join as a new server with quorate join --again`);
+    entry === undefined
+      ? `server ${name} is not a member of the cluster`
+      : `a token obtains the certificate of server ${name} only while that server joins`;
+  throw new QuorateError(
+    'certificateForeign',
+    `${reason}: join as a new server with quorate join --again`,
+  );
 }
 
 type WorkerClaim = NonNullable<Extract<Command, { type: 'issueCertificate' }>['worker']>;
 
-/** Throws if the claim is bound to fail, which saves a signature and a log entry. `apply` decides. */
+/**
+ * Throws if the claim is bound to fail, which saves a signature and a log entry. `apply` decides.
+ */
 function workerClaim(replica: Replica, caller: Caller, name: string, key: string): WorkerClaim {
   const nodeId = toNodeId(name);
   const owner = replica.state.access.nodeOwners.get(nodeId);
   // Anybody can send the owner's public key, so that must not move the node to the caller's token.
-  const claim = { nodeId, key, tokenId: owner?.key === key ? owner.token.id : caller.token, renewsKey: caller.key ?? null };
+  const claim = {
+    nodeId,
+    key,
+    tokenId: owner?.key === key ? owner.token.id : caller.token,
+    renewsKey: caller.key ?? null,
+  };
   // The state's time stands still in an idle cluster, so reservations are left to `apply`.
-  const rejection = claim.renewsKey === null ? checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY) : null;
+  const rejection =
+    claim.renewsKey === null
+      ? checkClaim(replica.state, nodeId, claim, Number.POSITIVE_INFINITY)
+      : null;
   if (rejection !== null) throw ownershipError(replica, rejection);
   return claim;
 }

@@ -1,7 +1,21 @@
 import { ChangeReader, headOfChanges } from '../../../cluster/format/change-reader.js';
-import { type ChangeFilter, fits, packMayMatch, changePackAt } from '../../../cluster/rules/record.js';
-import { type Change, isBefore, type ChangePosition, typeOf } from '../../../cluster/words/change.js';
-import { CHANGE_TYPES, CHANGE_VERBS, type ChangeType } from '../../../cluster/words/change-types.js';
+import {
+  type ChangeFilter,
+  fits,
+  packMayMatch,
+  changePackAt,
+} from '../../../cluster/rules/record.js';
+import {
+  type Change,
+  isBefore,
+  type ChangePosition,
+  typeOf,
+} from '../../../cluster/words/change.js';
+import {
+  CHANGE_TYPES,
+  CHANGE_VERBS,
+  type ChangeType,
+} from '../../../cluster/words/change-types.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { dateOf, timeOf } from '../../../cluster/words/dates.js';
 import type { ChangeView } from '../../../protocol/change-schemas.js';
@@ -15,7 +29,10 @@ import { cursorAt, madeUp, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, PAGE_DEFAULT } from './reads.js';
 
-/** The limit for the work of one page: 1 for each pack, and 1 for a thousand changes. A filter with few matches gives short pages with a cursor, not slow ones. */
+/**
+ * The limit for the work of one page: 1 for each pack, and 1 for a thousand changes. A filter with
+ * few matches gives short pages with a cursor, not slow ones.
+ */
 const COST_MAX = 64;
 
 /** The record of changes, newest first. */
@@ -24,8 +41,17 @@ export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'li
     listChanges: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const place = placeOf(replica, query.cursor);
-      const { changes, next } = pageOfChanges(replica, query, caller ?? null, place === null ? END : positionOf(place));
-      return { changes: changes.map((change) => changeView(replica.state, change)), cursor: cursorAt(replica, next), revision: replica.state.revision };
+      const { changes, next } = pageOfChanges(
+        replica,
+        query,
+        caller ?? null,
+        place === null ? END : positionOf(place),
+      );
+      return {
+        changes: changes.map((change) => changeView(replica.state, change)),
+        cursor: cursorAt(replica, next),
+        revision: replica.state.revision,
+      };
     },
   };
 }
@@ -38,8 +64,16 @@ interface Page {
   readonly next: string | null;
 }
 
-/** Returns changes before a position. Changes by people are kept for longer. Where the complete record ends, the list continues with those. */
-function pageOfChanges({ state, finished }: Replica, query: QueryOf<'listChanges'>, caller: Caller | null, before: ChangePosition): Page {
+/**
+ * Returns changes before a position. Changes by people are kept for longer. Where the complete
+ * record ends, the list continues with those.
+ */
+function pageOfChanges(
+  { state, finished }: Replica,
+  query: QueryOf<'listChanges'>,
+  caller: Caller | null,
+  before: ChangePosition,
+): Page {
   const { all, people } = state.history;
   const { limit = PAGE_DEFAULT, of } = query;
   const sinceMs = timeOf(state.stretches, query.sinceMs ?? 0);
@@ -50,7 +84,11 @@ function pageOfChanges({ state, finished }: Replica, query: QueryOf<'listChanges
   for (const log of of === 'people' ? [people] : [all, people]) {
     // Skip changes that are in both records, because they were returned from the first.
     if (log === people && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
-    for (let number = changePackAt(log, position.revision, finished); number >= log.first; number--) {
+    for (
+      let number = changePackAt(log, position.revision, finished);
+      number >= log.first;
+      number--
+    ) {
       const pack = log.pack(number, finished);
       if (pack === null) continue;
       if (cost >= COST_MAX) return { changes, next: placeText(position) };
@@ -66,7 +104,8 @@ function pageOfChanges({ state, finished }: Replica, query: QueryOf<'listChanges
       }
       const head = headOfChanges(pack);
       if (head.atMs < sinceMs) return { changes, next: null };
-      if (isBefore({ revision: head.revision, place: 0 }, position)) position = { revision: head.revision, place: 0 };
+      if (isBefore({ revision: head.revision, place: 0 }, position))
+        position = { revision: head.revision, place: 0 };
     }
   }
   return { changes, next: null };
@@ -86,7 +125,10 @@ function known(what: 'type' | 'verb', word: string, all: readonly string[]): voi
   if (all.includes(word)) return;
   const meant = nearest(word, all);
   const remedy = meant === null ? `There are ${all.join(', ')}` : `Did you mean ${meant}?`;
-  throw new QuorateError('invalidRequest', `${what}: ${JSON.stringify(word)} is unknown. ${remedy}`);
+  throw new QuorateError(
+    'invalidRequest',
+    `${what}: ${JSON.stringify(word)} is unknown. ${remedy}`,
+  );
 }
 
 export const changeView = ({ stretches }: ClusterState, change: Change): ChangeView => ({
@@ -96,8 +138,15 @@ export const changeView = ({ stretches }: ClusterState, change: Change): ChangeV
 });
 
 /** Only admins see changes of tokens and authorities, as in their lists. */
-export const mayRead = (caller: Caller | null, { kind }: Change): boolean => caller === null || caller.role === 'admin' || !SECRET.has(kind);
-const SECRET: ReadonlySet<string> = new Set(['token', 'certificate', 'authority', 'authorities', 'recoveryKey']);
+export const mayRead = (caller: Caller | null, { kind }: Change): boolean =>
+  caller === null || caller.role === 'admin' || !SECRET.has(kind);
+const SECRET: ReadonlySet<string> = new Set([
+  'token',
+  'certificate',
+  'authority',
+  'authorities',
+  'recoveryKey',
+]);
 
 export const placeText = ({ revision, place }: ChangePosition): string => `${revision}.${place}`;
 

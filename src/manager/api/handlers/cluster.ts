@@ -19,20 +19,31 @@ import { stateBytes } from '../../../cluster/state/usage.js';
 import { stateLimitOf } from '../../../cluster/words/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 
-/** How long a witness waits for the leader's view. Short, because `quorate status` asks every manager. */
+/**
+ * How long a witness waits for the leader's view. Short, because `quorate status` asks every
+ * manager.
+ */
 const VIEW_MS = 2000;
 
-type ClusterHandlers = Pick<Handlers, 'getLeader' | 'getCluster' | 'finishUpgrade' | 'getSettings' | 'updateSettings'>;
+type ClusterHandlers = Pick<
+  Handlers,
+  'getLeader' | 'getCluster' | 'finishUpgrade' | 'getSettings' | 'updateSettings'
+>;
 
 export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
   const { replica } = options;
   return {
     getLeader: async () => {
       const { leader } = replica;
-      return { leader: leader === null ? null : { serverId: leader.id, address: leader.api }, term: replica.status().term, cluster: clusterMarkOf(replica) };
+      return {
+        leader: leader === null ? null : { serverId: leader.id, address: leader.api },
+        term: replica.status().term,
+        cluster: clusterMarkOf(replica),
+      };
     },
 
-    getCluster: async (input, context) => (replica.isWitness ? witnessView(options, input, context) : clusterView(options)),
+    getCluster: async (input, context) =>
+      replica.isWitness ? witnessView(options, input, context) : clusterView(options),
 
     getSettings: async () => {
       await replica.read();
@@ -40,7 +51,10 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
     },
 
     updateSettings: async ({ body: { maxStateBytes } }, { caller }) => {
-      const settings = { maxStateBytes, heapCapacityBytes: heapCapacityFor(leadershipOf(replica).host, maxStateBytes) };
+      const settings = {
+        maxStateBytes,
+        heapCapacityBytes: heapCapacityFor(leadershipOf(replica).host, maxStateBytes),
+      };
       const outcome = await proposeOne(replica, { type: 'updateSettings', settings }, caller);
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return settingsView(replica.state);
@@ -52,13 +66,28 @@ export function clusterHandlers(options: HandlersOptions): ClusterHandlers {
       for (const { name, version, isHere } of known) {
         if (version !== null && isHere && version >= newest) continue;
         const why =
-          isHere && version !== null ? `runs a release that knows version ${version}, and others know ${newest}: upgrade it` : 'cannot be reached: start it';
-        throw new QuorateError('upgradeUnfinished', `manager ${name} ${why}, or remove it, then ask again. Nothing was changed`);
+          isHere && version !== null
+            ? `runs a release that knows version ${version}, and others know ${newest}: upgrade it`
+            : 'cannot be reached: start it';
+        throw new QuorateError(
+          'upgradeUnfinished',
+          `manager ${name} ${why}, or remove it, then ask again. Nothing was changed`,
+        );
       }
       const { number } = replica.state.version;
-      // Without a newer version only the request is recorded: an older release may not know setVersion.
-      const asked: Command = { type: 'note', verb: 'setVersion', kind: 'version', id: String(number) };
-      const outcome = await proposeOne(replica, number < newest ? raise(newest, replica.members.versions.own) : asked, caller);
+      // Without a newer version only the request is recorded: an older release may not know
+      // setVersion.
+      const asked: Command = {
+        type: 'note',
+        verb: 'setVersion',
+        kind: 'version',
+        id: String(number),
+      };
+      const outcome = await proposeOne(
+        replica,
+        number < newest ? raise(newest, replica.members.versions.own) : asked,
+        caller,
+      );
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return versionView(replica.state);
     },
@@ -71,15 +100,28 @@ const settingsView = (state: ClusterState): SettingsView => ({
   stateBytes: stateBytes(state),
 });
 
-const versionView = ({ version: { number, release, next }, stretches }: ClusterState): ClusterVersionView => ({
+const versionView = ({
+  version: { number, release, next },
+  stretches,
+}: ClusterState): ClusterVersionView => ({
   number,
   release,
   next: next === null ? null : { number: next.number, atMs: dateOf(stretches, next.atMs) },
 });
 
 /** The view of a witness. Tasks and nodes come from the leader, so this fails without one. */
-async function witnessView(options: HandlersOptions, input: CallInput<'getCluster'>, context: CallContext): Promise<ClusterView> {
-  const { tasks, nodes, paused, revision, notices, clusterVersion } = await forward(options, 'getCluster', input, context, VIEW_MS);
+async function witnessView(
+  options: HandlersOptions,
+  input: CallInput<'getCluster'>,
+  context: CallContext,
+): Promise<ClusterView> {
+  const { tasks, nodes, paused, revision, notices, clusterVersion } = await forward(
+    options,
+    'getCluster',
+    input,
+    context,
+    VIEW_MS,
+  );
   const own = clusterView(options);
   return {
     ...own,
@@ -93,7 +135,8 @@ async function witnessView(options: HandlersOptions, input: CallInput<'getCluste
 }
 
 /** repairing: a follower that does not vote now. witness: a manager that never leads. */
-const roleOf = (replica: Replica, status: Status): string => (replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role);
+const roleOf = (replica: Replica, status: Status): string =>
+  replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
 
 export function clusterView({ replica, config, version }: HandlersOptions): ClusterView {
   const status = replica.status();
@@ -104,7 +147,13 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     const progress = status.progress.find(({ server }) => server === member.id);
     const self = member.id === config.serverId;
     const other = (): string =>
-      isWitness(status.configuration, member.id) ? 'witness' : status.leader === 0 ? 'unknown' : member.id === status.leader ? 'leader' : 'follower';
+      isWitness(status.configuration, member.id)
+        ? 'witness'
+        : status.leader === 0
+          ? 'unknown'
+          : member.id === status.leader
+            ? 'leader'
+            : 'follower';
     const role = self ? roleOf(replica, status) : other();
     return {
       serverId: member.id,
@@ -117,16 +166,22 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
   });
   const notices = replica.leadership === null ? [] : replica.leadership.notices();
   if (status.leader === 0)
-    notices.push('This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.');
+    notices.push(
+      'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
+    );
   const { votersWanted } = replica.members.book;
-  if (votersWanted > 0) notices.push(`The cluster is being founded: it accepts no tasks before ${votersWanted} managers vote.`);
+  if (votersWanted > 0)
+    notices.push(
+      `The cluster is being founded: it accepts no tasks before ${votersWanted} managers vote.`,
+    );
   const { repair } = replica;
   if (repair !== null)
     notices.push(
       `Manager ${config.name} does not vote until the others have restored its log up to entry ${repair.until}. It has ${status.commit} now. ${repair.damage}`,
     );
   for (const { server, recentlyActive } of status.progress)
-    if (!recentlyActive) notices.push(`Manager ${replica.members.nameOf(server)} does not answer the leader.`);
+    if (!recentlyActive)
+      notices.push(`Manager ${replica.members.nameOf(server)} does not answer the leader.`);
   const paused = pausesOf(state);
   for (const { handler } of paused)
     notices.push(
@@ -134,7 +189,10 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
         ? 'Everything is paused: no task is started before quorate resume.'
         : `Tasks of ${handler} are paused: quorate resume --handler ${handler}.`,
     );
-  if (state.counts.pending > 0 && nodes.ready === 0) notices.push(`${state.counts.pending} tasks are pending, and no node is ready: start a worker.`);
+  if (state.counts.pending > 0 && nodes.ready === 0)
+    notices.push(
+      `${state.counts.pending} tasks are pending, and no node is ready: start a worker.`,
+    );
   return {
     clusterId: config.clusterId,
     serverId: config.serverId,

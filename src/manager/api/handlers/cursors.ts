@@ -2,12 +2,19 @@ import { compareEras, eraText, parseEra } from '../../../protocol/era.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 
-/** A cursor is `ERA:PLACE`: the end of a page in one era of the cluster. In another era the same place can mean something else. */
+/**
+ * A cursor is `ERA:PLACE`: the end of a page in one era of the cluster. In another era the same
+ * place can mean something else.
+ */
 
 /** Returns null after the last page. */
-export const cursorAt = ({ members }: Replica, place: string | null): string | null => (place === null ? null : `${eraText(members.book.era)}:${place}`);
+export const cursorAt = ({ members }: Replica, place: string | null): string | null =>
+  place === null ? null : `${eraText(members.book.era)}:${place}`;
 
-/** Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor of an old era. */
+/**
+ * Returns the place of a cursor, or null for the beginning. `over` creates the error for a cursor
+ * of an old era.
+ */
 export function placeOf(
   { members }: Replica,
   cursor: string | undefined,
@@ -21,12 +28,21 @@ export function placeOf(
   const theirs = parseEra(text);
   if (theirs === null || text === cursor) throw madeUp(cursor);
   if (compareEras(era, theirs) === 'newer')
-    throw new QuorateError('eraOver', `the cursor belongs to era ${text}, and this manager is still in era ${ours}: ask another one`);
+    throw new QuorateError(
+      'eraOver',
+      `the cursor belongs to era ${text}, and this manager is still in era ${ours}: ask another one`,
+    );
   throw over(text, ours, cursor.slice(text.length + 1));
 }
 
 const beginAgain = (era: string, ours: string): QuorateError =>
-  new QuorateError('cursorExpired', `the list was begun in era ${era} of the cluster, and this is era ${ours}: begin again without a cursor`);
+  new QuorateError(
+    'cursorExpired',
+    `the list was begun in era ${era} of the cluster, and this is era ${ours}: begin again without a cursor`,
+  );
 
 export const madeUp = (cursor: string): QuorateError =>
-  new QuorateError('invalidRequest', `query.cursor: ${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`);
+  new QuorateError(
+    'invalidRequest',
+    `query.cursor: ${JSON.stringify(cursor.slice(0, 64))} is not a valid cursor: begin again without one`,
+  );

@@ -17,7 +17,10 @@ const CHANGES_AT_ONCE = 500;
 /** A silent stream gets a heartbeat this often. */
 const BEAT_MS = 5000;
 
-/** Streams the record of changes, on every manager with the state. Each reader has its own pace, because unread changes stay in the record. */
+/**
+ * Streams the record of changes, on every manager with the state. Each reader has its own pace,
+ * because unread changes stay in the record.
+ */
 export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'watchEvents'> {
   const cursor = (at: ChangePosition): string => cursorAt(replica, placeText(at)) as string;
   /** PERF: readers at the end of the record get the same changes, so the lines are shared. */
@@ -25,7 +28,10 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
   const viewOf = (change: Change): EventView => {
     const known = views.get(change);
     if (known !== undefined) return known;
-    const view = { ...changeView(replica.state, change), cursor: cursor({ revision: change.revision, place: change.place + 1 }) };
+    const view = {
+      ...changeView(replica.state, change),
+      cursor: cursor({ revision: change.revision, place: change.place + 1 }),
+    };
     views.set(change, view);
     return view;
   };
@@ -39,7 +45,9 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
   ): AsyncGenerator<EventLine[]> {
     const { follow = 'yes' } = query;
     const sinceMs = timeOf(replica.state.stretches, query.sinceMs ?? 0);
-    const end = (reason: EventsEnd, at: ChangePosition): EventLine[] => [{ type: 'end', reason, cursor: cursor(at) }];
+    const end = (reason: EventsEnd, at: ChangePosition): EventLine[] => [
+      { type: 'end', reason, cursor: cursor(at) },
+    ];
     let tail = new ChangeTail(replica.state.history.all, from, filter, replica.finished);
     yield [{ type: 'beat', cursor: cursor(from) }];
     let beatAtMs = clock.nowMs() + BEAT_MS;
@@ -56,7 +64,9 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
           yield end('compacted', all.begin);
           return;
         }
-        const found = tail.next(CHANGES_AT_ONCE).filter((change) => change.atMs >= sinceMs && mayRead(caller, change));
+        const found = tail
+          .next(CHANGES_AT_ONCE)
+          .filter((change) => change.atMs >= sinceMs && mayRead(caller, change));
         if (found.length > 0) yield found.map(viewOf);
         if (!tail.atEnd) {
           // Let other work run.
@@ -79,7 +89,11 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
   return {
     watchEvents: async ({ query }, { caller = null, signal }) => {
       if (replica.isStopping) throw stoppingError();
-      if (replica.isWitness) throw new QuorateError('noLeader', 'this manager is a witness, which has no record of changes: ask another one');
+      if (replica.isWitness)
+        throw new QuorateError(
+          'noLeader',
+          'this manager is a witness, which has no record of changes: ask another one',
+        );
       // After this, the stream has every change that was committed before the request.
       await replica.read();
       return lines(beginOf(replica, query, cursor), filterOf(query), query, caller, signal);
@@ -88,17 +102,29 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
 }
 
 /** Where the stream begins. */
-function beginOf(replica: Replica, { after, sinceMs }: QueryOf<'watchEvents'>, cursor: (at: ChangePosition) => string): ChangePosition {
+function beginOf(
+  replica: Replica,
+  { after, sinceMs }: QueryOf<'watchEvents'>,
+  cursor: (at: ChangePosition) => string,
+): ChangePosition {
   const { revision, history, stretches } = replica.state;
   const { begin } = history.all;
   if (after === undefined)
-    return sinceMs === undefined ? { revision: revision + 1, place: 0 } : positionSince(history.all, timeOf(stretches, sinceMs), replica.finished);
+    return sinceMs === undefined
+      ? { revision: revision + 1, place: 0 }
+      : positionSince(history.all, timeOf(stretches, sinceMs), replica.finished);
   const place = placeOf(replica, after, (era, ours, theirs) => {
     const [seen, began] = [positionOf(theirs), { revision: history.eraBegan, place: 0 }];
     const text = `the cursor belongs to era ${era}, and this is era ${ours}: the cluster continued from an older state, so some events that this reader has seen may be undone`;
-    return new CompactedError(`${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`, cursor(isBefore(seen, began) ? seen : began));
+    return new CompactedError(
+      `${text}. Continue after ${cursor(isBefore(seen, began) ? seen : began)}`,
+      cursor(isBefore(seen, began) ? seen : began),
+    );
   });
   const from = positionOf(place as string);
   if (!isBefore(from, begin)) return from;
-  throw new CompactedError(`these events were deleted; the oldest ones begin after ${cursor(begin)}`, cursor(begin));
+  throw new CompactedError(
+    `these events were deleted; the oldest ones begin after ${cursor(begin)}`,
+    cursor(begin),
+  );
 }

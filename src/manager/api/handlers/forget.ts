@@ -16,7 +16,13 @@ export function forgetHandlers({ replica, clock }: HandlersOptions): Pick<Handle
         if (leadership === null) throw replica.noLeader();
         const { forgottenSeq } = state.finished;
         const most = purgeStepEnd(state);
-        const upTo = expiredUpTo(state, (key) => replica.storagePort.getState(key), olderMs, leadership.time.nowMs(), most);
+        const upTo = expiredUpTo(
+          state,
+          (key) => replica.storagePort.getState(key),
+          olderMs,
+          leadership.time.nowMs(),
+          most,
+        );
         if (upTo <= forgottenSeq) return { forgotten, more: false };
         if (clock.nowMs() > untilMs) return { forgotten, more: true };
         const outcome = await proposeOne(replica, { type: 'forget', upTo }, caller);

@@ -5,7 +5,9 @@ import { stoppingError } from '../../replica/refusals.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 
-/** Forwards a call to the leader. Refuses it if it was forwarded already, or if no leader is known. */
+/**
+ * Forwards a call to the leader. Refuses it if it was forwarded already, or if no leader is known.
+ */
 export async function forward<Name extends AnsweringRoute>(
   { replica, config, call }: HandlersOptions,
   name: Name,
@@ -15,7 +17,8 @@ export async function forward<Name extends AnsweringRoute>(
 ): Promise<AnswerOf<Name>> {
   if (replica.isStopping) throw stoppingError();
   const { leader } = replica;
-  if (context.forwarded || leader === null || leader.id === config.serverId) throw replica.noLeader();
+  if (context.forwarded || leader === null || leader.id === config.serverId)
+    throw replica.noLeader();
   // A long poll: the leader can take this long to answer.
   const { waitMs = 0 } = input.query as { readonly waitMs?: number };
   const result = await call.call(leader.api, name, input, {
@@ -29,11 +32,19 @@ export async function forward<Name extends AnsweringRoute>(
     case 'ok':
       return result.answer;
     case 'refused':
-      throw new QuorateError(result.problem.code, result.problem.detail, result.problem.retryAfterMs ?? null);
+      throw new QuorateError(
+        result.problem.code,
+        result.problem.detail,
+        result.problem.retryAfterMs ?? null,
+      );
     case 'unreachable':
       // A read, or a write that did not arrive, can be repeated.
       if (!result.sent || routes[name].method === 'GET')
-        throw new QuorateError('noLeader', `manager ${leader.name} leads, but did not answer (${result.reason}); nothing was changed, try again`, 200);
+        throw new QuorateError(
+          'noLeader',
+          `manager ${leader.name} leads, but did not answer (${result.reason}); nothing was changed, try again`,
+          200,
+        );
       throw new QuorateError(
         'outcomeUnknown',
         `the write was forwarded to manager ${leader.name}, which did not answer (${result.reason}); send it again with the same ids`,

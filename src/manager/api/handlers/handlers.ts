@@ -47,17 +47,36 @@ export function createHandlers(options: HandlersOptions): Handlers {
     getBackup: () => makeBackup(options),
   };
   const { watchAssignments, watchEvents, getBackup, ...answers } = own;
-  const placed = Object.keys(answers).map((name) => [name, answerOrForward(options, name as keyof typeof answers, own)]);
+  const placed = Object.keys(answers).map((name) => [
+    name,
+    answerOrForward(options, name as keyof typeof answers, own),
+  ]);
   // Streams are not forwarded: their readers choose another manager themselves.
-  return { ...(Object.fromEntries(placed) as typeof answers), watchAssignments, watchEvents, getBackup };
+  return {
+    ...(Object.fromEntries(placed) as typeof answers),
+    watchAssignments,
+    watchEvents,
+    getBackup,
+  };
 }
 
 /** Answers or forwards the call to the leader, as the table of routes defines. */
-function answerOrForward<Name extends AnsweringRoute>(options: HandlersOptions, name: Name, own: Handlers) {
-  const handle = own[name] as (input: CallInput<Name>, context: CallContext) => Promise<AnswerOf<Name>>;
+function answerOrForward<Name extends AnsweringRoute>(
+  options: HandlersOptions,
+  name: Name,
+  own: Handlers,
+) {
+  const handle = own[name] as (
+    input: CallInput<Name>,
+    context: CallContext,
+  ) => Promise<AnswerOf<Name>>;
   const { where } = routes[name];
   return (input: CallInput<Name>, context: CallContext): Promise<AnswerOf<Name>> =>
-    answersHere(where, (input.query as { readonly consistency?: string }).consistency === 'stale', options.replica)
+    answersHere(
+      where,
+      (input.query as { readonly consistency?: string }).consistency === 'stale',
+      options.replica,
+    )
       ? handle(input, context)
       : forward(options, name, input, context);
 }

@@ -1,10 +1,25 @@
 import type { Storage } from '../../../../storage/storage.js';
-import { ALIVE_RANGE, aliveIds, finishedKey, groupOf, packFirst, packKey, tasksInPack } from '../../../cluster/format/records.js';
+import {
+  ALIVE_RANGE,
+  aliveIds,
+  finishedKey,
+  groupOf,
+  packFirst,
+  packKey,
+  tasksInPack,
+} from '../../../cluster/format/records.js';
 import { findFinished, headerOf, isNewest, packAt } from '../../../cluster/state/finished.js';
 import type { PackHead } from '../../../cluster/state/pack-head.js';
 import type { TaskId } from '../../../cluster/words/ids.js';
 import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../cluster/words/model.js';
-import { marksOf, matches, packMayMatch, pageOfKnown, type TaskFilter, timeOfTask } from '../../../cluster/rules/pages.js';
+import {
+  marksOf,
+  matches,
+  packMayMatch,
+  pageOfKnown,
+  type TaskFilter,
+  timeOfTask,
+} from '../../../cluster/rules/pages.js';
 import type { ClusterTime } from '../../../cluster/words/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { type TaskView, taskView } from '../../../cluster/rules/views.js';
@@ -49,13 +64,19 @@ export interface Wanted {
   readonly order: 'newest' | 'oldest' | null;
 }
 
-/** The limits for the search of one page: its time and its number of tasks. A filter with few matches gives short pages with a cursor, not slow ones. */
+/**
+ * The limits for the search of one page: its time and its number of tasks. A filter with few
+ * matches gives short pages with a cursor, not slow ones.
+ */
 const SEARCH_MS = 40;
 const CHECKED_MAX = 4000;
 /** The longest time without a pause for other work. */
 const TURN_MS = 5;
 
-/** A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and would delay heartbeats. */
+/**
+ * A page ends when it reaches this size. A thousand of the largest tasks would be a gigabyte, and
+ * would delay heartbeats.
+ */
 const PAGE_BYTES_MAX = 4 << 20;
 /** The levels of a task's view around its input or result. */
 const VIEW_LEVELS = 4;
@@ -64,21 +85,37 @@ const VIEW_LEVELS = 4;
 const NO_LIMIT = 0x7fff_ffff;
 
 /**
- * Returns a page of tasks: first unfinished ones by their submit, then finished ones by their end. The order of unfinished tasks comes from the stored records, which the
- * caller has flushed. Their content comes from the current state. A task that finishes or is retried between two pages can appear twice, but never gets lost. `queuedSeq` is
- * the last one whose record is surely on disk.
+ * Returns a page of tasks: first unfinished ones by their submit, then finished ones by their end.
+ * The order of unfinished tasks comes from the stored records, which the caller has flushed. Their
+ * content comes from the current state. A task that finishes or is retried between two pages can
+ * appear twice, but never gets lost. `queuedSeq` is the last one whose record is surely on disk.
  */
-export async function pageOfTasks(source: ListSource, wanted: Wanted, place: string | null, queuedSeq: number): Promise<TaskPage> {
+export async function pageOfTasks(
+  source: ListSource,
+  wanted: Wanted,
+  place: string | null,
+  queuedSeq: number,
+): Promise<TaskPage> {
   const page = new Page(source, wanted);
   const { state } = wanted.filter;
   const position = parsePlace(place, queuedSeq);
   let next: ListCursor | null = position;
   if (position.part === 'alive') {
     next = state === null || !FINISHED.has(state) ? await alivePart(source, page, position) : null;
-    next ??= { part: 'finished', seq: 0, queuedSeq: position.queuedSeq, finishedSeq: source.live().finishedSeq };
+    next ??= {
+      part: 'finished',
+      seq: 0,
+      queuedSeq: position.queuedSeq,
+      finishedSeq: source.live().finishedSeq,
+    };
   }
-  if (next.part === 'finished') next = state === null || FINISHED.has(state) ? await finishedPart(source, page, next) : null;
-  return { tasks: page.tasks, next: next === null ? null : textOf(next), reachedMs: page.reachedMs };
+  if (next.part === 'finished')
+    next = state === null || FINISHED.has(state) ? await finishedPart(source, page, next) : null;
+  return {
+    tasks: page.tasks,
+    next: next === null ? null : textOf(next),
+    reachedMs: page.reachedMs,
+  };
 }
 
 class Page {
@@ -101,7 +138,11 @@ class Page {
 
   /** Whether one of the limits is reached. */
   get full(): boolean {
-    return this.tasks.length >= this.wanted.limit || this.checked >= CHECKED_MAX || this.#bytes >= PAGE_BYTES_MAX;
+    return (
+      this.tasks.length >= this.wanted.limit ||
+      this.checked >= CHECKED_MAX ||
+      this.#bytes >= PAGE_BYTES_MAX
+    );
   }
 
   /** Called between two records. Returns whether the page must end. */
@@ -133,7 +174,11 @@ class Page {
 }
 
 /** Returns the beginning of the next page, or null after the last unfinished task. */
-async function alivePart({ storage, live }: ListSource, page: Page, position: AliveCursor): Promise<ListCursor | null> {
+async function alivePart(
+  { storage, live }: ListSource,
+  page: Page,
+  position: AliveCursor,
+): Promise<ListCursor | null> {
   const { filter, limit, order } = page.wanted;
   const newest = order === 'newest';
   const after = newest && position.seq === 0 ? Number.MAX_SAFE_INTEGER : position.seq;
@@ -151,12 +196,16 @@ async function alivePart({ storage, live }: ListSource, page: Page, position: Al
   let last = after;
   let group = -1;
   let ids: TaskId[] = [];
-  /** Adds the tasks of one group in order, because large tasks are stored after the others. Returns whether the page is full. */
+  /**
+   * Adds the tasks of one group in order, because large tasks are stored after the others. Returns
+   * whether the page is full.
+   */
   const show = (): boolean => {
     const alive: Task[] = [];
     for (const id of ids) {
       const task = live().tasks.get(id);
-      if (task !== undefined && (newest ? task.queuedSeq < after : task.queuedSeq > after)) alive.push(task);
+      if (task !== undefined && (newest ? task.queuedSeq < after : task.queuedSeq > after))
+        alive.push(task);
     }
     page.checked += ids.length - alive.length;
     ids = [];
@@ -167,13 +216,26 @@ async function alivePart({ storage, live }: ListSource, page: Page, position: Al
       last = task.queuedSeq;
     }
     // If the tasks of this group are gone, the next page must still begin after them.
-    if (group >= 0) last = newest ? Math.min(last, Math.max(group, 1)) : Math.max(last, group + ALIVE_PACK_TASKS - 1);
+    if (group >= 0)
+      last = newest
+        ? Math.min(last, Math.max(group, 1))
+        : Math.max(last, group + ALIVE_PACK_TASKS - 1);
     return page.full;
   };
   const range = newest
-    ? { gte: ALIVE_RANGE.gte, lt: after === Number.MAX_SAFE_INTEGER ? ALIVE_RANGE.lt : packKey(groupOf(after) + ALIVE_PACK_TASKS, false) }
+    ? {
+        gte: ALIVE_RANGE.gte,
+        lt:
+          after === Number.MAX_SAFE_INTEGER
+            ? ALIVE_RANGE.lt
+            : packKey(groupOf(after) + ALIVE_PACK_TASKS, false),
+      }
     : { gte: packKey(groupOf(after + 1), false), lt: ALIVE_RANGE.lt };
-  for await (const [key, value] of storage.scanState({ ...range, limit: NO_LIMIT, reverse: newest })) {
+  for await (const [key, value] of storage.scanState({
+    ...range,
+    limit: NO_LIMIT,
+    reverse: newest,
+  })) {
     const of = groupOf(packFirst(key));
     if (of !== group && (show() || (group >= 0 && (await page.pause())))) return aliveFrom(last);
     group = of;
@@ -183,7 +245,11 @@ async function alivePart({ storage, live }: ListSource, page: Page, position: Al
 }
 
 /** Returns the beginning of the next page, or null after the last task. */
-async function finishedPart(source: ListSource, page: Page, position: FinishedCursor): Promise<ListCursor | null> {
+async function finishedPart(
+  source: ListSource,
+  page: Page,
+  position: FinishedCursor,
+): Promise<ListCursor | null> {
   const { storage, live } = source;
   const { filter, order } = page.wanted;
   const newest = order !== 'oldest';
@@ -195,7 +261,9 @@ async function finishedPart(source: ListSource, page: Page, position: FinishedCu
     // The state is read again after each pause, because tasks finish and are deleted meanwhile.
     const state = live();
     const { finished } = state;
-    const next = newest ? Math.min(seq === 0 ? state.finishedSeq : seq - 1, state.finishedSeq) : Math.max(seq, finished.forgottenSeq) + 1;
+    const next = newest
+      ? Math.min(seq === 0 ? state.finishedSeq : seq - 1, state.finishedSeq)
+      : Math.max(seq, finished.forgottenSeq) + 1;
     if (next <= finished.forgottenSeq || next > state.finishedSeq) return null;
     const at = packAt(finished, next);
     const head = finished.heads[at] as PackHead;
@@ -204,11 +272,19 @@ async function finishedPart(source: ListSource, page: Page, position: FinishedCu
     if (packMayMatch(head, filter, marks)) {
       const record = finished.unread.get(head.first)?.encode() ?? lookup(finishedKey(head.first));
       const header = headerOf(finished, head.first, lookup);
-      const tasks = record !== undefined && texts.every((either) => either.some((text) => holds(record, text))) ? tasksInPack(record) : null;
-      for (let of = next; newest ? of >= Math.max(head.first, finished.forgottenSeq + 1) : of <= last; of += newest ? -1 : 1) {
+      const tasks =
+        record !== undefined && texts.every((either) => either.some((text) => holds(record, text)))
+          ? tasksInPack(record)
+          : null;
+      for (
+        let of = next;
+        newest ? of >= Math.max(head.first, finished.forgottenSeq + 1) : of <= last;
+        of += newest ? -1 : 1
+      ) {
         if (page.full) return { ...position, seq };
         const task = tasks?.[of - head.first];
-        if (task !== undefined) show(state, task, isNewest(finished, header, of - head.first, lookup));
+        if (task !== undefined)
+          show(state, task, isNewest(finished, header, of - head.first, lookup));
         seq = of;
       }
     }
@@ -233,25 +309,33 @@ async function finishedPart(source: ListSource, page: Page, position: FinishedCu
   }
 }
 
-/** For each word the forms in which it can appear in a record: as it is, or escaped in a JSON string. */
+/**
+ * For each word the forms in which it can appear in a record: as it is, or escaped in a JSON
+ * string.
+ */
 const textsOf = (text: string | null): Buffer[][] =>
   (text ?? '')
     .split(/\s+/)
     .filter((word) => word !== '')
     .map((word) => [word, JSON.stringify(word).slice(1, -1)].map((form) => Buffer.from(form)));
 
-const holds = (record: Uint8Array, text: Buffer): boolean => Buffer.from(record.buffer, record.byteOffset, record.byteLength).includes(text);
+const holds = (record: Uint8Array, text: Buffer): boolean =>
+  Buffer.from(record.buffer, record.byteOffset, record.byteLength).includes(text);
 
 /**
- * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` was the last one when the list began. A task that was retried later has a higher one,
- * and is not found among the unfinished tasks.
+ * `a:<seq>:<queuedSeq>`: unfinished tasks after `seq`, where 0 means all. `queuedSeq` was the last
+ * one when the list began. A task that was retried later has a higher one, and is not found among
+ * the unfinished tasks.
  */
 interface AliveCursor {
   readonly part: 'alive';
   readonly seq: number;
   readonly queuedSeq: number;
 }
-/** `f:<seq>:<queuedSeq>:<finishedSeq>`: finished tasks after `seq`, where 0 means all. `finishedSeq` was the last one when this part of the list began. */
+/**
+ * `f:<seq>:<queuedSeq>:<finishedSeq>`: finished tasks after `seq`, where 0 means all. `finishedSeq`
+ * was the last one when this part of the list began.
+ */
 interface FinishedCursor {
   readonly part: 'finished';
   readonly seq: number;
@@ -261,14 +345,23 @@ interface FinishedCursor {
 type ListCursor = AliveCursor | FinishedCursor;
 
 const textOf = (position: ListCursor): string =>
-  position.part === 'alive' ? `a:${position.seq}:${position.queuedSeq}` : `f:${position.seq}:${position.queuedSeq}:${position.finishedSeq}`;
+  position.part === 'alive'
+    ? `a:${position.seq}:${position.queuedSeq}`
+    : `f:${position.seq}:${position.queuedSeq}:${position.finishedSeq}`;
 
 function parsePlace(place: string | null, last: number): ListCursor {
   if (place === null) return { part: 'alive', seq: 0, queuedSeq: last };
   const [part, ...numbers] = place.split(':');
-  const [seq = Number.NaN, queuedSeq = Number.NaN, finishedSeq = Number.NaN] = numbers.map((text) => (/^\d{1,16}$/.test(text) ? Number(text) : Number.NaN));
-  if (part === 'a' && numbers.length === 2 && [seq, queuedSeq].every(Number.isSafeInteger)) return { part: 'alive', seq, queuedSeq };
-  if (part === 'f' && numbers.length === 3 && [seq, queuedSeq, finishedSeq].every(Number.isSafeInteger))
+  const [seq = Number.NaN, queuedSeq = Number.NaN, finishedSeq = Number.NaN] = numbers.map(
+    (text) => (/^\d{1,16}$/.test(text) ? Number(text) : Number.NaN),
+  );
+  if (part === 'a' && numbers.length === 2 && [seq, queuedSeq].every(Number.isSafeInteger))
+    return { part: 'alive', seq, queuedSeq };
+  if (
+    part === 'f' &&
+    numbers.length === 3 &&
+    [seq, queuedSeq, finishedSeq].every(Number.isSafeInteger)
+  )
     return { part: 'finished', seq, queuedSeq, finishedSeq };
   throw madeUp(place);
 }

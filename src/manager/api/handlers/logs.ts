@@ -1,7 +1,12 @@
 import { bytesOf, type Written, writtenBehind } from '../../../client/written.js';
 import { findTask } from '../../../cluster/rules/views.js';
 import { taskId } from '../../../cluster/words/ids.js';
-import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../cluster/words/model.js';
+import {
+  type Attempt,
+  type AttemptResult,
+  FINISHED,
+  type Task,
+} from '../../../cluster/words/model.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogAnswer, LogPage, LogPlace } from '../../../protocol/log-schemas.js';
 import { hasJoined } from '../../members/book.js';
@@ -19,7 +24,10 @@ const RELAY_MS = 1500;
 const AGAIN_MS = 1000;
 const NOTHING: Written = { output: '', outputTurns: [], outputBase64: null };
 
-/** A piece of the output of one attempt. `to` is the beginning of the next piece, or null at the end. */
+/**
+ * A piece of the output of one attempt. `to` is the beginning of the next piece, or null at the
+ * end.
+ */
 interface Piece {
   readonly written: Written;
   readonly from: number;
@@ -28,14 +36,18 @@ interface Piece {
 }
 
 /**
- * Serves the output of tasks. The last part of the last attempt's output is in the state. The manager asks the worker for the rest, over the line between them. So a
- * reader can continue without a leader.
+ * Serves the output of tasks. The last part of the last attempt's output is in the state. The
+ * manager asks the worker for the rest, over the line between them. So a reader can continue
+ * without a leader.
  */
 export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> {
   const { replica, clock } = options;
   let readers = 0;
 
-  /** Returns the task from the local state, unless the reader has already seen a later attempt on another manager. */
+  /**
+   * Returns the task from the local state, unless the reader has already seen a later attempt on
+   * another manager.
+   */
   const taskAt = async (id: string, { epoch, from }: LogPlace): Promise<Task> => {
     if (replica.isStopping) throw stoppingError();
     const known = findTask(replica.state, taskId(id), replica.finished);
@@ -44,7 +56,12 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
     return taskOf(replica, id);
   };
 
-  const read = async (id: string, first: LogPlace, waitMs: number, context: CallContext): Promise<LogPage> => {
+  const read = async (
+    id: string,
+    first: LogPlace,
+    waitMs: number,
+    context: CallContext,
+  ): Promise<LogPage> => {
     const untilMs = clock.nowMs() + waitMs;
     const left = (): number => (context.signal.aborted ? 0 : Math.max(0, untilMs - clock.nowMs()));
     let place = first;
@@ -52,26 +69,44 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
       const task = await taskAt(id, place);
       const attempt = task.attempts.find(({ epoch }) => epoch >= place.epoch);
       if (attempt === undefined) place = { epoch: place.epoch, from: 0 };
-      if (attempt === undefined && FINISHED.has(task.state)) return pageOf(task, null, { written: NOTHING, from: 0, to: null, missing: null }, null);
+      if (attempt === undefined && FINISHED.has(task.state))
+        return pageOf(task, null, { written: NOTHING, from: 0, to: null, missing: null }, null);
       if (attempt !== undefined) {
         const { epoch } = attempt;
         if (epoch !== place.epoch) place = { epoch, from: 0 };
         const piece = await pieceOf(options, task, attempt, place.from, left(), context);
         const isLast = FINISHED.has(task.state) && epoch === task.epoch;
-        const next = piece.to !== null ? { epoch, from: piece.to } : isLast ? null : { epoch: epoch + 1, from: 0 };
-        if (piece.written.output !== '' || piece.missing !== null || next === null) return pageOf(task, attempt, piece, next);
+        const next =
+          piece.to !== null
+            ? { epoch, from: piece.to }
+            : isLast
+              ? null
+              : { epoch: epoch + 1, from: 0 };
+        if (piece.written.output !== '' || piece.missing !== null || next === null)
+          return pageOf(task, attempt, piece, next);
         place = next;
         if (piece.to === null) continue;
       }
       const leftMs = left();
-      if (leftMs === 0) return pageOf(task, attempt ?? null, { written: NOTHING, from: place.from, to: null, missing: null }, place);
+      if (leftMs === 0)
+        return pageOf(
+          task,
+          attempt ?? null,
+          { written: NOTHING, from: place.from, to: null, missing: null },
+          place,
+        );
       await replica.waiters.attempts.wait(taskId(id), Math.min(leftMs, AGAIN_MS), context.signal);
     }
   };
 
   return {
     getLog: async ({ params: { id }, query }, context) => {
-      if (readers >= READERS_MAX) throw new QuorateError('overloaded', `this manager has ${READERS_MAX} readers of logs already: ask another one`, 1000);
+      if (readers >= READERS_MAX)
+        throw new QuorateError(
+          'overloaded',
+          `this manager has ${READERS_MAX} readers of logs already: ask another one`,
+          1000,
+        );
       readers += 1;
       try {
         await untilConsistent(replica, query.consistency);
@@ -85,7 +120,12 @@ export function logHandlers(options: HandlersOptions): Pick<Handlers, 'getLog'> 
   };
 }
 
-const pageOf = ({ state }: Task, attempt: Attempt | null, { written, from, missing }: Piece, next: LogPlace | null): LogPage => ({
+const pageOf = (
+  { state }: Task,
+  attempt: Attempt | null,
+  { written, from, missing }: Piece,
+  next: LogPlace | null,
+): LogPage => ({
   state,
   attempt: attempt?.attempt ?? 0,
   epoch: attempt?.epoch ?? 0,
@@ -96,7 +136,14 @@ const pageOf = ({ state }: Task, attempt: Attempt | null, { written, from, missi
   next,
 });
 
-async function pieceOf(options: HandlersOptions, task: Task, attempt: Attempt, from: number, waitMs: number, context: CallContext): Promise<Piece> {
+async function pieceOf(
+  options: HandlersOptions,
+  task: Task,
+  attempt: Attempt,
+  from: number,
+  waitMs: number,
+  context: CallContext,
+): Promise<Piece> {
   const { end, nodeId, startedAtMs } = attempt;
   const result = resultOf(task, attempt);
   if (result !== null && (from < 0 || from >= result.outputFrom)) return endOf(result, from, null);
@@ -104,7 +151,14 @@ async function pieceOf(options: HandlersOptions, task: Task, attempt: Attempt, f
   const nothing = { written: NOTHING, from: begin, to: begin, missing: null };
   // The worker may not know the attempt yet.
   if (end === null && startedAtMs === null) return nothing;
-  const answer = await ask(options, task.spec.id, attempt, from, end === null ? waitMs : 0, context);
+  const answer = await ask(
+    options,
+    task.spec.id,
+    attempt,
+    from,
+    end === null ? waitMs : 0,
+    context,
+  );
   if (typeof answer === 'string') {
     const missing = `node ${nodeId} does not answer: the output of attempt ${attempt.attempt} is not available now`;
     if (result !== null) return endOf(result, from, missing);
@@ -118,21 +172,42 @@ async function pieceOf(options: HandlersOptions, task: Task, attempt: Attempt, f
   }
   if (result !== null) return endOf(result, from, null);
   if (answer === null && end !== null && task.spec.run.type !== 'handler')
-    return { ...nothing, to: null, missing: `node ${nodeId} has no output of attempt ${attempt.attempt} any more` };
+    return {
+      ...nothing,
+      to: null,
+      missing: `node ${nodeId} has no output of attempt ${attempt.attempt} any more`,
+    };
   return { ...nothing, to: end !== null || answer?.over === true ? null : begin };
 }
 
-/** Returns the result with the output of the attempt that finished the task. Returns null for other attempts, and without an output. */
+/**
+ * Returns the result with the output of the attempt that finished the task. Returns null for other
+ * attempts, and without an output.
+ */
 function resultOf(task: Task, { epoch }: Attempt): AttemptResult | null {
   const { result, state } = task;
   if (result === null || epoch !== task.epoch) return null;
-  return state === 'succeeded' || result.output !== '' || result.exitCode !== null || result.signal !== null ? result : null;
+  return state === 'succeeded' ||
+    result.output !== '' ||
+    result.exitCode !== null ||
+    result.signal !== null
+    ? result
+    : null;
 }
 
-function endOf({ outputFrom, output, outputTurns, outputBase64 }: AttemptResult, from: number, missing: string | null): Piece {
+function endOf(
+  { outputFrom, output, outputTurns, outputBase64 }: AttemptResult,
+  from: number,
+  missing: string | null,
+): Piece {
   const { length } = bytesOf({ output, outputTurns, outputBase64 });
   const skipped = Math.max(0, from < 0 ? length + from : from - outputFrom);
-  return { written: writtenBehind({ output, outputTurns, outputBase64 }, skipped), from: outputFrom + skipped, to: null, missing };
+  return {
+    written: writtenBehind({ output, outputTurns, outputBase64 }, skipped),
+    from: outputFrom + skipped,
+    to: null,
+    missing,
+  };
 }
 
 /** Asks the worker, or another manager that has a line to it. */
@@ -150,14 +225,28 @@ async function ask(
   for (const manager of replica.members.book.managers) {
     if (manager.id === config.serverId || !hasJoined(manager) || signal.aborted) continue;
     const leftMs = Math.max(0, Math.floor(untilMs - clock.nowMs()));
-    const input = { params: { id }, query: { epoch, from, waitMs: leftMs, consistency: 'stale' as const }, body: null };
-    const limits = { timeoutMs: leftMs + RELAY_MS, forwarded: true, authorization: caller?.authorization ?? null, signal };
+    const input = {
+      params: { id },
+      query: { epoch, from, waitMs: leftMs, consistency: 'stale' as const },
+      body: null,
+    };
+    const limits = {
+      timeoutMs: leftMs + RELAY_MS,
+      forwarded: true,
+      authorization: caller?.authorization ?? null,
+      signal,
+    };
     const result = await call.call(manager.api, 'getLog', input, limits);
     if (result.kind !== 'ok' || result.answer.missing !== null) continue;
     const { epoch: of, from: begin, next, output, outputTurns, outputBase64 } = result.answer;
     if (of !== epoch) return { ...NOTHING, from: 0, to: 0, over: true };
     const written = { output, outputTurns, outputBase64 };
-    return { ...written, from: begin, to: begin + bytesOf(written).length, over: next?.epoch !== epoch };
+    return {
+      ...written,
+      from: begin,
+      to: begin + bytesOf(written).length,
+      over: next?.epoch !== epoch,
+    };
   }
   return 'unconnected';
 }

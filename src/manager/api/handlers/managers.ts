@@ -2,9 +2,23 @@ import type { ManagerVerb } from '../../../cluster/words/change-types.js';
 import type { Status } from '../../../../raft/raft-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
-import { type AddressBook, bookOf, entryNamed, hasJoined, type ManagerEntry } from '../../members/book.js';
+import {
+  type AddressBook,
+  bookOf,
+  entryNamed,
+  hasJoined,
+  type ManagerEntry,
+} from '../../members/book.js';
 import { eraText } from '../../../protocol/era.js';
-import { join, refusalToStop, moveDisconnected, type MembershipRequest, type ProbedFacts, remove, setVotes } from '../../members/requests.js';
+import {
+  join,
+  refusalToStop,
+  moveDisconnected,
+  type MembershipRequest,
+  type ProbedFacts,
+  remove,
+  setVotes,
+} from '../../members/requests.js';
 import { probeVoters } from '../../replica/readiness.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
@@ -13,21 +27,47 @@ import { proposeOne } from './outcomes.js';
 
 export type ManagerHandlers = Pick<
   Handlers,
-  'getManager' | 'listManagers' | 'joinCluster' | 'removeManager' | 'promoteManager' | 'demoteManager' | 'moveManager' | 'transferLeadership' | 'mayStopManager'
+  | 'getManager'
+  | 'listManagers'
+  | 'joinCluster'
+  | 'removeManager'
+  | 'promoteManager'
+  | 'demoteManager'
+  | 'moveManager'
+  | 'transferLeadership'
+  | 'mayStopManager'
 >;
 
 /** The routes for managers. The leader answers them. */
 export function managerHandlers({ replica, version, clock }: HandlersOptions): ManagerHandlers {
   const { config, members, membership } = replica;
   const book = (): AddressBook => bookOf(replica.status().configuration);
-  /** Managers are not part of the state, so the request is written to the record of changes before it is carried out. */
+  /**
+   * Managers are not part of the state, so the request is written to the record of changes before
+   * it is carried out.
+   */
   const record = async (verb: ManagerVerb, id: string, { caller }: CallContext): Promise<void> => {
-    if (book().votersWanted === 0) await proposeOne(replica, { type: 'note', verb, kind: 'manager', id }, caller);
+    if (book().votersWanted === 0)
+      await proposeOne(replica, { type: 'note', verb, kind: 'manager', id }, caller);
   };
-  const ordered = async (verb: ManagerVerb, id: string, order: MembershipRequest<ProbedFacts>, context: CallContext): Promise<ManagerView> => {
+  const ordered = async (
+    verb: ManagerVerb,
+    id: string,
+    order: MembershipRequest<ProbedFacts>,
+    context: CallContext,
+  ): Promise<ManagerView> => {
     await record(verb, id, context);
-    const facts = await probeVoters(replica, clock, (probed) => order(replica.status().configuration, probed).code !== 'refused');
-    return viewOf(replica, replica.status(), book(), await membership.request((configuration) => order(configuration, facts)));
+    const facts = await probeVoters(
+      replica,
+      clock,
+      (probed) => order(replica.status().configuration, probed).code !== 'refused',
+    );
+    return viewOf(
+      replica,
+      replica.status(),
+      book(),
+      await membership.request((configuration) => order(configuration, facts)),
+    );
   };
   const named = (name: string): ManagerEntry => {
     const entry = entryNamed(book(), name);
@@ -65,23 +105,41 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
     },
 
     joinCluster: async ({ body: { clusterId, ...request } }, { caller }) => {
-      if (clusterId !== config.clusterId) throw new QuorateError('wrongCluster', `this is cluster ${config.clusterId}, not ${clusterId}`);
+      if (clusterId !== config.clusterId)
+        throw new QuorateError(
+          'wrongCluster',
+          `this is cluster ${config.clusterId}, not ${clusterId}`,
+        );
       const holder = entryNamed(book(), request.name);
-      if (caller?.role === null && (holder === null || (hasJoined(holder) && holder.key !== request.key)))
-        throw new QuorateError('tokenMissing', `${request.name} is not one of the expected managers: it needs a token with the role manager (--token-file)`);
+      if (
+        caller?.role === null &&
+        (holder === null || (hasJoined(holder) && holder.key !== request.key))
+      )
+        throw new QuorateError(
+          'tokenMissing',
+          `${request.name} is not one of the expected managers: it needs a token with the role manager (--token-file)`,
+        );
       const { id } = await membership.request(join(request, config.replaceAfterMs));
       const { configuration, configurationIndex } = replica.status();
       return { serverId: id, book: { index: configurationIndex, text: configuration.book } };
     },
 
-    removeManager: ({ params: { id } }, context) => ordered('removeManager', id, remove(id), context),
-    promoteManager: ({ params: { id } }, context) => ordered('promoteManager', id, setVotes(id, true), context),
-    demoteManager: ({ params: { id } }, context) => ordered('demoteManager', id, setVotes(id, false), context),
-    moveManager: ({ params: { id }, body }, context) => ordered('moveManager', id, moveDisconnected(id, body), context),
+    removeManager: ({ params: { id } }, context) =>
+      ordered('removeManager', id, remove(id), context),
+    promoteManager: ({ params: { id } }, context) =>
+      ordered('promoteManager', id, setVotes(id, true), context),
+    demoteManager: ({ params: { id } }, context) =>
+      ordered('demoteManager', id, setVotes(id, false), context),
+    moveManager: ({ params: { id }, body }, context) =>
+      ordered('moveManager', id, moveDisconnected(id, body), context),
 
     transferLeadership: async ({ params }, context) => {
       const entry = named(params.id);
-      if (entry.witness) throw new QuorateError('invalidRequest', `${entry.name} is a witness: it stores no tasks, so it never leads`);
+      if (entry.witness)
+        throw new QuorateError(
+          'invalidRequest',
+          `${entry.name} is a witness: it stores no tasks, so it never leads`,
+        );
       await record('transferLeadership', params.id, context);
       if (!(await replica.transferTo(entry.id)))
         throw new QuorateError(
@@ -94,14 +152,22 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
     mayStopManager: async ({ params }) => {
       named(params.id);
-      const decide = (facts: ProbedFacts) => refusalToStop(replica.status().configuration, params.id, facts);
+      const decide = (facts: ProbedFacts) =>
+        refusalToStop(replica.status().configuration, params.id, facts);
       const refusal = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
-      return refusal === null ? { ok: true, code: null, reason: null } : { ok: false, code: refusal.reason, reason: refusal.text };
+      return refusal === null
+        ? { ok: true, code: null, reason: null }
+        : { ok: false, code: refusal.reason, reason: refusal.text };
     },
   };
 }
 
-function viewOf(replica: Replica, status: Status, { managers }: AddressBook, entry: ManagerEntry): ManagerView {
+function viewOf(
+  replica: Replica,
+  status: Status,
+  { managers }: AddressBook,
+  entry: ManagerEntry,
+): ManagerView {
   const { id, name, peer, api, labels } = entry;
   const progress = status.progress.find(({ server }) => server === id);
   const self = id === status.id;
@@ -112,12 +178,20 @@ function viewOf(replica: Replica, status: Status, { managers }: AddressBook, ent
     api,
     labels,
     role: roleOf(status, managers, entry),
-    behind: self ? 0 : progress === undefined ? null : Math.max(0, status.lastIndex - progress.match),
+    behind: self
+      ? 0
+      : progress === undefined
+        ? null
+        : Math.max(0, status.lastIndex - progress.match),
     silentMs: Math.round(replica.membership.facts.silentMs(id)),
   };
 }
 
-function roleOf({ id: self, configuration: { voters } }: Status, managers: readonly ManagerEntry[], entry: ManagerEntry): ManagerView['role'] {
+function roleOf(
+  { id: self, configuration: { voters } }: Status,
+  managers: readonly ManagerEntry[],
+  entry: ManagerEntry,
+): ManagerView['role'] {
   if (!hasJoined(entry)) return 'expected';
   if (managers.some(({ replaces }) => replaces === entry.id)) return 'replaced';
   if (entry.id === self) return 'leader';

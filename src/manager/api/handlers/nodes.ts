@@ -11,7 +11,10 @@ import { nameOf, proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, nodeOf, PAGE_DEFAULT } from './reads.js';
 import { nodeNotFound } from './refusals.js';
 
-type NodeHandlers = Pick<Handlers, 'listNodes' | 'getNode' | 'drainNode' | 'undrainNode' | 'removeNode'>;
+type NodeHandlers = Pick<
+  Handlers,
+  'listNodes' | 'getNode' | 'drainNode' | 'undrainNode' | 'removeNode'
+>;
 
 export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers {
   /** Only the leader knows which workers are busy. */
@@ -21,12 +24,21 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
     return {
       ...nodeWithDates(nodeView(node), replica.state.stretches),
       joinToken: token === undefined ? null : { id: token.id, name: token.name },
-      busyMs: leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
+      busyMs:
+        leadership === null ? null : leadership.busy.busyMs(node.id, node.session, clock.nowMs()),
     };
   };
 
-  const setDraining = async (id: string, draining: boolean, caller: Caller | null | undefined): Promise<NodeView> => {
-    const outcome = await proposeOne(replica, { type: 'setDraining', nodeId: toNodeId(id), draining }, caller);
+  const setDraining = async (
+    id: string,
+    draining: boolean,
+    caller: Caller | null | undefined,
+  ): Promise<NodeView> => {
+    const outcome = await proposeOne(
+      replica,
+      { type: 'setDraining', nodeId: toNodeId(id), draining },
+      caller,
+    );
     if (outcome.code === 'nodeNotFound') throw nodeNotFound(id);
     if (outcome.code !== 'ok') throw unexpected(outcome);
     return viewOf(nodeOf(replica, id));
@@ -40,7 +52,11 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
       const after = nodeAt(placeOf(replica, query.cursor));
       const ids = [...state.nodes.keys()].filter((id) => after === null || id > after).sort();
       const nodes = ids.slice(0, limit).map((id) => viewOf(state.nodes.get(id) as NodeEntry));
-      return { nodes, cursor: cursorAt(replica, ids.length > limit ? `${NODE_PLACE}${ids[limit - 1]}` : null), revision: state.revision };
+      return {
+        nodes,
+        cursor: cursorAt(replica, ids.length > limit ? `${NODE_PLACE}${ids[limit - 1]}` : null),
+        revision: state.revision,
+      };
     },
 
     getNode: async ({ params, query }) => {
@@ -55,7 +71,15 @@ export function nodeHandlers({ replica, clock }: HandlersOptions): NodeHandlers 
 
     removeNode: async ({ params }, { caller }) => {
       const nodeId = toNodeId(params.id);
-      const outcome = (await replica.propose([...leadershipOf(replica).returnUnsent(nodeId), { type: 'removeNode', nodeId, by: nameOf(caller) }], 256)).at(-1);
+      const outcome = (
+        await replica.propose(
+          [
+            ...leadershipOf(replica).returnUnsent(nodeId),
+            { type: 'removeNode', nodeId, by: nameOf(caller) },
+          ],
+          256,
+        )
+      ).at(-1);
       if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
       if (outcome?.code !== 'ok') throw unexpected(outcome);
       return { revision: outcome.revision };

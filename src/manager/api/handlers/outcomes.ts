@@ -7,10 +7,21 @@ import type { Caller } from '../access/roles.js';
 /** The name of the caller in the record of changes. */
 export const nameOf = (caller: Caller | null | undefined): string => caller?.name ?? ANYBODY_NAME;
 
-/** Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not cover the command's target. */
-export async function proposeOne(replica: Replica, command: Command, caller: Caller | null | undefined, bytes = 256): Promise<Outcome> {
+/**
+ * Proposes one command for a caller, and returns its outcome. Rejects if the caller's role does not
+ * cover the command's target.
+ */
+export async function proposeOne(
+  replica: Replica,
+  command: Command,
+  caller: Caller | null | undefined,
+  bytes = 256,
+): Promise<Outcome> {
   const restriction = caller?.role === 'submit' ? ({ handlersOnly: true } as const) : {};
-  const [outcome] = await replica.propose([{ ...command, ...restriction, by: nameOf(caller) }], bytes);
+  const [outcome] = await replica.propose(
+    [{ ...command, ...restriction, by: nameOf(caller) }],
+    bytes,
+  );
   if (outcome === undefined) throw unexpected(outcome);
   if (outcome.code === 'permissionDenied')
     throw new QuorateError(
@@ -21,4 +32,5 @@ export async function proposeOne(replica: Replica, command: Command, caller: Cal
 }
 
 /** The error for an outcome that the command cannot have. */
-export const unexpected = (outcome: Outcome | undefined): QuorateError => new QuorateError('internal', `unexpected outcome ${JSON.stringify(outcome ?? null)}`);
+export const unexpected = (outcome: Outcome | undefined): QuorateError =>
+  new QuorateError('internal', `unexpected outcome ${JSON.stringify(outcome ?? null)}`);

@@ -6,14 +6,22 @@ import type { ClusterState, FinishedLookup } from '../../../cluster/state/state.
 import type { Task } from '../../../cluster/words/model.js';
 import { STARTS_MIN, similarityKey, type Run, type Runs } from '../../../scheduler/estimate.js';
 
-/** How many packs are read for all waiting tasks, and at most again for the task in question. PERF: a pack takes some 200 us. */
+/**
+ * How many packs are read for all waiting tasks, and at most again for the task in question. PERF:
+ * a pack takes some 200 us.
+ */
 const PACKS_READ = 20;
 
 /**
- * Returns the latest runs of running and finished tasks, grouped by similarity. Records are in the order in which their tasks ended. So all runs that started after the
- * end of the oldest record read are known. Earlier runs are left out, because they would be incomplete.
+ * Returns the latest runs of running and finished tasks, grouped by similarity. Records are in the
+ * order in which their tasks ended. So all runs that started after the end of the oldest record
+ * read are known. Earlier runs are left out, because they would be incomplete.
  */
-export function runsOf({ finished, nodes }: ClusterState, lookup: FinishedLookup, wanted: Task): Runs {
+export function runsOf(
+  { finished, nodes }: ClusterState,
+  lookup: FinishedLookup,
+  wanted: Task,
+): Runs {
   const runs = new Map<string, Run[]>();
   const add = (like: string, task: Task): void => {
     let known = runs.get(like);
@@ -23,7 +31,11 @@ export function runsOf({ finished, nodes }: ClusterState, lookup: FinishedLookup
     }
     let waitedFromMs = Math.max(task.submittedAtMs, dueAtMs(task));
     for (const { assignedAtMs, endedAtMs } of task.attempts) {
-      known.push({ waitedFromMs: Math.min(waitedFromMs, assignedAtMs), startedMs: assignedAtMs, endedMs: endedAtMs });
+      known.push({
+        waitedFromMs: Math.min(waitedFromMs, assignedAtMs),
+        startedMs: assignedAtMs,
+        endedMs: endedAtMs,
+      });
       waitedFromMs = endedAtMs ?? assignedAtMs;
     }
   };
@@ -45,12 +57,14 @@ export function runsOf({ finished, nodes }: ClusterState, lookup: FinishedLookup
   const { heads, forgottenHeads } = finished;
   let at = heads.length - 1;
   const sinceOf = (): number => (at < forgottenHeads ? 0 : (heads[at] as PackHead).untilMs);
-  for (let packs = 0; at >= forgottenHeads && packs < PACKS_READ; at--, packs++) read(heads[at] as PackHead, null);
+  for (let packs = 0; at >= forgottenHeads && packs < PACKS_READ; at--, packs++)
+    read(heads[at] as PackHead, null);
   const sinceMs = sinceOf();
   const { run } = wanted.spec;
   const mark = run.type === 'handler' ? handlerMark(run.name) : null;
   const ours = similarityKey(wanted.spec);
-  const enough = (): boolean => (runs.get(ours) ?? []).filter(({ startedMs }) => startedMs >= sinceOf()).length >= STARTS_MIN;
+  const enough = (): boolean =>
+    (runs.get(ours) ?? []).filter(({ startedMs }) => startedMs >= sinceOf()).length >= STARTS_MIN;
   for (let packs = 0; at >= forgottenHeads && packs < PACKS_READ && !enough(); at--) {
     const head = heads[at] as PackHead;
     if (mark !== null && !holdsMark(head, mark)) continue;

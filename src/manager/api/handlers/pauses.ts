@@ -8,15 +8,24 @@ import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 
 export const pausesOf = ({ paused, stretches }: ClusterState): PausesAnswer['paused'] =>
-  [...paused].map(([name, sinceMs]) => ({ handler: name === EVERYTHING ? null : name, sinceMs: dateOf(stretches, sinceMs) }));
+  [...paused].map(([name, sinceMs]) => ({
+    handler: name === EVERYTHING ? null : name,
+    sinceMs: dateOf(stretches, sinceMs),
+  }));
 
 export function pauseHandlers({ replica }: HandlersOptions): Pick<Handlers, 'pause' | 'resume'> {
   const change =
     (type: 'pause' | 'resume') =>
-    async ({ body: { handler } }: { readonly body: { readonly handler?: string } }, { caller }: CallContext): Promise<PausesAnswer> => {
+    async (
+      { body: { handler } }: { readonly body: { readonly handler?: string } },
+      { caller }: CallContext,
+    ): Promise<PausesAnswer> => {
       const outcome = await proposeOne(replica, { type, handler: handler ?? null }, caller);
       if (outcome.code === 'tooManyPauses')
-        throw new QuorateError('tooManyPauses', `handler ${handler}: too many handlers are paused already; pause everything, or resume some`);
+        throw new QuorateError(
+          'tooManyPauses',
+          `handler ${handler}: too many handlers are paused already; pause everything, or resume some`,
+        );
       if (outcome.code !== 'ok') throw unexpected(outcome);
       return { paused: pausesOf(replica.state) };
     };

@@ -12,13 +12,22 @@ import { nodeNotFound, taskNotFound } from './refusals.js';
 export const PAGE_DEFAULT = 100;
 
 /** Waits until the local state can answer a read with this consistency. */
-export function untilConsistent(replica: Replica, consistency: 'linearizable' | 'stale' | undefined): Promise<void> | undefined {
-  // A stale answer can be old, but not wrong. A damaged or partly replaced state could miss tasks that exist.
-  return consistency === 'stale' && replica.repair === null && !replica.isReplacing ? undefined : replica.read();
+export function untilConsistent(
+  replica: Replica,
+  consistency: 'linearizable' | 'stale' | undefined,
+): Promise<void> | undefined {
+  // A stale answer can be old, but not wrong. A damaged or partly replaced state could miss tasks
+  // that exist.
+  return consistency === 'stale' && replica.repair === null && !replica.isReplacing
+    ? undefined
+    : replica.read();
 }
 
 /** The cluster of this manager and its era. */
-export const clusterMarkOf = ({ config, members }: Replica): ClusterMark => ({ id: config.clusterId, era: eraText(members.book.era) });
+export const clusterMarkOf = ({ config, members }: Replica): ClusterMark => ({
+  id: config.clusterId,
+  era: eraText(members.book.era),
+});
 
 /** Returns the leadership, or throws. A new leader has it one round trip after its election. */
 export function leadershipOf(replica: Replica): Leadership {

@@ -12,7 +12,10 @@ const ITEM_OVERHEAD = 64;
 
 type Reported = CallInput<'reportNode'>['body']['items'][number];
 
-/** Splits a report into commands. A value that cannot be stored (too deep, too large, 1e999) is dropped, and the error of the result says so. */
+/**
+ * Splits a report into commands. A value that cannot be stored (too deep, too large, 1e999) is
+ * dropped, and the error of the result says so.
+ */
 export function reportPieces(
   items: readonly Reported[],
   valueBytesMax: number,
@@ -26,12 +29,19 @@ export function reportPieces(
     let kept: ReportItem;
     const id = toTaskId(item.taskId);
     const ofEpoch = epoch(item.epoch);
-    if (item.state === 'running') kept = { taskId: id, epoch: ofEpoch, state: item.state, progress: item.progress };
+    if (item.state === 'running')
+      kept = { taskId: id, epoch: ofEpoch, state: item.state, progress: item.progress };
     else {
       const valueBytes = measureJson(item.result?.value ?? null, JSON_DEPTH_MAX);
-      const result = item.result === undefined ? NO_RESULT : allowed(wholeResult(item.result, valueBytes, valueBytesMax));
+      const result =
+        item.result === undefined
+          ? NO_RESULT
+          : allowed(wholeResult(item.result, valueBytes, valueBytesMax));
       kept = { taskId: id, epoch: ofEpoch, state: item.state, result };
-      bytes += result.output.length + (result.error?.length ?? 0) + (result.value === null ? 0 : valueBytes);
+      bytes +=
+        result.output.length +
+        (result.error?.length ?? 0) +
+        (result.value === null ? 0 : valueBytes);
       for (const { message } of result.thrown) bytes += ITEM_OVERHEAD + message.length;
     }
     if (piece.items.length > 0 && piece.bytes + bytes > PIECE_BYTES_MAX) {
@@ -44,9 +54,20 @@ export function reportPieces(
   return pieces;
 }
 
-function wholeResult(said: NonNullable<Exclude<Reported, { state: 'running' }>['result']>, valueBytes: number, valueBytesMax: number): AttemptResult {
+function wholeResult(
+  said: NonNullable<Exclude<Reported, { state: 'running' }>['result']>,
+  valueBytes: number,
+  valueBytesMax: number,
+): AttemptResult {
   const result: AttemptResult = fieldsOf<AttemptResult>(NO_RESULT, said as Partial<AttemptResult>);
   if (valueBytes >= 0 && !largerThan(result.value, valueBytes, valueBytesMax)) return result;
-  const why = valueBytes < 0 ? `nests deeper than ${JSON_DEPTH_MAX} levels or holds a number too large for JSON` : `is larger than ${valueBytesMax} bytes`;
-  return { ...result, value: null, error: result.error ?? `the value of this result was dropped: it ${why}` };
+  const why =
+    valueBytes < 0
+      ? `nests deeper than ${JSON_DEPTH_MAX} levels or holds a number too large for JSON`
+      : `is larger than ${valueBytesMax} bytes`;
+  return {
+    ...result,
+    value: null,
+    error: result.error ?? `the value of this result was dropped: it ${why}`,
+  };
 }

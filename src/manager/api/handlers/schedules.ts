@@ -20,7 +20,15 @@ import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
 import { scheduleNotFound, stateFullError } from './refusals.js';
 import { checked, specOf } from './submit.js';
 
-type ScheduleHandlers = Pick<Handlers, 'listSchedules' | 'getSchedule' | 'putSchedule' | 'removeSchedule' | 'pauseSchedule' | 'resumeSchedule'>;
+type ScheduleHandlers = Pick<
+  Handlers,
+  | 'listSchedules'
+  | 'getSchedule'
+  | 'putSchedule'
+  | 'removeSchedule'
+  | 'pauseSchedule'
+  | 'resumeSchedule'
+>;
 type Ok = Extract<Outcome, { code: 'ok' }>;
 
 /** How many due times are shown for a single schedule. */
@@ -37,7 +45,12 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
   };
 
   /** Calls `command` before each try, because it depends on the current state. */
-  const change = async (id: string, caller: Caller | null | undefined, bytes: number, command: () => Command): Promise<Ok> => {
+  const change = async (
+    id: string,
+    caller: Caller | null | undefined,
+    bytes: number,
+    command: () => Command,
+  ): Promise<Ok> => {
     for (let tries = 1; ; tries++) {
       const outcome = await proposeOne(replica, command(), caller, bytes);
       if (outcome.code === 'ok') return outcome;
@@ -52,10 +65,16 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
     listSchedules: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const limit = query.limit ?? PAGE_DEFAULT;
-      const found = firstAfter(replica.state.schedules.values(), idAt(placeOf(replica, query.cursor)), limit + 1);
+      const found = firstAfter(
+        replica.state.schedules.values(),
+        idAt(placeOf(replica, query.cursor)),
+        limit + 1,
+      );
       const schedules = found.slice(0, limit);
       return {
-        schedules: schedules.map((schedule) => viewOf(replica.state.stretches, schedule, 1, caller)),
+        schedules: schedules.map((schedule) =>
+          viewOf(replica.state.stretches, schedule, 1, caller),
+        ),
         cursor: cursorAt(replica, found.length > limit ? `${PLACE}${schedules.at(-1)?.id}` : null),
         revision: replica.state.revision,
       };
@@ -71,7 +90,12 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       const timetable = timetableOf(body);
       const { overlap = 'allow', missed = 'one' } = body;
       const request = requestOf(body);
-      const bytes = checked({ replica, taskBytesMax: config.limits.taskBytesMax }, request, id as string as TaskId, caller);
+      const bytes = checked(
+        { replica, taskBytesMax: config.limits.taskBytesMax },
+        request,
+        id as string as TaskId,
+        caller,
+      );
       if (typeof bytes !== 'number') throw new QuorateError(bytes.code, bytes.detail);
       const task = specOf(replica, request, '' as TaskId, caller);
       await change(id, caller, bytes + SMALL, () => ({
@@ -83,12 +107,18 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
     },
 
     removeSchedule: async ({ params }, { caller }) => {
-      const { revision } = await change(params.id, caller, SMALL, () => ({ type: 'removeSchedule', id: scheduleId(params.id) }));
+      const { revision } = await change(params.id, caller, SMALL, () => ({
+        type: 'removeSchedule',
+        id: scheduleId(params.id),
+      }));
       return { revision };
     },
 
     pauseSchedule: async ({ params }, { caller }) => {
-      await change(params.id, caller, SMALL, () => ({ type: 'pauseSchedule', id: scheduleId(params.id) }));
+      await change(params.id, caller, SMALL, () => ({
+        type: 'pauseSchedule',
+        id: scheduleId(params.id),
+      }));
       return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
 
@@ -96,15 +126,25 @@ export function scheduleHandlers({ replica, config }: HandlersOptions): Schedule
       await change(params.id, caller, SMALL, () => {
         const { id, revision, timetable, dueAtMs, lastDueMs } = scheduleOf(params.id);
         // The clock may have been set back, but the last due time must not repeat.
-        const nowMs = Math.max(lastDueMs ?? 0, dueTime(timetable, replica.state.stretches, leadershipOf(replica).time.nowMs()));
-        return { type: 'resumeSchedule', id, revision, dueAtMs: dueAtMs === null ? null : checkTimetable(() => nextDue(timetable, nowMs, dueAtMs)) };
+        const nowMs = Math.max(
+          lastDueMs ?? 0,
+          dueTime(timetable, replica.state.stretches, leadershipOf(replica).time.nowMs()),
+        );
+        return {
+          type: 'resumeSchedule',
+          id,
+          revision,
+          dueAtMs:
+            dueAtMs === null ? null : checkTimetable(() => nextDue(timetable, nowMs, dueAtMs)),
+        };
       });
       return viewOf(replica.state.stretches, scheduleOf(params.id), NEXT_SHOWN, caller);
     },
   };
 }
 
-const wrong = (field: string, text: string): QuorateError => new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
+const wrong = (field: string, text: string): QuorateError =>
+  new QuorateError('invalidRequest', `schedule.${field}: ${text}`);
 
 /** Turns a TimetableError into an error for the caller. */
 function checkTimetable<Value>(work: () => Value): Value {
@@ -117,13 +157,25 @@ function checkTimetable<Value>(work: () => Value): Value {
 
 function timetableOf({ cron, timeZone, every, at }: ScheduleBody): Timetable {
   const given = [cron, every, at].filter((each) => each !== undefined).length;
-  if (given !== 1) throw wrong('cron', `give one of cron, every and at, not ${given === 0 ? 'none' : 'several'} of them`);
+  if (given !== 1)
+    throw wrong(
+      'cron',
+      `give one of cron, every and at, not ${given === 0 ? 'none' : 'several'} of them`,
+    );
   if (timeZone !== undefined && cron === undefined)
-    throw wrong('timeZone', 'it can only be used with cron, because intervals and single times do not depend on a time zone');
-  if (cron !== undefined) return { type: 'cron', pattern: cron.trim(), timeZone: timeZone ?? 'UTC' };
+    throw wrong(
+      'timeZone',
+      'it can only be used with cron, because intervals and single times do not depend on a time zone',
+    );
+  if (cron !== undefined)
+    return { type: 'cron', pattern: cron.trim(), timeZone: timeZone ?? 'UTC' };
   if (every !== undefined) {
     const everyMs = durationMs(every);
-    if (!(everyMs >= EVERY_LEAST_MS)) throw wrong('every', `${JSON.stringify(every)} is not an interval of a second or more: ${DURATION_TEXT}`);
+    if (!(everyMs >= EVERY_LEAST_MS))
+      throw wrong(
+        'every',
+        `${JSON.stringify(every)} is not an interval of a second or more: ${DURATION_TEXT}`,
+      );
     return { type: 'every', everyMs };
   }
   const atMs = timeMs(at as number | string);
@@ -138,7 +190,11 @@ function firstDue(replica: Replica, id: ScheduleId, timetable: Timetable): numbe
   const nowMs = dueTime(timetable, replica.state.stretches, leadershipOf(replica).time.nowMs());
   const first = checkTimetable(() => nextDue(timetable, nowMs, nowMs));
   if (first !== null) return first;
-  if (timetable.type === 'cron') throw wrong('cron', `${JSON.stringify(timetable.pattern)} never comes due: there is no such day`);
+  if (timetable.type === 'cron')
+    throw wrong(
+      'cron',
+      `${JSON.stringify(timetable.pattern)} never comes due: there is no such day`,
+    );
   throw wrong('at', 'this time has passed already');
 }
 
@@ -147,12 +203,37 @@ function requestOf({ id, overlap = 'allow', task }: ScheduleBody): TaskRequest {
   const request: TaskRequest = { ...task, labels: { schedule: id, ...task.labels } };
   if (overlap === 'allow') return request;
   if (task.unique !== undefined && task.unique !== null)
-    throw wrong('overlap', `${overlap} uses a unique key itself: remove it, or the unique key of the task`);
-  return { ...request, unique: { key: `schedule:${id}`, onConflict: overlap === 'skip' ? 'reject' : 'replace' } };
+    throw wrong(
+      'overlap',
+      `${overlap} uses a unique key itself: remove it, or the unique key of the task`,
+    );
+  return {
+    ...request,
+    unique: { key: `schedule:${id}`, onConflict: overlap === 'skip' ? 'reject' : 'replace' },
+  };
 }
 
-function viewOf(stretches: readonly Stretch[], schedule: Schedule, next: number, caller: Caller | null | undefined): ScheduleView {
-  const { id, timetable, overlap, missed, paused, lastDueMs, lastTaskId, submitted, skipped, leftOut, madeAtMs, revision, task } = schedule;
+function viewOf(
+  stretches: readonly Stretch[],
+  schedule: Schedule,
+  next: number,
+  caller: Caller | null | undefined,
+): ScheduleView {
+  const {
+    id,
+    timetable,
+    overlap,
+    missed,
+    paused,
+    lastDueMs,
+    lastTaskId,
+    submitted,
+    skipped,
+    leftOut,
+    madeAtMs,
+    revision,
+    task,
+  } = schedule;
   const dueDate = (ms: number): number => (timetable.type === 'every' ? dateOf(stretches, ms) : ms);
   return {
     id,
@@ -183,7 +264,10 @@ function idAt(place: string | null): string | null {
   return place.slice(PLACE.length);
 }
 
-/** Returns the `count` lowest ids after `after`, sorted. PERF: one pass, which does not sort all schedules. */
+/**
+ * Returns the `count` lowest ids after `after`, sorted. PERF: one pass, which does not sort all
+ * schedules.
+ */
 function firstAfter(all: Iterable<Schedule>, after: string | null, count: number): Schedule[] {
   const found: Schedule[] = [];
   const cut = (): void => {

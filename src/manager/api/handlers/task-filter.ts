@@ -6,7 +6,10 @@ import type { QueryOf } from '../../../protocol/http.js';
 import { timeMs } from './options-given.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
-export function taskFilter({ state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>, stretches: readonly Stretch[]): TaskFilter {
+export function taskFilter(
+  { state, nodeId, handler, key, label, since, until, text }: QueryOf<'listTasks'>,
+  stretches: readonly Stretch[],
+): TaskFilter {
   return {
     state: state ?? null,
     nodeId: nodeId ?? null,
@@ -21,7 +24,11 @@ export function taskFilter({ state, nodeId, handler, key, label, since, until, t
 
 function labelOf(text: string): TaskFilter['label'] {
   const at = text.indexOf('=');
-  if (at < 1) throw new QuorateError('invalidRequest', `query.label is ${JSON.stringify(text)}: write it as NAME=VALUE`);
+  if (at < 1)
+    throw new QuorateError(
+      'invalidRequest',
+      `query.label is ${JSON.stringify(text)}: write it as NAME=VALUE`,
+    );
   return { name: text.slice(0, at), value: text.slice(at + 1) };
 }
 
@@ -29,6 +36,9 @@ function labelOf(text: string): TaskFilter['label'] {
 function dateOf(given: number | string, name: string): WallTime {
   const time = timeMs(typeof given === 'string' && /^\d+$/.test(given) ? Number(given) : given);
   if (Number.isNaN(time))
-    throw new QuorateError('invalidRequest', `query.${name} is ${JSON.stringify(given)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`);
+    throw new QuorateError(
+      'invalidRequest',
+      `query.${name} is ${JSON.stringify(given)}: give milliseconds since 1970, or a time like 2026-12-24T18:00:00Z`,
+    );
   return time;
 }

@@ -4,8 +4,9 @@ import { type TaskId, taskId } from '../../../cluster/words/ids.js';
 import { type Random, uuidBytes } from '../../../random.js';
 
 /**
- * Creates ids for tasks without one: UUID v7 (RFC 9562), in increasing order. The random part is chosen once and differs between processes. A 32-bit counter
- * distinguishes the ids of one process. PERF: 16 random bytes for each id took 7 % of a leader's CPU time.
+ * Creates ids for tasks without one: UUID v7 (RFC 9562), in increasing order. The random part is
+ * chosen once and differs between processes. A 32-bit counter distinguishes the ids of one process.
+ * PERF: 16 random bytes for each id took 7 % of a leader's CPU time.
  */
 export class TaskIds {
   private readonly clock: Clock;

@@ -21,27 +21,48 @@ import { taskFilter } from './task-filter.js';
 import { TaskIds } from './task-ids.js';
 import { taskBytes } from '../../../cluster/state/sizes.js';
 
-type TaskHandlers = Pick<Handlers, 'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'>;
+type TaskHandlers = Pick<
+  Handlers,
+  'submitTasks' | 'listTasks' | 'getTask' | 'cancelTask' | 'retryTask' | 'explainTask'
+>;
 
 /** `2026-12-24 17:00:00` */
-const timeText = (atMs: WallTime): string => new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
+const timeText = (atMs: WallTime): string =>
+  new Date(atMs).toISOString().slice(0, 19).replace('T', ' ');
 
 export function taskHandlers({ replica, config, clock, random }: HandlersOptions): TaskHandlers {
-  const submitDeps = { replica, ids: new TaskIds(clock, random), taskBytesMax: config.limits.taskBytesMax };
+  const submitDeps = {
+    replica,
+    ids: new TaskIds(clock, random),
+    taskBytesMax: config.limits.taskBytesMax,
+  };
   const listSource = listSourceOf(replica, clock);
   const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
-  const shown = (caller: Caller | null | undefined, view: View): TaskView => taskWithDates(shownTo(caller, view), replica.state.stretches) as TaskView;
+  const shown = (caller: Caller | null | undefined, view: View): TaskView =>
+    taskWithDates(shownTo(caller, view), replica.state.stretches) as TaskView;
   return {
     submitTasks: async ({ body }, { caller = null }) =>
-      Array.isArray(body) ? { results: await submitMany(submitDeps, body, caller) } : submitOne(submitDeps, body, caller),
+      Array.isArray(body)
+        ? { results: await submitMany(submitDeps, body, caller) }
+        : submitOne(submitDeps, body, caller),
 
     listTasks: async ({ query }, { caller }) => {
       await untilConsistent(replica, query.consistency);
       const { queuedSeq } = replica.state;
-      // The order of a page comes from the disk, so the state is flushed first. A stale list can miss the newest tasks.
+      // The order of a page comes from the disk, so the state is flushed first. A stale list can
+      // miss the newest tasks.
       if (query.consistency !== 'stale') await replica.flush();
-      const wanted = { filter: taskFilter(query, replica.state.stretches), limit: query.limit ?? PAGE_DEFAULT, order: query.order ?? null };
-      const { tasks, next, reachedMs } = await pageOfTasks(listSource, wanted, placeOf(replica, query.cursor), queuedSeq);
+      const wanted = {
+        filter: taskFilter(query, replica.state.stretches),
+        limit: query.limit ?? PAGE_DEFAULT,
+        order: query.order ?? null,
+      };
+      const { tasks, next, reachedMs } = await pageOfTasks(
+        listSource,
+        wanted,
+        placeOf(replica, query.cursor),
+        queuedSeq,
+      );
       const { revision } = replica.state;
       return {
         tasks: tasks.map((task) => shown(caller, task)),
@@ -54,9 +75,15 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     getTask: async ({ params, query }, context) => {
       await untilConsistent(replica, query.consistency);
       const task = taskOf(replica, params.id);
-      if ((query.waitMs ?? 0) === 0 || FINISHED.has(task.state)) return shown(context.caller, taskView(task));
+      if ((query.waitMs ?? 0) === 0 || FINISHED.has(task.state))
+        return shown(context.caller, taskView(task));
       const waiters = replica.waiters.finished;
-      if (waiters.full) throw new QuorateError('overloaded', `${waiters.size} calls are waiting for tasks here already: ask again without waitMs`, 1000);
+      if (waiters.full)
+        throw new QuorateError(
+          'overloaded',
+          `${waiters.size} calls are waiting for tasks here already: ask again without waitMs`,
+          1000,
+        );
       // There is no await between taskOf() and wait(), so no change is missed.
       await waiters.wait(toTaskId(params.id), query.waitMs ?? 0, context.signal);
       if (replica.isReplacing) await replica.read();
@@ -66,11 +93,20 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     cancelTask: async ({ params, body }, { caller }) => {
       // A cancelled task is written again, as a finished one.
       const task = replica.state.tasks.get(toTaskId(params.id));
-      const outcome = await proposeOne(replica, { type: 'cancel', taskId: toTaskId(params.id), reason: body.reason ?? '' }, caller, task && taskBytes(task));
+      const outcome = await proposeOne(
+        replica,
+        { type: 'cancel', taskId: toTaskId(params.id), reason: body.reason ?? '' },
+        caller,
+        task && taskBytes(task),
+      );
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished') {
         // A repeated cancel gets the same answer.
-        if (outcome.state !== 'cancelled') throw new QuorateError('taskFinished', `task ${params.id} is ${outcome.state} already: there is nothing to cancel`);
+        if (outcome.state !== 'cancelled')
+          throw new QuorateError(
+            'taskFinished',
+            `task ${params.id} is ${outcome.state} already: there is nothing to cancel`,
+          );
       } else if (outcome.code !== 'ok') throw unexpected(outcome);
       return shown(caller, taskView(taskOf(replica, params.id)));
     },
@@ -78,11 +114,19 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
     retryTask: async ({ params }, { caller = null }) => {
       await replica.read();
       const task = taskOf(replica, params.id);
-      const outcome = await proposeOne(replica, { type: 'retry', taskId: toTaskId(params.id) }, caller, taskBytes(task));
+      const outcome = await proposeOne(
+        replica,
+        { type: 'retry', taskId: toTaskId(params.id) },
+        caller,
+        taskBytes(task),
+      );
       if (outcome.code === 'stateFull') throw stateFullError(`task ${params.id}`, outcome);
       if (outcome.code === 'taskNotFound') throw taskNotFound(params.id);
       if (outcome.code === 'taskFinished')
-        throw new QuorateError('taskFinished', `task ${params.id} has succeeded: to run it again, submit it under another id`);
+        throw new QuorateError(
+          'taskFinished',
+          `task ${params.id} has succeeded: to run it again, submit it under another id`,
+        );
       if (outcome.code === 'uniqueTaken') throw uniqueTaken(outcome);
       if (outcome.code === 'deadlinePassed') throw deadlinePassed(outcome);
       if (outcome.code !== 'ok') throw unexpected(outcome);
@@ -91,7 +135,8 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
 
     explainTask: async ({ params }) => {
       await replica.read();
-      // Another manager may have become the leader meanwhile. The state is still current, but the connections of workers are not known here.
+      // Another manager may have become the leader meanwhile. The state is still current, but the
+      // connections of workers are not known here.
       const { leadership: leading } = replica;
       const task = taskOf(replica, params.id);
       return explain(replica.state, task, {
@@ -100,7 +145,9 @@ export function taskHandlers({ replica, config, clock, random }: HandlersOptions
         reaches: (node) => leading === null || leading.watches.get(node) !== undefined,
         hadHandler: (name) => {
           const last = leading?.handlersSeen.last(name, leading.time.nowMs()) ?? null;
-          return last === null ? '' : `${last.workers} had it until ${timeText(date(last.untilMs)).slice(0, 16)} UTC`;
+          return last === null
+            ? ''
+            : `${last.workers} had it until ${timeText(date(last.untilMs)).slice(0, 16)} UTC`;
         },
         time: (atMs) => `${timeText(date(atMs))} UTC`,
       });

@@ -22,14 +22,20 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       case 'ok':
         return outcome;
       case 'tokenNotFound':
-        throw new QuorateError('tokenNotFound', `there is no token ${outcome.id}; quorate tokens lists them`);
+        throw new QuorateError(
+          'tokenNotFound',
+          `there is no token ${outcome.id}; quorate tokens lists them`,
+        );
       case 'lastAdmin':
         throw new QuorateError(
           'lastAdmin',
           `${outcome.name} is the last admin token that is valid for another day, and without it nobody could make tokens. Make another one first: quorate tokens make NAME --role admin`,
         );
       case 'tokenNameTaken':
-        throw new QuorateError('nameTaken', `there is already a token ${outcome.name}: revoke it, or choose another name`);
+        throw new QuorateError(
+          'nameTaken',
+          `there is already a token ${outcome.name}: revoke it, or choose another name`,
+        );
       case 'tooManyTokens':
         throw new QuorateError('overloaded', 'the cluster has too many tokens: revoke some');
       default:
@@ -37,7 +43,10 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
     }
   };
   return {
-    getCaller: async (_input, { caller }) => ({ name: caller?.name ?? 'anybody', role: caller?.role ?? null }),
+    getCaller: async (_input, { caller }) => ({
+      name: caller?.name ?? 'anybody',
+      role: caller?.role ?? null,
+    }),
 
     listTokens: async () => {
       await untilConsistent(replica, undefined);
@@ -46,11 +55,23 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
 
     makeToken: async ({ body: { name, role, secret, endsAtMs = null, labels } }, { caller }) => {
       if (labels !== undefined && role !== 'worker')
-        throw new QuorateError('invalidRequest', `body.labels: only a worker token can fix labels, not one with the role ${role}`);
+        throw new QuorateError(
+          'invalidRequest',
+          `body.labels: only a worker token can fix labels, not one with the role ${role}`,
+        );
       const { text, token } = newToken(
         random,
-        { clusterId: config.clusterId, authority: authorityWord(trustedAuthorities(replica, ring)) },
-        { name, role, madeAtMs: Math.round(replica.dateMs()), endsAtMs, ...(labels === undefined ? {} : { labels }) },
+        {
+          clusterId: config.clusterId,
+          authority: authorityWord(trustedAuthorities(replica, ring)),
+        },
+        {
+          name,
+          role,
+          madeAtMs: Math.round(replica.dateMs()),
+          endsAtMs,
+          ...(labels === undefined ? {} : { labels }),
+        },
         secret,
       );
       await ordered({ type: 'putToken', token }, caller);
@@ -61,8 +82,13 @@ export function tokenHandlers({ replica, config, random, ring }: HandlersOptions
       await replica.read();
       const name = replica.state.access.tokens.get(params.id)?.name;
       const outcome = await ordered({ type: 'removeToken', id: params.id }, caller);
-      const schedules = [...replica.state.schedules.values()].filter(({ task }) => task.submittedBy === name).map(({ id }) => id);
-      return { revision: outcome.code === 'ok' ? outcome.revision : 0, schedules: schedules.sort() };
+      const schedules = [...replica.state.schedules.values()]
+        .filter(({ task }) => task.submittedBy === name)
+        .map(({ id }) => id);
+      return {
+        revision: outcome.code === 'ok' ? outcome.revision : 0,
+        schedules: schedules.sort(),
+      };
     },
   };
 }
@@ -79,22 +105,35 @@ const viewOf = ({ id, name, role, madeAtMs, endsAtMs, labels }: JoinToken): Toke
 const LOGIN_TTL_MS = 86_400_000;
 const COMMAND_BYTES = 256;
 
-/** The events name the token but no actor, so that a read-only caller cannot fill the long-lived part of the audit log. */
-export function loginHandlers({ replica, random }: HandlersOptions): Pick<Handlers, 'createLogin' | 'deleteLogin'> {
+/**
+ * The events name the token but no actor, so that a read-only caller cannot fill the long-lived
+ * part of the audit log.
+ */
+export function loginHandlers({
+  replica,
+  random,
+}: HandlersOptions): Pick<Handlers, 'createLogin' | 'deleteLogin'> {
   return {
     createLogin: async (_input, { caller = null }) => {
       // A login that could create another one would outlive its logout.
       if (caller === null || parseLogin(caller.authorization ?? '') !== null) throw tokenRequired();
       const { credential, hash } = newLogin(random, caller.token);
       const expiresAt = Math.round(replica.dateMs()) + LOGIN_TTL_MS;
-      const [outcome] = await replica.propose([{ type: 'login', tokenId: caller.token, login: { hash, expiresAt } }], COMMAND_BYTES);
+      const [outcome] = await replica.propose(
+        [{ type: 'login', tokenId: caller.token, login: { hash, expiresAt } }],
+        COMMAND_BYTES,
+      );
       if (outcome?.code !== 'ok') throw tokenRequired();
       return { credential, expiresAt };
     },
 
     deleteLogin: async (_input, { caller }) => {
       const login = parseLogin(caller?.authorization ?? '');
-      if (login === null) throw new QuorateError('invalidRequest', 'this request carries no login to end; to end a token, use quorate tokens revoke');
+      if (login === null)
+        throw new QuorateError(
+          'invalidRequest',
+          'this request carries no login to end; to end a token, use quorate tokens revoke',
+        );
       await replica.propose([{ type: 'logout', ...login }], COMMAND_BYTES);
       return {};
     },
@@ -102,4 +141,7 @@ export function loginHandlers({ replica, random }: HandlersOptions): Pick<Handle
 }
 
 const tokenRequired = (): QuorateError =>
-  new QuorateError('invalidRequest', 'a login cannot be created from this credential: use a token that quorate tokens lists');
+  new QuorateError(
+    'invalidRequest',
+    'a login cannot be created from this credential: use a token that quorate tokens lists',
+  );

@@ -1,6 +1,12 @@
 import { workerName } from '../../../cluster/words/change.js';
 import type { Command, HeldAttempt } from '../../../cluster/words/command.js';
-import { epoch, nodeId as toNodeId, session as toSession, taskId as toTaskId, workerOf } from '../../../cluster/words/ids.js';
+import {
+  epoch,
+  nodeId as toNodeId,
+  session as toSession,
+  taskId as toTaskId,
+  workerOf,
+} from '../../../cluster/words/ids.js';
 import { type AttemptResult, NO_RESULT, NODE_OFFER } from '../../../cluster/words/model.js';
 import { checkClaim, ownsNode } from '../../../cluster/rules/node-owners.js';
 import { allowed } from '../../../cluster/rules/versions.js';
@@ -21,30 +27,46 @@ import { clusterMarkOf, leadershipOf, nodeOf } from './reads.js';
 import { nodeNotFound, stateFullError, superseded } from './refusals.js';
 import { reportPieces } from './reports.js';
 
-type WorkerHandlers = Pick<Handlers, 'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'watchAssignments'>;
+type WorkerHandlers = Pick<
+  Handlers,
+  'registerNode' | 'reportNode' | 'leaveNode' | 'beatNodes' | 'watchAssignments'
+>;
 
 /** The routes for workers. The leader answers them. */
 export function workerHandlers(options: HandlersOptions): WorkerHandlers {
   const { replica, config, clock } = options;
   const versions = replica.members.versions.own;
-  const allowedResult = (result: AttemptResult): AttemptResult => allowed(NO_RESULT, result, versions.results, replica.state.version.number);
+  const allowedResult = (result: AttemptResult): AttemptResult =>
+    allowed(NO_RESULT, result, versions.results, replica.state.version.number);
   return {
     registerNode: async ({ body }, { caller }) => {
       refuseOtherNode(caller, body.id);
       meetWorker(options, body.cluster);
-      const held: HeldAttempt[] = body.held.map((attempt) => ({ taskId: toTaskId(attempt.taskId), epoch: epoch(attempt.epoch) }));
+      const held: HeldAttempt[] = body.held.map((attempt) => ({
+        taskId: toTaskId(attempt.taskId),
+        epoch: epoch(attempt.epoch),
+      }));
       const credential = credentialOf(caller);
       const command: Command = {
         type: 'registerNode',
         nodeId: toNodeId(body.id),
-        ...allowed(NODE_OFFER, fieldsOf(NODE_OFFER, body), versions.offers, replica.state.version.number),
+        ...allowed(
+          NODE_OFFER,
+          fieldsOf(NODE_OFFER, body),
+          versions.offers,
+          replica.state.version.number,
+        ),
         incarnation: body.incarnation,
         held,
         ...(credential === null ? {} : { credential }),
         ...(body.session === undefined ? {} : { session: toSession(body.session) }),
       };
-      // Checked here too, so that a stranger's request does not return the owner's assignments below.
-      const rejection = credential?.key === null ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs) : null;
+      // Checked here too, so that a stranger's request does not return the owner's assignments
+      // below.
+      const rejection =
+        credential?.key === null
+          ? checkClaim(replica.state, command.nodeId, credential, replica.state.nowMs)
+          : null;
       if (rejection?.code === 'nodeOwned') throw ownershipError(replica, rejection);
       const holder = replica.state.nodes.get(command.nodeId);
       if (
@@ -53,13 +75,25 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
         isAnother(holder, body.incarnation) &&
         leadershipOf(replica).watches.get(holder.id) !== undefined
       )
-        throw new QuorateError('nodeTaken', `another connected worker serves node ${body.id}: register under another id`);
-      // The worker has restarted. Assignments that its earlier process never received must not cost a try.
+        throw new QuorateError(
+          'nodeTaken',
+          `another connected worker serves node ${body.id}: register under another id`,
+        );
+      // The worker has restarted. Assignments that its earlier process never received must not cost
+      // a try.
       const back =
-        holder === undefined || holder.incarnation === body.incarnation || body.session !== undefined ? [] : leadershipOf(replica).returnUnsent(holder.id);
-      const outcome = (await replica.propose([...back, command], measureJson(body, 4), 'worker')).at(-1);
-      if (outcome?.code === 'sessionSuperseded') throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
-      if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked') throw ownershipError(replica, outcome);
+        holder === undefined ||
+        holder.incarnation === body.incarnation ||
+        body.session !== undefined
+          ? []
+          : leadershipOf(replica).returnUnsent(holder.id);
+      const outcome = (
+        await replica.propose([...back, command], measureJson(body, 4), 'worker')
+      ).at(-1);
+      if (outcome?.code === 'sessionSuperseded')
+        throw superseded(body.id, body.session ?? 0, replica.state.nodes.get(command.nodeId));
+      if (outcome?.code === 'nodeOwned' || outcome?.code === 'credentialRevoked')
+        throw ownershipError(replica, outcome);
       if (outcome?.code === 'stateFull') throw stateFullError(`node ${body.id}`, outcome);
       if (outcome?.code !== 'registered') throw unexpected(outcome);
       return {
@@ -82,15 +116,21 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       leading.heard(node.id, node.session);
       if (body.items.length === 0) return { verdicts: [], revision: replica.state.revision };
       const outcomes = await Promise.all(
-        reportPieces(body.items, config.limits.taskBytesMax, allowedResult).map(({ items, bytes }) =>
-          replica.propose([{ type: 'report', nodeId: node.id, session: toSession(body.session), items }], bytes, 'worker'),
+        reportPieces(body.items, config.limits.taskBytesMax, allowedResult).map(
+          ({ items, bytes }) =>
+            replica.propose(
+              [{ type: 'report', nodeId: node.id, session: toSession(body.session), items }],
+              bytes,
+              'worker',
+            ),
         ),
       );
       const verdicts: AnswerOf<'reportNode'>['verdicts'] = [];
       let revision = 0;
       for (const [outcome] of outcomes) {
         if (outcome?.code === 'nodeNotFound') throw nodeNotFound(params.id);
-        if (outcome?.code === 'sessionSuperseded') throw superseded(params.id, body.session, replica.state.nodes.get(node.id));
+        if (outcome?.code === 'sessionSuperseded')
+          throw superseded(params.id, body.session, replica.state.nodes.get(node.id));
         if (outcome?.code !== 'reported') throw unexpected(outcome);
         for (const verdict of outcome.verdicts) verdicts.push(verdict);
         revision = outcome.revision;
@@ -102,11 +142,18 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       refuseOtherNode(caller, params.id);
       const { id: nodeId, session, draining } = sessionOf(replica, params.id, body.session, caller);
       const by = workerName(nodeId);
-      const lost: Command = { type: 'loseNode', nodeId, session, reason: 'its worker was stopped', by };
+      const lost: Command = {
+        type: 'loseNode',
+        nodeId,
+        session,
+        reason: 'its worker was stopped',
+        by,
+      };
       const commands: Command[] = [...leadershipOf(replica).returnUnsent(nodeId), lost];
       if (!draining) commands.push({ type: 'removeNode', nodeId, session, by });
       const outcome = (await replica.propose(commands, 256, 'worker')).at(-1);
-      if (outcome?.code !== 'ok') throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
+      if (outcome?.code !== 'ok')
+        throw superseded(params.id, body.session, replica.state.nodes.get(nodeId));
       return { revision: outcome.revision };
     },
 
@@ -127,7 +174,11 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
       if (!replica.leadershipConfirmed) await replica.read();
       const leading = leadershipOf(replica);
       if (leading.watches.size >= config.limits.watchersMax)
-        throw new QuorateError('overloaded', `${config.limits.watchersMax} workers are connected already`, 1000);
+        throw new QuorateError(
+          'overloaded',
+          `${config.limits.watchersMax} workers are connected already`,
+          1000,
+        );
       const node = sessionOf(replica, params.id, query.session, context.caller);
       const watch = leading.watch(node.id, node.session);
       if (context.signal.aborted) watch.close();
@@ -137,8 +188,15 @@ export function workerHandlers(options: HandlersOptions): WorkerHandlers {
   };
 }
 
-/** Returns the node if the session is current. Otherwise throws, so that the worker registers again. */
-function sessionOf(replica: Replica, id: string, session: number, caller: Caller | null | undefined): NodeEntry {
+/**
+ * Returns the node if the session is current. Otherwise throws, so that the worker registers again.
+ */
+function sessionOf(
+  replica: Replica,
+  id: string,
+  session: number,
+  caller: Caller | null | undefined,
+): NodeEntry {
   const node = nodeOf(replica, id);
   const credential = credentialOf(caller);
   if (credential !== null && !ownsNode(replica.state, node.id, credential))

@@ -4,17 +4,26 @@ import type { Gate } from '../access/gate.js';
 import type { Caller } from '../access/roles.js';
 import { sessionOf } from './session.js';
 
-type Admitted = FastifyRequest & { caller: Caller | null; authorize: (() => Caller | Promise<Caller>) | null };
+type Admitted = FastifyRequest & {
+  caller: Caller | null;
+  authorize: (() => Caller | Promise<Caller>) | null;
+};
 
 /** The caller of a request, or null if the manager requires no tokens. */
 export const callerOf = (request: FastifyRequest): Caller | null => (request as Admitted).caller;
 
-/** Checks the credentials of an open request again. Rejects with the error that a new request would get. */
+/**
+ * Checks the credentials of an open request again. Rejects with the error that a new request would
+ * get.
+ */
 export async function reauthorize(request: FastifyRequest): Promise<void> {
   await (request as Admitted).authorize?.();
 }
 
-/** Checks the caller of each request before the body is read, and again afterwards, because a client can delay its body for minutes. */
+/**
+ * Checks the caller of each request before the body is read, and again afterwards, because a client
+ * can delay its body for minutes.
+ */
 export function admitRequests(app: FastifyInstance, gate: Gate | null): void {
   app.decorateRequest('caller', null);
   app.decorateRequest('authorize', null);
@@ -47,10 +56,16 @@ function admit(request: Admitted, done: HookHandlerDoneFunction): void {
   }
 }
 
-/** The role that a request needs. Routes outside of the table define it themselves, and the default is admin. Unknown paths are no secret. */
+/**
+ * The role that a request needs. Routes outside of the table define it themselves, and the default
+ * is admin. Unknown paths are no secret.
+ */
 function needOf({ is404, routeOptions }: FastifyRequest): Need {
   if (is404) return 'anybody';
-  const { name, need } = (routeOptions.config ?? {}) as { readonly name?: string; readonly need?: Need };
+  const { name, need } = (routeOptions.config ?? {}) as {
+    readonly name?: string;
+    readonly need?: Need;
+  };
   const route: Route | undefined = routes[name as RouteName];
   return need ?? route?.role ?? 'admin';
 }

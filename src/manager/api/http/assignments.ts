@@ -27,11 +27,21 @@ export class AssignmentStreams {
     for (const stop of [...this.#stops]) stop();
   }
 
-  async serve(request: FastifyRequest, reply: FastifyReply, input: CallInput<'watchAssignments'>, context: RequestContext): Promise<void> {
+  async serve(
+    request: FastifyRequest,
+    reply: FastifyReply,
+    input: CallInput<'watchAssignments'>,
+    context: RequestContext,
+  ): Promise<void> {
     const { raw } = reply;
     let stop: (() => void) | null = null;
     try {
-      if (this.open >= this.#openMax) throw new QuorateError('overloaded', `${this.#openMax} workers are connected already`, 1000);
+      if (this.open >= this.#openMax)
+        throw new QuorateError(
+          'overloaded',
+          `${this.#openMax} workers are connected already`,
+          1000,
+        );
       const stream = await this.#handle(input, context);
       reply.hijack();
       this.#replies.count('watchAssignments', 200);
@@ -42,7 +52,10 @@ export class AssignmentStreams {
       let ended = false;
       stop = (): void => {
         ended = true;
-        if (!raw.writableEnded) raw.end(`${JSON.stringify({ type: 'end', reason: 'shuttingDown', leader: null } satisfies AssignmentLine)}\n`);
+        if (!raw.writableEnded)
+          raw.end(
+            `${JSON.stringify({ type: 'end', reason: 'shuttingDown', leader: null } satisfies AssignmentLine)}\n`,
+          );
         context.abort();
       };
       this.#stops.add(stop);
@@ -54,7 +67,13 @@ export class AssignmentStreams {
     } catch (error) {
       if (!raw.headersSent) this.#replies.fail(error, request, reply);
       else {
-        if (!raw.destroyed) this.#replies.log.log('watch', 'error', `a stream of assignments failed: ${(error as Error).message}`, { node: input.params.id });
+        if (!raw.destroyed)
+          this.#replies.log.log(
+            'watch',
+            'error',
+            `a stream of assignments failed: ${(error as Error).message}`,
+            { node: input.params.id },
+          );
         raw.destroy();
       }
     } finally {

@@ -46,12 +46,18 @@ export function registerBodies(app: FastifyInstance): void {
     const text = whole.startsWith(BYTE_ORDER_MARK) ? whole.slice(1) : whole;
     if (text === '') return done(null, undefined);
     if (text.length >= SCAN_FROM && !shallowText(text))
-      return done(new QuorateError('invalidRequest', `body: nests deeper than ${TEXT_DEPTH_MAX} levels`), undefined);
+      return done(
+        new QuorateError('invalidRequest', `body: nests deeper than ${TEXT_DEPTH_MAX} levels`),
+        undefined,
+      );
     let value: unknown;
     try {
       value = JSON.parse(text);
     } catch (error) {
-      return done(new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`), undefined);
+      return done(
+        new QuorateError('invalidRequest', `body: not JSON: ${(error as Error).message}`),
+        undefined,
+      );
     }
     done(null, value);
   });
@@ -59,7 +65,14 @@ export function registerBodies(app: FastifyInstance): void {
     const unsupported = unsupportedBody(request.headers);
     if (unsupported !== null) done(unsupported, undefined);
     else if (nameOf(request) === 'submitTasks') done(null, new Lines(payload));
-    else done(new QuorateError('unsupportedMediaType', 'application/x-ndjson is supported only for submits'), undefined);
+    else
+      done(
+        new QuorateError(
+          'unsupportedMediaType',
+          'application/x-ndjson is supported only for submits',
+        ),
+        undefined,
+      );
   });
 }
 
@@ -67,11 +80,19 @@ export function registerBodies(app: FastifyInstance): void {
 function unsupportedBody(headers: IncomingHttpHeaders): QuorateError | null {
   const encoding = headers['content-encoding'];
   if (encoding !== undefined && encoding.toLowerCase() !== 'identity')
-    return new QuorateError('unsupportedMediaType', `header content-encoding: ${encoding.slice(0, 100)} is not supported: send the body uncompressed`);
+    return new QuorateError(
+      'unsupportedMediaType',
+      `header content-encoding: ${encoding.slice(0, 100)} is not supported: send the body uncompressed`,
+    );
   // PERF: most content types have no parameter.
   const type = headers['content-type'] ?? '';
-  const charset = type.includes(';') ? /;\s*charset\s*=\s*"?([^";\s]*)/i.exec(type)?.[1] : undefined;
+  const charset = type.includes(';')
+    ? /;\s*charset\s*=\s*"?([^";\s]*)/i.exec(type)?.[1]
+    : undefined;
   if (charset !== undefined && !/^utf-?8$/i.test(charset))
-    return new QuorateError('unsupportedMediaType', `header content-type: charset ${charset.slice(0, 100)} is not supported: send JSON as UTF-8`);
+    return new QuorateError(
+      'unsupportedMediaType',
+      `header content-type: charset ${charset.slice(0, 100)} is not supported: send JSON as UTF-8`,
+    );
   return null;
 }

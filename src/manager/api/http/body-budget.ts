@@ -4,7 +4,10 @@ import { QuorateError } from '../../../protocol/errors.js';
 
 /** How many of the largest bodies can be in memory at once. */
 export const LARGEST_AT_ONCE = 8;
-/** PERF: a body whose length has at most this many digits is not counted. For all connections together these are at most 200 MB. */
+/**
+ * PERF: a body whose length has at most this many digits is not counted. For all connections
+ * together these are at most 200 MB.
+ */
 const DIGITS_UNCOUNTED = 4;
 const RETRY_MS = 500;
 
@@ -14,12 +17,18 @@ export function limitBodies(app: FastifyInstance, bodyBytesMax: number): void {
   app.addHook('preParsing', (request, reply, payload, done) => {
     const { 'content-length': length, 'content-type': type } = request.headers;
     const chunked = request.headers['transfer-encoding'] !== undefined;
-    if (!chunked && (length === undefined || length.length <= DIGITS_UNCOUNTED)) return done(null, payload);
+    if (!chunked && (length === undefined || length.length <= DIGITS_UNCOUNTED))
+      return done(null, payload);
     // NDJSON is a stream with back-pressure.
     if (type?.startsWith('application/x-ndjson') === true) return done(null, payload);
     let held = 0;
     const hold = (bytes: number): QuorateError | null => {
-      if (bytes > left) return new QuorateError('overloaded', `this manager has too many large bodies in memory: ${left} bytes are left`, RETRY_MS);
+      if (bytes > left)
+        return new QuorateError(
+          'overloaded',
+          `this manager has too many large bodies in memory: ${left} bytes are left`,
+          RETRY_MS,
+        );
       left -= bytes;
       held += bytes;
       return null;

@@ -3,10 +3,16 @@ import type { Socket } from 'node:net';
 import { type Problem, problem } from '../../../protocol/errors.js';
 import { PROBLEM_TYPE } from './errors.js';
 
-/** The largest share of connections without an admitted request, so that strangers cannot block known callers. */
+/**
+ * The largest share of connections without an admitted request, so that strangers cannot block
+ * known callers.
+ */
 const UNKNOWN_SHARE = 0.1;
 
-/** Manages the sockets of the API, and answers what never becomes a request: invalid bytes, late headers, CONNECT. */
+/**
+ * Manages the sockets of the API, and answers what never becomes a request: invalid bytes, late
+ * headers, CONNECT.
+ */
 export class Connections {
   /** Connections that were refused because there were too many. */
   dropped = 0;
@@ -25,8 +31,16 @@ export class Connections {
     this.#count = count;
   }
 
-  /** `isKnown` returns whether a request on this connection was admitted. It is null if all callers are allowed. */
-  watch(server: Server, connectionsMax: number, secure: boolean, isKnown: ((socket: Socket) => boolean) | null): void {
+  /**
+   * `isKnown` returns whether a request on this connection was admitted. It is null if all callers
+   * are allowed.
+   */
+  watch(
+    server: Server,
+    connectionsMax: number,
+    secure: boolean,
+    isKnown: ((socket: Socket) => boolean) | null,
+  ): void {
     server.maxConnections = connectionsMax;
     const unknownMax = Math.ceil(connectionsMax * UNKNOWN_SHARE);
     server.on(secure ? 'secureConnection' : 'connection', (socket: Socket) => {
@@ -46,14 +60,25 @@ export class Connections {
     });
     server.on('checkExpectation', (_request, response: ServerResponse) => {
       this.#count('other', 400);
-      const body = JSON.stringify(problem('invalidRequest', 'header expect: only 100-continue is supported'));
-      response.writeHead(400, { 'content-type': PROBLEM_TYPE, 'content-length': Buffer.byteLength(body), connection: 'close' }).end(body);
+      const body = JSON.stringify(
+        problem('invalidRequest', 'header expect: only 100-continue is supported'),
+      );
+      response
+        .writeHead(400, {
+          'content-type': PROBLEM_TYPE,
+          'content-length': Buffer.byteLength(body),
+          connection: 'close',
+        })
+        .end(body);
     });
     server.on('connect', (request, socket) => {
       socket.on('error', () => socket.destroy());
       // Node.js does not read this socket any more, and a socket with unread bytes never closes.
       socket.resume().on('finish', () => socket.destroy());
-      this.#refuse(socket as Socket, problem('methodNotAllowed', `${request.method} is not allowed: this is not a proxy`));
+      this.#refuse(
+        socket as Socket,
+        problem('methodNotAllowed', `${request.method} is not allowed: this is not a proxy`),
+      );
     });
   }
 
@@ -91,13 +116,23 @@ export class Connections {
   /** Handles requests that are not HTTP, are too slow, or have too large headers. */
   onInvalidRequest(error: NodeJS.ErrnoException, socket: Socket): void {
     // Without TLS there is no way to answer.
-    if (error.code === 'ECONNRESET' || error.code?.startsWith('ERR_SSL') === true || error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT') socket.destroy();
-    else if (error.code === 'HPE_HEADER_OVERFLOW') this.#refuse(socket, problem('invalidRequest', 'the headers are larger than 16 KiB'));
-    else if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT') this.#refuse(socket, problem('invalidRequest', 'the request took too long'));
+    if (
+      error.code === 'ECONNRESET' ||
+      error.code?.startsWith('ERR_SSL') === true ||
+      error.code === 'ERR_TLS_HANDSHAKE_TIMEOUT'
+    )
+      socket.destroy();
+    else if (error.code === 'HPE_HEADER_OVERFLOW')
+      this.#refuse(socket, problem('invalidRequest', 'the headers are larger than 16 KiB'));
+    else if (error.code === 'ERR_HTTP_REQUEST_TIMEOUT')
+      this.#refuse(socket, problem('invalidRequest', 'the request took too long'));
     else this.#refuse(socket, problem('invalidRequest', 'this is not a valid HTTP/1.1 request'));
   }
 
-  /** Answers without fastify, and closes the connection. Must not interrupt the answer to an earlier request. */
+  /**
+   * Answers without fastify, and closes the connection. Must not interrupt the answer to an earlier
+   * request.
+   */
   #refuse(socket: Socket, answer: Problem): void {
     if (this.#ending.has(socket)) {
       // The client keeps sending after its last answer.
@@ -111,7 +146,11 @@ export class Connections {
       last.once('finish', () => socket.end());
       return;
     }
-    if ((last !== undefined && !last.writableFinished && last.headersSent) || socket.destroyed || !socket.writable) {
+    if (
+      (last !== undefined && !last.writableFinished && last.headersSent) ||
+      socket.destroyed ||
+      !socket.writable
+    ) {
       socket.destroy();
       return;
     }

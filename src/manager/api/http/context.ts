@@ -3,7 +3,10 @@ import type { FastifyReply } from 'fastify';
 import type { Caller } from '../access/roles.js';
 import type { CallContext } from '../api.js';
 
-/** PERF: creates the AbortController only if a handler uses the signal. Submits and reports never do. */
+/**
+ * PERF: creates the AbortController only if a handler uses the signal. Submits and reports never
+ * do.
+ */
 export class RequestContext implements CallContext {
   readonly forwarded: boolean;
   readonly caller: Caller | null;
@@ -11,8 +14,16 @@ export class RequestContext implements CallContext {
   readonly #open: Set<RequestContext>;
   #controller: AbortController | null = null;
 
-  /** `open` has the long-lived requests, which are aborted when the server closes or their credentials become invalid. */
-  constructor(forwarded: boolean, caller: Caller | null, reply: FastifyReply, open: Set<RequestContext>) {
+  /**
+   * `open` has the long-lived requests, which are aborted when the server closes or their
+   * credentials become invalid.
+   */
+  constructor(
+    forwarded: boolean,
+    caller: Caller | null,
+    reply: FastifyReply,
+    open: Set<RequestContext>,
+  ) {
     this.forwarded = forwarded;
     this.caller = caller;
     this.reply = reply;

@@ -9,7 +9,9 @@ import { QuorateError } from '../../../protocol/errors.js';
 /** The output of the build of src/dashboard. */
 const FOLDER = join(packageRoot(), 'dist/src/dashboard');
 
-export const DASHBOARD_FILES: { readonly [path: string]: { readonly file: string; readonly type: string } } = {
+export const DASHBOARD_FILES: {
+  readonly [path: string]: { readonly file: string; readonly type: string };
+} = {
   '/': { file: 'index.html', type: 'text/html; charset=utf-8' },
   '/app.js': { file: 'app.js', type: 'text/javascript; charset=utf-8' },
   '/app.css': { file: 'app.css', type: 'text/css; charset=utf-8' },
@@ -35,13 +37,20 @@ interface Served {
 }
 
 /** Serves the files of the dashboard. Each is read at its first request, and stays in memory. */
-export function registerDashboard(app: FastifyInstance, count: (name: string, status: number) => void): void {
+export function registerDashboard(
+  app: FastifyInstance,
+  count: (name: string, status: number) => void,
+): void {
   const read = new Map<string, Served>();
   const served = (file: string): Served => {
     let found = read.get(file);
     if (found === undefined) {
       const plain = contentOf(file);
-      found = { plain, zipped: gzipSync(plain), etag: `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"` };
+      found = {
+        plain,
+        zipped: gzipSync(plain),
+        etag: `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`,
+      };
       read.set(file, found);
     }
     return found;
@@ -68,6 +77,9 @@ function contentOf(file: string): Buffer {
   try {
     return readFileSync(join(FOLDER, file));
   } catch (error) {
-    throw new QuorateError('routeNotFound', `this manager was built without its dashboard (${(error as Error).message}): run make build`);
+    throw new QuorateError(
+      'routeNotFound',
+      `this manager was built without its dashboard (${(error as Error).message}): run make build`,
+    );
   }
 }

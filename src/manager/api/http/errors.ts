@@ -1,6 +1,12 @@
 import type { IncomingHttpHeaders } from 'node:http';
 import type { FastifyReply } from 'fastify';
-import { CompactedError, type ErrorCode, type Problem, problem, QuorateError } from '../../../protocol/errors.js';
+import {
+  CompactedError,
+  type ErrorCode,
+  type Problem,
+  problem,
+  QuorateError,
+} from '../../../protocol/errors.js';
 
 export const PROBLEM_TYPE = 'application/problem+json; charset=utf-8';
 
@@ -11,33 +17,55 @@ const BY_FASTIFY_CODE: { readonly [code: string]: ErrorCode } = {
   FST_ERR_CTP_INVALID_TYPE: 'unsupportedMediaType',
 };
 
-/** Returns the problem document for an error, or null if the error is a bug, which must be logged. */
+/**
+ * Returns the problem document for an error, or null if the error is a bug, which must be logged.
+ */
 export function problemOf(error: unknown, bodyBytesMax: number): Problem | null {
   if (error instanceof QuorateError)
-    return problem(error.code, error.message, error.retryAfterMs ?? undefined, error instanceof CompactedError ? error.cursor : undefined);
-  const { code, statusCode, message } = error as { code?: unknown; statusCode?: unknown; message?: unknown };
+    return problem(
+      error.code,
+      error.message,
+      error.retryAfterMs ?? undefined,
+      error instanceof CompactedError ? error.cursor : undefined,
+    );
+  const { code, statusCode, message } = error as {
+    code?: unknown;
+    statusCode?: unknown;
+    message?: unknown;
+  };
   const known = typeof code === 'string' ? BY_FASTIFY_CODE[code] : undefined;
   if (known === 'bodyTooLarge')
-    return problem(known, `the body is larger than ${bodyBytesMax} bytes: send fewer tasks at once, or NDJSON, or raise --body-bytes-max`);
-  if (known === 'unsupportedMediaType') return problem(known, 'send content-type: application/json (or application/x-ndjson where tasks are submitted)');
-  if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500) return problem('invalidRequest', String(message));
+    return problem(
+      known,
+      `the body is larger than ${bodyBytesMax} bytes: send fewer tasks at once, or NDJSON, or raise --body-bytes-max`,
+    );
+  if (known === 'unsupportedMediaType')
+    return problem(
+      known,
+      'send content-type: application/json (or application/x-ndjson where tasks are submitted)',
+    );
+  if (typeof statusCode === 'number' && statusCode >= 400 && statusCode < 500)
+    return problem('invalidRequest', String(message));
   return null;
 }
 
 const UNREAD_BYTES_MAX = 1 << 20;
 
 const bodyIsLarge = (headers: IncomingHttpHeaders): boolean =>
-  headers['transfer-encoding'] !== undefined || Number(headers['content-length'] ?? 0) > UNREAD_BYTES_MAX;
+  headers['transfer-encoding'] !== undefined ||
+  Number(headers['content-length'] ?? 0) > UNREAD_BYTES_MAX;
 
 export function sendProblem(reply: FastifyReply, answer: Problem): void {
   if (reply.sent || reply.raw.headersSent) {
     reply.raw.destroy();
     return;
   }
-  if (answer.retryAfterMs !== undefined) reply.header('retry-after', String(Math.max(1, Math.ceil(answer.retryAfterMs / 1000))));
+  if (answer.retryAfterMs !== undefined)
+    reply.header('retry-after', String(Math.max(1, Math.ceil(answer.retryAfterMs / 1000))));
   // RFC 9110, section 15.5.2.
   if (answer.status === 401) reply.header('www-authenticate', 'Bearer');
   // A refused caller must not send a large body.
-  if ((answer.status === 401 || answer.status === 403) && bodyIsLarge(reply.request.headers)) reply.header('connection', 'close');
+  if ((answer.status === 401 || answer.status === 403) && bodyIsLarge(reply.request.headers))
+    reply.header('connection', 'close');
   reply.code(answer.status).header('content-type', PROBLEM_TYPE).send(JSON.stringify(answer));
 }

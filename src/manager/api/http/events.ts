@@ -13,7 +13,10 @@ const READERS_MAX = 500;
 /** A reader that does not read for this long is disconnected. It can continue from its cursor. */
 const SLOW_MS = 10_000;
 
-/** The format of the stream: NDJSON or server-sent events. Readers of the latter reconnect by themselves, with the id of the last event. */
+/**
+ * The format of the stream: NDJSON or server-sent events. Readers of the latter reconnect by
+ * themselves, with the id of the last event.
+ */
 interface Format {
   readonly type: string;
   text(line: EventLine): string;
@@ -38,7 +41,9 @@ const SSE: Format = {
   },
 };
 
-/** The streams of events. For each reader only the unsent lines are in memory, and they are limited. */
+/**
+ * The streams of events. For each reader only the unsent lines are in memory, and they are limited.
+ */
 export class EventStreams {
   open = 0;
   readonly #handle: Handlers['watchEvents'];
@@ -51,15 +56,26 @@ export class EventStreams {
     this.#clock = clock;
   }
 
-  async serve(request: FastifyRequest, reply: FastifyReply, input: CallInput<'watchEvents'>, context: RequestContext): Promise<void> {
+  async serve(
+    request: FastifyRequest,
+    reply: FastifyReply,
+    input: CallInput<'watchEvents'>,
+    context: RequestContext,
+  ): Promise<void> {
     const { raw } = reply;
     const format = request.headers.accept?.includes(SSE.type) === true ? SSE : NDJSON;
     // A browser reconnects with the same address, and sends the last event here.
     const last = request.headers['last-event-id'];
-    const query = typeof last === 'string' && last !== '' ? { ...input.query, after: last } : input.query;
+    const query =
+      typeof last === 'string' && last !== '' ? { ...input.query, after: last } : input.query;
     let counted = false;
     try {
-      if (this.open >= READERS_MAX) throw new QuorateError('overloaded', `this manager has ${READERS_MAX} readers of events already: ask another one`, 1000);
+      if (this.open >= READERS_MAX)
+        throw new QuorateError(
+          'overloaded',
+          `this manager has ${READERS_MAX} readers of events already: ask another one`,
+          1000,
+        );
       this.open += 1;
       counted = true;
       const stream = await this.#handle({ ...input, query }, context);
@@ -75,7 +91,12 @@ export class EventStreams {
     } catch (error) {
       if (!raw.headersSent) this.#replies.fail(error, request, reply);
       else {
-        if (!raw.destroyed) this.#replies.log.log('events', 'error', `a stream of events failed: ${(error as Error).message}`);
+        if (!raw.destroyed)
+          this.#replies.log.log(
+            'events',
+            'error',
+            `a stream of events failed: ${(error as Error).message}`,
+          );
         raw.destroy();
       }
     } finally {

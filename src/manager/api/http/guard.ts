@@ -3,7 +3,10 @@ import type { Members } from '../../members/members.js';
 
 const CACHE_MAX = 1000;
 
-/** Protects the API from web pages of other sites: from their requests (by the Origin header), and from DNS rebinding (by the Host header). */
+/**
+ * Protects the API from web pages of other sites: from their requests (by the Origin header), and
+ * from DNS rebinding (by the Host header).
+ */
 export class HttpGuard {
   readonly #members: Members;
   readonly #hosts: readonly string[];
@@ -29,7 +32,11 @@ export class HttpGuard {
   }
 
   #isOurs(name: string): boolean {
-    return name === 'localhost' || this.#hosts.includes(name) || this.#members.managers.some(({ api }) => canonical(hostOf(new URL(api).host)) === name);
+    return (
+      name === 'localhost' ||
+      this.#hosts.includes(name) ||
+      this.#members.managers.some(({ api }) => canonical(hostOf(new URL(api).host)) === name)
+    );
   }
 }
 
@@ -48,4 +55,5 @@ function sameOrigin(origin: string, host: string): boolean {
 }
 
 /** Whether only this machine can reach the address. */
-export const isLoopback = (host: string): boolean => host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host);
+export const isLoopback = (host: string): boolean =>
+  host === 'localhost' || host === '::1' || /^127(\.\d{1,3}){3}$/.test(host);

@@ -6,14 +6,23 @@ import type { Replies } from './replies.js';
 import { SESSION_PATH } from './session.js';
 
 /** The paths outside of the table of routes. */
-const OTHER_PATHS = ['/healthz', '/readyz', '/metrics', '/v1/openapi.json', ...Object.keys(DASHBOARD_FILES)];
+const OTHER_PATHS = [
+  '/healthz',
+  '/readyz',
+  '/metrics',
+  '/v1/openapi.json',
+  ...Object.keys(DASHBOARD_FILES),
+];
 
 const METHODS_BY_PATH: ReadonlyMap<string, ReadonlySet<string>> = methodsByPath();
 
 function methodsByPath(): Map<string, Set<string>> {
-  const byPath = new Map<string, Set<string>>(OTHER_PATHS.map((path) => [path, new Set(['GET', 'HEAD'])]));
+  const byPath = new Map<string, Set<string>>(
+    OTHER_PATHS.map((path) => [path, new Set(['GET', 'HEAD'])]),
+  );
   byPath.set(SESSION_PATH, new Set(['POST', 'DELETE']));
-  for (const route of Object.values(routes) as Route[]) byPath.set(route.path, (byPath.get(route.path) ?? new Set()).add(route.method));
+  for (const route of Object.values(routes) as Route[])
+    byPath.set(route.path, (byPath.get(route.path) ?? new Set()).add(route.method));
   return byPath;
 }
 
@@ -23,9 +32,14 @@ export function refuseTheRest(app: FastifyInstance, replies: Replies): void {
     const allow = [...taken].join(', ');
     const refuse = (request: FastifyRequest, reply: FastifyReply): void => {
       reply.header('allow', allow);
-      throw new QuorateError('methodNotAllowed', `${request.method} is not allowed here: use ${allow}`);
+      throw new QuorateError(
+        'methodNotAllowed',
+        `${request.method} is not allowed here: use ${allow}`,
+      );
     };
-    const method = (['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]).filter((each) => !taken.has(each));
+    const method = (
+      ['GET', 'HEAD', 'POST', 'PUT', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE'] satisfies HTTPMethods[]
+    ).filter((each) => !taken.has(each));
     app.route({
       method,
       url,
@@ -41,19 +55,28 @@ export function refuseTheRest(app: FastifyInstance, replies: Replies): void {
     if (allow !== null) reply.header('allow', allow);
     const error =
       allow === null
-        ? new QuorateError('routeNotFound', `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`)
+        ? new QuorateError(
+            'routeNotFound',
+            `there is no ${method} ${url.slice(0, 200)}; see /v1/openapi.json`,
+          )
         : new QuorateError('methodNotAllowed', `${method} is not allowed here: use ${allow}`);
     replies.fail(error, request, reply);
   });
 }
 
-/** Returns the allowed methods of a path, or null if it is unknown. Needed for methods that fastify does not route, such as those of WebDAV. */
+/**
+ * Returns the allowed methods of a path, or null if it is unknown. Needed for methods that fastify
+ * does not route, such as those of WebDAV.
+ */
 function allowedAt(url: string): string | null {
   const [path] = url.split('?', 1) as [string];
   for (const [pattern, taken] of METHODS_BY_PATH) {
     const parts = pattern.split('/');
     const given = path.split('/');
-    if (parts.length === given.length && parts.every((part, at) => part === given[at] || (part.startsWith(':') && given[at] !== '')))
+    if (
+      parts.length === given.length &&
+      parts.every((part, at) => part === given[at] || (part.startsWith(':') && given[at] !== ''))
+    )
       return [...taken].join(', ');
   }
   return null;

@@ -21,10 +21,14 @@ export interface LinesOptions {
 }
 
 /**
- * Submits tasks from NDJSON, and returns a result line for each in order. Lines that arrive while a batch is in flight form the next one, so at most two batches are in
- * memory. An invalid line gets an error, and the others are submitted. Only the first batch can reject.
+ * Submits tasks from NDJSON, and returns a result line for each in order. Lines that arrive while a
+ * batch is in flight form the next one, so at most two batches are in memory. An invalid line gets
+ * an error, and the others are submitted. Only the first batch can reject.
  */
-export async function* submitLines(input: AsyncIterable<Uint8Array>, options: LinesOptions): AsyncGenerator<string> {
+export async function* submitLines(
+  input: AsyncIterable<Uint8Array>,
+  options: LinesOptions,
+): AsyncGenerator<string> {
   const lines = new LineSplitter(options.lineBytesMax);
   const chunks = input[Symbol.asyncIterator]();
   let next: Promise<IteratorResult<Uint8Array>> | null = chunks.next();
@@ -91,13 +95,20 @@ class Batch {
     return text;
   }
 
-  async #submit({ submit, clock, explain }: LinesOptions, mayReject: boolean): Promise<readonly SubmitResult[]> {
+  async #submit(
+    { submit, clock, explain }: LinesOptions,
+    mayReject: boolean,
+  ): Promise<readonly SubmitResult[]> {
     const untilMs = clock.nowMs() + RETRY_MS_MAX;
     for (;;) {
       try {
         return await submit(this.#tasks);
       } catch (error) {
-        if (error instanceof QuorateError && error.code === 'overloaded' && clock.nowMs() < untilMs) {
+        if (
+          error instanceof QuorateError &&
+          error.code === 'overloaded' &&
+          clock.nowMs() < untilMs
+        ) {
           await sleep(clock, error.retryAfterMs ?? 100);
           continue;
         }
@@ -124,4 +135,10 @@ function readTask(
   return wrong === null ? { task: task as TaskRequest } : { code: 'invalidRequest', detail: wrong };
 }
 
-const failed = (id: string, code: string, detail: string): SubmitResult => ({ id, state: null, existing: false, revision: 0, error: { code, detail } });
+const failed = (id: string, code: string, detail: string): SubmitResult => ({
+  id,
+  state: null,
+  existing: false,
+  revision: 0,
+  error: { code, detail },
+});

@@ -5,14 +5,25 @@ import { type RouteName, routes } from '../../../protocol/routes.js';
 import { ProblemSchema } from '../../../protocol/schemas.js';
 import { compileValidator } from './validate.js';
 
-/** Serves /v1/openapi.json, which follows from the registered routes. Answers are listed only here, because fastify would compile their schemas. */
+/**
+ * Serves /v1/openapi.json, which follows from the registered routes. Answers are listed only here,
+ * because fastify would compile their schemas.
+ */
 export async function registerOpenApi(
   app: FastifyInstance,
   { version }: { readonly version: string },
   count: (name: string, status: number) => void,
 ): Promise<void> {
   await app.register(swagger, {
-    openapi: { openapi: '3.1.0', info: { title: 'Quorate', version, description: 'A Raft-replicated, consistent cluster manager.', license: { name: 'MIT' } } },
+    openapi: {
+      openapi: '3.1.0',
+      info: {
+        title: 'Quorate',
+        version,
+        description: 'A Raft-replicated, consistent cluster manager.',
+        license: { name: 'MIT' },
+      },
+    },
     transform: ({ schema, url, route }) => {
       const name = (route.config as { name?: RouteName } | undefined)?.name;
       const contract: Contract | undefined = name === undefined ? undefined : contracts[name];
@@ -21,20 +32,30 @@ export async function registerOpenApi(
         contract.answer === null
           ? name === 'getBackup'
             ? { description: 'The file', content: { 'application/gzip': {} } }
-            : { description: 'NDJSON: one line at a time', content: { 'application/x-ndjson': { schema: { type: 'string' } } } }
+            : {
+                description: 'NDJSON: one line at a time',
+                content: { 'application/x-ndjson': { schema: { type: 'string' } } },
+              }
           : {
               description: routes[name].summary,
               content: {
                 'application/json': { schema: contract.answer },
-                ...(name === 'submitTasks' ? { 'application/x-ndjson': { schema: { type: 'string' } } } : {}),
+                ...(name === 'submitTasks'
+                  ? { 'application/x-ndjson': { schema: { type: 'string' } } }
+                  : {}),
               },
             };
-      const refusal = { description: 'The reason, with a stable code', content: { 'application/problem+json': { schema: ProblemSchema } } };
+      const refusal = {
+        description: 'The reason, with a stable code',
+        content: { 'application/problem+json': { schema: ProblemSchema } },
+      };
       return {
         schema: {
           ...schema,
           operationId: name,
-          ...(name === 'submitTasks' ? { consumes: ['application/json', 'application/x-ndjson'] } : {}),
+          ...(name === 'submitTasks'
+            ? { consumes: ['application/json', 'application/x-ndjson'] }
+            : {}),
           response: { 200: answer, '4XX': refusal, '5XX': refusal },
         } as never,
         url,
@@ -56,13 +77,19 @@ export async function registerOpenApi(
 }
 
 interface Page {
-  readonly paths?: { readonly [path: string]: { readonly [method: string]: { requestBody?: unknown } } };
+  readonly paths?: {
+    readonly [path: string]: { readonly [method: string]: { requestBody?: unknown } };
+  };
 }
 
-/** Replaces the body schemas of the plugin, which marks every body as required, and drops the patterns of property names. */
+/**
+ * Replaces the body schemas of the plugin, which marks every body as required, and drops the
+ * patterns of property names.
+ */
 function withOwnBodies(page: Page): Page {
   for (const [name, { body }] of Object.entries(contracts) as [RouteName, Contract][]) {
-    const operation = page.paths?.[routes[name].path.replace(':id', '{id}')]?.[routes[name].method.toLowerCase()];
+    const operation =
+      page.paths?.[routes[name].path.replace(':id', '{id}')]?.[routes[name].method.toLowerCase()];
     if (operation === undefined || body === null) continue;
     const content = {
       'application/json': { schema: body },

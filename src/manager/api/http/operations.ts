@@ -15,9 +15,19 @@ export interface OperationsOptions {
   readonly metrics: { readonly contentType: string; scrape(): Promise<string> };
 }
 
-/** Serves health and metrics. These routes are about the process, and are never forwarded, so they are not in the table. */
-export function registerOperations(app: FastifyInstance, { health, metrics }: OperationsOptions, count: (name: string, status: number) => void): void {
-  const hidden = { schema: { hide: true } as object, config: { name: 'other', need: 'anybody' } as object };
+/**
+ * Serves health and metrics. These routes are about the process, and are never forwarded, so they
+ * are not in the table.
+ */
+export function registerOperations(
+  app: FastifyInstance,
+  { health, metrics }: OperationsOptions,
+  count: (name: string, status: number) => void,
+): void {
+  const hidden = {
+    schema: { hide: true } as object,
+    config: { name: 'other', need: 'anybody' } as object,
+  };
   const asked = (url: string, wrong: () => Promise<Problem | null>): void => {
     app.route({
       method: ['GET', 'HEAD'],

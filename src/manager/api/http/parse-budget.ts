@@ -9,12 +9,15 @@ const TEXT_COPIES = 3;
 const MAX_EXPANSION = 40;
 const RETRY_MS = 250;
 
-/** Estimates the heap that handling a JSON text takes. `[{},{},...]` takes twenty times its length. */
+/**
+ * Estimates the heap that handling a JSON text takes. `[{},{},...]` takes twenty times its length.
+ */
 function parsedBytes(json: Uint8Array): number {
   let bytes = json.length * TEXT_COPIES * (isAscii(json) ? 1 : 2);
   for (let at = 0; at < json.length; at++) {
     const byte = json[at];
-    if (byte === 0x22) for (at++; at < json.length && json[at] !== 0x22; at++) at += json[at] === 0x5c ? 1 : 0;
+    if (byte === 0x22)
+      for (at++; at < json.length && json[at] !== 0x22; at++) at += json[at] === 0x5c ? 1 : 0;
     else if (byte === 0x5b || byte === 0x7b) bytes += CONTAINER_BYTES;
     else if (byte === 0x2c || byte === 0x3a) bytes += MEMBER_BYTES;
   }
@@ -30,15 +33,25 @@ export class ParseBudget {
     this.#maxBytes = maxBytes;
   }
 
-  /** Reserves heap for parsing `json`. Returns the amount, which the caller must release, or the error `overloaded` or `bodyTooLarge`. */
+  /**
+   * Reserves heap for parsing `json`. Returns the amount, which the caller must release, or the
+   * error `overloaded` or `bodyTooLarge`.
+   */
   reserve(json: Uint8Array): number | QuorateError {
     const worst = json.length * MAX_EXPANSION;
     // PERF: the text is scanned only when space is scarce.
     const bytes = this.#usedBytes + worst < this.#maxBytes / 8 ? worst : parsedBytes(json);
     if (bytes > this.#maxBytes)
-      return new QuorateError('bodyTooLarge', `the body of ${json.length} bytes is too large for the heap of this manager: send fewer tasks per request`);
+      return new QuorateError(
+        'bodyTooLarge',
+        `the body of ${json.length} bytes is too large for the heap of this manager: send fewer tasks per request`,
+      );
     if (this.#usedBytes + bytes > this.#maxBytes)
-      return new QuorateError('overloaded', 'this manager has too many requests in memory. The request had no effect: send it again', RETRY_MS);
+      return new QuorateError(
+        'overloaded',
+        'this manager has too many requests in memory. The request had no effect: send it again',
+        RETRY_MS,
+      );
     this.#usedBytes += bytes;
     return bytes;
   }

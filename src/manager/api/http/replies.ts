@@ -19,16 +19,20 @@ export interface AnswerCounts {
 }
 
 /** The name of a request's route, or `other` if it is not in the table. */
-export const nameOf = (request: FastifyRequest): string => (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
+export const nameOf = (request: FastifyRequest): string =>
+  (request.routeOptions?.config as { name?: string } | undefined)?.name ?? 'other';
 
 /** Sends and counts all answers. Unexpected errors are also logged. */
 export class Replies {
   readonly counts: { readonly [route: string]: AnswerCounts } = Object.fromEntries(
     [...Object.keys(routes), 'other'].map((name) => [name, { ok: 0, refused: 0, failed: 0 }]),
   );
-  readonly seconds = createHistogram('http_request_duration_seconds', 'Time to the response by route, including long polls but not streams', REQUEST_BOUNDS_S, [
-    'route',
-  ]);
+  readonly seconds = createHistogram(
+    'http_request_duration_seconds',
+    'Time to the response by route, including long polls but not streams',
+    REQUEST_BOUNDS_S,
+    ['route'],
+  );
   readonly log: LimitedLog;
   readonly #clock: Clock;
   readonly #bodyBytesMax: number;
@@ -48,7 +52,13 @@ export class Replies {
   }
 
   /** Sends what `result` resolves to as JSON, or its rejection as a problem. */
-  send(name: string, startedMs: number, result: Promise<unknown>, request: FastifyRequest, reply: FastifyReply): void {
+  send(
+    name: string,
+    startedMs: number,
+    result: Promise<unknown>,
+    request: FastifyRequest,
+    reply: FastifyReply,
+  ): void {
     result
       .then((value) => {
         // A long poll whose credentials became invalid has its response already.
@@ -72,8 +82,16 @@ export class Replies {
     const name = nameOf(request);
     let answer = this.known(error);
     if (answer === null) {
-      this.log.log(`internal:${name}`, 'error', `${name} failed: ${(error as Error)?.message ?? String(error)}`, { stack: (error as Error)?.stack });
-      answer = problem('internal', `${name} failed with an unexpected error; the log of the manager has the details`);
+      this.log.log(
+        `internal:${name}`,
+        'error',
+        `${name} failed: ${(error as Error)?.message ?? String(error)}`,
+        { stack: (error as Error)?.stack },
+      );
+      answer = problem(
+        'internal',
+        `${name} failed with an unexpected error; the log of the manager has the details`,
+      );
     }
     this.count(name, answer.status);
     sendProblem(reply, answer);

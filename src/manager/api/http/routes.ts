@@ -4,7 +4,11 @@ import type { Clock } from '../../../clock.js';
 import { problem, QuorateError } from '../../../protocol/errors.js';
 import { type CallInput, type Contract, contracts } from '../../../protocol/http.js';
 import { FORWARDED_HEADER, type Route, type RouteName, routes } from '../../../protocol/routes.js';
-import { type SubmitResult, type TaskRequest, TaskRequestSchema } from '../../../protocol/schemas.js';
+import {
+  type SubmitResult,
+  type TaskRequest,
+  TaskRequestSchema,
+} from '../../../protocol/schemas.js';
 import type { CallContext, Handlers } from '../api.js';
 import type { AssignmentStreams } from './assignments.js';
 import { Lines } from './bodies.js';
@@ -39,19 +43,41 @@ export function registerRoutes(app: FastifyInstance, options: RoutesOptions): vo
       config: { name },
       schema: schemaOf(route.summary, contract),
       validatorCompiler: ({ httpPart }) => validatorOf(contract, httpPart),
-      // PERF: does not return the reply, because fastify would then watch it with `finished` (3 us of 45).
+      // PERF: does not return the reply, because fastify would then watch it with `finished` (3 us
+      // of 45).
       handler: (request, reply) => {
-        const context = new RequestContext(request.headers[FORWARDED_HEADER] === '1', callerOf(request), reply, inFlight);
+        const context = new RequestContext(
+          request.headers[FORWARDED_HEADER] === '1',
+          callerOf(request),
+          reply,
+          inFlight,
+        );
         if (request.body instanceof Lines) {
           void submitStream(request, reply, request.body, context, options);
           return;
         }
-        const wrong = contract.body === null && request.body !== undefined ? noBody(request.body) : null;
-        if (wrong !== null) return replies.fail(new QuorateError('invalidRequest', wrong), request, reply);
-        const input = { params: request.params, query: request.query, body: contract.body === null ? null : (request.body ?? null) };
-        if (name === 'watchAssignments') void assignments.serve(request, reply, input as CallInput<'watchAssignments'>, context);
-        else if (name === 'watchEvents') void events.serve(request, reply, input as CallInput<'watchEvents'>, context);
-        else if (name === 'getBackup') void sendBytes(name, handlers.getBackup(input as CallInput<'getBackup'>, context), request, reply, context, replies);
+        const wrong =
+          contract.body === null && request.body !== undefined ? noBody(request.body) : null;
+        if (wrong !== null)
+          return replies.fail(new QuorateError('invalidRequest', wrong), request, reply);
+        const input = {
+          params: request.params,
+          query: request.query,
+          body: contract.body === null ? null : (request.body ?? null),
+        };
+        if (name === 'watchAssignments')
+          void assignments.serve(request, reply, input as CallInput<'watchAssignments'>, context);
+        else if (name === 'watchEvents')
+          void events.serve(request, reply, input as CallInput<'watchEvents'>, context);
+        else if (name === 'getBackup')
+          void sendBytes(
+            name,
+            handlers.getBackup(input as CallInput<'getBackup'>, context),
+            request,
+            reply,
+            context,
+            replies,
+          );
         else replies.send(name, clock.nowMs(), handle(input, context), request, reply);
       },
     });
@@ -73,12 +99,18 @@ async function submitStream(
     clock,
     submit: async (tasks: TaskRequest[]) => {
       await reauthorize(request);
-      return ((await handlers.submitTasks({ params: {}, query: {}, body: tasks }, context)) as { results: SubmitResult[] }).results;
+      return (
+        (await handlers.submitTasks({ params: {}, query: {}, body: tasks }, context)) as {
+          results: SubmitResult[];
+        }
+      ).results;
     },
-    explain: (error) => replies.known(error) ?? problem('internal', 'something unexpected happened'),
+    explain: (error) =>
+      replies.known(error) ?? problem('internal', 'something unexpected happened'),
   });
   try {
-    // The first batch decides the status, so that a cluster without a leader answers 503 and not a stream of errors.
+    // The first batch decides the status, so that a cluster without a leader answers 503 and not a
+    // stream of errors.
     let chunk = await results.next();
     reply.hijack();
     reply.raw.writeHead(200, { 'content-type': 'application/x-ndjson' });
@@ -93,7 +125,10 @@ async function submitStream(
   }
 }
 
-/** Sends a stream of bytes. If it fails, the connection is destroyed, so that the client does not take it for complete. */
+/**
+ * Sends a stream of bytes. If it fails, the connection is destroyed, so that the client does not
+ * take it for complete.
+ */
 async function sendBytes(
   name: RouteName,
   source: Promise<AsyncIterable<Uint8Array>>,
@@ -108,7 +143,8 @@ async function sendBytes(
     reply.hijack();
     replies.count(name, 200);
     raw.writeHead(200, { 'content-type': 'application/gzip', 'cache-control': 'no-store' });
-    for await (const some of bytes) if (signal.aborted || (!raw.write(some) && !(await drained(raw)))) break;
+    for await (const some of bytes)
+      if (signal.aborted || (!raw.write(some) && !(await drained(raw)))) break;
     if (signal.aborted) raw.destroy();
     else raw.end();
   } catch (error) {
@@ -120,7 +156,10 @@ async function sendBytes(
 
 const validTask = compileValidator(TaskRequestSchema, 'task');
 /** For routes without a body, which also accept `{}`. */
-const noBody = compileValidator(Type.Union([Type.Null(), Type.Object({}, { additionalProperties: false })]), 'body');
+const noBody = compileValidator(
+  Type.Union([Type.Null(), Type.Object({}, { additionalProperties: false })]),
+  'body',
+);
 
 function schemaOf(summary: string, { params, query, body }: Contract): Record<string, unknown> {
   return { summary, params, querystring: query, ...(body === null ? {} : { body }) };
@@ -128,8 +167,12 @@ function schemaOf(summary: string, { params, query, body }: Contract): Record<st
 
 type Checked = { readonly value: unknown } | { readonly error: Error };
 
-function validatorOf({ params, query, body }: Contract, httpPart: string | undefined): (value: unknown) => Checked {
-  const check = (value: unknown, wrong: string | null): Checked => (wrong === null ? { value } : { error: new QuorateError('invalidRequest', wrong) });
+function validatorOf(
+  { params, query, body }: Contract,
+  httpPart: string | undefined,
+): (value: unknown) => Checked {
+  const check = (value: unknown, wrong: string | null): Checked =>
+    wrong === null ? { value } : { error: new QuorateError('invalidRequest', wrong) };
   if (httpPart === 'querystring') {
     const coerce = queryCoercion(query);
     const valid = compileValidator(query, 'query');

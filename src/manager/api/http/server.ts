@@ -61,11 +61,17 @@ export interface HttpServer {
   readonly stats: HttpStats;
   /** Rejects with the socket's error (EADDRINUSE, ...). Resolves to the base URL. */
   listen(): Promise<string>;
-  /** Ends all streams with a last line, waits up to `graceMs` for the answers of open calls, and closes all connections. */
+  /**
+   * Ends all streams with a last line, waits up to `graceMs` for the answers of open calls, and
+   * closes all connections.
+   */
   close(graceMs?: number): Promise<void>;
 }
 
-/** Serves the API over HTTP/1.1. A request passes the guard, the gate, the budget for bodies, the parser and the schemas of its route, and then reaches its handler. */
+/**
+ * Serves the API over HTTP/1.1. A request passes the guard, the gate, the budget for bodies, the
+ * parser and the schemas of its route, and then reaches its handler.
+ */
 export async function createHttpServer(options: HttpOptions): Promise<HttpServer> {
   const { handlers, limits, logger, clock } = options;
   const replies = new Replies(logger, clock, limits.bodyBytesMax);
@@ -78,12 +84,19 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   let closing = false;
 
   const { tls = null } = options;
-  const http = { headersTimeout: 10_000, connectionsCheckingInterval: 5000, maxHeaderSize: 16_384, noDelay: true, requireHostHeader: false };
+  const http = {
+    headersTimeout: 10_000,
+    connectionsCheckingInterval: 5000,
+    maxHeaderSize: 16_384,
+    noDelay: true,
+    requireHostHeader: false,
+  };
   const app = fastify({
     logger: false,
     bodyLimit: limits.bodyBytesMax,
-    // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90 s without a byte (long polls end after 60).
-    // requireHostHeader is off, because the guard below refuses such requests with a problem document.
+    // Limits for slow clients: 10 s for the headers, 5 minutes for a request (also with NDJSON), 90
+    // s without a byte (long polls end after 60). requireHostHeader is off, because the guard below
+    // refuses such requests with a problem document.
     ...(tls === null ? { http } : { https: { ...http, ...tlsOptions(tls) } as object }),
     requestTimeout: 300_000,
     connectionTimeout: 90_000,
@@ -96,19 +109,33 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     frameworkErrors: (error, request, reply) => replies.fail(error, request, reply),
   });
   const { gate = null } = options;
-  connections.watch(app.server, limits.connectionsMax, tls !== null, gate === null ? null : (socket) => gate.knows(socket));
-  const followed = tls === null ? null : followTls(app.server as unknown as TlsServer, tls, clock, logger);
-  const endSilent = tls === null ? () => {} : answerPlain(app.server as unknown as TlsServer, tls, clock);
+  connections.watch(
+    app.server,
+    limits.connectionsMax,
+    tls !== null,
+    gate === null ? null : (socket) => gate.knows(socket),
+  );
+  const followed =
+    tls === null ? null : followTls(app.server as unknown as TlsServer, tls, clock, logger);
+  const endSilent =
+    tls === null ? () => {} : answerPlain(app.server as unknown as TlsServer, tls, clock);
   app.setErrorHandler((error, request, reply) => replies.fail(error, request, reply));
   app.addHook('onRequest', (request, reply, done) => {
     const { host, origin } = request.headers;
     connections.onRequest(request.raw, reply.raw);
     // Node.js sends the local date. If that is wrong, send the date of the cluster.
-    if (Math.abs(options.dateMs() - clock.wallMs()) > 1000) reply.header('date', new Date(options.dateMs()).toUTCString());
+    if (Math.abs(options.dateMs() - clock.wallMs()) > 1000)
+      reply.header('date', new Date(options.dateMs()).toUTCString());
     // RFC 9112, section 3.2.
-    const wrong = host === undefined && request.raw.httpVersionMinor > 0 ? 'header host: is missing' : guard.check(host, origin);
+    const wrong =
+      host === undefined && request.raw.httpVersionMinor > 0
+        ? 'header host: is missing'
+        : guard.check(host, origin);
     if (wrong !== null) done(new QuorateError('invalidRequest', wrong));
-    else if (closing) done(new QuorateError('shuttingDown', 'this manager is shutting down: use another one', 1000));
+    else if (closing)
+      done(
+        new QuorateError('shuttingDown', 'this manager is shutting down: use another one', 1000),
+      );
     else done();
   });
   admitRequests(app, gate);
@@ -116,7 +143,15 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   registerBodies(app);
   // Before the routes, which it collects.
   await registerOpenApi(app, options, count);
-  registerRoutes(app, { handlers, replies, assignments, events, inFlight, taskBytesMax: limits.taskBytesMax, clock });
+  registerRoutes(app, {
+    handlers,
+    replies,
+    assignments,
+    events,
+    inFlight,
+    taskBytesMax: limits.taskBytesMax,
+    clock,
+  });
   registerOperations(app, options, count);
   registerDashboard(app, count);
   registerSession(app, handlers, gate, tls !== null, count);
@@ -124,7 +159,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
   const reauthorization = reauthorizePeriodically(clock, inFlight, (context) =>
     reauthorize(context.reply.request).catch((error: unknown) => {
       if (!inFlight.has(context)) return;
-      // A long poll gets the error. A stream is cut off, and its reader gets the error when it reconnects.
+      // A long poll gets the error. A stream is cut off, and its reader gets the error when it
+      // reconnects.
       replies.fail(error, context.reply.request, context.reply);
       context.abort();
     }),
@@ -152,7 +188,8 @@ export async function createHttpServer(options: HttpOptions): Promise<HttpServer
     async listen(): Promise<string> {
       await app.listen({ host: options.listen.host, port: options.listen.port, backlog: 1024 });
       const address = app.server.address();
-      const port = typeof address === 'object' && address !== null ? address.port : options.listen.port;
+      const port =
+        typeof address === 'object' && address !== null ? address.port : options.listen.port;
       return `${tls === null ? 'http' : 'https'}://${options.listen.host.includes(':') ? `[${options.listen.host}]` : options.listen.host}:${port}`;
     },
     async close(graceMs = 5000): Promise<void> {

@@ -14,12 +14,18 @@ export const SESSION_PATH = '/session';
 const cookieName = (cluster: string): string => `quorate-${cluster}`;
 
 /**
- * Returns the `authorization` header for the cookie of a logged-in browser. Only requests of our own page count. SameSite=Strict excludes other sites. A page on another port
- * of this host is the same site, and is recognized by `sec-fetch-site`, or by `origin`, which browsers send with all methods but GET. The guard compares `origin` with `host`.
+ * Returns the `authorization` header for the cookie of a logged-in browser. Only requests of our
+ * own page count. SameSite=Strict excludes other sites. A page on another port of this host is the
+ * same site, and is recognized by `sec-fetch-site`, or by `origin`, which browsers send with all
+ * methods but GET. The guard compares `origin` with `host`.
  */
-export function sessionOf({ method, headers }: Pick<FastifyRequest, 'method' | 'headers'>, cluster: string): string | undefined {
+export function sessionOf(
+  { method, headers }: Pick<FastifyRequest, 'method' | 'headers'>,
+  cluster: string,
+): string | undefined {
   const { cookie, origin, 'sec-fetch-site': site } = headers;
-  if (cookie === undefined || (site !== undefined && site !== 'same-origin' && site !== 'none')) return undefined;
+  if (cookie === undefined || (site !== undefined && site !== 'same-origin' && site !== 'none'))
+    return undefined;
   if (method !== 'GET' && method !== 'HEAD' && origin === undefined) return undefined;
   return loginIn(cookie, cluster);
 }
@@ -30,7 +36,11 @@ function loginIn(cookie: string, cluster: string): string | undefined {
 }
 
 const NO_INPUT = { params: {}, query: {}, body: null } as const;
-const contextOf = (caller: Caller): CallContext => ({ forwarded: false, signal: new AbortController().signal, caller });
+const contextOf = (caller: Caller): CallContext => ({
+  forwarded: false,
+  signal: new AbortController().signal,
+  caller,
+});
 
 export function registerSession(
   app: FastifyInstance,
@@ -39,9 +49,20 @@ export function registerSession(
   tls: boolean,
   count: (name: string, status: number) => void,
 ): void {
-  const open = { schema: { hide: true } as object, config: { name: 'other', need: 'anybody' } as object };
+  const open = {
+    schema: { hide: true } as object,
+    config: { name: 'other', need: 'anybody' } as object,
+  };
   const cookie = (value: string, lifetime: { readonly maxAge?: number } = {}): string =>
-    stringifySetCookie({ name: cookieName(gate?.cluster ?? ''), value, path: '/', httpOnly: true, sameSite: 'strict', secure: tls, ...lifetime });
+    stringifySetCookie({
+      name: cookieName(gate?.cluster ?? ''),
+      value,
+      path: '/',
+      httpOnly: true,
+      sameSite: 'strict',
+      secure: tls,
+      ...lifetime,
+    });
   app.route({
     method: 'POST',
     url: SESSION_PATH,
@@ -49,7 +70,10 @@ export function registerSession(
     handler: async (request, reply) => {
       const { token } = (request.body ?? {}) as { readonly token?: unknown };
       if (typeof token !== 'string' || parseToken(token.trim()) === null)
-        throw new QuorateError('invalidRequest', 'this is not a valid token: a token is a line that begins with quorate_');
+        throw new QuorateError(
+          'invalidRequest',
+          'this is not a valid token: a token is a line that begins with quorate_',
+        );
       if (gate === null) return { name: 'anybody', role: null };
       const caller = await gate.admit('read', bearer(token.trim()), request.raw.socket);
       const { credential } = await handlers.createLogin(NO_INPUT, contextOf(caller));
@@ -72,12 +96,22 @@ export function registerSession(
   });
 }
 
-/** Resolves only when the request's cookie is no longer valid. The guard has rejected requests of other pages, so no `origin` is required. */
-async function logOut({ headers, raw }: FastifyRequest, handlers: Handlers, gate: Gate): Promise<void> {
+/**
+ * Resolves only when the request's cookie is no longer valid. The guard has rejected requests of
+ * other pages, so no `origin` is required.
+ */
+async function logOut(
+  { headers, raw }: FastifyRequest,
+  handlers: Handlers,
+  gate: Gate,
+): Promise<void> {
   const authorization = loginIn(headers.cookie ?? '', gate.cluster);
   if (authorization === undefined) return;
   try {
-    await handlers.deleteLogin(NO_INPUT, contextOf(await gate.admit('read', authorization, raw.socket)));
+    await handlers.deleteLogin(
+      NO_INPUT,
+      contextOf(await gate.admit('read', authorization, raw.socket)),
+    );
   } catch (error) {
     const hasEnded = error instanceof QuorateError && ERROR_STATUS[error.code] === 401;
     if (!hasEnded) throw error;

@@ -11,7 +11,10 @@ import { PROBLEM_TYPE } from './errors.js';
 
 export interface ServerTls {
   readonly ring: Keyring;
-  /** A certificate from another authority, for browsers. Clients that know the cluster's authority request the other one by its server name. */
+  /**
+   * A certificate from another authority, for browsers. Clients that know the cluster's authority
+   * request the other one by its server name.
+   */
   readonly own: PemFiles | null;
   /** The base URL of this manager. */
   readonly address: string;
@@ -22,7 +25,10 @@ const VERSION_MIN = 'TLSv1.2';
 const HANDSHAKE_MS = 5000;
 const CHECK_MS = 60_000;
 
-/** A certificate is requested but optional, because people use tokens. The gate decides what a caller may do. */
+/**
+ * A certificate is requested but optional, because people use tokens. The gate decides what a
+ * caller may do.
+ */
 export const tlsOptions = ({ ring }: ServerTls): TlsOptions => ({
   ...ring.tls,
   minVersion: VERSION_MIN,
@@ -38,13 +44,18 @@ const HANDSHAKE = 22;
 const SILENT_MAX = 1000;
 
 /**
- * Answers a request in plain HTTP with an error in plain HTTP, because its sender would otherwise only see a closed connection. Returns a function that closes the
- * connections without any data.
+ * Answers a request in plain HTTP with an error in plain HTTP, because its sender would otherwise
+ * only see a closed connection. Returns a function that closes the connections without any data.
  */
 export function answerPlain(server: Server, { address }: ServerTls, clock: Clock): () => void {
   const silent = new Set<Socket>();
   const accept = server.listeners('connection') as ((socket: Socket) => void)[];
-  const body = JSON.stringify(problem('wrongScheme', `this manager uses TLS and requires a token: use ${address} and your token (${GIVE_TOKEN})`));
+  const body = JSON.stringify(
+    problem(
+      'wrongScheme',
+      `this manager uses TLS and requires a token: use ${address} and your token (${GIVE_TOKEN})`,
+    ),
+  );
   const answer = `HTTP/1.1 400 Bad Request\r\ncontent-type: ${PROBLEM_TYPE}\r\ncontent-length: ${Buffer.byteLength(body)}\r\nconnection: close\r\n\r\n${body}`;
   server.removeAllListeners('connection').on('connection', (socket: Socket) => {
     const end = (): void => {
@@ -89,7 +100,12 @@ export interface TlsFollower {
 }
 
 /** Updates the certificates of the server when they change. */
-export function followTls(server: Server, { ring, own }: ServerTls, clock: Clock, logger: Logger): TlsFollower {
+export function followTls(
+  server: Server,
+  { ring, own }: ServerTls,
+  clock: Clock,
+  logger: Logger,
+): TlsFollower {
   let pem = own === null ? null : readPem(own);
   const renew = (): void => {
     server.setSecureContext({ ...ring.tls, ...pem, minVersion: VERSION_MIN });
@@ -107,7 +123,11 @@ export function followTls(server: Server, { ring, own }: ServerTls, clock: Clock
       renew();
       logger.log('info', 'the API has a new certificate', { file: own.cert });
     } catch (error) {
-      logger.log('warn', `the new certificate of the API cannot be used, and the old one stays: ${(error as Error).message}`, { file: own.cert });
+      logger.log(
+        'warn',
+        `the new certificate of the API cannot be used, and the old one stays: ${(error as Error).message}`,
+        { file: own.cert },
+      );
     }
   };
   if (own !== null) timer = clock.after(CHECK_MS, () => checkFiles(own));

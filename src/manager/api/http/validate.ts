@@ -1,14 +1,23 @@
 import type { TSchema } from 'typebox';
 import { Compile } from 'typebox/compile';
 
-/** Returns null for a valid value. Otherwise returns a sentence: where the problem is, what was expected, and what was given. */
+/**
+ * Returns null for a valid value. Otherwise returns a sentence: where the problem is, what was
+ * expected, and what was given.
+ */
 export type Validator = (value: unknown) => string | null;
 
 /** Limits the time of JSON.parse. Handlers allow far fewer levels in a task. */
 export const TEXT_DEPTH_MAX = 1000;
 
-/** PERF: the compiled check of typebox takes 0.8 us for a task of 360 bytes. The explanation is computed only for an invalid value. */
-export function compileValidator(schema: TSchema, where: 'body' | 'query' | 'path' | 'task'): Validator {
+/**
+ * PERF: the compiled check of typebox takes 0.8 us for a task of 360 bytes. The explanation is
+ * computed only for an invalid value.
+ */
+export function compileValidator(
+  schema: TSchema,
+  where: 'body' | 'query' | 'path' | 'task',
+): Validator {
   const compiled = Compile(schema);
   return (value) => {
     if (compiled.Check(value)) return null;
@@ -44,19 +53,30 @@ interface Mismatch {
   readonly text: string;
 }
 
-/** Finds the first invalid field. For a union, it compares with the branch that the value most likely means. */
+/**
+ * Finds the first invalid field. For a union, it compares with the branch that the value most
+ * likely means.
+ */
 function mismatch(schema: Loose, value: unknown, path: string): Mismatch | null {
   if (schema.anyOf !== undefined) return unionMismatch(schema.anyOf, value, path);
   const is = (text: string): Mismatch => ({ path, text });
-  if (schema.const !== undefined) return value === schema.const ? null : is(`expected ${show(schema.const)}, got ${show(value)}`);
-  if (schema.enum !== undefined) return schema.enum.includes(value) ? null : is(`expected one of ${schema.enum.join(', ')}, got ${show(value)}`);
+  if (schema.const !== undefined)
+    return value === schema.const ? null : is(`expected ${show(schema.const)}, got ${show(value)}`);
+  if (schema.enum !== undefined)
+    return schema.enum.includes(value)
+      ? null
+      : is(`expected one of ${schema.enum.join(', ')}, got ${show(value)}`);
   switch (schema.type) {
     case 'object':
-      return isObject(value) ? objectMismatch(schema, value, path) : is(`expected an object, got ${show(value)}`);
+      return isObject(value)
+        ? objectMismatch(schema, value, path)
+        : is(`expected an object, got ${show(value)}`);
     case 'array': {
       if (!Array.isArray(value)) return is(`expected an array, got ${show(value)}`);
-      if (value.length < (schema.minItems ?? 0)) return is(`expected at least ${schema.minItems} items, got ${value.length}`);
-      if (value.length > (schema.maxItems ?? Infinity)) return is(`expected at most ${schema.maxItems} items, got ${value.length}`);
+      if (value.length < (schema.minItems ?? 0))
+        return is(`expected at least ${schema.minItems} items, got ${value.length}`);
+      if (value.length > (schema.maxItems ?? Infinity))
+        return is(`expected at most ${schema.maxItems} items, got ${value.length}`);
       for (let at = 0; at < value.length; at += 1) {
         const found = mismatch(schema.items ?? {}, value[at], `${path}[${at}]`);
         if (found !== null) return found;
@@ -65,18 +85,30 @@ function mismatch(schema: Loose, value: unknown, path: string): Mismatch | null 
     }
     case 'string': {
       if (typeof value !== 'string') return is(`expected a string, got ${show(value)}`);
-      if (value.length < (schema.minLength ?? 0)) return is(`expected at least ${schema.minLength} characters, got ${value.length}`);
-      if (value.length > (schema.maxLength ?? Infinity)) return is(`expected at most ${schema.maxLength} characters, got ${value.length}`);
-      return schema.pattern === undefined || new RegExp(schema.pattern).test(value) ? null : is(`${show(value)} does not match ${schema.pattern}`);
+      if (value.length < (schema.minLength ?? 0))
+        return is(`expected at least ${schema.minLength} characters, got ${value.length}`);
+      if (value.length > (schema.maxLength ?? Infinity))
+        return is(`expected at most ${schema.maxLength} characters, got ${value.length}`);
+      return schema.pattern === undefined || new RegExp(schema.pattern).test(value)
+        ? null
+        : is(`${show(value)} does not match ${schema.pattern}`);
     }
     case 'integer':
     case 'number': {
       const what = schema.type === 'integer' ? 'an integer' : 'a number';
-      if (typeof value !== 'number' || !Number.isFinite(value) || (schema.type === 'integer' && !Number.isInteger(value)))
+      if (
+        typeof value !== 'number' ||
+        !Number.isFinite(value) ||
+        (schema.type === 'integer' && !Number.isInteger(value))
+      )
         return is(`expected ${what}, got ${show(value)}`);
       const { minimum = -Infinity, maximum = Infinity } = schema;
       if (value >= minimum && value <= maximum) return null;
-      return is(maximum === Infinity ? `expected ${what} of ${minimum} or more, got ${value}` : `expected ${what} from ${minimum} to ${maximum}, got ${value}`);
+      return is(
+        maximum === Infinity
+          ? `expected ${what} of ${minimum} or more, got ${value}`
+          : `expected ${what} from ${minimum} to ${maximum}, got ${value}`,
+      );
     }
     case 'boolean':
       return typeof value === 'boolean' ? null : is(`expected true or false, got ${show(value)}`);
@@ -87,33 +119,48 @@ function mismatch(schema: Loose, value: unknown, path: string): Mismatch | null 
   }
 }
 
-function objectMismatch(schema: Loose, value: { readonly [key: string]: unknown }, path: string): Mismatch | null {
+function objectMismatch(
+  schema: Loose,
+  value: { readonly [key: string]: unknown },
+  path: string,
+): Mismatch | null {
   const names = Object.keys(value);
   const known = schema.properties ?? {};
   const patterns = Object.entries(schema.patternProperties ?? {});
-  if (names.length > (schema.maxProperties ?? Infinity)) return { path, text: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
+  if (names.length > (schema.maxProperties ?? Infinity))
+    return { path, text: `expected at most ${schema.maxProperties} fields, got ${names.length}` };
   for (const name of names) {
     const at = `${path}.${name.slice(0, 128)}`;
-    const own = Object.hasOwn(known, name) ? known[name] : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
+    const own = Object.hasOwn(known, name)
+      ? known[name]
+      : patterns.find(([pattern]) => new RegExp(pattern).test(name))?.[1];
     if (own !== undefined) {
       const found = value[name] === undefined ? null : mismatch(own, value[name], at);
       if (found !== null) return found;
     } else if (schema.additionalProperties === false) {
       return {
         path: at,
-        text: patterns.length > 0 ? `the name does not match ${patterns[0]?.[0]}` : `unknown field; known: ${Object.keys(known).join(', ') || 'none'}`,
+        text:
+          patterns.length > 0
+            ? `the name does not match ${patterns[0]?.[0]}`
+            : `unknown field; known: ${Object.keys(known).join(', ') || 'none'}`,
       };
     }
   }
   for (const name of schema.required ?? []) {
-    if (value[name] === undefined) return { path: `${path}.${name}`, text: `is missing; expected ${describe(known[name] ?? {})}` };
+    if (value[name] === undefined)
+      return {
+        path: `${path}.${name}`,
+        text: `is missing; expected ${describe(known[name] ?? {})}`,
+      };
   }
   return null;
 }
 
 function unionMismatch(branches: readonly Loose[], value: unknown, path: string): Mismatch | null {
   const open = branches.filter((branch) => ofKind(branch, value));
-  const meant = open.length > 1 && isObject(value) ? open.filter((branch) => tagsFit(branch, value)) : open;
+  const meant =
+    open.length > 1 && isObject(value) ? open.filter((branch) => tagsFit(branch, value)) : open;
   if (meant.length === 1) return mismatch(meant[0] as Loose, value, path);
   if (meant.length === 0 && open.length > 0 && isObject(value)) {
     for (const tag of Object.keys(open[0]?.properties ?? {})) {
@@ -122,7 +169,9 @@ function unionMismatch(branches: readonly Loose[], value: unknown, path: string)
         return {
           path: `${path}.${tag}`,
           text:
-            value[tag] === undefined ? `is missing; expected one of ${allowed.join(', ')}` : `expected one of ${allowed.join(', ')}, got ${show(value[tag])}`,
+            value[tag] === undefined
+              ? `is missing; expected one of ${allowed.join(', ')}`
+              : `expected one of ${allowed.join(', ')}, got ${show(value[tag])}`,
         };
       }
     }
@@ -131,11 +180,14 @@ function unionMismatch(branches: readonly Loose[], value: unknown, path: string)
   return { path, text: `expected ${branches.map(describe).join(' or ')}, got ${show(value)}` };
 }
 
-const allowedValues = (schema: Loose): readonly unknown[] | null => (schema.const !== undefined ? [schema.const] : (schema.enum ?? null));
+const allowedValues = (schema: Loose): readonly unknown[] | null =>
+  schema.const !== undefined ? [schema.const] : (schema.enum ?? null);
 
 /** Whether all required fields with fixed values have one of these values. */
 function tagsFit(branch: Loose, value: { readonly [key: string]: unknown }): boolean {
-  return (branch.required ?? []).every((name) => allowedValues(branch.properties?.[name] ?? {})?.includes(value[name]) ?? true);
+  return (branch.required ?? []).every(
+    (name) => allowedValues(branch.properties?.[name] ?? {})?.includes(value[name]) ?? true,
+  );
 }
 
 function ofKind(schema: Loose, value: unknown): boolean {
@@ -161,10 +213,13 @@ function describe(schema: Loose): string {
   const values = allowedValues(schema);
   if (values !== null) return values.length === 1 ? show(values[0]) : `one of ${values.join(', ')}`;
   if (schema.type === undefined) return 'a value';
-  return schema.type === 'null' ? 'null' : `${/^[aeiou]/.test(schema.type) ? 'an' : 'a'} ${schema.type}`;
+  return schema.type === 'null'
+    ? 'null'
+    : `${/^[aeiou]/.test(schema.type) ? 'an' : 'a'} ${schema.type}`;
 }
 
-const isObject = (value: unknown): value is { readonly [key: string]: unknown } => typeof value === 'object' && value !== null && !Array.isArray(value);
+const isObject = (value: unknown): value is { readonly [key: string]: unknown } =>
+  typeof value === 'object' && value !== null && !Array.isArray(value);
 
 function show(value: unknown): string {
   if (Array.isArray(value)) return 'an array';
@@ -176,7 +231,10 @@ function show(value: unknown): string {
   return text.length > 80 ? `${text.slice(0, 76)}..."` : text;
 }
 
-/** Returns whether JSON text nests at most `depthMax` levels. Checked before large texts are parsed, because JSON.parse takes 7 s for 32 MiB of open brackets. */
+/**
+ * Returns whether JSON text nests at most `depthMax` levels. Checked before large texts are parsed,
+ * because JSON.parse takes 7 s for 32 MiB of open brackets.
+ */
 export function shallowText(text: string, depthMax = TEXT_DEPTH_MAX): boolean {
   let depth = 0;
   for (let at = 0; at < text.length; at += 1) {
@@ -196,7 +254,9 @@ export function shallowText(text: string, depthMax = TEXT_DEPTH_MAX): boolean {
   return true;
 }
 
-/** Query values are texts. Converts those whose schema is a number. The validator refuses the rest. */
+/**
+ * Query values are texts. Converts those whose schema is a number. The validator refuses the rest.
+ */
 export function queryCoercion(schema: TSchema): (query: { [name: string]: unknown }) => void {
   const numbers = Object.entries((schema as Loose).properties ?? {})
     .filter(([, field]) => field.type === 'integer' || field.type === 'number')
@@ -204,7 +264,8 @@ export function queryCoercion(schema: TSchema): (query: { [name: string]: unknow
   return (query) => {
     for (const name of numbers) {
       const text = query[name];
-      if (typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text)) query[name] = Number(text);
+      if (typeof text === 'string' && /^-?\d{1,16}(\.\d{1,16})?$/.test(text))
+        query[name] = Number(text);
     }
   };
 }

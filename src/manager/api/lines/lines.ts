@@ -4,7 +4,13 @@ import type { Logger } from '../../../logger.js';
 import type { ClusterMark } from '../../../protocol/era.js';
 import { ERROR_STATUS, isLasting, problem, QuorateError } from '../../../protocol/errors.js';
 import { type CallInput, type Contract, contracts } from '../../../protocol/http.js';
-import { type Beat, LINE_ROUTES, type LeaderWord, type LineRoute, type Wire } from '../../../protocol/line.js';
+import {
+  type Beat,
+  LINE_ROUTES,
+  type LeaderWord,
+  type LineRoute,
+  type Wire,
+} from '../../../protocol/line.js';
 import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
 import { lineText } from '../../leadership/assignment-line.js';
 import { LimitedLog } from '../../shared/log-limit.js';
@@ -19,14 +25,26 @@ export interface LinesOptions {
   readonly handlers: Handlers;
   /** Called with the cluster that a worker belongs to. Throws if that is not this one. */
   readonly meet: (cluster: ClusterMark) => void;
-  /** The identity under which this manager forwards heartbeats. Without one, it uses that of one of the workers. */
+  /**
+   * The identity under which this manager forwards heartbeats. Without one, it uses that of one of
+   * the workers.
+   */
   readonly self?: Caller | null;
   /** Who leads, as this manager knows it now. `ready`: it leads itself, and takes registrations. */
   readonly leader: () => LeaderWord;
-  /** Called repeatedly for each node whose worker waits for this leader's invitation to register. */
+  /**
+   * Called repeatedly for each node whose worker waits for this leader's invitation to register.
+   */
   readonly waits: (nodeId: string) => void;
-  /** Opens the leader's stream for a worker that cannot reach the leader. Rejects if the leader refuses. */
-  readonly relay: (input: CallInput<'watchAssignments'>, signal: AbortSignal, caller: Caller | null) => Promise<AsyncIterable<AssignmentLine>>;
+  /**
+   * Opens the leader's stream for a worker that cannot reach the leader. Rejects if the leader
+   * refuses.
+   */
+  readonly relay: (
+    input: CallInput<'watchAssignments'>,
+    signal: AbortSignal,
+    caller: Caller | null,
+  ) => Promise<AsyncIterable<AssignmentLine>>;
   readonly isWitness?: boolean;
   /** What this manager asks the workers. */
   readonly questions: Questions;
@@ -37,16 +55,28 @@ export interface LinesOptions {
 
 /** How often this manager checks whether the leadership has moved. */
 const LOOK_MS = 20;
-/** At most this many lines are notified of a new leader in one pass of the event loop, which takes 2 ms. */
+/**
+ * At most this many lines are notified of a new leader in one pass of the event loop, which takes 2
+ * ms.
+ */
 const TOLD_AT_ONCE = 200;
-/** At most this many workers are invited or registering. More would block the event loop. With fewer, a busy leader needs many round trips for a large fleet. */
+/**
+ * At most this many workers are invited or registering. More would block the event loop. With
+ * fewer, a busy leader needs many round trips for a large fleet.
+ */
 export const INVITED_MAX = 1024;
-/** An invited worker that does not register within this time (its main loop may be busy) makes room for the next. */
+/**
+ * An invited worker that does not register within this time (its main loop may be busy) makes room
+ * for the next.
+ */
 const INVITED_MS = 250;
 const WAITS_MS = 250;
 /** Heartbeats are gathered for this long. A follower passes them on in one call. */
 const BEATS_MS = 100;
-/** A witness asks the leader about each worker, so it checks at most 200 idle connections per second. */
+/**
+ * A witness asks the leader about each worker, so it checks at most 200 idle connections per
+ * second.
+ */
 const WITNESS_BATCH_SIZE = 10;
 
 /** The leader's own streams (leadership/watches.ts) track which lines the worker has received. */
@@ -57,7 +87,10 @@ interface Line {
   readonly visitor: Visitor;
   /** The streams that are open, by the worker's number. */
   readonly streams: Map<number, AbortController>;
-  /** The stream of each unconfirmed assignment line, oldest first. `confirmed` counts the lines before them. */
+  /**
+   * The stream of each unconfirmed assignment line, oldest first. `confirmed` counts the lines
+   * before them.
+   */
   readonly sent: Lines[];
   confirmed: number;
   /** Calls that are not answered yet. */
@@ -68,7 +101,10 @@ interface Line {
   node: string | null;
 }
 
-/** The worker behind a line. `admit` checks its credentials again, and throws or rejects if they are no longer valid. */
+/**
+ * The worker behind a line. `admit` checks its credentials again, and throws or rejects if they are
+ * no longer valid.
+ */
 export interface Visitor {
   readonly caller: Caller | null;
   readonly admit: (() => Caller | Promise<Caller>) | null;
@@ -83,7 +119,8 @@ export interface AcceptedLine {
 }
 
 /**
- * The managers' end of the workers' lines. A new leader invites the workers whose lines it holds, some at a time; each registers over the line that is there.
+ * The managers' end of the workers' lines. A new leader invites the workers whose lines it holds,
+ * some at a time; each registers over the line that is there.
  */
 export class LineServer {
   private readonly options: LinesOptions;
@@ -94,7 +131,9 @@ export class LineServer {
   /** Lines that must still be told who leads. */
   private readonly waiting = new Set<Line>();
   private readonly invited = new Map<Line, number>();
-  /** Lines whose registration is under way. They count against INVITED_MAX however long it takes. */
+  /**
+   * Lines whose registration is under way. They count against INVITED_MAX however long it takes.
+   */
   private readonly registering = new Set<Line>();
   private waitsAtMs = 0;
   private word: LeaderWord = { term: 0, address: null, ready: false };
@@ -123,7 +162,16 @@ export class LineServer {
   }
 
   accept(wire: Wire, visitor: Visitor = ANYWAY): AcceptedLine {
-    const line: Line = { wire, visitor, streams: new Map(), sent: [], confirmed: 0, calls: 0, registeredTerm: -1, node: null };
+    const line: Line = {
+      wire,
+      visitor,
+      streams: new Map(),
+      sent: [],
+      confirmed: 0,
+      calls: 0,
+      registeredTerm: -1,
+      node: null,
+    };
     if (this.over) wire.close();
     else this.lines.add(line);
     return {
@@ -152,7 +200,11 @@ export class LineServer {
   private look(): void {
     this.looking = this.clock.after(LOOK_MS, () => this.look());
     const word = this.options.leader();
-    if (word.term !== this.word.term || word.address !== this.word.address || word.ready !== this.word.ready) {
+    if (
+      word.term !== this.word.term ||
+      word.address !== this.word.address ||
+      word.ready !== this.word.ready
+    ) {
       this.word = word;
       this.invited.clear();
       for (const line of this.lines) this.waiting.add(line);
@@ -174,7 +226,11 @@ export class LineServer {
     const text = JSON.stringify({ leader: word });
     let told = 0;
     for (const line of this.waiting) {
-      if (told >= TOLD_AT_ONCE || (word.ready && this.invited.size + this.registering.size >= INVITED_MAX)) break;
+      if (
+        told >= TOLD_AT_ONCE ||
+        (word.ready && this.invited.size + this.registering.size >= INVITED_MAX)
+      )
+        break;
       this.waiting.delete(line);
       if (word.ready) this.invited.set(line, this.clock.nowMs());
       line.wire.send(text);
@@ -199,7 +255,8 @@ export class LineServer {
       return;
     }
     const { id, call, beat, got, stop, told } = message;
-    if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0) void this.call(line, id, call, message.input);
+    if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
+      void this.call(line, id, call, message.input);
     else if (beat !== undefined) this.beat(line, beat, got);
     else if (typeof stop === 'number') line.streams.get(stop)?.abort();
     else if (message.hello === true) this.hello(line, message.cluster, message.node);
@@ -226,12 +283,17 @@ export class LineServer {
     if (this.word.ready && line.registeredTerm !== this.word.term) {
       this.waiting.add(line);
       this.tellSome();
-      // It is not its turn yet. Without an answer it would give up the line, and stand at the end of the queue with a new one.
-      if (this.waiting.has(line)) line.wire.send(JSON.stringify({ leader: { ...this.word, ready: false } }));
+      // It is not its turn yet. Without an answer it would give up the line, and stand at the end
+      // of the queue with a new one.
+      if (this.waiting.has(line))
+        line.wire.send(JSON.stringify({ leader: { ...this.word, ready: false } }));
     } else line.wire.send(JSON.stringify({ leader: this.word }));
   }
 
-  /** Called only when the node of a line changes, because a worker that lost its node to another one keeps naming it until it ends. */
+  /**
+   * Called only when the node of a line changes, because a worker that lost its node to another one
+   * keeps naming it until it ends.
+   */
   private serves(line: Line, node: string): void {
     refuseOtherNode(line.visitor.caller, node);
     const { questions } = this.options;
@@ -242,7 +304,11 @@ export class LineServer {
 
   private beat(line: Line, value: unknown, got: unknown): void {
     const { nodeId, session, stillMs } = (value ?? {}) as Partial<Beat>;
-    if (typeof nodeId !== 'string' || !Number.isSafeInteger(session) || typeof stillMs !== 'number') {
+    if (
+      typeof nodeId !== 'string' ||
+      !Number.isSafeInteger(session) ||
+      typeof stillMs !== 'number'
+    ) {
       this.refuseLine(line, 'a heartbeat lacks nodeId, session or stillMs');
       return;
     }
@@ -254,18 +320,31 @@ export class LineServer {
       return;
     }
     if (this.options.isWitness === true) void this.recheck(line);
-    if (this.beats.push({ nodeId, session: session as number, stillMs: Math.max(0, Math.round(stillMs)) }) > 1) return;
+    if (
+      this.beats.push({
+        nodeId,
+        session: session as number,
+        stillMs: Math.max(0, Math.round(stillMs)),
+      }) > 1
+    )
+      return;
     this.clock.after(BEATS_MS, () => {
       const { beats } = this;
       this.beats = [];
       // Without a leader nobody counts silence either.
-      this.options.handlers.beatNodes({ params: {}, query: {}, body: { beats } }, contextOf(this.options.self ?? line.visitor.caller)).catch(() => {});
+      this.options.handlers
+        .beatNodes(
+          { params: {}, query: {}, body: { beats } },
+          contextOf(this.options.self ?? line.visitor.caller),
+        )
+        .catch(() => {});
     });
   }
 
   private async call(line: Line, id: number, name: unknown, input: unknown): Promise<void> {
     const validate = this.validators.get(name as LineRoute);
-    const wrong = validate === undefined ? `call: expected one of ${LINE_ROUTES.join(', ')}` : validate(input);
+    const wrong =
+      validate === undefined ? `call: expected one of ${LINE_ROUTES.join(', ')}` : validate(input);
     const registers = name === 'registerNode';
     if (registers) {
       this.invited.delete(line);
@@ -279,7 +358,10 @@ export class LineServer {
         await this.stream(line, id, input as CallInput<'watchAssignments'>);
         return;
       }
-      const handle = this.options.handlers[name as Exclude<LineRoute, 'watchAssignments'>] as (input: unknown, context: CallContext) => Promise<unknown>;
+      const handle = this.options.handlers[name as Exclude<LineRoute, 'watchAssignments'>] as (
+        input: unknown,
+        context: CallContext,
+      ) => Promise<unknown>;
       let answer: unknown;
       line.calls += 1;
       try {
@@ -297,22 +379,31 @@ export class LineServer {
     }
   }
 
-  /** Closes the line if the worker's token was revoked or its certificate authority removed. The worker learns the reason when it reconnects. */
+  /**
+   * Closes the line if the worker's token was revoked or its certificate authority removed. The
+   * worker learns the reason when it reconnects.
+   */
   private async recheck(line: Line): Promise<void> {
     try {
       await line.visitor.admit?.();
     } catch (error) {
-      if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500) this.refuseLine(line, error.message);
+      if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500)
+        this.refuseLine(line, error.message);
     }
   }
 
   private registered(line: Line): void {
     line.registeredTerm = this.word.term;
-    // The worker registered without an invitation, and may still believe that this leader is not ready.
+    // The worker registered without an invitation, and may still believe that this leader is not
+    // ready.
     if (this.waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.word }));
   }
 
-  private async stream(line: Line, id: number, input: CallInput<'watchAssignments'>): Promise<void> {
+  private async stream(
+    line: Line,
+    id: number,
+    input: CallInput<'watchAssignments'>,
+  ): Promise<void> {
     const { handlers, relay, leader } = this.options;
     const { caller } = line.visitor;
     const over = new AbortController();
@@ -322,16 +413,20 @@ export class LineServer {
     try {
       const { address, ready } = leader();
       const lines: Lines =
-        ready || address === null ? await handlers.watchAssignments(input, { forwarded: false, signal, caller }) : await relay(input, signal, caller);
+        ready || address === null
+          ? await handlers.watchAssignments(input, { forwarded: false, signal, caller })
+          : await relay(input, signal, caller);
       lines.confirms = true;
       line.wire.send(`{"id":${id},"answer":null}`);
       for await (const each of lines) {
         if (signal.aborted) return;
         line.sent.push(lines);
-        // A slow reader gets the next line when it has taken this one: what happens meanwhile is one change.
+        // A slow reader gets the next line when it has taken this one: what happens meanwhile is
+        // one change.
         await new Promise<void>((resolve) => {
           line.wire.send(`{"id":${id},"line":${lineText(each)}}`, resolve);
-          // PERF: a task waits for it. An answer that comes out of the same block shares the system call.
+          // PERF: a task waits for it. An answer that comes out of the same block shares the system
+          // call.
           if (line.calls === 0) line.wire.flush?.();
         });
       }
@@ -347,7 +442,10 @@ export class LineServer {
     if (known !== null) return known;
     const { message, stack } = error as Error;
     this.log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });
-    return problem('internal', `${name} failed in a way that was not foreseen; the manager's log says more`);
+    return problem(
+      'internal',
+      `${name} failed in a way that was not foreseen; the manager's log says more`,
+    );
   }
 }
 
@@ -361,16 +459,26 @@ function confirm(line: Line, got: number): void {
 
 /** Nobody aborts a call on a line: it is short, and what it has written stays written. */
 const NEVER = new AbortController().signal;
-const contextOf = (caller: Caller | null): CallContext => ({ forwarded: false, signal: NEVER, caller });
+const contextOf = (caller: Caller | null): CallContext => ({
+  forwarded: false,
+  signal: NEVER,
+  caller,
+});
 
 function inputValidator(contract: Contract): Validator {
-  const part = (schema: TSchema | null, where: 'body' | 'query' | 'path'): Validator => (schema === null ? () => null : compileValidator(schema, where));
+  const part = (schema: TSchema | null, where: 'body' | 'query' | 'path'): Validator =>
+    schema === null ? () => null : compileValidator(schema, where);
   const params = part(contract.params, 'path');
   const query = part(contract.query, 'query');
   const body = part(contract.body, 'body');
   return (input) => {
-    if (typeof input !== 'object' || input === null) return 'input: expected an object with params, query and body';
-    const given = input as { readonly params?: unknown; readonly query?: unknown; readonly body?: unknown };
+    if (typeof input !== 'object' || input === null)
+      return 'input: expected an object with params, query and body';
+    const given = input as {
+      readonly params?: unknown;
+      readonly query?: unknown;
+      readonly body?: unknown;
+    };
     return params(given.params ?? {}) ?? query(given.query ?? {}) ?? body(given.body);
   };
 }

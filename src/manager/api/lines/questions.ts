@@ -1,9 +1,16 @@
 import type { Clock, Timer } from '../../../clock.js';
 import type { Ask, Wire } from '../../../protocol/line.js';
-import { type LogAnswer, LogAnswerSchema, type LogQuestion } from '../../../protocol/log-schemas.js';
+import {
+  type LogAnswer,
+  LogAnswerSchema,
+  type LogQuestion,
+} from '../../../protocol/log-schemas.js';
 import { compileValidator } from '../http/validate.js';
 
-/** unconnected: no line to the node is open here. silent: its worker does not answer in time, perhaps because a handler holds its main loop. */
+/**
+ * unconnected: no line to the node is open here. silent: its worker does not answer in time,
+ * perhaps because a handler holds its main loop.
+ */
 export type Unanswered = 'unconnected' | 'silent';
 
 interface Asked {
@@ -17,7 +24,8 @@ const LATE_MS = 2000;
 const validAnswer = compileValidator(LogAnswerSchema, 'body');
 
 /**
- * Questions to workers, sent over their lines. Every manager has a line to each worker, so this works without a leader.
+ * Questions to workers, sent over their lines. Every manager has a line to each worker, so this
+ * works without a leader.
  */
 export class Questions {
   private readonly clock: Clock;
@@ -56,7 +64,8 @@ export class Questions {
 
   closed(nodeId: string, wire: Wire): void {
     if (this.wires.get(nodeId) === wire) this.wires.delete(nodeId);
-    for (const asked of [...this.asked.values()]) if (asked.wire === wire) asked.settle('unconnected');
+    for (const asked of [...this.asked.values()])
+      if (asked.wire === wire) asked.settle('unconnected');
   }
 
   /** Returns why the answer is invalid, or null. */

@@ -17,17 +17,29 @@ export interface LineSource {
   meet(cluster: ClusterMark): void;
   leader(): LeaderWord;
   waits(nodeId: string): void;
-  relay(input: CallInput<'watchAssignments'>, signal: AbortSignal, caller: Caller | null): Promise<AsyncIterable<AssignmentLine>>;
+  relay(
+    input: CallInput<'watchAssignments'>,
+    signal: AbortSignal,
+    caller: Caller | null,
+  ): Promise<AsyncIterable<AssignmentLine>>;
 }
 
 /** A follower passes on what it cannot answer: `relay` opens the stream at the leader. */
-export function lineSource(replica: Replica, call: CallPort, over?: HandlersOptions['over']): LineSource {
+export function lineSource(
+  replica: Replica,
+  call: CallPort,
+  over?: HandlersOptions['over'],
+): LineSource {
   return {
     isWitness: replica.isWitness,
     meet: (cluster) => meetWorker({ replica, ...(over === undefined ? {} : { over }) }, cluster),
     leader: () => {
       const { leader } = replica;
-      return { term: replica.status().term, address: leader?.api ?? null, ready: replica.isLeader && replica.leadership !== null && !replica.isStopping };
+      return {
+        term: replica.status().term,
+        address: leader?.api ?? null,
+        ready: replica.isLeader && replica.leadership !== null && !replica.isStopping,
+      };
     },
     waits: (nodeId) => replica.leadership?.waits(toNodeId(nodeId)),
     relay: async (input, signal, caller) => {
@@ -39,8 +51,17 @@ export function lineSource(replica: Replica, call: CallPort, over?: HandlersOpti
         authorization: caller?.authorization ?? null,
       });
       if (opened.kind === 'ok') return opened.lines;
-      if (opened.kind === 'refused') throw new QuorateError(opened.problem.code, opened.problem.detail, opened.problem.retryAfterMs ?? null);
-      throw new QuorateError('noLeader', `manager ${leader.name} leads, but did not answer (${opened.reason})`, 200);
+      if (opened.kind === 'refused')
+        throw new QuorateError(
+          opened.problem.code,
+          opened.problem.detail,
+          opened.problem.retryAfterMs ?? null,
+        );
+      throw new QuorateError(
+        'noLeader',
+        `manager ${leader.name} leads, but did not answer (${opened.reason})`,
+        200,
+      );
     },
   };
 }

@@ -3,7 +3,10 @@ import { nextDueMs } from '../../../scheduler/timers.js';
 import type { WrongClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Keeps the date in the log equal to the median of the managers' clocks, and reports clocks that differ from it. */
+/**
+ * Keeps the date in the log equal to the median of the managers' clocks, and reports clocks that
+ * differ from it.
+ */
 export function dateController({ host, time }: ControllerContext): Controller {
   let wrongClocks: readonly WrongClock[] = [];
   const describe = ({ server, byMs }: WrongClock): string =>
@@ -18,13 +21,20 @@ export function dateController({ host, time }: ControllerContext): Controller {
       const before = new Set(wrongClocks.map(({ server }) => server));
       wrongClocks = host.machines.clocks.wrong(voters, now.monotonic);
       for (const wrong of wrongClocks) {
-        if (!before.has(wrong.server)) host.logger.log('warn', describe(wrong), { manager: host.nameOf(wrong.server), byMs: Math.round(wrong.byMs) });
+        if (!before.has(wrong.server))
+          host.logger.log('warn', describe(wrong), {
+            manager: host.nameOf(wrong.server),
+            byMs: Math.round(wrong.byMs),
+          });
         if (wrong.server === host.config.serverId) host.stepAside('its clock is wrong');
       }
       const command = time.follow(date, lastStretch(stretches));
       if (command === null) return;
       const { offMs, aheadMs } = command;
-      const message = offMs > 0 ? 'all managers were off for a while: finished tasks are kept that much longer' : 'the date of the cluster is corrected';
+      const message =
+        offMs > 0
+          ? 'all managers were off for a while: finished tasks are kept that much longer'
+          : 'the date of the cluster is corrected';
       host.logger.log('warn', message, { offMs, aheadMs });
       yield { commands: [command] };
     },

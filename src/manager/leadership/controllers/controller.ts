@@ -17,10 +17,14 @@ import type { Liveness } from '../liveness.js';
 import type { Machines } from '../machines.js';
 import type { Watches } from '../watches.js';
 
-/** One duty of the leader: a function from state and time to commands. The runner decides when it runs, and proposes what it yields. */
+/**
+ * One duty of the leader: a function from state and time to commands. The runner decides when it
+ * runs, and proposes what it yields.
+ */
 export interface Controller {
   /**
-   * When it runs; by default in each tick. iteration: in each iteration of the replica's loop, and after each decision has settled.
+   * When it runs; by default in each tick. iteration: in each iteration of the replica's loop, and
+   * after each decision has settled.
    * afterIo: in each tick, but only after the requests that had arrived by then were read.
    */
   readonly trigger?: 'iteration' | 'afterIo';
@@ -83,7 +87,10 @@ export interface LeadershipHost {
   proposeInternal(commands: readonly Command[], bytes: number): Promise<Outcome[]>;
 
   readonly machines: Machines;
-  /** The size of state that each manager's heap holds, or null for a manager that has not reported it. */
+  /**
+   * The size of state that each manager's heap holds, or null for a manager that has not reported
+   * it.
+   */
   heaps(): readonly { readonly name: string; readonly capacityBytes: number | null }[];
   voters(): readonly ServerId[];
   nameOf(server: ServerId): string;

@@ -1,7 +1,10 @@
 import { isAtLeast, levelOf } from '../../shared/disk-room.js';
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Checks the free space of the managers' disks. If it is out on most of them, running tasks may finish, but none is started. */
+/**
+ * Checks the free space of the managers' disks. If it is out on most of them, running tasks may
+ * finish, but none is started.
+ */
 export function diskController(context: ControllerContext): Controller {
   const { host } = context;
   let warnings: string[] = [];
@@ -16,8 +19,14 @@ export function diskController(context: ControllerContext): Controller {
       for (const server of voters) {
         const room = machines.diskOf(server, nowMs);
         if (room === null || levelOf(room) === 'ample') continue;
-        warnings.push(`The disk of manager ${host.nameOf(server)} has only ${Math.floor(room.freeBytes / 2 ** 20)} MiB of free space.`);
-        if (server === config.serverId && isAtLeast(levelOf(room), 'short') && !isAtLeast(context.diskLevel, 'short'))
+        warnings.push(
+          `The disk of manager ${host.nameOf(server)} has only ${Math.floor(room.freeBytes / 2 ** 20)} MiB of free space.`,
+        );
+        if (
+          server === config.serverId &&
+          isAtLeast(levelOf(room), 'short') &&
+          !isAtLeast(context.diskLevel, 'short')
+        )
           host.stepAside('its disk is nearly full');
       }
       if (isAtLeast(context.diskLevel, 'short'))

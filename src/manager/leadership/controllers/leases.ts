@@ -1,6 +1,9 @@
 import type { Controller, ControllerContext } from './controller.js';
 
-/** Declares nodes lost whose lease has expired. It runs after waiting heartbeats were read, so that a busy leader does not blame its nodes. */
+/**
+ * Declares nodes lost whose lease has expired. It runs after waiting heartbeats were read, so that
+ * a busy leader does not blame its nodes.
+ */
 export function leaseController(context: ControllerContext): Controller {
   const { host, liveness } = context;
   const reason = `no heartbeat for ${host.config.timing.leaseMs} ms`;
@@ -12,9 +15,16 @@ export function leaseController(context: ControllerContext): Controller {
     *reconcile(_, now) {
       for (const { nodeId, session } of liveness.due(now.monotonic)) {
         host.counts.nodesLost += 1;
-        host.logger.log('warn', 'a node is declared lost, and its tasks will run elsewhere', { nodeId, session, reason });
+        host.logger.log('warn', 'a node is declared lost, and its tasks will run elsewhere', {
+          nodeId,
+          session,
+          reason,
+        });
         yield {
-          commands: [...context.returnUnsent(nodeId), { type: 'loseNode', nodeId, session, reason }],
+          commands: [
+            ...context.returnUnsent(nodeId),
+            { type: 'loseNode', nodeId, session, reason },
+          ],
           settled(outcomes) {
             if (outcomes === null) liveness.declarationFailed(nodeId, session, host.clock.nowMs());
           },
@@ -24,7 +34,10 @@ export function leaseController(context: ControllerContext): Controller {
   };
 }
 
-/** Sends the other managers what the next leader needs: the cluster time, and which nodes are silent. */
+/**
+ * Sends the other managers what the next leader needs: the cluster time, and which nodes are
+ * silent.
+ */
 export const handoffController = ({ host, term, liveness }: ControllerContext): Controller => ({
   intervalMs: 250,
   reconcile(_, now) {

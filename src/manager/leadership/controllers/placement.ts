@@ -17,7 +17,8 @@ export class PlacementController implements Controller {
   readonly trigger = 'iteration';
   readonly #context: ControllerContext;
   readonly #ahead = new InFlight();
-  readonly #isWatched = (nodeId: NodeId): boolean => this.#context.watches.get(nodeId) !== undefined;
+  readonly #isWatched = (nodeId: NodeId): boolean =>
+    this.#context.watches.get(nodeId) !== undefined;
   #replanAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(context: ControllerContext) {
@@ -43,15 +44,18 @@ export class PlacementController implements Controller {
       commands: [{ type: 'assign', pairs }],
       bytes: pairs.length * PAIR_BYTES,
       settled: (outcomes) => {
-        // More tasks may be waiting. If no assignment was accepted, plan and state disagree: then wait for an event, or for REPLAN_MS.
-        if (outcomes?.[0]?.code === 'assigned' && outcomes[0].epochs.some((epoch) => epoch > 0)) this.wake();
+        // More tasks may be waiting. If no assignment was accepted, plan and state disagree: then
+        // wait for an event, or for REPLAN_MS.
+        if (outcomes?.[0]?.code === 'assigned' && outcomes[0].epochs.some((epoch) => epoch > 0))
+          this.wake();
       },
     };
   }
 
   /**
-   * Returns the assignments to add to a block of these commands, or null: its new tasks that can start, and pending tasks that fit where its reports free capacity.
-   * So both wait for one commit instead of two.
+   * Returns the assignments to add to a block of these commands, or null: its new tasks that can
+   * start, and pending tasks that fit where its reports free capacity. So both wait for one commit
+   * instead of two.
    */
   complete(commands: readonly Command[], bytesMax: number): Command | null {
     const { host, time, stats, diskLevel } = this.#context;
@@ -61,7 +65,14 @@ export class PlacementController implements Controller {
     const nowMs = time.nowMs();
     const coming = newTasksOf(commands, nowMs);
     if (coming.length === 0 && !(room && hasPlaceable(state))) return null;
-    const pairs = plan(state, Math.min(MAX_PAIRS, Math.floor(bytesMax / PAIR_BYTES)), this.#ahead, this.#isWatched, nowMs, coming);
+    const pairs = plan(
+      state,
+      Math.min(MAX_PAIRS, Math.floor(bytesMax / PAIR_BYTES)),
+      this.#ahead,
+      this.#isWatched,
+      nowMs,
+      coming,
+    );
     if (pairs.length === 0) return null;
     stats.planned += pairs.length;
     this.#ahead.complete(state, pairs, coming);

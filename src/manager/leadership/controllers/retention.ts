@@ -15,35 +15,62 @@ const MAX_PURGED_PACKS = 64;
 const PAUSE_MS = 5000;
 
 /** The last finishedSeq that the next command may purge. */
-export function purgeStepEnd({ finished: { forgottenSeq, heads, forgottenHeads }, finishedSeq }: ClusterState): number {
-  return Math.min(forgottenSeq + FORGET_MAX, (heads[forgottenHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1);
+export function purgeStepEnd({
+  finished: { forgottenSeq, heads, forgottenHeads },
+  finishedSeq,
+}: ClusterState): number {
+  return Math.min(
+    forgottenSeq + FORGET_MAX,
+    (heads[forgottenHeads + MAX_PURGED_PACKS]?.first ?? finishedSeq + 1) - 1,
+  );
 }
 
-/** Whether the index of finished tasks takes too much heap. Lowering `maxStateBytes` never deletes tasks. */
+/**
+ * Whether the index of finished tasks takes too much heap. Lowering `maxStateBytes` never deletes
+ * tasks.
+ */
 const isIndexFull = ({ finished, settings }: ClusterState): boolean =>
-  finished.headBytes > (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) / 2;
+  finished.headBytes >
+  (settings.heapCapacityBytes ?? Math.max(settings.maxStateBytes, DEFAULT_SETTINGS.maxStateBytes)) /
+    2;
 
-/** Finds finished tasks to forget: the oldest beyond `countMax` or beyond what the heap holds, and those older than `ageMs`. */
+/**
+ * Finds finished tasks to forget: the oldest beyond `countMax` or beyond what the heap holds, and
+ * those older than `ageMs`.
+ */
 export function taskRetentionController({ host }: ControllerContext): Controller {
   const { finishedCountMax: countMax, finishedAgeMs: ageMs } = host.config.limits;
   const lookup: FinishedLookup = (key) => host.storage.getState(key);
   let nextAtMs: MonotonicTime = 0;
   return {
-    // PERF: compares a few numbers. Reads records once in PAUSE_MS, and while there is much to purge.
+    // PERF: compares a few numbers. Reads records once in PAUSE_MS, and while there is much to
+    // purge.
     *reconcile(state, { cluster: atMs, monotonic: nowMs }) {
       const over = isIndexFull(state) ? Number.POSITIVE_INFINITY : finishedCount(state) - countMax;
       if (nowMs < nextAtMs && over <= FORGET_MAX) return;
       const { forgottenSeq } = state.finished;
       const most = purgeStepEnd(state);
-      const upTo = Math.min(Math.max(forgottenSeq + over, expiredUpTo(state, lookup, ageMs, atMs, most)), most);
+      const upTo = Math.min(
+        Math.max(forgottenSeq + over, expiredUpTo(state, lookup, ageMs, atMs, most)),
+        most,
+      );
       if (upTo < most || upTo === state.finishedSeq) nextAtMs = nowMs + PAUSE_MS;
       if (upTo > forgottenSeq) yield { commands: [{ type: 'forget', upTo }] };
     },
   };
 }
 
-/** The last finishedSeq up to `most` whose task finished more than `ageMs` ago; 0 if there is none. `atMs` is the cluster's time. */
-export function expiredUpTo({ finished, stretches }: ClusterState, lookup: FinishedLookup, ageMs: number, atMs: ClusterTime, most: number): number {
+/**
+ * The last finishedSeq up to `most` whose task finished more than `ageMs` ago; 0 if there is none.
+ * `atMs` is the cluster's time.
+ */
+export function expiredUpTo(
+  { finished, stretches }: ClusterState,
+  lookup: FinishedLookup,
+  ageMs: number,
+  atMs: ClusterTime,
+  most: number,
+): number {
   let last = 0;
   for (let at = finished.forgottenHeads; at < finished.heads.length && last < most; at++) {
     const head = finished.heads[at] as PackHead;
@@ -51,7 +78,8 @@ export function expiredUpTo({ finished, stretches }: ClusterState, lookup: Finis
     const { first, finishedAtMs } = headerOf(finished, head.first, lookup);
     for (let place = 0; place < finishedAtMs.length; place++) {
       const endedMs = finishedAtMs[place] as ClusterTime;
-      // Time during which all managers were off does not count, because nobody could look at the task.
+      // Time during which all managers were off does not count, because nobody could look at the
+      // task.
       if (endedMs + offSince(stretches, endedMs) + ageMs > atMs) return last;
       last = first + place;
     }
@@ -62,13 +90,17 @@ export function expiredUpTo({ finished, stretches }: ClusterState, lookup: Finis
 /** The number of nodes that one call checks. */
 const LOOKED_AT = 1000;
 
-/** Removes nodes that have been lost for too long. PERF: checks all nodes once in PAUSE_MS, a part of them in each tick. */
+/**
+ * Removes nodes that have been lost for too long. PERF: checks all nodes once in PAUSE_MS, a part
+ * of them in each tick.
+ */
 export function nodeRetentionController({ host, liveness }: ControllerContext): Controller {
   let nextAtMs: MonotonicTime = 0;
   let round: Iterator<NodeEntry> | null = null;
   return {
     *reconcile({ nodes, stretches }, now) {
-      // Not while many nodes are silent: operators need the list then, and the cause is probably the network near this manager.
+      // Not while many nodes are silent: operators need the list then, and the cause is probably
+      // the network near this manager.
       if (liveness.braking || now.monotonic < nextAtMs) return;
       const due: NodeEntry[] = [];
       round ??= nodes.values();
@@ -79,11 +111,23 @@ export function nodeRetentionController({ host, liveness }: ControllerContext): 
           nextAtMs = now.monotonic + PAUSE_MS;
           break;
         }
-        if (node.state === 'lost' && node.changedAtMs + offSince(stretches, node.changedAtMs) + host.config.limits.lostNodeAgeMs <= now.cluster) due.push(node);
+        if (
+          node.state === 'lost' &&
+          node.changedAtMs +
+            offSince(stretches, node.changedAtMs) +
+            host.config.limits.lostNodeAgeMs <=
+            now.cluster
+        )
+          due.push(node);
       }
       if (due.length === 0) return;
-      host.logger.log('info', 'nodes are removed that have been lost for too long', { nodes: due.length, first: due[0]?.id });
-      yield { commands: due.map(({ id, session }) => ({ type: 'removeNode', nodeId: id, session })) };
+      host.logger.log('info', 'nodes are removed that have been lost for too long', {
+        nodes: due.length,
+        first: due[0]?.id,
+      });
+      yield {
+        commands: due.map(({ id, session }) => ({ type: 'removeNode', nodeId: id, session })),
+      };
     },
   };
 }

@@ -8,7 +8,10 @@ interface Slot {
   nextAtMs: MonotonicTime;
 }
 
-/** Runs controllers in the order of their list, and proposes their decisions, until the leadership ends. */
+/**
+ * Runs controllers in the order of their list, and proposes their decisions, until the leadership
+ * ends.
+ */
 export class ControllerRunner {
   readonly #context: ControllerContext;
   readonly #slots: readonly Slot[];
@@ -17,8 +20,13 @@ export class ControllerRunner {
   constructor(context: ControllerContext, controllers: readonly Controller[]) {
     const nowMs = context.host.clock.nowMs();
     this.#context = context;
-    this.#slots = controllers.map((controller) => ({ controller, inFlight: 0, nextAtMs: Number.NEGATIVE_INFINITY }));
-    for (const slot of this.#slots) if (slot.controller.intervalMs !== undefined) this.#run(slot, nowMs);
+    this.#slots = controllers.map((controller) => ({
+      controller,
+      inFlight: 0,
+      nextAtMs: Number.NEGATIVE_INFINITY,
+    }));
+    for (const slot of this.#slots)
+      if (slot.controller.intervalMs !== undefined) this.#run(slot, nowMs);
   }
 
   tick(nowMs: MonotonicTime): void {
@@ -26,13 +34,16 @@ export class ControllerRunner {
     for (const slot of this.#slots) {
       const { trigger } = slot.controller;
       if (trigger === undefined) this.#run(slot, nowMs);
-      // One pass of the event loop reads all sockets. The second is for requests that arrived in two parts.
+      // One pass of the event loop reads all sockets. The second is for requests that arrived in
+      // two parts.
       else if (trigger === 'afterIo') clock.soon(() => clock.soon(() => this.#run(slot, nowMs)));
     }
   }
 
   iterate(): void {
-    for (const slot of this.#slots) if (slot.controller.trigger === 'iteration') this.#run(slot, this.#context.host.clock.nowMs());
+    for (const slot of this.#slots)
+      if (slot.controller.trigger === 'iteration')
+        this.#run(slot, this.#context.host.clock.nowMs());
   }
 
   #run(slot: Slot, nowMs: MonotonicTime): void {
@@ -40,7 +51,10 @@ export class ControllerRunner {
     const { intervalMs, maxInFlight = 1 } = slot.controller;
     if (this.stopped || slot.inFlight >= maxInFlight || nowMs < slot.nextAtMs) return;
     if (intervalMs !== undefined) slot.nextAtMs = nowMs + intervalMs;
-    for (const decision of slot.controller.reconcile(host.state, { monotonic: nowMs, cluster: time.nowMs() })) {
+    for (const decision of slot.controller.reconcile(host.state, {
+      monotonic: nowMs,
+      cluster: time.nowMs(),
+    })) {
       const { commands, bytes = commands.length * 128 } = decision;
       const settle = (outcomes: Outcome[] | null): void => {
         slot.inFlight -= 1;

@@ -14,7 +14,10 @@ import type { Controller, ControllerContext } from './controller.js';
 
 /** The maximum number of tasks in one proposal. */
 const TASKS_MAX = 2000;
-/** The maximum number of cron due times to find in one call, because each takes 0.1 ms or more. Schedules with the same pattern count once. */
+/**
+ * The maximum number of cron due times to find in one call, because each takes 0.1 ms or more.
+ * Schedules with the same pattern count once.
+ */
 const SEARCHES_MAX = 100;
 /** When a schedule is tried again whose timetable this manager cannot evaluate. */
 const RETRY_MS = 60_000;
@@ -37,7 +40,12 @@ export function scheduleController(context: ControllerContext): Controller {
       while (!isAtLeast(context.diskLevel, 'short')) {
         const batch = due.take(state, now.cluster);
         if (batch.commands.length === 0) return;
-        yield { commands: batch.commands, bytes: batch.commands.length * 256, requeue: true, settled: () => due.done(batch) };
+        yield {
+          commands: batch.commands,
+          bytes: batch.commands.length * 256,
+          requeue: true,
+          settled: () => due.done(batch),
+        };
         // The rest must wait, because finding due times would block the event loop for too long.
         if (!batch.full) return;
       }
@@ -45,7 +53,10 @@ export function scheduleController(context: ControllerContext): Controller {
   };
 }
 
-/** Finds schedules that are due. Their due times are in the state, so a new leader continues where the last one stopped. */
+/**
+ * Finds schedules that are due. Their due times are in the state, so a new leader continues where
+ * the last one stopped.
+ */
 export class DueSchedules {
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -59,7 +70,10 @@ export class DueSchedules {
     this.#logger = logger;
   }
 
-  /** Returns commands for schedules that are due and not in a proposal yet. `atMs` is the cluster's time. PERF: one comparison while none is due. */
+  /**
+   * Returns commands for schedules that are due and not in a proposal yet. `atMs` is the cluster's
+   * time. PERF: one comparison while none is due.
+   */
   take(state: ClusterState, atMs: ClusterTime): Batch {
     const { schedules, stretches } = state;
     const batch: Batch = { commands: [], schedules: [], full: false };
@@ -74,7 +88,9 @@ export class DueSchedules {
         if (++waiting >= TASKS_MAX) break;
         continue;
       }
-      const command = this.#underWay.has(schedule) ? null : this.#commandOf(schedule, dueTime(schedule.timetable, stretches, atMs));
+      const command = this.#underWay.has(schedule)
+        ? null
+        : this.#commandOf(schedule, dueTime(schedule.timetable, stretches, atMs));
       if (command === null) continue;
       commands.push(command);
       batch.schedules.push(schedule);
@@ -84,7 +100,8 @@ export class DueSchedules {
       if (timetable.type === 'cron') {
         searches += patterns.has(timetable.pattern) ? 0 : 1;
         patterns.add(timetable.pattern);
-        if (command.type === 'runSchedule' && schedule.missed === 'all') searches += command.runs.length + command.leftOut - 1;
+        if (command.type === 'runSchedule' && schedule.missed === 'all')
+          searches += command.runs.length + command.leftOut - 1;
       }
       batch.full = tasks >= TASKS_MAX || commands.length >= TASKS_MAX;
       if (batch.full) break;
@@ -107,17 +124,33 @@ export class DueSchedules {
     try {
       const { runs, leftOut, nextMs } = duesOf(schedule, atMs);
       if (leftOut > 0)
-        this.#logger.log('warn', 'a schedule missed more runs than are made up for; the rest is skipped', { schedule: id, runs: runs.length, leftOut });
-      return { type: 'runSchedule', id, revision, runs: runs.map((dueAtMs) => ({ dueAtMs, taskId: taskId(`${id}:${timeText(dueAtMs)}`) })), leftOut, nextMs };
+        this.#logger.log(
+          'warn',
+          'a schedule missed more runs than are made up for; the rest is skipped',
+          { schedule: id, runs: runs.length, leftOut },
+        );
+      return {
+        type: 'runSchedule',
+        id,
+        revision,
+        runs: runs.map((dueAtMs) => ({ dueAtMs, taskId: taskId(`${id}:${timeText(dueAtMs)}`) })),
+        leftOut,
+        nextMs,
+      };
     } catch (error) {
       if (!(error instanceof TimetableError)) throw error;
-      // Its due time stays in the state. Another leader, or this manager with newer time zone data, can continue.
+      // Its due time stays in the state. Another leader, or this manager with newer time zone data,
+      // can continue.
       this.#stuck.set(id, nowMs + RETRY_MS);
-      this.#logger.log('warn', 'a schedule cannot run, because this manager cannot evaluate its timetable: update the time zone data of Node.js', {
-        schedule: id,
-        timetable,
-        reason: error.message,
-      });
+      this.#logger.log(
+        'warn',
+        'a schedule cannot run, because this manager cannot evaluate its timetable: update the time zone data of Node.js',
+        {
+          schedule: id,
+          timetable,
+          reason: error.message,
+        },
+      );
       return null;
     }
   }

@@ -5,7 +5,10 @@ import type { Controller, ControllerContext, LeadershipHost } from './controller
 
 const WARNING_SHARE = 0.8;
 
-/** The `heapCapacityBytes` that belongs to this setting. It does not rise while a manager's heap is unknown: that may be the small one. */
+/**
+ * The `heapCapacityBytes` that belongs to this setting. It does not rise while a manager's heap is
+ * unknown: that may be the small one.
+ */
 export function heapCapacityFor(host: LeadershipHost, maxStateBytes: number): number | null {
   const stored = host.state.settings.heapCapacityBytes ?? Number.POSITIVE_INFINITY;
   const smallest = Math.min(...host.heaps().map(({ capacityBytes }) => capacityBytes ?? stored));
@@ -17,10 +20,13 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
   *reconcile(state, now) {
     const { settings, uniques } = state;
     const heapCapacityBytes = heapCapacityFor(host, settings.maxStateBytes);
-    // Expired keys are deleted only when an entry is applied, and schedules that wait for their space write none.
+    // Expired keys are deleted only when an entry is applied, and schedules that wait for their
+    // space write none.
     const expired = (uniques.kept[0]?.untilMs ?? Number.POSITIVE_INFINITY) <= now.cluster;
-    if (heapCapacityBytes !== settings.heapCapacityBytes) yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
-    else if (expired && stateBytes(state) > stateLimitOf(settings) / 2) yield { commands: [{ type: 'tick' }] };
+    if (heapCapacityBytes !== settings.heapCapacityBytes)
+      yield { commands: [{ type: 'updateSettings', settings: { heapCapacityBytes } }] };
+    else if (expired && stateBytes(state) > stateLimitOf(settings) / 2)
+      yield { commands: [{ type: 'tick' }] };
   },
   warnings() {
     const { state } = host;
@@ -28,7 +34,9 @@ export const stateLimitController = ({ host }: ControllerContext): Controller =>
     const warnings = host
       .heaps()
       .flatMap(({ name, capacityBytes }) =>
-        capacityBytes !== null && capacityBytes < maxStateBytes ? heapTooSmallText(name, capacityBytes, maxStateBytes) : [],
+        capacityBytes !== null && capacityBytes < maxStateBytes
+          ? heapTooSmallText(name, capacityBytes, maxStateBytes)
+          : [],
       );
     if (stateBytes(state) < WARNING_SHARE * stateLimitOf(state.settings)) return [];
     return [

@@ -10,7 +10,10 @@ interface Due {
   readonly epoch: Epoch;
 }
 
-/** The worker enforces timeout and grace itself. After this further time the leader ends the attempt, for a worker that does not. */
+/**
+ * The worker enforces timeout and grace itself. After this further time the leader ends the
+ * attempt, for a worker that does not.
+ */
 const MARGIN_MS = 5000;
 const SWEEP_MIN = 1024;
 const MAX_TIMEOUTS_PER_TICK = 1000;
@@ -21,11 +24,13 @@ export function timeoutController({ host }: ControllerContext): Controller {
   const startedMs = host.clock.nowMs();
   for (const node of host.state.nodes.values())
     for (const { state, spec, epoch } of node.assigned.values())
-      if (state === 'running') timeouts.add(spec.id, epoch, spec.timeoutMs, spec.graceMs, startedMs, host.state);
+      if (state === 'running')
+        timeouts.add(spec.id, epoch, spec.timeoutMs, spec.graceMs, startedMs, host.state);
   return {
     maxInFlight: Number.POSITIVE_INFINITY,
     onEvent(event, nowMs) {
-      if (event.type === 'started') timeouts.add(event.taskId, event.epoch, event.timeoutMs, event.graceMs, nowMs, host.state);
+      if (event.type === 'started')
+        timeouts.add(event.taskId, event.epoch, event.timeoutMs, event.graceMs, nowMs, host.state);
     },
     onStall: (ms) => timeouts.stalled(ms),
     *reconcile(state, now) {
@@ -34,7 +39,9 @@ export function timeoutController({ host }: ControllerContext): Controller {
       yield {
         commands: due.map((attempt) => ({ type: 'timeoutAttempt', ...attempt })),
         settled(outcomes) {
-          if (outcomes === null) for (const { taskId, epoch } of due) timeouts.add(taskId, epoch, 1, 0, host.clock.nowMs(), host.state);
+          if (outcomes === null)
+            for (const { taskId, epoch } of due)
+              timeouts.add(taskId, epoch, 1, 0, host.clock.nowMs(), host.state);
         },
       };
     },
@@ -44,8 +51,9 @@ export function timeoutController({ host }: ControllerContext): Controller {
 const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs;
 
 /**
- * The deadlines of running attempts on this leader's monotonic clock, counted from when it first saw them running. Finished attempts are removed when they may
- * outnumber the running ones, which bounds the memory.
+ * The deadlines of running attempts on this leader's monotonic clock, counted from when it first
+ * saw them running. Finished attempts are removed when they may outnumber the running ones, which
+ * bounds the memory.
  */
 export class AttemptTimeouts {
   private heap = new Heap(soonerFirst);
@@ -55,13 +63,23 @@ export class AttemptTimeouts {
     return this.heap.items.length;
   }
 
-  add(taskId: TaskId, epoch: Epoch, timeoutMs: number, graceMs: number, nowMs: MonotonicTime, state: ClusterState): void {
+  add(
+    taskId: TaskId,
+    epoch: Epoch,
+    timeoutMs: number,
+    graceMs: number,
+    nowMs: MonotonicTime,
+    state: ClusterState,
+  ): void {
     if (timeoutMs === 0) return;
     if (this.size >= this.sweepAt) this.sweep(state);
     this.heap.push({ atMs: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
   }
 
-  /** The leader was stalled for `ms`. The report of an attempt that ended in time may still be unread, so all deadlines move. Their order stays the same. */
+  /**
+   * The leader was stalled for `ms`. The report of an attempt that ended in time may still be
+   * unread, so all deadlines move. Their order stays the same.
+   */
   stalled(ms: number): void {
     for (const due of this.heap.items) due.atMs += ms;
   }
@@ -69,7 +87,11 @@ export class AttemptTimeouts {
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
   due(nowMs: MonotonicTime, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
-    for (let due = this.heap.first; found.length < max && due !== undefined && due.atMs <= nowMs; due = this.heap.first) {
+    for (
+      let due = this.heap.first;
+      found.length < max && due !== undefined && due.atMs <= nowMs;
+      due = this.heap.first
+    ) {
       this.heap.remove();
       if (runs(due, state)) found.push({ taskId: due.taskId, epoch: due.epoch });
     }

@@ -5,7 +5,13 @@ import type { Controller, ControllerContext } from './controller.js';
 export const versionController = ({ host }: ControllerContext): Controller => ({
   intervalMs: 1000,
   *reconcile({ version }, now) {
-    const command = versionDue(version, host.versionsKnown(), host.versions, now.cluster, host.config.timing.upgradeAfterMs);
+    const command = versionDue(
+      version,
+      host.versionsKnown(),
+      host.versions,
+      now.cluster,
+      host.config.timing.upgradeAfterMs,
+    );
     if (command === null) return;
     host.logger.log('info', 'the version of the cluster changes', { ...command });
     yield { commands: [command] };

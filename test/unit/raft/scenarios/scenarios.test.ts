@@ -4,7 +4,10 @@ import t from 'tap';
 import { packageRoot } from '../../../package-root.js';
 import { play } from './stage.js';
 
-/** Protocol scenarios, with transcripts produced by the core. UPDATE_SCENARIOS=1 rewrites the transcripts; review the diff before you commit it. */
+/**
+ * Protocol scenarios, with transcripts produced by the core. UPDATE_SCENARIOS=1 rewrites the
+ * transcripts; review the diff before you commit it.
+ */
 const folder = join(packageRoot(), 'test', 'unit', 'raft', 'scenarios');
 
 for (const file of readdirSync(folder).filter((name) => name.endsWith('.txt'))) {

@@ -1,10 +1,29 @@
-import { type Configuration, decodeConfiguration, isWitness, type Message, sameConfiguration, UNKNOWN_CLUSTER } from '../../../../raft/index.js';
+import {
+  type Configuration,
+  decodeConfiguration,
+  isWitness,
+  type Message,
+  sameConfiguration,
+  UNKNOWN_CLUSTER,
+} from '../../../../raft/index.js';
 import { messageWords } from '../../../model/words.js';
-import { type Disk, entry, Network, type Server, sid, type Transfer, tm, ix, text, textOf } from '../network.js';
+import {
+  type Disk,
+  entry,
+  Network,
+  type Server,
+  sid,
+  type Transfer,
+  tm,
+  ix,
+  text,
+  textOf,
+} from '../network.js';
 
 /**
- * Plays a scenario: `> command` lines of a text file, each followed by its indented output. Everything else is prose, and is kept.
- * The output lists the messages sent, the reads that ended, and each server that changed.
+ * Plays a scenario: `> command` lines of a text file, each followed by its indented output.
+ * Everything else is prose, and is kept. The output lists the messages sent, the reads that ended,
+ * and each server that changed.
  *
  *     servers N [slow disks] [one entry an append] [leases]
  *                                    with slow disks, a write completes only on `persist`
@@ -12,15 +31,17 @@ import { type Disk, entry, Network, type Server, sid, type Transfer, tm, ix, tex
  *                                    the others have an empty disk and wait to be added
  *     disk S term T log T T T ...    the initial disk of S: its term, and the terms of its entries
  *     campaign S                     the election timer of S expires
- *     silence S                      S receives nothing for an election timeout, but does not campaign
+ *     silence S S receives nothing for an election timeout, but does not campaign
  *     change S to S S S [learner S] [witness S]
- *                                    the target membership: voters, some of them witnesses, and learners
+ *                                    the target membership: voters, some of them witnesses, and
+ *                                      learners
  *     propose S a b    read S N      commands; a linearizable read with a number
- *     transfer S [S]                 S transfers leadership, to the given server or to one that it picks
- *     deliver S>S | all              the oldest message from one to the other, or all until none is left
+ *     transfer S [S] S transfers leadership, to the given server or to one that it picks
+ *     deliver S>S | all the oldest message from one to the other, or all until none is left
  *     lose S>S | all                 drops those messages instead
  *     persist S [N]                  its disk completes all, or N, of the writes in flight
- *     tick S [N]    time N           ticks of one server; of all, with everything delivered and written after each
+ *     tick S [N] time N ticks of one server; of all, with everything delivered and written after
+ *       each
  *     stall S                        a tick that reports a stall
  *     settle                         everything is delivered and written
  *     cut S    heal                  partitions; messages over a cut link are lost
@@ -38,7 +59,8 @@ export function play(script: string): string {
     try {
       for (const told of stage.command(line.slice(2))) out.push(`    ${told}`);
     } catch (error) {
-      // The error goes into the transcript, where the author sees it. The test fails on such a transcript.
+      // The error goes into the transcript, where the author sees it. The test fails on such a
+      // transcript.
       out.push(`    error: ${(error as Error).message.split('\n', 1)[0]}`);
     }
   }
@@ -82,10 +104,14 @@ class Stage {
         this.#outcome(this.network.step(first, { type: 'read', context: second as number }));
         break;
       case 'change':
-        this.#outcome(this.network.step(first, { type: 'changeMembership', target: listsOf(line) }));
+        this.#outcome(
+          this.network.step(first, { type: 'changeMembership', target: listsOf(line) }),
+        );
         break;
       case 'transfer':
-        this.#outcome(this.network.step(first, { type: 'transferLeadership', to: sid(second ?? 0) }));
+        this.#outcome(
+          this.network.step(first, { type: 'transferLeadership', to: sid(second ?? 0) }),
+        );
         break;
       case 'deliver':
       case 'lose':
@@ -95,7 +121,8 @@ class Stage {
         this.network.persist(first, second);
         break;
       case 'tick':
-        for (let left = second ?? 1; left > 0; left -= 1) this.network.step(first, { type: 'tick' });
+        for (let left = second ?? 1; left > 0; left -= 1)
+          this.network.step(first, { type: 'tick' });
         break;
       case 'stall':
         this.network.step(first, { type: 'tick', stalled: true });
@@ -139,7 +166,11 @@ class Stage {
     for (const read of this.network.reads.values()) {
       if (this.#readsTold.has(read.context)) continue;
       this.#readsTold.add(read.context);
-      told.push(read.granted ? `read ${read.context} may be served once ${read.index} is applied` : `read ${read.context} is not granted`);
+      told.push(
+        read.granted
+          ? `read ${read.context} may be served once ${read.index} is applied`
+          : `read ${read.context} is not granted`,
+      );
     }
     for (const server of this.network.servers) {
       const now = stateLine(server, this.network.configuration);
@@ -150,30 +181,57 @@ class Stage {
   }
 
   #begin(count: number, line: string): void {
-    const options = { ...(line.includes('one entry an append') ? { appendBytesMax: 1 } : {}), ...(line.includes('leases') ? { leaseTicks: 7 } : {}) };
+    const options = {
+      ...(line.includes('one entry an append') ? { appendBytesMax: 1 } : {}),
+      ...(line.includes('leases') ? { leaseTicks: 7 } : {}),
+    };
     const begin = line.includes('of which') ? { ...UNKNOWN_CLUSTER, ...listsOf(line) } : null;
     const settings =
-      begin === null ? {} : { configuration: { ...begin, witnesses: begin.witnesses.filter((one) => begin.voters.includes(one)) }, witnesses: begin.witnesses };
-    const network = new Network({ count, options, lazyDisk: line.includes('slow disks'), ...settings });
+      begin === null
+        ? {}
+        : {
+            configuration: {
+              ...begin,
+              witnesses: begin.witnesses.filter((one) => begin.voters.includes(one)),
+            },
+            witnesses: begin.witnesses,
+          };
+    const network = new Network({
+      count,
+      options,
+      lazyDisk: line.includes('slow disks'),
+      ...settings,
+    });
     const { push } = Array.prototype;
     const sent = (list: (Message | Transfer)[]): void => {
       for (const one of list) this.#sent.push(one);
     };
     // Every sent message is printed, even if the same command delivers it.
-    network.wire.push = function record(this: (Message | Transfer)[], ...list: (Message | Transfer)[]): number {
+    network.wire.push = function record(
+      this: (Message | Transfer)[],
+      ...list: (Message | Transfer)[]
+    ): number {
       sent(list);
       return push.apply(this, list);
     };
     this.#network = network;
-    for (const server of network.servers) this.#shown.set(server.id, stateLine(server, this.network.configuration));
+    for (const server of network.servers)
+      this.#shown.set(server.id, stateLine(server, this.network.configuration));
   }
 
   #fill(id: number, words: readonly string[]): void {
     const terms = words.slice(words.indexOf('log') + 1).map(Number);
     const server = this.network.at(id);
     const disk: Disk = server.disk;
-    disk.hardState = { term: tm(Number(words[words.indexOf('term') + 1])), vote: sid(0), commit: ix(0) };
-    disk.entries = terms.map((term, at) => ({ ...entry(at + 1, term), data: text(String.fromCharCode(97 + at)) }));
+    disk.hardState = {
+      term: tm(Number(words[words.indexOf('term') + 1])),
+      vote: sid(0),
+      commit: ix(0),
+    };
+    disk.entries = terms.map((term, at) => ({
+      ...entry(at + 1, term),
+      data: text(String.fromCharCode(97 + at)),
+    }));
     this.network.crash(id);
     this.network.restart(id);
   }
@@ -205,10 +263,15 @@ class Stage {
     else this.network.deliver(at);
   }
 
-  #outcome(outcome: { readonly code: string; readonly reason?: string; readonly text?: string }): void {
+  #outcome(outcome: {
+    readonly code: string;
+    readonly reason?: string;
+    readonly text?: string;
+  }): void {
     if (outcome.code === 'ignored') this.#told.push(`ignored: ${outcome.reason}`);
     else if (outcome.code === 'refused') this.#told.push(`refused: ${outcome.text}`);
-    else if (outcome.code !== 'ok' && outcome.code !== 'proposed') this.#told.push(`answer: ${outcome.code}`);
+    else if (outcome.code !== 'ok' && outcome.code !== 'proposed')
+      this.#told.push(`answer: ${outcome.code}`);
   }
 }
 
@@ -226,26 +289,39 @@ function listsOf(line: string): Pick<Configuration, 'voters' | 'learners' | 'wit
   };
 }
 
-function showEntry(one: { readonly term: number; readonly kind: string; readonly data: Uint8Array }): string {
-  if (one.kind === 'configuration') return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
+function showEntry(one: {
+  readonly term: number;
+  readonly kind: string;
+  readonly data: Uint8Array;
+}): string {
+  if (one.kind === 'configuration')
+    return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
   return `${one.term}.${one.kind === 'command' ? textOf(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
 }
 
 /** {1 2 3 -> 1 2 4} is a joint configuration, and 3w is a witness. */
 function showConfiguration(one: Configuration): string {
-  const list = (servers: Configuration['voters']): string => servers.map((server) => `${server}${isWitness(one, server) ? 'w' : ''}`).join(' ');
+  const list = (servers: Configuration['voters']): string =>
+    servers.map((server) => `${server}${isWitness(one, server) ? 'w' : ''}`).join(' ');
   const learners = one.learners.length === 0 ? '' : `, learner ${list(one.learners)}`;
-  const next = one.next === null ? '' : `, then ${list(one.next.voters)}${one.next.learners.length === 0 ? '' : `, learner ${list(one.next.learners)}`}`;
+  const next =
+    one.next === null
+      ? ''
+      : `, then ${list(one.next.voters)}${one.next.learners.length === 0 ? '' : `, learner ${list(one.next.learners)}`}`;
   return `{${one.outgoing === null ? '' : `${list(one.outgoing)} -> `}${list(one.voters)}${learners}${next}}`;
 }
 
 function sentWords(message: Message | Transfer): string {
   const way = `${message.from} -> ${message.to}  `;
-  if (message.type === 'state') return `${way}the state at ${message.meta.index} of term ${message.meta.term}`;
+  if (message.type === 'state')
+    return `${way}the state at ${message.meta.index} of term ${message.meta.term}`;
   return way + messageWords(message, showEntry);
 }
 
-/** `|` follows the committed entries, `[ ]` encloses the compacted ones, and `(not durable: ...)` lists what is not on disk yet. */
+/**
+ * `|` follows the committed entries, `[ ]` encloses the compacted ones, and `(not durable: ...)`
+ * lists what is not on disk yet.
+ */
 function stateLine(server: Server, first: Configuration): string {
   if (!server.up) return `${server.id}: down`;
   const status = server.raft.status();
@@ -261,7 +337,8 @@ function stateLine(server: Server, first: Configuration): string {
   const halted = status.halted ? ', halted' : '';
   const removed = status.removedAt === 0 ? '' : ', removed';
   const vote = status.vote === 0 ? '' : `, vote ${status.vote}`;
-  const hands = server.raft.transferringTo === 0 ? '' : `, hands over to ${server.raft.transferringTo}`;
+  const hands =
+    server.raft.transferringTo === 0 ? '' : `, hands over to ${server.raft.transferringTo}`;
   const of = status.role === 'follower' && status.leader !== 0 ? ` of ${status.leader}` : '';
   const under = sameConfiguration(status.configuration, first)
     ? ''

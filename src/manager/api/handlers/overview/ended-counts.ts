@@ -16,8 +16,9 @@ const BEHIND_MAX = 100_000;
 type Counts = { succeeded: number; failed: number; cancelled: number };
 
 /**
- * Counts how many tasks ended in each minute of the last hours. It reads the records of finished tasks on request, so there is no cost without readers, and every manager
- * has the same counts. Older records are added over several calls, newest first.
+ * Counts how many tasks ended in each minute of the last hours. It reads the records of finished
+ * tasks on request, so there is no cost without readers, and every manager has the same counts.
+ * Older records are added over several calls, newest first.
  */
 export class EndedCounts {
   /** By minutes since 1970. */
@@ -33,16 +34,26 @@ export class EndedCounts {
     const now = Math.floor(nowMs / STEP_MS);
     const oldest = now - STEPS + 1;
     const { aheadMs } = lastStretch(stretches);
-    if (aheadMs !== this.#aheadMs || finishedSeq < this.#last || finishedSeq - this.#last > BEHIND_MAX) {
+    if (
+      aheadMs !== this.#aheadMs ||
+      finishedSeq < this.#last ||
+      finishedSeq - this.#last > BEHIND_MAX
+    ) {
       this.#aheadMs = aheadMs;
       this.#minutes.clear();
       this.#first = finishedSeq + 1;
       this.#last = finishedSeq;
     }
     const count = (seq: number, to: number, from: number): void => {
-      const { first, states, finishedAtMs } = headerOf(finished, (finished.heads[packAt(finished, seq)] as PackHead).first, lookup);
+      const { first, states, finishedAtMs } = headerOf(
+        finished,
+        (finished.heads[packAt(finished, seq)] as PackHead).first,
+        lookup,
+      );
       for (let each = from; each <= to; each++) {
-        const minute = Math.floor(dateOf(stretches, finishedAtMs[each - first] as ClusterTime) / STEP_MS);
+        const minute = Math.floor(
+          dateOf(stretches, finishedAtMs[each - first] as ClusterTime) / STEP_MS,
+        );
         let counts = this.#minutes.get(minute);
         if (counts === undefined) {
           counts = { succeeded: 0, failed: 0, cancelled: 0 };
@@ -51,7 +62,11 @@ export class EndedCounts {
         counts[states[each - first] as keyof Counts]++;
       }
     };
-    const endOf = (seq: number): number => Math.min((finished.heads[packAt(finished, seq) + 1]?.first ?? finishedSeq + 1) - 1, finishedSeq);
+    const endOf = (seq: number): number =>
+      Math.min(
+        (finished.heads[packAt(finished, seq) + 1]?.first ?? finishedSeq + 1) - 1,
+        finishedSeq,
+      );
     while (this.#last < finishedSeq) {
       const from = Math.max(this.#last, finished.forgottenSeq) + 1;
       const to = endOf(from);
@@ -71,7 +86,8 @@ export class EndedCounts {
       this.#first = from;
     }
     for (const minute of this.#minutes.keys()) if (minute < oldest) this.#minutes.delete(minute);
-    const column = (name: keyof Counts): number[] => Array.from({ length: STEPS }, (_, at) => this.#minutes.get(oldest + at)?.[name] ?? 0);
+    const column = (name: keyof Counts): number[] =>
+      Array.from({ length: STEPS }, (_, at) => this.#minutes.get(oldest + at)?.[name] ?? 0);
     const earliest = known ? oldest : Math.min(now, ...this.#minutes.keys());
     return {
       stepMs: STEP_MS,

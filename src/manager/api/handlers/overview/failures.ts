@@ -11,18 +11,38 @@ import { taskFilter } from '../task-filter.js';
 /** The most tasks in one page. */
 const LIMIT = 1000;
 
-export function failureHandlers({ replica, clock }: HandlersOptions): Pick<Handlers, 'listFailures'> {
+export function failureHandlers({
+  replica,
+  clock,
+}: HandlersOptions): Pick<Handlers, 'listFailures'> {
   const source = listSourceOf(replica, clock);
   return {
     listFailures: async ({ query }) => {
       const { cursor, consistency, ...rest } = query;
       await untilConsistent(replica, consistency);
       const { queuedSeq, stretches } = replica.state;
-      const wanted = { filter: taskFilter({ ...rest, state: 'failed' }, stretches), limit: LIMIT, order: 'newest' } as const;
-      const { tasks, next, reachedMs } = await pageOfTasks(source, wanted, placeOf(replica, cursor), queuedSeq);
+      const wanted = {
+        filter: taskFilter({ ...rest, state: 'failed' }, stretches),
+        limit: LIMIT,
+        order: 'newest',
+      } as const;
+      const { tasks, next, reachedMs } = await pageOfTasks(
+        source,
+        wanted,
+        placeOf(replica, cursor),
+        queuedSeq,
+      );
       const date = (timeMs: ClusterTime): WallTime => dateOf(replica.state.stretches, timeMs);
-      const families = familiesOf(tasks).map((family) => ({ ...family, firstMs: date(family.firstMs), lastMs: date(family.lastMs) }));
-      return { families, cursor: cursorAt(replica, next), reachedMs: reachedMs === null ? null : date(reachedMs) };
+      const families = familiesOf(tasks).map((family) => ({
+        ...family,
+        firstMs: date(family.firstMs),
+        lastMs: date(family.lastMs),
+      }));
+      return {
+        families,
+        cursor: cursorAt(replica, next),
+        reachedMs: reachedMs === null ? null : date(reachedMs),
+      };
     },
   };
 }

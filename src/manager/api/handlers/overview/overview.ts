@@ -23,10 +23,18 @@ export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getO
   let latest: { readonly madeMs: number; readonly overview: Promise<Overview> } | null = null;
 
   const make = async (context: Parameters<Handlers['getOverview']>[1]): Promise<Overview> => {
-    const managers = replica.isLeader ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers : null;
+    const managers = replica.isLeader
+      ? (await listManagers({ params: {}, query: {}, body: null }, context)).managers
+      : null;
     const { state } = replica;
     const atMs = replica.dateMs();
-    const seen = { atMs, cluster: clusterView(options), managers, nodes: nodeColumns(state.nodes.values()), ended: ended.read(state, replica.finished, atMs) };
+    const seen = {
+      atMs,
+      cluster: clusterView(options),
+      managers,
+      nodes: nodeColumns(state.nodes.values()),
+      ended: ended.read(state, replica.finished, atMs),
+    };
     return { ...seen, wants: wantsOf(seen, stuckIn(state)) };
   };
 
@@ -34,7 +42,8 @@ export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getO
     getOverview: async ({ query }, context) => {
       await untilConsistent(replica, query.consistency);
       const nowMs = clock.nowMs();
-      if (latest === null || nowMs - latest.madeMs >= AGE_MS) latest = { madeMs: nowMs, overview: make(context) };
+      if (latest === null || nowMs - latest.madeMs >= AGE_MS)
+        latest = { madeMs: nowMs, overview: make(context) };
       return latest.overview;
     },
   };
@@ -43,15 +52,36 @@ export function overviewHandlers(options: HandlersOptions): Pick<Handlers, 'getO
 /** PERF: each kind of task is compared with every node. */
 const LIKES_MAX = 100;
 
-/** Finds waiting tasks that no node could run even if it were empty, the largest groups first. `more` is the number of groups that are left out. */
-export function stuckIn(state: ClusterState): { readonly told: readonly Stuck[]; readonly more: number } {
+/**
+ * Finds waiting tasks that no node could run even if it were empty, the largest groups first.
+ * `more` is the number of groups that are left out.
+ */
+export function stuckIn(state: ClusterState): {
+  readonly told: readonly Stuck[];
+  readonly more: number;
+} {
   const { queues, nodes, paused } = state;
-  const empty = [...nodes.values()].filter(({ state }) => state === 'ready').map((node) => ({ ...node, used: NOTHING, usedDevices: NO_DEVICES_USED }));
-  const most = [...queues.active].filter(({ run }) => !isPaused(paused, run)).sort((a, b) => b.placeable - a.placeable);
-  const stuck = most.slice(0, LIKES_MAX).filter((like) => !empty.some((node) => mayRun(node, like)));
+  const empty = [...nodes.values()]
+    .filter(({ state }) => state === 'ready')
+    .map((node) => ({ ...node, used: NOTHING, usedDevices: NO_DEVICES_USED }));
+  const most = [...queues.active]
+    .filter(({ run }) => !isPaused(paused, run))
+    .sort((a, b) => b.placeable - a.placeable);
+  const stuck = most
+    .slice(0, LIKES_MAX)
+    .filter((like) => !empty.some((node) => mayRun(node, like)));
   const told = stuck.slice(0, STUCK_TOLD).flatMap((like): Stuck[] => {
     const first = firstWaiting(like);
-    return first === null ? [] : [{ tasks: like.placeable, run: like.run, id: first.spec.id, help: explain(state, first).unblock[0] ?? '' }];
+    return first === null
+      ? []
+      : [
+          {
+            tasks: like.placeable,
+            run: like.run,
+            id: first.spec.id,
+            help: explain(state, first).unblock[0] ?? '',
+          },
+        ];
   });
   return { told, more: stuck.length - told.length };
 }
@@ -69,10 +99,14 @@ function nodeColumns(all: Iterable<NodeEntry>): Overview['nodes'] {
 }
 
 /** The highest usage of all resources of a node, in per cent. */
-export function filledPercent(node: Pick<NodeEntry, 'used' | 'capacity' | 'devices' | 'usedDevices'>): number {
+export function filledPercent(
+  node: Pick<NodeEntry, 'used' | 'capacity' | 'devices' | 'usedDevices'>,
+): number {
   const { used, capacity, usedDevices } = node;
   let most = 0;
-  for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const) if (capacity[name] > 0) most = Math.max(most, used[name] / capacity[name]);
-  for (const [kind, count] of usedDevices) most = Math.max(most, count / Math.max(1, devicesOf(node, kind)));
+  for (const name of ['cpuMillis', 'memoryMiB', 'slots'] as const)
+    if (capacity[name] > 0) most = Math.max(most, used[name] / capacity[name]);
+  for (const [kind, count] of usedDevices)
+    most = Math.max(most, count / Math.max(1, devicesOf(node, kind)));
   return Math.min(100, Math.round(most * 100));
 }

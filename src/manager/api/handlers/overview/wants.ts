@@ -47,19 +47,39 @@ export function wantsOf(
   }
   if (cluster.nodes.ready > 0) {
     for (const { tasks, run, id, help } of stuck.told) {
-      const what = tasks === 1 ? `Task ${id}` : `${tasks.toLocaleString('en')} tasks of ${run.type === 'handler' ? run.name : KINDS[run.type]}`;
-      wants.push({ level: 'bad', text: `${what} can run on no node. ${help}`, about: `tasks/${encodeURIComponent(id)}` });
+      const what =
+        tasks === 1
+          ? `Task ${id}`
+          : `${tasks.toLocaleString('en')} tasks of ${run.type === 'handler' ? run.name : KINDS[run.type]}`;
+      wants.push({
+        level: 'bad',
+        text: `${what} can run on no node. ${help}`,
+        about: `tasks/${encodeURIComponent(id)}`,
+      });
     }
     if (stuck.more > 0) {
       const text = `Tasks of ${stuck.more.toLocaleString('en')} more ${stuck.more === 1 ? 'kind' : 'kinds'} can run on no node.`;
       wants.push({ level: 'bad', text, about: 'tasks?state=pending' });
     }
   }
-  for (const text of cluster.notices) if (managers === null || !text.endsWith(SILENT_NOTICE)) wants.push({ level: 'warn', text, about: null });
+  for (const text of cluster.notices)
+    if (managers === null || !text.endsWith(SILENT_NOTICE))
+      wants.push({ level: 'warn', text, about: null });
   const { disk } = cluster;
   if (disk !== null && disk.freeBytes < disk.sizeBytes * DISK_FREE_MIN)
-    wants.push({ level: 'warn', text: `The disk of this manager has ${Math.round(disk.freeBytes / 2 ** 20)} MiB left.`, about: null });
-  const failed = ended.failed.slice(-Math.ceil(HOUR_MS / ended.stepMs)).reduce((sum, each) => sum + each, 0);
-  if (failed > 0) wants.push({ level: 'warn', text: `${failed === 1 ? 'A task' : `${failed} tasks`} failed in the last hour.`, about: 'failures' });
+    wants.push({
+      level: 'warn',
+      text: `The disk of this manager has ${Math.round(disk.freeBytes / 2 ** 20)} MiB left.`,
+      about: null,
+    });
+  const failed = ended.failed
+    .slice(-Math.ceil(HOUR_MS / ended.stepMs))
+    .reduce((sum, each) => sum + each, 0);
+  if (failed > 0)
+    wants.push({
+      level: 'warn',
+      text: `${failed === 1 ? 'A task' : `${failed} tasks`} failed in the last hour.`,
+      about: 'failures',
+    });
   return wants;
 }

@@ -54,7 +54,7 @@ demo: build ## hash node_modules on a cluster while its leader and a worker are 
 
 # tap's default limit of 30 s per file is too short for slow machines.
 test: build ## run the quick tests (about 5 minutes; FILES='dist/test/unit/raft/*.test.js' selects files)
-	@TAP_TIMEOUT=400 $(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/rooms.js))
+	@TAP_TIMEOUT=400 $(RUN_TESTS) --test-concurrency=2 --test-timeout=900000 $(or $(FILES),$$(node dist/test/groups.js))
 
 coverage: build ## run the quick tests under c8, and write .out/coverage/index.html (FILES= selects files)
 	npx --no-install c8 --all --src raft --src storage --src src --exclude-after-remap --merge-async \
@@ -62,12 +62,12 @@ coverage: build ## run the quick tests under c8, and write .out/coverage/index.h
 		--reporter text-summary --reporter html $(MAKE) --no-print-directory test
 
 test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raft/*.test.js' selects files)
-	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),$$(node dist/test/rooms.js)); do \
+	@TIMEFORMAT='%U %S'; for file in $(or $(FILES),$$(node dist/test/groups.js)); do \
 		times=$$({ time TAP_TIMEOUT=400 node $$file >/dev/null 2>&1; } 2>&1); echo "$$times $$file" | tee -a /dev/stderr; \
 	done | awk '{ printf "%7.1f  %s\n", $$1 + $$2, $$3; sum += $$1 + $$2 } END { printf "%7.1f  in all\n", sum }' | sort -n
 
 campaign: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
-	LONG=$(LONG) node dist/test/campaign/main.js $(ONLY)
+	LONG=$(LONG) node dist/test/long/main.js $(ONLY)
 
 test-systemd: build ## follow docs/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
 	GUEST_TREE=$(GUEST_TREE) node dist/test/deploy/systemd-guest.js
@@ -129,13 +129,13 @@ bench-failover: build ## time from killing the leader to the next acknowledged s
 	node dist/bench/failover.js
 
 bench-pickup: build bench/peers/node_modules/.package-lock.json ## submit to the start of the task, 50 workers connected, against BullMQ
-	node dist/bench/pickup.js
+	node dist/bench/latency.js
 
 bench-backlog: build ## a million pending tasks: memory, submit latency, restart
 	node dist/bench/backlog.js
 
 bench-line: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
-	node dist/bench/line.js $(if $(WORKERS),--workers $(WORKERS))
+	node dist/bench/connections.js $(if $(WORKERS),--workers $(WORKERS))
 
 bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer)
 	node dist/bench/fleet.js $(if $(WORKERS),--workers $(WORKERS)) $(if $(TASKS),--tasks $(TASKS)) $(if $(IDLE),--idle $(IDLE))
@@ -157,7 +157,7 @@ bench-versus: build ## compare this build with BASE=revision or BASE=baseline (L
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
 	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npx --no-install tsc
-	node dist/bench/versus.js --base .out/base --load $(LOAD)
+	node dist/bench/compare.js --base .out/base --load $(LOAD)
 	rm -rf .out/base
 
 bench-tls: build ## compare this build with and without TLS (LOADS=submit,arrays,lifecycle,single)

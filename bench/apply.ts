@@ -2,12 +2,12 @@
  * Measures the cluster state machine and the scheduler, without a log, disk or network.
  * node --expose-gc dist/bench/apply.js [tasks, 1000000]
  */
-import { applyBlock } from '../src/cluster/rules/apply.js';
-import { changesDurable, takeChanges } from '../src/cluster/state/changes.js';
-import { decodeBlock, encodeBlock } from '../src/cluster/format/blocks.js';
-import type { Block, Command } from '../src/cluster/words/command.js';
-import { nodeId, revision, type TaskId, taskId } from '../src/cluster/words/ids.js';
-import { type AttemptResult, type Json, NODE_OFFER } from '../src/cluster/words/model.js';
+import { applyBlock } from '../src/cluster/commands/apply.js';
+import { changesDurable, takeChanges } from '../src/cluster/state/dirty-set.js';
+import { decodeBlock, encodeBlock } from '../src/cluster/codec/command-batch.js';
+import type { Block, Command } from '../src/model/command.js';
+import { nodeId, revision, type TaskId, taskId } from '../src/model/ids.js';
+import { type AttemptResult, type Json, NODE_OFFER } from '../src/model/model.js';
 import { Restore } from '../src/cluster/state/restore.js';
 import {
   type ClusterState,
@@ -15,7 +15,7 @@ import {
   newState,
   type NodeEntry,
 } from '../src/cluster/state/state.js';
-import { specFromRequest } from '../src/cluster/rules/views.js';
+import { specFromRequest } from '../src/cluster/queries/views.js';
 import { plan } from '../src/scheduler/plan.js';
 
 const tasks = Number(process.argv[2] ?? 1_000_000);

@@ -9,20 +9,20 @@ export {
   type HandlerContext,
   type Handlers,
   type StandardSchema,
-} from './protocol/jobs.js';
+} from './protocol/handlers.js';
 export { type ErrorCode, QuorateError } from './protocol/errors.js';
 export type { ScheduleView } from './protocol/schedule-schemas.js';
 export type { NodeView, SubmitResult, TaskRequest, TaskView } from './protocol/schemas.js';
 export { type WaitOptions, WaitTimeoutError } from './client/wait.js';
-export type { JobRequest } from './client/job-types.js';
-export { TaskFailedError, TasksRefusedError } from './client/outcomes.js';
+export type { JobRequest } from './client/handler-types.js';
+export { TaskFailedError, TasksRefusedError } from './client/errors.js';
 export {
   type JobOptions,
   QuorateClient,
   type QuorateClientOptions,
   type ScheduleOptions,
 } from './client/quorate-client.js';
-export { defineHandlers, StoppedError } from './worker/executors/handler.js';
-export { FinalError } from './worker/executors/thrown.js';
+export { defineHandlers, StoppedError } from './worker/executors/handler/handler.js';
+export { FinalError } from './worker/executors/errors.js';
 export type { WorkerOptions } from './worker/options.js';
 export { Worker } from './worker/worker.js';

@@ -11,7 +11,7 @@ import { StorageError } from './storage.js';
  *   peers      addresses and last known starts of the other managers (peer-book.ts)
  *   start      the history of this disk's starts (peer-book.ts)
  *   joining how this disk gets a place in a cluster; exists until it has one
- *     (src/manager/founding/)
+ *     (src/manager/bootstrap/)
  *   reserve    space that is freed when the disk is full (src/manager/disk-watch.ts)
  *   retired.N  the data of this disk as server N, before it joined again
  *   creating   exists until first boot is finished; until then nothing was acknowledged

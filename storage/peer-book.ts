@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
 import { PEERS, START } from './directory.js';
-import { readSealed, writeSealed } from './sealed-file.js';
+import { readSealed, writeSealed } from './checksummed-file.js';
 
 /** One start of a disk, with the history that led to it (src/manager/peers/starts.ts). */
 export interface Start {

@@ -10,7 +10,7 @@ import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /**
  * Sets or, with a null value, deletes one record of the state machine.
- * src/cluster/format/records.ts has the keys.
+ * src/cluster/codec/records.ts has the keys.
  */
 export interface StateChange {
   readonly key: string;

@@ -8,7 +8,7 @@ import { type Expression, type Node, type SourceFile, SyntaxKind } from 'typescr
 import * as is from 'typescript/unstable/ast/is';
 import { API, type Project, type Type } from 'typescript/unstable/sync';
 import { packageRoot } from './package-root.js';
-import type { ClusterTime, MonotonicTime, WallTime } from '../src/cluster/words/time.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../src/model/time.js';
 
 const root = packageRoot();
 const api = new API({ cwd: root });

@@ -1,27 +1,22 @@
 import { placeableTasks } from '../src/cluster/state/walk.js';
-import {
-  ALIVE_PACK_TASKS,
-  FINISHED,
-  PLACEMENT_OPTIONS,
-  type Task,
-} from '../src/cluster/words/model.js';
+import { ALIVE_PACK_TASKS, FINISHED, PLACEMENT_OPTIONS, type Task } from '../src/model/model.js';
 import { addDevices } from '../src/cluster/state/fit.js';
 import type { Level, Queued, Requirement } from '../src/cluster/state/entries.js';
-import { headBytes, type PackHead } from '../src/cluster/state/pack-head.js';
+import { headBytes, type PackHead } from '../src/cluster/state/pack-header.js';
 import { nextDeadline } from '../src/cluster/state/deadlines.js';
 import { idHash } from '../src/cluster/state/id-hash.js';
-import { invariant } from '../src/cluster/words/invariant.js';
+import { invariant } from '../src/model/invariant.js';
 import { indexedPairs } from '../src/cluster/state/labels.js';
 import { dueAtMs, sameKind } from '../src/cluster/state/queue.js';
-import { encodeAlivePack, tasksInPack } from '../src/cluster/format/records.js';
-import { sameFields } from '../src/cluster/format/fields.js';
+import { encodeAlivePack, tasksInPack } from '../src/cluster/codec/records.js';
+import { sameFields } from '../src/cluster/codec/fields.js';
 import {
   ATTEMPTS_KEPT,
   type ClusterState,
   type NodeEntry,
   type TaskEntry,
 } from '../src/cluster/state/state.js';
-import { isUntouched } from '../src/cluster/format/task-line.js';
+import { isUntouched } from '../src/cluster/codec/task-record.js';
 import type { PackRange, TaskPack } from '../src/cluster/state/task-store.js';
 import { keptKeyBytes, nodeBytes, scheduleBytes, taskBytes } from '../src/cluster/state/sizes.js';
 

@@ -11,24 +11,34 @@ const root = packageRoot();
 
 /**
  * A module may import itself and the listed ones. docs/design.md has a diagram, and
- * docs/decisions/0001-arrows.md explains the sideways arrows.
+ * docs/decisions/0001-imports.md explains the sideways arrows.
  */
 const ARROWS: Record<string, readonly string[]> = {
   raft: [],
   storage: ['raft'],
   examples: ['raft'],
-  'src/cluster': [],
-  'src/protocol': ['src/cluster'],
-  'src/scheduler': ['src/cluster', 'src/protocol'],
+  'src/model': [],
+  'src/cluster': ['src/model'],
+  'src/protocol': ['src/cluster', 'src/model'],
+  'src/scheduler': ['src/cluster', 'src/model', 'src/protocol'],
   'src/metrics': [],
-  'src/client': ['src/protocol', 'src/cluster', 'src'],
-  'src/worker': ['src/client', 'src/metrics', 'src/protocol', 'src/cluster', 'storage', 'src'],
+  'src/client': ['src/protocol', 'src/cluster', 'src/model', 'src'],
+  'src/worker': [
+    'src/client',
+    'src/metrics',
+    'src/protocol',
+    'src/cluster',
+    'src/model',
+    'storage',
+    'src',
+  ],
   'src/manager': [
     'src/client',
     'src/metrics',
     'src/scheduler',
     'src/protocol',
     'src/cluster',
+    'src/model',
     'storage',
     'raft',
     'src',
@@ -41,14 +51,15 @@ const ARROWS: Record<string, readonly string[]> = {
     'src/scheduler',
     'src/protocol',
     'src/cluster',
+    'src/model',
     'storage',
     'raft',
     'src',
   ],
   // Browser code imports only types and pure code.
-  'src/dashboard': ['src/protocol', 'src/cluster'],
+  'src/dashboard': ['src/protocol', 'src/cluster', 'src/model'],
   // the shared ports: clock.ts, random.ts, logger.ts. The clock needs the time types.
-  src: ['src/cluster'],
+  src: ['src/model'],
   // What users import as `quorate`.
   'src/index.ts': ['src/client', 'src/worker', 'src/protocol'],
 };
@@ -57,17 +68,19 @@ const ARROWS: Record<string, readonly string[]> = {
  * directly in the folder form the top layer.
  */
 const LAYERS: Record<string, readonly string[]> = {
-  'src/cluster': ['words', 'format', 'state', 'rules'],
+  'src/cluster': ['codec', 'state', 'commands', 'queries'],
+  'src/cli': ['lib', 'commands'],
   'src/manager': [
     'shared',
     'keys',
     'members',
     'peers',
+    'cron',
     'leadership',
     'replica',
     'backup',
     'api',
-    'founding',
+    'bootstrap',
   ],
 };
 /**
@@ -75,7 +88,7 @@ const LAYERS: Record<string, readonly string[]> = {
  * heading of the paper.
  */
 const FILES_MAX = 30;
-const PURE = ['raft', 'src/cluster', 'src/scheduler', 'src/protocol'];
+const PURE = ['raft', 'src/cluster', 'src/model', 'src/scheduler', 'src/protocol'];
 const IMPURE: readonly [RegExp, string][] = [
   [/\bawait\b|\basync\b/, 'await or async: pure code only computes, and the loop waits'],
   [
@@ -95,10 +108,10 @@ const ONE_IMPORTER: Record<string, string> = {
   fastify: 'src/manager/',
   'prom-client': 'src/metrics/page.ts',
   pino: 'src/logger.ts',
-  dockerode: 'src/worker/containers/engine.ts',
-  croner: 'src/manager/leadership/next-run.ts',
-  'temporal-polyfill': 'src/manager/leadership/next-run.ts',
-  yaml: 'src/cli/config/yaml.ts',
+  dockerode: 'src/worker/executors/docker/client.ts',
+  croner: 'src/manager/cron/next-run.ts',
+  'temporal-polyfill': 'src/manager/cron/next-run.ts',
+  yaml: 'src/cli/lib/config/yaml.ts',
 };
 
 interface Source {
@@ -272,7 +285,7 @@ t.test('time, randomness and stderr are each accessed through one file in src/',
     [
       /\bDate\.now\b|\bperformance\.now\b|(?<!response\.)\bset(?:Timeout|Interval|Immediate)\(/,
       'src/clock.ts',
-      ['src/cli/', 'src/dashboard/', 'src/worker/executors/exec.ts'],
+      ['src/cli/', 'src/dashboard/', 'src/worker/executors/exec/exec.ts'],
     ],
     [/\bMath\.random\b|\brandomBytes\b|\brandomUUID\b/, 'src/random.ts', []],
   ];
@@ -308,8 +321,8 @@ t.test('every file is imported somewhere: unused files must be deleted', async (
     'src/worker/index.ts',
     'src/cli/main.ts',
     'src/dashboard/main.tsx',
-    'src/worker/executors/handler-thread.ts',
-    'src/worker/line/line-thread.ts',
+    'src/worker/executors/handler/handler-thread.ts',
+    'src/worker/connection/connection-thread.ts',
     'examples/counter.ts',
   ];
   const read = new Set(

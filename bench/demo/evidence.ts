@@ -1,6 +1,6 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LocalCluster } from '../../src/cli/local/local-cluster.js';
+import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { createHttpCall } from '../../src/client/index.js';
 import type { TaskView } from '../../src/protocol/schemas.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';

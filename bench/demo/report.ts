@@ -1,5 +1,5 @@
-import { count, duration, paint } from '../../src/cli/output.js';
-import { table } from '../../src/cli/table.js';
+import { count, duration, paint } from '../../src/cli/lib/output.js';
+import { table } from '../../src/cli/lib/table.js';
 import type { Verdict } from './verdict.js';
 
 export interface ReportInput {

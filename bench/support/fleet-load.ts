@@ -6,11 +6,11 @@ import { systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import { systemRandom } from '../../src/random.js';
 import { defineHandlers, Worker } from '../../src/worker/index.js';
-import { WorkerKeys } from '../../src/worker/line/keys.js';
-import { LineClient } from '../../src/worker/line/line-client.js';
-import type { LinePort } from '../../src/worker/line/line-port.js';
-import { Lines, type Order, type Word } from '../../src/worker/line/lines.js';
-import { dialWith } from '../../src/worker/line/websocket.js';
+import { WorkerKeys } from '../../src/worker/connection/keys.js';
+import { LineClient } from '../../src/worker/connection/client.js';
+import type { LinePort } from '../../src/worker/connection/port.js';
+import { Lines, type Order, type Word } from '../../src/worker/connection/manager-connections.js';
+import { dialWith } from '../../src/worker/connection/websocket.js';
 import { serve } from './processes.js';
 
 /** Starts workers for the nodes `NAME-0` and so on. Answered when the last one is registered. */

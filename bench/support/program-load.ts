@@ -4,13 +4,13 @@
  */
 import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
-import type { createExecExecutor } from '../../src/worker/executors/exec.js';
+import type { createExecExecutor } from '../../src/worker/executors/exec/exec.js';
 import { serve } from './processes.js';
 import { AttemptOutput } from '../../src/worker/executors/output.js';
 
 const from = async (path: string) =>
   import(pathToFileURL(join(process.argv[2] as string, 'dist', 'src', path)).href);
-const create = (await from('worker/executors/exec.js'))
+const create = (await from('worker/executors/exec/exec.js'))
   .createExecExecutor as typeof createExecExecutor;
 const { systemClock } = await from('clock.js');
 const { silentLogger } = await from('logger.js');

@@ -6,8 +6,8 @@ import { join } from 'node:path';
 import type { ClientLoad } from './client-load.js';
 import { cpuMs } from './cpu-time.js';
 import type { HttpLoad, LoadResult } from './http-load.js';
-import type { Pickup } from './pickup.js';
-import type { PickupLoad } from './pickup-load.js';
+import type { Pickup } from './latency.js';
+import type { PickupLoad } from './latency-load.js';
 import { Remote } from './processes.js';
 import { number, printTable, progress, ratios, type Series, series, spread } from './report.js';
 import { atRest } from './stolen.js';
@@ -141,7 +141,7 @@ export const LOADS: {
     return { pid, windows: { lifecycle: run }, end };
   },
   pickup: (root, quorate, seconds) => {
-    const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'pickup-load.js');
+    const { remote, pid, end } = generator<PickupLoad, Pickup>(root, 'latency-load.js');
     const of = (pattern: PickupLoad['pattern']) => (tag: string) =>
       remote.ask({
         managers: quorate.addresses,

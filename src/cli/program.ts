@@ -1,8 +1,8 @@
 import { Command, CommanderError } from 'commander';
-import { EXIT, ExitWith, errorLine, exitCodeOf } from './exit.js';
-import { guardOutput } from './output.js';
+import { EXIT, ExitWith, errorLine, exitCodeOf } from './lib/exit.js';
+import { guardOutput } from './lib/output.js';
 import { packageVersion } from '../package.js';
-import { DESCRIPTION, overview, VERBS, VERSION_HELP } from './verbs.js';
+import { DESCRIPTION, overview, VERBS, VERSION_HELP } from './commands.js';
 
 /** Creates the commander program. Only the verb that `argv` names is loaded. */
 export async function program(argv: readonly string[]): Promise<Command> {

@@ -1,6 +1,6 @@
 import { type Clock, systemClock } from '../clock.js';
-import type { Calls } from '../protocol/call.js';
-import type { ChangeView } from '../protocol/change-schemas.js';
+import type { Calls } from '../protocol/transport.js';
+import type { ChangeView } from '../protocol/event-schemas.js';
 import type { EventView } from '../protocol/events.js';
 import type { MadeToken, MakeTokenBody } from '../protocol/access-schemas.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
@@ -21,11 +21,11 @@ import type {
 import { SECRET_LENGTH } from '../protocol/token.js';
 import { type Random, systemRandom, wordOf } from '../random.js';
 import { type EventOptions, follow } from './events.js';
-import type { AnyRun, ByHandler, NamedTask, ScheduleOf } from './job-types.js';
+import type { AnyRun, ByHandler, NamedTask, ScheduleOf } from './handler-types.js';
 import { roughBytes, SubmitBatcher } from './submit-batcher.js';
 import { type LogOptions, type LogPiece, readLog } from './logs.js';
 import { Managers } from './managers.js';
-import { codeOf, TasksRefusedError } from './outcomes.js';
+import { codeOf, TasksRefusedError } from './errors.js';
 import { type Caller, execute } from './retry.js';
 import { TaskWaiter, type WaitOptions } from './wait.js';
 

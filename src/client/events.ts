@@ -1,4 +1,4 @@
-import type { ChangeKind, ChangeType } from '../cluster/words/change-types.js';
+import type { ChangeKind, ChangeType } from '../model/event-types.js';
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { CompactedError, type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { QueryOf } from '../protocol/http.js';

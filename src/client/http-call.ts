@@ -1,4 +1,4 @@
-import type { CallPort } from '../protocol/call.js';
+import type { CallPort } from '../protocol/transport.js';
 import { type Download, type HttpCallOptions, HttpTransport } from './transport.js';
 import { trustOf } from './trust.js';
 

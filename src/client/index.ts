@@ -1,7 +1,7 @@
 export type { Clock, Timer } from '../clock.js';
-export type { CallPort, CallResult } from '../protocol/call.js';
-export type { ChangeKind, ChangeType, ChangeVerb } from '../cluster/words/change-types.js';
-export type { ChangeView } from '../protocol/change-schemas.js';
+export type { CallPort, CallResult } from '../protocol/transport.js';
+export type { ChangeKind, ChangeType, ChangeVerb } from '../model/event-types.js';
+export type { ChangeView } from '../protocol/event-schemas.js';
 export type { EventView } from '../protocol/events.js';
 export { CompactedError, QuorateError, type ErrorCode } from '../protocol/errors.js';
 export type {
@@ -13,7 +13,7 @@ export type {
   TaskRequest,
   TaskView,
 } from '../protocol/schemas.js';
-export { InvalidInputError } from '../protocol/jobs.js';
+export { InvalidInputError } from '../protocol/handlers.js';
 export type { ScheduleBody, ScheduleView } from '../protocol/schedule-schemas.js';
 export type { Random } from '../random.js';
 export type {
@@ -29,8 +29,8 @@ export {
   type QuorateClientOptions,
   type ScheduleOptions,
 } from './quorate-client.js';
-export { TaskFailedError, TasksRefusedError } from './outcomes.js';
-export type { JobRequest } from './job-types.js';
+export { TaskFailedError, TasksRefusedError } from './errors.js';
+export type { JobRequest } from './handler-types.js';
 export type { EventOptions } from './events.js';
 export type { LogOptions, LogPiece, LogPlace } from './logs.js';
 export { createHttpCall, type HttpCallOptions } from './http-call.js';

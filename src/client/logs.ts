@@ -1,7 +1,7 @@
 import { type Clock, sleep } from '../clock.js';
 import type { LogPage, LogPlace } from '../protocol/log-schemas.js';
 import type { QueryOf } from '../protocol/http.js';
-import { piecesOf } from './written.js';
+import { piecesOf } from './output.js';
 
 export type { LogPlace };
 

@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../clock.js';
-import type { Calls, CallResult, Unreachable } from '../protocol/call.js';
-import { type ClusterMark, compareClusters } from '../protocol/era.js';
+import type { Calls, CallResult, Unreachable } from '../protocol/transport.js';
+import { type ClusterMark, compareClusters } from '../protocol/timeline.js';
 import type { Problem } from '../protocol/errors.js';
 import { jitter, type Random } from '../random.js';
 

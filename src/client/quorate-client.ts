@@ -1,20 +1,20 @@
 import { v7 } from 'uuid';
 import { type Clock, systemClock } from '../clock.js';
-import type { Calls } from '../protocol/call.js';
+import type { Calls } from '../protocol/transport.js';
 import {
   type Handlers,
   type InputOf,
   type NameOf,
   type ResultOf,
   withInput,
-} from '../protocol/jobs.js';
+} from '../protocol/handlers.js';
 import type { ScheduleBody, ScheduledTask, ScheduleView } from '../protocol/schedule-schemas.js';
 import type { SubmitResult, TaskRequest } from '../protocol/schemas.js';
 import { type Random, systemRandom, uuidBytes } from '../random.js';
 import { Client, type ClientOptions } from './client.js';
-import type { AnyRun, NamedTask, RequestOf, RunOf } from './job-types.js';
+import type { AnyRun, NamedTask, RequestOf, RunOf } from './handler-types.js';
 import { createHttpCall } from './http-call.js';
-import { TaskFailedError } from './outcomes.js';
+import { TaskFailedError } from './errors.js';
 
 export interface QuorateClientOptions<Jobs extends Handlers = Handlers>
   extends Omit<ClientOptions, 'call'> {

@@ -1,7 +1,7 @@
 import { type Problem, problem } from '../protocol/errors.js';
 import type { CallInput } from '../protocol/http.js';
 import { type Route, type RouteName, routes } from '../protocol/routes.js';
-import { messageOf } from './answer.js';
+import { messageOf } from './response.js';
 
 /** An encoded HTTP request. */
 export interface Outgoing {

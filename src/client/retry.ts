@@ -1,5 +1,5 @@
 import type { Clock } from '../clock.js';
-import type { Calls, CallResult } from '../protocol/call.js';
+import type { Calls, CallResult } from '../protocol/transport.js';
 import { type ErrorCode, type Problem, QuorateError } from '../protocol/errors.js';
 import type { AnswerOf, CallInput } from '../protocol/http.js';
 import { type RouteName, routes } from '../protocol/routes.js';

@@ -1,6 +1,12 @@
 import { type ClientRequest, type IncomingMessage, request as httpRequest } from 'node:http';
 import { type Clock, systemClock } from '../clock.js';
-import type { CallOptions, CallPort, CallResult, Watched, WatchOptions } from '../protocol/call.js';
+import type {
+  CallOptions,
+  CallPort,
+  CallResult,
+  Watched,
+  WatchOptions,
+} from '../protocol/transport.js';
 import { problem } from '../protocol/errors.js';
 import type { EventLine } from '../protocol/events.js';
 import type { CallInput } from '../protocol/http.js';
@@ -8,7 +14,7 @@ import { LineSplitter } from '../protocol/ndjson.js';
 import { FORWARDED_HEADER, type RouteName } from '../protocol/routes.js';
 import { bearer } from '../protocol/token.js';
 import type { AssignmentLine } from '../protocol/worker-schemas.js';
-import { broken, readAnswer, unreachable } from './answer.js';
+import { broken, readAnswer, unreachable } from './response.js';
 import { LineQueue } from './lines.js';
 import { ConnectionPool, type PoolOptions, type Trust } from './pool.js';
 import { type Outgoing, requestOf } from './request.js';

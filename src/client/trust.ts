@@ -1,5 +1,5 @@
 import type { PeerCertificate } from 'node:tls';
-import { certifiedAs } from '../protocol/certified.js';
+import { certifiedAs } from '../protocol/certificate-subject.js';
 import { QuorateError } from '../protocol/errors.js';
 import { parseToken } from '../protocol/token.js';
 import type { TlsOptions, Trust } from './pool.js';
@@ -39,9 +39,7 @@ export function trustOf(token: string | undefined, signal?: AbortSignal): Trust 
     if (found === null) {
       const asked =
         asking.get(address) ??
-        import('./first-contact.js').then(({ authorityAt }) =>
-          authorityAt(address, authority, signal),
-        );
+        import('./fetch-ca.js').then(({ authorityAt }) => authorityAt(address, authority, signal));
       asking.set(address, asked);
       try {
         found = await asked;

@@ -1,7 +1,7 @@
 import { type EventLine, type EventView, isEvent } from '../protocol/events.js';
 import { LineSplitter } from '../protocol/ndjson.js';
 import { routes } from '../protocol/routes.js';
-import { queryText } from './ask.js';
+import { queryText } from './api.js';
 import { untilSeen } from './hooks.js';
 
 /** A stream without data for this long is broken, because a heartbeat comes every 5 s. */

@@ -1,7 +1,7 @@
 import { useCallback, useEffect, useRef, useState } from 'preact/hooks';
 import type { AnswerOf } from '../protocol/http.js';
 import type { AnsweringRoute } from '../protocol/routes.js';
-import { ask, type Given, Refused } from './ask.js';
+import { ask, type Given, Refused } from './api.js';
 
 export interface Asked<Answer> {
   /** The last answer, or null before the first. It is kept while later requests fail. */

@@ -1,4 +1,4 @@
-import { ROLES, type Role } from '../cluster/words/access.js';
+import { ROLES, type Role } from '../model/access.js';
 import type { EventView } from '../protocol/events.js';
 
 const NUMBER = new Intl.NumberFormat('en');

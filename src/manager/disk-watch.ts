@@ -11,7 +11,7 @@ import {
   levelOf,
   thresholdsOf,
   reserveBytes,
-} from './shared/disk-room.js';
+} from './shared/disk-space.js';
 import type { Compactor } from '../../storage/compactor.js';
 
 /** A fast writer fills half a gigabyte in a few seconds. */

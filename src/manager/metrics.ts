@@ -11,7 +11,7 @@ import type { DiskWatch } from './disk-watch.js';
 import type { TcpTransport } from './peers/peers.js';
 import type { Replica } from './replica/replica.js';
 import { nodeLimitOf, stateBytes } from '../cluster/state/usage.js';
-import { stateLimitOf } from '../cluster/words/settings.js';
+import { stateLimitOf } from '../model/settings.js';
 
 /** The storage with its synced writes timed. */
 export function timedStorage(storage: Storage, clock: Clock, seconds: Histogram): Storage {

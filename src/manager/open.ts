@@ -1,11 +1,11 @@
 import { type Clock, systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
 import { PeerBook } from '../../storage/peer-book.js';
-import { enterCluster, readIntent, removeIntent, readJoinToken } from './founding/enter.js';
-import { openKeyring } from './founding/keyring.js';
-import { isolateFromOrigin, requireOwnAddress } from './founding/live-cluster.js';
+import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
+import { openKeyring } from './bootstrap/keyring.js';
+import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
 import { systemRandom } from '../random.js';
-import { bookOf, hasJoined } from './members/book.js';
+import { bookOf, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
 import { type ManagerOptions, managerSettings } from './options.js';
 import { packageVersion } from '../package.js';

@@ -1,8 +1,8 @@
 import { hostname } from 'node:os';
 import { resolve } from 'node:path';
-import type { Retention } from '../cluster/state/change-log.js';
-import { CHANGES_KEPT } from '../cluster/state/history.js';
-import { isId } from '../cluster/words/ids.js';
+import type { Retention } from '../cluster/state/event-log.js';
+import { CHANGES_KEPT } from '../cluster/state/event-recorder.js';
+import { isId } from '../model/ids.js';
 import {
   ConfigError,
   DEFAULT_LIMITS,
@@ -16,7 +16,7 @@ import {
 } from './shared/config.js';
 import { millisecondsOf } from '../protocol/durations.js';
 import { parseBytes } from '../protocol/sizes.js';
-import { isLoopback } from './api/http/guard.js';
+import { isLoopback } from './api/http/host-check.js';
 import { readPem } from './keys/pem-files.js';
 import { parseEndpoint } from '../endpoint.js';
 

@@ -1,9 +1,9 @@
 import { getHeapStatistics } from 'node:v8';
 import { diskSizeOf } from '../../storage/write-buffer.js';
 import type { Storage } from '../../storage/storage.js';
-import { decodeMeta, META_KEY } from '../cluster/format/records.js';
-import { CHANGES_KEPT } from '../cluster/state/history.js';
-import { DEFAULT_SETTINGS } from '../cluster/words/settings.js';
+import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
+import { CHANGES_KEPT } from '../cluster/state/event-recorder.js';
+import { DEFAULT_SETTINGS } from '../model/settings.js';
 import type { Logger } from '../logger.js';
 import type { ManagerConfig } from './shared/config.js';
 import { heapCapacityOf, heapTooSmallText } from './shared/heap-capacity.js';

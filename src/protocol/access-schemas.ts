@@ -1,5 +1,5 @@
 import { type Static, Type } from 'typebox';
-import { ROLES } from '../cluster/words/access.js';
+import { ROLES } from '../model/access.js';
 import { Id, Labels } from './schemas.js';
 
 const closed = { additionalProperties: false } as const;

@@ -1,4 +1,4 @@
-import type { ChangeView } from './change-schemas.js';
+import type { ChangeView } from './event-schemas.js';
 
 /** The lines of GET /v1/events. Without schemas, because clients load this file. */
 

@@ -45,7 +45,7 @@ import {
   RecoveryKeyBodySchema,
   TokenViewSchema,
 } from './access-schemas.js';
-import { ChangeFilterFields, ChangesAnswerSchema } from './change-schemas.js';
+import { ChangeFilterFields, ChangesAnswerSchema } from './event-schemas.js';
 import { LogPageSchema, LogQuerySchema } from './log-schemas.js';
 import { FailuresAnswerSchema, OverviewSchema } from './overview-schemas.js';
 import {

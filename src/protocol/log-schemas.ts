@@ -4,7 +4,7 @@ import { AttemptResultSchema, TaskStateSchema } from './schemas.js';
 const closed = { additionalProperties: false } as const;
 const Place = Type.Integer({ minimum: 0, maximum: Number.MAX_SAFE_INTEGER });
 const { output, outputTurns, outputBase64 } = AttemptResultSchema.properties;
-/** The output in the format of a result: see NO_RESULT in cluster/words/model.ts. */
+/** The output in the format of a result: see NO_RESULT in model/model.ts. */
 const written = { output, outputTurns, outputBase64 };
 
 /** How much of the output stays with a result. */

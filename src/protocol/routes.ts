@@ -1,4 +1,4 @@
-import type { Role } from '../cluster/words/access.js';
+import type { Role } from '../model/access.js';
 
 /**
  * A route of the API. Paths appear only in this file. The schemas of requests and answers are in

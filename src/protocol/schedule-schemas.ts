@@ -1,7 +1,7 @@
 import { type Static, Type } from 'typebox';
-import { ID_PATTERN } from '../cluster/words/ids.js';
+import { ID_PATTERN } from '../model/ids.js';
 import { Duration, TaskRequestSchema, TaskViewSchema, Time } from './schemas.js';
-import { omitTimeOptions } from '../cluster/words/model.js';
+import { omitTimeOptions } from '../model/model.js';
 
 const closed = { additionalProperties: false } as const;
 const OverlapSchema = Type.Enum(['allow', 'skip', 'replace'], {

@@ -4,8 +4,8 @@ import {
   DEVICE_KIND_PATTERN,
   ID_PATTERN,
   SECRET_NAME_PATTERN,
-} from '../cluster/words/ids.js';
-import type { Constraint, ContainerOptions, TaskOptions, Thrown } from '../cluster/words/model.js';
+} from '../model/ids.js';
+import type { Constraint, ContainerOptions, TaskOptions, Thrown } from '../model/model.js';
 import { IMAGE_CHARS_MAX } from './image-name.js';
 
 const closed = { additionalProperties: false } as const;
@@ -24,7 +24,7 @@ const DAY_MS = 86_400_000;
 const YEAR_9999_MS = 253_402_300_799_999;
 /** 100 years. */
 export const DURATION_MS_MAX = 36_500 * DAY_MS;
-export { JSON_DEPTH_MAX } from '../cluster/words/model.js';
+export { JSON_DEPTH_MAX } from '../model/model.js';
 
 export const ResourcesSchema = Type.Object(
   {
@@ -70,7 +70,7 @@ const Environment = Type.Record(
 
 const AbsolutePath = Type.String({ pattern: '^/', maxLength: 4096 });
 
-/** The schemas of the options of a container (CONTAINER_OPTIONS in cluster/words/model.ts). */
+/** The schemas of the options of a container (CONTAINER_OPTIONS in model/model.ts). */
 const ContainerSchemas = {
   command: Type.Array(Type.String({ maxLength: 131_072 }), {
     maxItems: 4096,
@@ -162,7 +162,7 @@ const OnConflict = Type.Enum(['reject', 'ignore', 'replace'], {
     'reject: this one is refused. ignore: the answer names the one that has the key. replace: that one is cancelled, and this one runs when it has ended',
 });
 
-/** The schemas of the options of a task (TASK_OPTIONS in cluster/words/model.ts). */
+/** The schemas of the options of a task (TASK_OPTIONS in model/model.ts). */
 const OptionSchemas = {
   priority: Type.Integer({ minimum: -1000, maximum: 1000, description: 'Higher first' }),
   resources: Type.Partial(ResourcesSchema, closed),
@@ -400,7 +400,7 @@ export const NodeViewSchema = Type.Object({
 });
 export type NodeView = Static<typeof NodeViewSchema>;
 
-/** The id of a cluster and its era (era.ts). */
+/** The id of a cluster and its era (timeline.ts). */
 export const ClusterMarkSchema = Type.Object({
   id: Type.String({ maxLength: 128 }),
   era: Type.String({ maxLength: 64 }),

@@ -1,4 +1,4 @@
-import { ROLES, type Role } from '../cluster/words/access.js';
+import { ROLES, type Role } from '../model/access.js';
 
 /**
  * The parts of a token: `quorate_ROLE_CLUSTER_ID_SECRET`, and `_AUTHORITY` if the cluster has TLS.

@@ -1,11 +1,5 @@
 import { type Static, Type } from 'typebox';
-import type {
-  ContainerRun,
-  DeviceCounts,
-  ExecRun,
-  Resources,
-  RunOptions,
-} from '../cluster/words/model.js';
+import type { ContainerRun, DeviceCounts, ExecRun, Resources, RunOptions } from '../model/model.js';
 import {
   AbilitiesSchema,
   AttemptResultSchema,

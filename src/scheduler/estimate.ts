@@ -1,9 +1,9 @@
 import type { Requirement } from '../cluster/state/entries.js';
 import { needsKey } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../cluster/words/time.js';
+import type { ClusterTime } from '../model/time.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { countBefore, waitingSinceMs } from '../cluster/state/walk.js';
-import type { Task } from '../cluster/words/model.js';
+import type { Task } from '../model/model.js';
 
 /** When a task will probably start, in milliseconds from now. */
 export interface Estimate {

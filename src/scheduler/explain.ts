@@ -1,14 +1,14 @@
 import { InFlight } from './in-flight.js';
-import { planAlone } from './alone.js';
+import { planAlone } from './quarantine.js';
 import type { QueuePosition } from '../cluster/state/task-store.js';
 import { nextDeadline } from '../cluster/state/deadlines.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
 import { dueAtMs } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../cluster/words/time.js';
-import { NO_DEVICES, type Task } from '../cluster/words/model.js';
+import type { ClusterTime } from '../model/time.js';
+import { NO_DEVICES, type Task } from '../model/model.js';
 import type { Needs } from '../cluster/state/entries.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
-import type { NodeId } from '../cluster/words/ids.js';
+import type { NodeId } from '../model/ids.js';
 import { STARTS_MIN, estimateStart, type Runs, startText } from './estimate.js';
 import {
   amountText,

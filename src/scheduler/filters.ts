@@ -1,9 +1,9 @@
 import type { Needs } from '../cluster/state/entries.js';
 import { aloneOn, devicesOf, hasRoom, canRun, satisfies } from '../cluster/state/fit.js';
-import type { ClusterTime } from '../cluster/words/time.js';
-import type { Constraint, DeviceCounts, Resources, Task } from '../cluster/words/model.js';
+import type { ClusterTime } from '../model/time.js';
+import type { Constraint, DeviceCounts, Resources, Task } from '../model/model.js';
 import type { NodeEntry } from '../cluster/state/state.js';
-import type { AlonePlan } from './alone.js';
+import type { AlonePlan } from './quarantine.js';
 
 /**
  * Reasons with `Busy` end when other tasks end. The others stay until the node or the task changes.
@@ -89,7 +89,7 @@ function missingAbility(run: Needs['run']): Reason {
   }
 }
 
-/** A worker that is being stopped registers without capacity (src/worker/session.ts). */
+/** A worker that is being stopped registers without capacity (src/worker/connection/session.ts). */
 export const hasNoCapacity = ({ capacity }: NodeEntry): boolean =>
   capacity.cpuMillis === 0 && capacity.memoryMiB === 0 && capacity.slots === 0;
 

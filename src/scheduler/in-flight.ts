@@ -1,14 +1,9 @@
-import type { Command } from '../cluster/words/command.js';
+import type { Command } from '../model/command.js';
 import type { Needs, NodeEntry } from '../cluster/state/entries.js';
 import { addDevices } from '../cluster/state/fit.js';
 import { TransientMap } from '../cluster/state/transient-map.js';
-import {
-  type DeviceCounts,
-  NO_DEVICES,
-  type Resources,
-  type TaskSpec,
-} from '../cluster/words/model.js';
-import type { TaskId } from '../cluster/words/ids.js';
+import { type DeviceCounts, NO_DEVICES, type Resources, type TaskSpec } from '../model/model.js';
+import type { TaskId } from '../model/ids.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 type Pairs = Extract<Command, { type: 'assign' }>['pairs'];

@@ -1,9 +1,9 @@
 import type { Needs } from '../cluster/state/entries.js';
 import { needsKey, sameNeeds } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../cluster/words/time.js';
+import type { ClusterTime } from '../model/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
-import type { Command } from '../cluster/words/command.js';
-import type { Task, TaskSpec } from '../cluster/words/model.js';
+import type { Command } from '../model/command.js';
+import type { Task, TaskSpec } from '../model/model.js';
 
 /** The part of a pending task that a plan uses. */
 export type WaitingTask = Pick<Task, 'spec' | 'queuedSeq'>;

@@ -1,16 +1,16 @@
 import type { Needs } from '../cluster/state/entries.js';
 import { Heap } from '../cluster/state/heap.js';
-import type { NodeId, TaskId } from '../cluster/words/ids.js';
+import type { NodeId, TaskId } from '../model/ids.js';
 import { placeableTasks } from '../cluster/state/walk.js';
-import type { TaskSpec } from '../cluster/words/model.js';
+import type { TaskSpec } from '../model/model.js';
 import { aloneOn, isSuitable } from '../cluster/state/fit.js';
 import { EVERYTHING, isPaused } from '../cluster/state/paused.js';
-import type { ClusterTime } from '../cluster/words/time.js';
+import type { ClusterTime } from '../model/time.js';
 import { anyPlaceable } from '../cluster/state/queue.js';
 import { smallestCandidates } from '../cluster/state/labels.js';
 import type { ClusterState, NodeEntry } from '../cluster/state/state.js';
 import { InFlight } from './in-flight.js';
-import { planAlone } from './alone.js';
+import { planAlone } from './quarantine.js';
 import { groupByNeeds, inOrder, type WaitingTask } from './new-tasks.js';
 import {
   fits,
@@ -21,7 +21,7 @@ import {
   RoomHeap,
   type Rooms,
   takeFrom,
-} from './room.js';
+} from './capacity.js';
 
 const NOTHING_IN_FLIGHT = new InFlight();
 const everywhere = (): boolean => true;
@@ -36,7 +36,7 @@ export const hasPlaceable = (state: ClusterState): boolean => anyPlaceable(state
 
 /**
  * Chooses nodes for up to pairsMax tasks, by priority and then by age. Each task gets the node with
- * the most free resources, so that load spreads. Tasks that must run alone come first (alone.ts). A
+ * the most free resources, so that load spreads. Tasks that must run alone come first (quarantine.ts). A
  * task that fits nowhere does not delay tasks with other needs. The state is not changed.
  *
  * `reaches` tells whether the worker of a node is connected; others get no tasks. `nowMs` is the

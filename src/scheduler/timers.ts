@@ -1,5 +1,5 @@
 import { dueAtMs } from '../cluster/state/queue.js';
-import type { ClusterTime } from '../cluster/words/time.js';
+import type { ClusterTime } from '../model/time.js';
 import type { ClusterState } from '../cluster/state/state.js';
 
 /**

@@ -1,4 +1,4 @@
-import type { Json } from '../cluster/words/model.js';
+import type { Json } from '../model/model.js';
 import type { Logger } from '../logger.js';
 import type { Assignment } from '../protocol/worker-schemas.js';
 import type { AttemptEnding } from './executors/executor.js';

@@ -1,7 +1,7 @@
 export { AddressError } from '../client/managers.js';
 export type { Clock, Timer } from '../clock.js';
 export type { Logger, LogLevel } from '../logger.js';
-export type { CallPort, CallResult } from '../protocol/call.js';
+export type { CallPort, CallResult } from '../protocol/transport.js';
 export { type ErrorCode, QuorateError } from '../protocol/errors.js';
 export {
   type CheckedHandler,
@@ -10,9 +10,9 @@ export {
   type Handlers,
   InvalidInputError,
   type StandardSchema,
-} from '../protocol/jobs.js';
+} from '../protocol/handlers.js';
 export type { Random } from '../random.js';
-export type { Executors } from './attempts.js';
+export type { Executors } from './task/attempts.js';
 export type { CompletedEvent, FailedEvent, WorkerEvents, WorkerListener } from './events.js';
 export type {
   AttemptEnding,
@@ -22,10 +22,10 @@ export type {
   RunningAttempt,
   StopReason,
 } from './executors/executor.js';
-export type { ContainerRules } from './containers/rules.js';
-export { defineHandlers, StoppedError } from './executors/handler.js';
-export { FinalError } from './executors/thrown.js';
-export { type Containment, CONTAINMENTS } from './executors/host.js';
-export type { Resources } from '../cluster/words/model.js';
+export type { ContainerRules } from './executors/docker/policy.js';
+export { defineHandlers, StoppedError } from './executors/handler/handler.js';
+export { FinalError } from './executors/errors.js';
+export { type Containment, CONTAINMENTS } from './executors/exec/launcher.js';
+export type { Resources } from '../model/model.js';
 export type { WorkerOptions } from './options.js';
 export { Worker, type WorkerStats } from './worker.js';

@@ -6,9 +6,9 @@ import type { Endpoint } from '../endpoint.js';
 import { createHistogram, MetricsPage, type Sample, TASK_BUCKETS } from '../metrics/page.js';
 import { problem } from '../protocol/errors.js';
 import { packageVersion } from '../package.js';
-import type { Attempts } from './attempts.js';
-import type { Logs } from './logs/logs.js';
-import type { Session } from './session.js';
+import type { Attempts } from './task/attempts.js';
+import type { Logs } from './task/logs.js';
+import type { Session } from './connection/session.js';
 
 export interface MetricsOptions {
   readonly listen: Endpoint;

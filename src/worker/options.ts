@@ -1,14 +1,14 @@
 import type { Clock } from '../clock.js';
 import type { Endpoint } from '../endpoint.js';
 import type { ForeignLogger, Logger } from '../logger.js';
-import type { Handlers } from '../protocol/jobs.js';
+import type { Handlers } from '../protocol/handlers.js';
 import type { Random } from '../random.js';
-import type { Executors } from './attempts.js';
-import type { ContainerRules } from './containers/rules.js';
-import type { Containment } from './executors/host.js';
+import type { Executors } from './task/attempts.js';
+import type { ContainerRules } from './executors/docker/policy.js';
+import type { Containment } from './executors/exec/launcher.js';
 import type { Identity } from './identity.js';
-import type { LinePort } from './line/line-port.js';
-import type { Resources } from '../cluster/words/model.js';
+import type { LinePort } from './connection/port.js';
+import type { Resources } from '../model/model.js';
 
 export interface WorkerOptions {
   /**

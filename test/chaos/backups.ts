@@ -1,14 +1,14 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { freePort } from '../../src/cli/local/children.js';
-import { LocalCluster } from '../../src/cli/local/local-cluster.js';
+import { freePort } from '../../src/cli/lib/local/children.js';
+import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { download } from '../../src/client/http-call.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import { silentLogger } from '../../src/logger.js';
 import { openBackup, saveBackup } from '../../src/manager/backup/file.js';
-import { restore } from '../../src/manager/founding/restore.js';
+import { restore } from '../../src/manager/bootstrap/restore.js';
 import { openManager } from '../../src/manager/open.js';
 import type { TaskView } from '../../src/protocol/schemas.js';
 import { fraction, systemRandom } from '../../src/random.js';

@@ -1,10 +1,10 @@
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { LocalCluster } from '../../src/cli/local/local-cluster.js';
+import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { sleep, systemClock } from '../../src/clock.js';
 import type { TaskRequest } from '../../src/protocol/schemas.js';
-import { CANNOT_RUN } from '../campaign/run.js';
+import { CANNOT_RUN } from '../long/run.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { SimRandom } from '../sim/random.js';
 

@@ -1,5 +1,5 @@
-import type { LocalCluster } from '../../src/cli/local/local-cluster.js';
-import type { Observed } from './ask.js';
+import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
+import type { Observed } from './request.js';
 import type { Links } from './links.js';
 import { Pipeline } from './pipeline.js';
 

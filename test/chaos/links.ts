@@ -1,5 +1,5 @@
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import type { ManagerPlace } from '../../src/cli/local/children.js';
+import type { ManagerPlace } from '../../src/cli/lib/local/children.js';
 
 /** One proxied connection. */
 interface Proxied {

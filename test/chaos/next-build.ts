@@ -8,11 +8,11 @@ import { packageRoot } from '../package-root.js';
  */
 const CHANGES: readonly (readonly [file: string, text: string, changed: string])[] = [
   [
-    'dist/src/cluster/words/versions.js',
+    'dist/src/model/versions.js',
     "releases: ['0.1.0'], options: {}",
     "releases: ['0.1.0', '0.2.0'], options: { trial: 2 }",
   ],
-  ['dist/src/cluster/words/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
+  ['dist/src/model/model.js', '    priority: 0,\n', "    priority: 0,\n    trial: '',\n"],
   [
     'dist/src/protocol/schemas.js',
     '    priority: Type.Integer({ minimum',

@@ -1,6 +1,6 @@
 import { writeSync } from 'node:fs';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { OPTIONS, seeded } from '../unit/storage/kit.js';
+import { OPTIONS, seeded } from '../unit/storage/helpers.js';
 import { draw, modelOf } from '../unit/storage/model.js';
 
 /**

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { openLevelStorage } from '../../storage/level-storage.js';
 import { fraction, type Random } from '../../src/random.js';
-import { OPTIONS, seeded } from '../unit/storage/kit.js';
+import { OPTIONS, seeded } from '../unit/storage/helpers.js';
 import { draw, Model, modelOf, picture } from '../unit/storage/model.js';
 
 /**

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { packageRoot } from '../package-root.js';
 import { startCli } from '../e2e/cluster.js';
-import { freePort, until } from '../unit/manager/shell-kit.js';
+import { freePort, until } from '../unit/manager/process-helpers.js';
 
 const UNITS = join(packageRoot(), 'deploy/systemd');
 const missing = (program: string): string | null =>

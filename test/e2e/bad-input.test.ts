@@ -19,7 +19,7 @@ import type {
   RegisterAnswer,
   ReportsAnswer,
 } from '../../src/protocol/worker-schemas.js';
-import { freePort, until } from '../unit/manager/shell-kit.js';
+import { freePort, until } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

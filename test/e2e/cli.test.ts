@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort } from '../../src/cli/local/children.js';
+import { freePort } from '../../src/cli/lib/local/children.js';
 import {
   type CliCall,
   type CliResult,
@@ -12,7 +12,7 @@ import {
   TestCluster,
   waitFor,
 } from './cluster.js';
-import { openDoor } from './door.js';
+import { openDoor } from './proxy.js';
 
 t.setTimeout(0);
 

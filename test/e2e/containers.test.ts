@@ -4,7 +4,7 @@ import { mkdtempSync, mkdirSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import { LocalCluster } from '../../src/cli/local/local-cluster.js';
+import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import type { TaskRequest, TaskView } from '../../src/protocol/schemas.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 

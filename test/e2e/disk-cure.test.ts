@@ -8,7 +8,7 @@ import { mkdirSync, mkdtempSync, rmSync, statfsSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import { thresholdsOf } from '../../src/manager/shared/disk-room.js';
+import { thresholdsOf } from '../../src/manager/shared/disk-space.js';
 import { TestCluster, waitFor } from './cluster.js';
 import { submitUntil } from './fill.js';
 

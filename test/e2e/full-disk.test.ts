@@ -2,7 +2,7 @@ import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 import { CLI, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);

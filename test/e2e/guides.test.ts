@@ -11,7 +11,7 @@ import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
 import { packageRoot } from '../package-root.js';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -23,7 +23,7 @@ import { z } from 'zod';
 import { silentLogger } from '../../src/logger.js';
 import type { RunningManager } from '../../src/manager/manager.js';
 import { openManager } from '../../src/manager/open.js';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import type { LogPiece } from '../../src/client/index.js';
-import { EXIT } from '../../src/cli/exit.js';
+import { EXIT } from '../../src/cli/lib/exit.js';
 import { TestCluster, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(300_000);

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import t from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
-import { openDoor } from './door.js';
+import { openDoor } from './proxy.js';
 import { fetchWith } from './http.js';
 
 t.setTimeout(0);

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
 import { QuorateClient } from '../../src/client/index.js';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(0);

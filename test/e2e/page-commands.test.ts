@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort, type ManagerPlace, placeManagers } from '../../src/cli/local/children.js';
+import { freePort, type ManagerPlace, placeManagers } from '../../src/cli/lib/local/children.js';
 import { readKeyring } from '../../src/manager/keys/keyring.js';
 import { IMAGE, PrivateEngine } from '../engine/private-engine.js';
 import { waitFor } from './cluster.js';
@@ -109,7 +109,7 @@ t.test(
       '/etc/quorate/secrets': 'secrets',
       // The task of docs/tasks.md needs devices and secrets on the same worker.
       'worker --device': 'worker --secrets secrets --device',
-      'handlers.js': `'${join(import.meta.dirname, '../../src/cli/local/sample-handlers.js')}'`,
+      'handlers.js': `'${join(import.meta.dirname, '../../src/cli/lib/local/sample-handlers.js')}'`,
     };
     const page = (path: string): Promise<string> => follow(terminal, path, { replace });
 

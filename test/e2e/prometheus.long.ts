@@ -7,7 +7,7 @@ import { once } from 'node:events';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort } from '../../src/cli/local/children.js';
+import { freePort } from '../../src/cli/lib/local/children.js';
 import { RULES } from '../unit/metrics/rules.js';
 import { temporary, TestCluster, waitFor } from './cluster.js';
 

@@ -2,9 +2,9 @@
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { type Child, type ManagerPlace, managerArgs } from '../../src/cli/local/children.js';
+import { type Child, type ManagerPlace, managerArgs } from '../../src/cli/lib/local/children.js';
 import { QuorateClient } from '../../src/client/index.js';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 import { cli, startCli, TestCluster, temporary, waitFor } from './cluster.js';
 import { fetchWith } from './http.js';
 

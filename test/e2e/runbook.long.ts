@@ -2,7 +2,7 @@
 import { readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';
-import type { ManagerPlace } from '../../src/cli/local/children.js';
+import type { ManagerPlace } from '../../src/cli/lib/local/children.js';
 import { packageRoot } from '../package-root.js';
 import { type CliCall, type CliResult, startCli, TestCluster, waitFor } from './cluster.js';
 

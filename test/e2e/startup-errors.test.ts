@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort } from '../unit/manager/shell-kit.js';
+import { freePort } from '../unit/manager/process-helpers.js';
 import { type CliCall, type CliResult, cli, startCli, temporary, waitFor } from './cluster.js';
 
 t.setTimeout(0);

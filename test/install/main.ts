@@ -2,7 +2,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { delimiter, dirname, join } from 'node:path';
-import { CANNOT_RUN } from '../campaign/run.js';
+import { CANNOT_RUN } from '../long/run.js';
 import { packageRoot } from '../package-root.js';
 import { fetchNode, NODES } from './fetch-node.js';
 

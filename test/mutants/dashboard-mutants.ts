@@ -13,7 +13,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'doorway-without-a-cookie',
     'any local user can use the token of the user who runs quorate dashboard',
-    'src/cli/watch/doorway.ts',
+    'src/cli/lib/dashboard-proxy.ts',
     'if (!this.#isAllowed(headers))',
     'if (headers.host === undefined)',
     unit('the dashboard proxy admits only the browser that opened its link'),
@@ -21,7 +21,7 @@ export const DASHBOARD: readonly Mutant[] = [
   mutant(
     'ended-twice',
     'finished tasks are counted again on every request',
-    'src/manager/api/handlers/overview/ended-counts.ts',
+    'src/manager/api/handlers/overview/finished-counts.ts',
     '      this.#last = Math.max(to, this.#last + 1);',
     '      this.#last = Math.max(to, this.#last + 1);\n      this.#first = this.#last + 1;',
     unit('finished tasks are counted per minute'),

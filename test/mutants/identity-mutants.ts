@@ -5,7 +5,7 @@ import { type Mutant, mutant, sim, unit } from './mutant.js';
  * (docs/decisions/0011-who-a-manager-is.md).
  */
 
-const DECIDE = 'src/manager/founding/decide.ts';
+const DECIDE = 'src/manager/bootstrap/decide.ts';
 const REQUESTS = 'src/manager/members/requests.ts';
 const RECONCILE = 'src/manager/members/reconcile.ts';
 const CHECK_PEER = 'src/manager/peers/check-peer.ts';
@@ -39,7 +39,7 @@ const founding: readonly Mutant[] = [
   mutant(
     'empty-manager-deaf-to-workers',
     'a worker looks for its cluster at an empty manager, which founds another one all the same',
-    'src/manager/founding/bootstrap-server.ts',
+    'src/manager/bootstrap/bootstrap-server.ts',
     'path === LINE_PATH',
     "path === ''",
     unit(
@@ -58,7 +58,7 @@ const founding: readonly Mutant[] = [
   mutant(
     'recover-keeps-the-old-voters',
     'the new era still needs the votes of the managers that are lost',
-    'src/manager/founding/era.ts',
+    'src/manager/bootstrap/timeline.ts',
     '...plainConfiguration([self])',
     '...plainConfiguration([self, ((self % 3) + 1) as ServerId])',
     unit('recover begins a new era, in which the survivor is the only voter'),
@@ -189,7 +189,7 @@ const meeting: readonly Mutant[] = [
   mutant(
     'workers-keep-the-new-era-to-themselves',
     'workers do not report the new era to isolated managers of an old era',
-    'src/worker/line/lines.ts',
+    'src/worker/connection/manager-connections.ts',
     'this.cluster = cluster;',
     '',
     unit('the worker tells every manager its cluster'),

@@ -5,7 +5,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'waits-for-silent-leader',
     'a worker stays with a silent leader for a whole lease, although the next leader has invited it',
-    'src/worker/line/lines.ts',
+    'src/worker/connection/manager-connections.ts',
     'if (word?.ready === true) this.leaveOthers(',
     'if (word?.term === -1) this.leaveOthers(',
     unit('when the leader falls silent with its connections open'),
@@ -13,7 +13,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'detour-to-dead-leader',
     'a worker takes a detour without asking whether the leader is still alive',
-    'src/worker/line/lines.ts',
+    'src/worker/connection/manager-connections.ts',
     'if (by.heardMs >= detourAtMs)',
     'if (by.open)',
     unit('a worker that cannot reach the leader goes through a manager that can'),
@@ -78,7 +78,7 @@ export const LEADERSHIP: readonly Mutant[] = [
   mutant(
     'silence-dies-with-the-leader',
     'a new leader does not know which nodes had already fallen silent',
-    'src/manager/leadership/inheritance.ts',
+    'src/manager/leadership/handoff-cache.ts',
     'nowMs - this.receivedMs > withinMs\n      ? NONE',
     'nowMs - this.receivedMs >= 0 ? NONE',
     unit("a dead worker's task runs elsewhere within 12 s"),

@@ -1,4 +1,4 @@
-import { ASKED } from './asked-mutants.js';
+import { ASKED } from './task-option-mutants.js';
 import { DASHBOARD } from './dashboard-mutants.js';
 import { IDENTITY } from './identity-mutants.js';
 import { LEADERSHIP } from './leadership-mutants.js';

@@ -132,7 +132,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'schedule-as-it-was',
     'a leader that knew an older timetable sets the next due time',
-    'src/cluster/rules/schedules.ts',
+    'src/cluster/commands/schedules.ts',
     'if (known.revision !== revision || known.paused || known.dueAtMs === null)',
     'if (known.paused || known.dueAtMs === null)',
     unit('updating a schedule keeps its due time unless the timetable changes'),
@@ -140,7 +140,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'schedule-twice-an-hour',
     'when daylight saving time ends, a fixed time runs twice and a repeating schedule skips an hour',
-    'src/manager/leadership/next-run.ts',
+    'src/manager/cron/next-run.ts',
     'if (fixed && here.since !== null)\n    from',
     'if (!fixed && here.since !== null) from',
     unit('cases that cron libraries often get wrong are handled correctly'),
@@ -148,7 +148,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'alike-but-for-the-options',
     'tasks with different options share one run of a pack, so all get the options of the first',
-    'src/cluster/format/packing.ts',
+    'src/cluster/codec/packing.ts',
     ' &&\n  sameFields<TaskOptions>(TASK_OPTIONS, a, b);',
     ';',
     unit('tasks that never ran share their common fields in a pack'),
@@ -156,7 +156,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'run-over-two-blocks',
     'tasks of two blocks share one run of a pack, so all get the revision of the first',
-    'src/cluster/format/untouched-pack.ts',
+    'src/cluster/codec/submitted-pack.ts',
     ' ||\n      next.submittedRevision !== first.submittedRevision',
     '',
     unit('tasks that never ran share their common fields in a pack'),
@@ -166,12 +166,12 @@ const cluster: readonly Mutant[] = [
     why: 'an attempt that has succeeded can be reported once more, and finishes its task again',
     edits: [
       {
-        file: 'src/cluster/rules/tasks.ts',
+        file: 'src/cluster/commands/tasks.ts',
         find: '  else leaveNode(turn, task);\n  leaveRequirement',
         replace: "  else if (as !== 'succeeded') leaveNode(turn, task);\n  leaveRequirement",
       },
       {
-        file: 'src/cluster/rules/tasks.ts',
+        file: 'src/cluster/commands/tasks.ts',
         find: "  invariant(task.finishedSeq === 0, 'a task finishes once', task.spec.id, task.state, as);\n",
         replace: '',
       },
@@ -187,7 +187,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'returned-costs-a-try',
     'an attempt that its worker returned counts against the attempt limit',
-    'src/cluster/rules/tasks.ts',
+    'src/cluster/commands/tasks.ts',
     '    task.attempt--;\n    retry(turn, task, 0);',
     '    retry(turn, task, 0);',
     unit('an attempt that its worker returns does not count and causes no backoff'),
@@ -196,7 +196,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'stale-epoch-accepted',
     'a report is accepted for a task on its node, whichever attempt it refers to',
-    'src/cluster/rules/reports.ts',
+    'src/cluster/commands/reports.ts',
     'if (task !== undefined && task.epoch === item.epoch) {',
     'if (task !== undefined) {',
     unit(
@@ -207,7 +207,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'epoch-reused',
     'epochs are counted for each task, so two attempts share one',
-    'src/cluster/rules/tasks.ts',
+    'src/cluster/commands/tasks.ts',
     'state.epoch = epoch(state.epoch + 1);',
     'state.epoch = epoch(task.attempt + 1);',
     unit('random histories keep every guarantee'),
@@ -235,7 +235,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'old-session-heard',
     'a report from an expired session is accepted',
-    'src/cluster/rules/reports.ts',
+    'src/cluster/commands/reports.ts',
     "if (node.session !== session || node.state === 'lost')",
     "if (node.state === 'lost')",
     unit('reports count only with the current session of a node that is not lost'),
@@ -243,7 +243,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'id-taken-over',
     'a different task submitted under an existing id is treated as a resubmission',
-    'src/cluster/rules/submit.ts',
+    'src/cluster/commands/submit.ts',
     "    if (!sameSpec(known.spec, spec) && !sameButForDates(turn, known.spec, spec))\n      return { code: 'taskConflict', taskId: spec.id };\n",
     '',
     unit('a repeated submit returns the same task'),
@@ -252,7 +252,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'time-runs-backwards',
     'a block sets the time back although the previous block was later',
-    'src/cluster/rules/apply.ts',
+    'src/cluster/commands/apply.ts',
     'if (block.atMs > state.nowMs) state.nowMs = block.atMs;',
     'state.nowMs = block.atMs;',
     unit('time never runs backwards'),
@@ -260,7 +260,7 @@ const cluster: readonly Mutant[] = [
   mutant(
     'backoff-from-the-second-attempt',
     'the first retry does not wait',
-    'src/cluster/rules/tasks.ts',
+    'src/cluster/commands/tasks.ts',
     'Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
     'attempt === 1 ? 0 : Math.min(backoffMs * 2 ** (attempt - 1), Math.max(backoffMs, backoffMaxMs))',
     unit('the backoff after attempt n is min(backoff x 2^(n-1)'),
@@ -381,7 +381,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'assign-trusts-the-plan',
     'assign accepts a planned pair without rechecking that the node has room',
-    'src/cluster/rules/tasks.ts',
+    'src/cluster/commands/tasks.ts',
     'isDue(task, state.nowMs) &&\n      mayRun(node, task.requirement)',
     'isDue(task, state.nowMs)',
     unit('when a report is in flight twice'),
@@ -389,7 +389,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'suspect-beside-others',
     'a task suspected of killing a worker shares a node with others if a plan puts it there',
-    'src/cluster/rules/tasks.ts',
+    'src/cluster/commands/tasks.ts',
     'fits &&\n      mayJoin(node, task, state.nowMs)',
     'fits',
     unit('a stale plan never puts a suspect and another task on the same node'),
@@ -405,7 +405,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'silence-is-guilt',
     'a task is stopped as poisonous after another worker took its node',
-    'src/cluster/rules/suspects.ts',
+    'src/cluster/commands/quarantine.ts',
     "(how === 'restarted' || lostBefore(task, 2))",
     'true',
     unit('takeovers of its node by another worker fail a task only the third time'),
@@ -503,7 +503,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'waiting-counts-as-silent',
     'a node whose worker waits for its turn to register at a new leader is declared lost',
-    'src/manager/api/lines/lines.ts',
+    'src/manager/api/workers/gateway.ts',
     'if (node !== null) this.options.waits(node);',
     'void node;',
     unit('slow registrations do not let more workers in'),
@@ -511,7 +511,7 @@ const manager: readonly Mutant[] = [
   mutant(
     'asked-too-early',
     'a worker that asks before its turn gets no answer, and gives up its line',
-    'src/manager/api/lines/lines.ts',
+    'src/manager/api/workers/gateway.ts',
     'if (this.waiting.has(line))\n        line.wire.send(',
     'if (!this.waiting.has(line)) line.wire.send(',
     unit('a worker that asks before its turn gets an answer'),
@@ -522,7 +522,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'forgets-what-ended',
     'a delayed, older message starts an attempt that has already ended on this worker',
-    'src/worker/report-sender.ts',
+    'src/worker/task/report-sender.ts',
     "      if (state !== 'running') this.endedEpochs.add(epoch, revision);\n",
     '',
     unit("an assignment line older than a report's answer restarts nothing"),
@@ -530,7 +530,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'superseded-goes-on',
     'a superseded attempt keeps running',
-    'src/worker/report-sender.ts',
+    'src/worker/task/report-sender.ts',
     "      if (state === 'running') attempts.stop(epoch, 'superseded');\n",
     '',
     unit('an epoch is started at most once'),
@@ -546,7 +546,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'older-view-acted-upon',
     'an outdated message changes which attempts run',
-    'src/worker/session.ts',
+    'src/worker/connection/session.ts',
     '        if (!isOlder(line, this.seen)) this.apply(line);\n',
     '        this.apply(line);\n',
     unit('assignment lines from older terms are ignored'),
@@ -554,7 +554,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'listener-ends-the-worker',
     "an error thrown in a handler's abort listener kills the worker, because it is not attributed to the attempt",
-    'src/worker/executors/handler.ts',
+    'src/worker/executors/handler/handler.ts',
     'runFor(this, () => controller.abort(why))',
     'controller.abort(why)',
     unit('handler: stop aborts the signal with the reason'),
@@ -562,7 +562,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'newer-attempt-beside-the-older',
     'a newer attempt of a task starts before the older one has ended',
-    'src/worker/attempts.ts',
+    'src/worker/task/attempts.ts',
     'if (earlier === undefined) {\n',
     'if (earlier === undefined || earlier !== attempt) {\n',
     unit('a newer attempt of a task waits until the older one has ended'),
@@ -570,7 +570,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'device-given-away-too-soon',
     'the devices of an attempt that cannot be ended are given to the next one',
-    'src/worker/attempts.ts',
+    'src/worker/task/attempts.ts',
     "leftover === null ? 'free' : 'stuck'",
     "'free'",
     unit('an attempt has exclusive devices'),
@@ -578,7 +578,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-a-result',
     "a handler's result is reported without redacting secrets",
-    'src/worker/attempts.ts',
+    'src/worker/task/attempts.ts',
     'attempt.mask === null ? how :',
     'attempt.mask !== null ? how :',
     unit('secrets: each is a file that is read for every attempt'),
@@ -586,7 +586,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'secret-in-pieces',
     'a secret that a program writes in two pieces stays in its output',
-    'src/worker/mask.ts',
+    'src/worker/task/mask.ts',
     'more ? this.#begun(text, at) : text.length',
     'text.length',
     unit('a secret is redacted however the output is chunked'),
@@ -594,7 +594,7 @@ const worker: readonly Mutant[] = [
   mutant(
     'unanswered-end-lost',
     'the end of an attempt is not reported again after a lost response',
-    'src/worker/reports.ts',
+    'src/worker/task/reports.ts',
     `if (
         isEnd(item)
           ? this.ends.get(item.epoch) === entry
@@ -632,7 +632,7 @@ const logs: readonly Mutant[] = [
   mutant(
     'log-over-its-share',
     'logs exceed their disk limit',
-    'src/worker/logs/shelf.ts',
+    'src/worker/task/log-store.ts',
     'return this.bytes + bytes <= this.bytesMax;',
     'return bytes <= this.bytesMax;',
     unit('logs on disk have a size limit'),

@@ -13,7 +13,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'raised-while-one-is-away',
     'the version rises while a manager is disconnected, which then returns with the previous release',
-    'src/cluster/rules/versions.ts',
+    'src/cluster/commands/versions.ts',
     'managers.every(({ isHere }) => isHere)',
     'managers.length > 0',
     unit('a newer version takes effect a day after all managers support it'),
@@ -21,7 +21,7 @@ export const UPGRADE: readonly Mutant[] = [
   mutant(
     'no-way-back',
     'the version rises although a manager has returned to the previous release',
-    'src/cluster/rules/versions.ts',
+    'src/cluster/commands/versions.ts',
     "if (common < next.number) return { type: 'planVersion', next: null };",
     '',
     unit('a newer version takes effect a day after all managers support it'),

@@ -1,5 +1,5 @@
 import type { LogIndex, ServerId } from '../../raft/ids.js';
-import type { Intent } from '../../src/manager/founding/bootstrapper.js';
+import type { Intent } from '../../src/manager/bootstrap/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
 import { type Start, type StartBook, startAfter } from '../../src/manager/peers/starts.js';
 

@@ -1,9 +1,9 @@
 import type { Configuration } from '../../raft/entry.js';
-import type { Versions } from '../../src/cluster/words/versions.js';
+import type { Versions } from '../../src/model/versions.js';
 import type { Message } from '../../raft/message.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
-import type { DiskRoom } from '../../src/manager/shared/disk-room.js';
+import type { DiskRoom } from '../../src/manager/shared/disk-space.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
 import type { Storage } from '../../storage/storage.js';
 import type { Beside } from './beside.js';

@@ -1,6 +1,6 @@
-import type { Block } from '../../src/cluster/words/command.js';
-import { VERSIONS, type Versions } from '../../src/cluster/words/versions.js';
-import { tooEarly } from '../../src/cluster/rules/versions.js';
+import type { Block } from '../../src/model/command.js';
+import { VERSIONS, type Versions } from '../../src/model/versions.js';
+import { tooEarly } from '../../src/cluster/commands/versions.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { fail } from './failure.js';

@@ -1,12 +1,12 @@
 import type { Timer } from '../../src/clock.js';
 import type { CallContext, Handlers } from '../../src/manager/api/api.js';
-import type { LineServer } from '../../src/manager/api/lines/lines.js';
-import type { CallPort, CallResult, Watched, WatchOptions } from '../../src/protocol/call.js';
+import type { LineServer } from '../../src/manager/api/workers/gateway.js';
+import type { CallPort, CallResult, Watched, WatchOptions } from '../../src/protocol/transport.js';
 import { CompactedError, type Problem, QuorateError, problem } from '../../src/protocol/errors.js';
 import type { EventLine } from '../../src/protocol/events.js';
 import type { CallInput } from '../../src/protocol/http.js';
 import type { RouteName } from '../../src/protocol/routes.js';
-import { lineText } from '../../src/manager/leadership/assignment-line.js';
+import { lineText } from '../../src/manager/leadership/assignment-update.js';
 import type { AssignmentLine } from '../../src/protocol/worker-schemas.js';
 import { SimFailure } from './failure.js';
 import type { Network } from './network.js';

@@ -1,4 +1,4 @@
-import { newestOf } from '../../src/cluster/words/versions.js';
+import { newestOf } from '../../src/model/versions.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { DiskFaults } from './disk-faults.js';
 import type { FaultName } from './profiles.js';
@@ -8,7 +8,7 @@ import type { ManagerBox } from './box.js';
 import type { World } from './world.js';
 
 const DISK_BYTES = 2 ** 40;
-/** Matches marksOf in src/manager/shared/disk-room.ts. */
+/** Matches marksOf in src/manager/shared/disk-space.ts. */
 const NEARLY_FULL = [
   ['low', 2 ** 30],
   ['short', 300 * 2 ** 20],

@@ -1,7 +1,7 @@
 import type { Configuration } from '../../raft/entry.js';
 import type { Handlers } from '../../src/manager/api/api.js';
-import { Bootstrapper } from '../../src/manager/founding/bootstrapper.js';
-import { bookOf } from '../../src/manager/members/book.js';
+import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
+import { bookOf } from '../../src/manager/members/address-book.js';
 import type { Logger } from '../../src/logger.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type CallInput, contracts } from '../../src/protocol/http.js';

@@ -1,7 +1,7 @@
-import { applyBlock } from '../../src/cluster/rules/apply.js';
-import { changesDurable, liveRecords, takeChanges } from '../../src/cluster/state/changes.js';
-import { decodeBlock } from '../../src/cluster/format/blocks.js';
-import { ChangeReader } from '../../src/cluster/format/change-reader.js';
+import { applyBlock } from '../../src/cluster/commands/apply.js';
+import { changesDurable, liveRecords, takeChanges } from '../../src/cluster/state/dirty-set.js';
+import { decodeBlock } from '../../src/cluster/codec/command-batch.js';
+import { ChangeReader } from '../../src/cluster/codec/event-reader.js';
 import {
   decodeMeta,
   finishedHeader,
@@ -9,18 +9,18 @@ import {
   META_KEY,
   PEOPLE_PREFIX,
   RECORD_PREFIX,
-} from '../../src/cluster/format/records.js';
-import { ChangeTail } from '../../src/cluster/rules/record.js';
-import type { Change } from '../../src/cluster/words/change.js';
-import type { Block, Outcome } from '../../src/cluster/words/command.js';
-import type { TaskId } from '../../src/cluster/words/ids.js';
+} from '../../src/cluster/codec/records.js';
+import { ChangeTail } from '../../src/cluster/queries/events.js';
+import type { Change } from '../../src/model/event.js';
+import type { Block, Outcome } from '../../src/model/command.js';
+import type { TaskId } from '../../src/model/ids.js';
 import { checkInvariants } from '../invariants.js';
 import { type ClusterState, newState } from '../../src/cluster/state/state.js';
-import { findTask, taskView } from '../../src/cluster/rules/views.js';
+import { findTask, taskView } from '../../src/cluster/queries/views.js';
 import type { Entry } from '../../raft/entry.js';
-import { revision } from '../../src/cluster/words/ids.js';
+import { revision } from '../../src/model/ids.js';
 import { checkReadable } from './builds.js';
-import { AskedChecker } from './checkers/asked.js';
+import { AskedChecker } from './checkers/task-options.js';
 import { EventChecker } from './checkers/events.js';
 import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';

@@ -1,7 +1,7 @@
 import type { QuorateClient } from '../../src/client/index.js';
 import type { Replica } from '../../src/manager/replica/replica.js';
 import { EVERYTHING } from '../../src/cluster/state/paused.js';
-import { newestOf } from '../../src/cluster/words/versions.js';
+import { newestOf } from '../../src/model/versions.js';
 import { NEXT_BUILD } from './builds.js';
 import { checkState } from './checkers/states.js';
 import { fail } from './failure.js';

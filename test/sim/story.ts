@@ -1,4 +1,4 @@
-import type { Task } from '../../src/cluster/words/model.js';
+import type { Task } from '../../src/model/model.js';
 import type { ManagerBox } from './box.js';
 import { type Plan, planOf } from './profiles.js';
 import { SimRandom } from './random.js';

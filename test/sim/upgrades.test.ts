@@ -3,7 +3,7 @@
  * in virtual time.
  */
 import t from 'tap';
-import type { ClusterVersion } from '../../src/cluster/words/versions.js';
+import type { ClusterVersion } from '../../src/model/versions.js';
 import type { ManagerBox } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { PROFILES } from './profiles.js';

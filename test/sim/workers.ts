@@ -1,5 +1,5 @@
 import { type HandlerContext, Worker } from '../../src/worker/index.js';
-import type { Json } from '../../src/cluster/words/model.js';
+import type { Json } from '../../src/model/model.js';
 import { sleep } from '../../src/clock.js';
 import { type Identity, newIdentity } from '../../src/worker/identity.js';
 import { SimFailure } from './failure.js';

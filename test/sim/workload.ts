@@ -4,9 +4,9 @@ import {
   TasksRefusedError,
   WaitTimeoutError,
 } from '../../src/client/index.js';
-import type { CallPort } from '../../src/protocol/call.js';
+import type { CallPort } from '../../src/protocol/transport.js';
 import type { SubmitResult, TaskRequest, TaskView } from '../../src/protocol/schemas.js';
-import { dateOf } from '../../src/cluster/words/dates.js';
+import { dateOf } from '../../src/model/dates.js';
 import { canonical } from './checkers/ledger.js';
 import { fail, SimFailure } from './failure.js';
 import { SimRandom } from './random.js';

@@ -1,8 +1,8 @@
-import type { Deadline } from '../words/command.js';
+import type { Deadline } from '../../model/command.js';
 import { Heap } from './heap.js';
-import type { ClusterTime } from '../words/time.js';
-import type { TaskId } from '../words/ids.js';
-import type { Attempt, Task } from '../words/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { TaskId } from '../../model/ids.js';
+import type { Attempt, Task } from '../../model/model.js';
 
 interface Due {
   readonly atMs: ClusterTime;

@@ -1,16 +1,16 @@
-import { fieldsOf } from '../format/fields.js';
-import * as codec from '../format/records.js';
-import type { KeyRange, StateChange } from '../format/records.js';
-import { invariant } from '../words/invariant.js';
-import { NEW_TASK, type Task, type TaskLife } from '../words/model.js';
-import { completeSchedule } from '../words/schedule.js';
+import { fieldsOf } from '../codec/fields.js';
+import * as codec from '../codec/records.js';
+import type { KeyRange, StateChange } from '../codec/records.js';
+import { invariant } from '../../model/invariant.js';
+import { NEW_TASK, type Task, type TaskLife } from '../../model/model.js';
+import { completeSchedule } from '../../model/schedule.js';
 import { entryOf, newNode } from './entries.js';
 import { restoreFinished, takeFinished } from './finished.js';
 import { addUsage } from './fit.js';
 import { addLabels } from './labels.js';
 import { joinRequirement } from './queue.js';
 import type { ClusterState, TaskEntry } from './state.js';
-import { enqueueUnlessBlocked } from './uniques.js';
+import { enqueueUnlessBlocked } from './unique-keys.js';
 import { nodeBytes, taskBytes } from './sizes.js';
 
 /** How one kind of entity is written and restored. */

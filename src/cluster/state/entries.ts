@@ -1,6 +1,6 @@
 import type { Heap } from './heap.js';
-import type { NodeId, Revision, Session, TaskId } from '../words/ids.js';
-import type { ClusterTime } from '../words/time.js';
+import type { NodeId, Revision, Session, TaskId } from '../../model/ids.js';
+import type { ClusterTime } from '../../model/time.js';
 import {
   BLANK_TASK,
   type Node,
@@ -12,13 +12,13 @@ import {
   type Task,
   type TaskSpec,
   type TaskState,
-} from '../words/model.js';
+} from '../../model/model.js';
 import { idHash } from './id-hash.js';
-import { assignFields, compileComparison } from '../format/fields.js';
+import { assignFields, compileComparison } from '../codec/fields.js';
 
 /**
  * A task with its links into the structures of the state. Never stringify it: `next` and `previous`
- * lead through the whole queue (see rules/views.ts).
+ * lead through the whole queue (see queries/views.ts).
  */
 export interface TaskEntry extends Task {
   /** The hash of its id (id-hash.ts). */
@@ -26,7 +26,7 @@ export interface TaskEntry extends Task {
   readonly requirement: Requirement;
   /**
    * The structure that holds it while it is pending: the list or the heap of its level, or a heap
-   * of Queues. blocked: none, see uniques.ts.
+   * of Queues. blocked: none, see unique-keys.ts.
    */
   queued: 'no' | 'listed' | 'returned' | 'delayed' | 'alone' | 'blocked';
   previous: Queued | null;
@@ -34,7 +34,7 @@ export interface TaskEntry extends Task {
   heapIndex: number;
   /** Private to TaskStore. */
   pack: unknown;
-  /** Its state in its last entry of the record of changes (history.ts); null if it has none. */
+  /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
   noted: TaskState | null;
 }
 
@@ -48,7 +48,7 @@ export interface NodeEntry extends Node {
   readonly usedDevices: Map<string, number>;
   /** Its assigned and running tasks, in order of epoch. */
   assigned: Map<TaskId, TaskEntry>;
-  /** Its state in its last entry of the record of changes (history.ts); null if it has none. */
+  /** Its state in its last entry of the record of changes (event-recorder.ts); null if it has none. */
   noted: NodeState | null;
 }
 
@@ -74,7 +74,7 @@ export interface Queues {
   behind: boolean;
   /**
    * Tasks that may be placed now, but only on a node without other tasks, because their worker died
-   * (rules/suspects.ts).
+   * (commands/quarantine.ts).
    */
   readonly alone: TaskHeap;
 }

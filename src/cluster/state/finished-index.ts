@@ -1,5 +1,5 @@
 import { hashOf, partOf, PARTS } from './id-hash.js';
-import type { TaskId } from '../words/ids.js';
+import type { TaskId } from '../../model/ids.js';
 
 const SLOTS_MIN = 16;
 /** The load at which a part doubles. */

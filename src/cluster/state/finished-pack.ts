@@ -1,9 +1,9 @@
-import { encodeFinishedPack, type FinishedHeader, taskInLines } from '../format/records.js';
-import { taskLine } from '../format/task-line.js';
-import { addToHead, type PackHead } from './pack-head.js';
-import type { ClusterTime } from '../words/time.js';
-import type { TaskId } from '../words/ids.js';
-import type { Task, TaskState } from '../words/model.js';
+import { encodeFinishedPack, type FinishedHeader, taskInLines } from '../codec/records.js';
+import { taskLine } from '../codec/task-record.js';
+import { addToHead, type PackHead } from './pack-header.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { TaskId } from '../../model/ids.js';
+import type { Task, TaskState } from '../../model/model.js';
 
 /** Limits of a pack. PERF: the whole record is read to find one task. */
 const FINISHED_PACK_TASKS = 64;

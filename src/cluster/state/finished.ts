@@ -1,11 +1,11 @@
-import { type FinishedHeader, finishedHeader, finishedKey, taskInPack } from '../format/records.js';
+import { type FinishedHeader, finishedHeader, finishedKey, taskInPack } from '../codec/records.js';
 import { FinishedIndex } from './finished-index.js';
 import { NewPack } from './finished-pack.js';
-import type { ClusterTime } from '../words/time.js';
-import { headBytes, headOf, newHead, type PackHead } from './pack-head.js';
-import type { TaskId } from '../words/ids.js';
-import { invariant } from '../words/invariant.js';
-import type { Task, TaskState } from '../words/model.js';
+import type { ClusterTime } from '../../model/time.js';
+import { headBytes, headOf, newHead, type PackHead } from './pack-header.js';
+import type { TaskId } from '../../model/ids.js';
+import { invariant } from '../../model/invariant.js';
+import type { Task, TaskState } from '../../model/model.js';
 
 /**
  * Finished tasks. They are on disk in packs, in order of finishedSeq; memory has only an index.

@@ -1,5 +1,5 @@
 import type { RunKind, Needs, NodeEntry, TaskEntry } from './entries.js';
-import type { ClusterTime } from '../words/time.js';
+import type { ClusterTime } from '../../model/time.js';
 import {
   type Constraint,
   type DeviceCounts,
@@ -7,7 +7,7 @@ import {
   NO_SECRETS,
   type Resources,
   type Task,
-} from '../words/model.js';
+} from '../../model/model.js';
 
 /** Whether labels satisfy a constraint. A missing label is in no set: `in` fails, `notIn` holds. */
 export function satisfies(

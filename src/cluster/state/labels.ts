@@ -1,5 +1,5 @@
 import type { RunKind, LabelIndex, NodeEntry } from './entries.js';
-import type { Constraint } from '../words/model.js';
+import type { Constraint } from '../../model/model.js';
 
 /**
  * Adds a node to the index of labels, which finds the candidates for a task with constraints

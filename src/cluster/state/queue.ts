@@ -8,10 +8,10 @@ import type {
   TaskEntry,
   TaskHeap,
 } from './entries.js';
-import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../words/model.js';
-import type { ClusterTime } from '../words/time.js';
+import { PLACEMENT_OPTIONS, type PlacementOptions, type Task } from '../../model/model.js';
+import type { ClusterTime } from '../../model/time.js';
 import { Heap } from './heap.js';
-import { nonDefaultFields, sameFields } from '../format/fields.js';
+import { nonDefaultFields, sameFields } from '../codec/fields.js';
 
 export const olderFirst = (a: Task, b: Task): boolean => a.queuedSeq < b.queuedSeq;
 const dueFirst = (a: TaskEntry, b: TaskEntry): boolean =>
@@ -139,7 +139,7 @@ export function enqueue(queues: Queues, task: TaskEntry, nowMs: ClusterTime): bo
 /** Removes a pending task from its queue. */
 export function dequeue(queues: Queues, task: TaskEntry): void {
   if (task.queued === 'blocked') {
-    // It is in no queue (uniques.ts).
+    // It is in no queue (unique-keys.ts).
   } else if (task.queued === 'delayed') {
     queues.delayed.remove(task.heapIndex);
   } else if (task.queued === 'alone') {

@@ -1,4 +1,4 @@
-import { invariant } from '../words/invariant.js';
+import { invariant } from '../../model/invariant.js';
 import { ENTITY_KINDS, type Loader } from './entities.js';
 import { type ClusterState, newState } from './state.js';
 

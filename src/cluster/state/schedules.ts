@@ -1,7 +1,7 @@
 import { Heap } from './heap.js';
-import type { ClusterTime, WallTime } from '../words/time.js';
-import type { ScheduleId } from '../words/ids.js';
-import type { Schedule } from '../words/schedule.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
+import type { ScheduleId } from '../../model/ids.js';
+import type { Schedule } from '../../model/schedule.js';
 import { scheduleBytes } from './sizes.js';
 
 interface Entry {

@@ -1,5 +1,5 @@
-import type { Attempt, KeptKey, NodeOffer, StoredRun, Task, TaskSpec } from '../words/model.js';
-import type { ScheduleSpec } from '../words/schedule.js';
+import type { Attempt, KeptKey, NodeOffer, StoredRun, Task, TaskSpec } from '../../model/model.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
 
 /*
  * What each thing counts towards the limit of the state: its encoded texts, plus fixed amounts for

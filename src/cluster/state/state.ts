@@ -1,11 +1,11 @@
-import type { Authority, NodeOwner, Token } from '../words/access.js';
-import type { Outcome } from '../words/command.js';
-import type { Retention } from './change-log.js';
+import type { Authority, NodeOwner, Token } from '../../model/access.js';
+import type { Outcome } from '../../model/command.js';
+import type { Retention } from './event-log.js';
 import { Deadlines } from './deadlines.js';
-import type { Stretch } from '../words/dates.js';
+import type { Stretch } from '../../model/dates.js';
 import type { LabelIndex, NodeEntry, Queues } from './entries.js';
 import { type Finished, type FinishedLookup, newFinished } from './finished.js';
-import type { ClusterTime } from '../words/time.js';
+import type { ClusterTime } from '../../model/time.js';
 import {
   epoch,
   type Epoch,
@@ -15,15 +15,15 @@ import {
   type Session,
   session,
   type TaskId,
-} from '../words/ids.js';
-import type { TaskState } from '../words/model.js';
-import { History } from './history.js';
+} from '../../model/ids.js';
+import type { TaskState } from '../../model/model.js';
+import { History } from './event-recorder.js';
 import { newQueues } from './queue.js';
 import { TaskStore } from './task-store.js';
 import { Schedules } from './schedules.js';
-import { Uniques } from './uniques.js';
-import { type ClusterVersion, FIRST_VERSION } from '../words/versions.js';
-import { type ClusterSettings, DEFAULT_SETTINGS } from '../words/settings.js';
+import { Uniques } from './unique-keys.js';
+import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
 
 export type { NodeEntry, TaskEntry } from './entries.js';
 export type { FinishedLookup } from './finished.js';
@@ -36,9 +36,9 @@ export interface ClusterState {
   revision: Revision;
   /** The cluster's time: the `atMs` of the last block. Never decreases. */
   nowMs: ClusterTime;
-  /** Converts times of the state to dates (words/dates.ts). */
+  /** Converts times of the state to dates (model/dates.ts). */
   readonly stretches: Stretch[];
-  /** Limits what may be written to the log (words/versions.ts). */
+  /** Limits what may be written to the log (model/versions.ts). */
   version: ClusterVersion;
   settings: ClusterSettings;
   /** The sizes of all unfinished tasks and of all nodes (sizes.ts). */
@@ -84,7 +84,7 @@ export interface Access {
 
 export type Counts = { [State in TaskState]: number };
 
-/** Changes since the last write (changes.ts). */
+/** Changes since the last write (dirty-set.ts). */
 export interface Changes {
   /** null deletes the record. */
   readonly nodes: Map<NodeId, NodeEntry | null>;

@@ -1,4 +1,4 @@
-import { isLargeRun } from '../format/json.js';
+import { isLargeRun } from '../codec/json.js';
 import {
   aliveIds,
   encodeAlivePack,
@@ -6,10 +6,10 @@ import {
   packKey,
   type StateChange,
   tasksInPack,
-} from '../format/records.js';
-import { isUntouched } from '../format/task-line.js';
-import type { TaskId } from '../words/ids.js';
-import { ALIVE_PACK_TASKS, type Task } from '../words/model.js';
+} from '../codec/records.js';
+import { isUntouched } from '../codec/task-record.js';
+import type { TaskId } from '../../model/ids.js';
+import { ALIVE_PACK_TASKS, type Task } from '../../model/model.js';
 import {
   entryOf,
   type Level,

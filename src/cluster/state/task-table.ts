@@ -1,6 +1,6 @@
 import { idHash, partOf, PARTS } from './id-hash.js';
-import type { TaskId } from '../words/ids.js';
-import { invariant } from '../words/invariant.js';
+import type { TaskId } from '../../model/ids.js';
+import { invariant } from '../../model/invariant.js';
 
 const SLOTS_MIN = 16;
 

@@ -1,6 +1,6 @@
-import type { Outcome } from '../words/command.js';
-import type { ScheduleSpec } from '../words/schedule.js';
-import { stateLimitOf } from '../words/settings.js';
+import type { Outcome } from '../../model/command.js';
+import type { ScheduleSpec } from '../../model/schedule.js';
+import { stateLimitOf } from '../../model/settings.js';
 import { SCHEDULING_CLASS_BYTES, specBytes, TASK_BYTES } from './sizes.js';
 import type { ClusterState } from './state.js';
 

@@ -1,8 +1,8 @@
 import type { Queued, Queues, Requirement, TaskEntry } from './entries.js';
 import { Heap } from './heap.js';
-import type { ClusterTime } from '../words/time.js';
+import type { ClusterTime } from '../../model/time.js';
 import { isPaused } from './paused.js';
-import type { Task } from '../words/model.js';
+import type { Task } from '../../model/model.js';
 import { olderFirst, waitsSinceMs } from './queue.js';
 
 /**

@@ -1,10 +1,10 @@
 import { useCallback, useRef, useState } from 'preact/hooks';
 import type { FailureFamily } from '../../protocol/overview-schemas.js';
-import { linkTo } from '../address.js';
-import type { Seen } from '../seen.js';
-import { ask, type Refused } from '../ask.js';
+import { linkTo } from '../router.js';
+import type { Seen } from '../view-props.js';
+import { ask, type Refused } from '../api.js';
 import { useRepeated } from '../hooks.js';
-import { Ago, Failed, TaskLink, Twice } from '../parts/parts.js';
+import { Ago, Failed, TaskLink, Twice } from '../components/common.js';
 import { count, counted, dateMs, mayDo } from '../text.js';
 
 const LOOK_MS = 10_000;

@@ -1,9 +1,9 @@
 import type { ScheduleView } from '../../protocol/schedule-schemas.js';
-import type { Seen } from '../seen.js';
-import { ask } from '../ask.js';
+import type { Seen } from '../view-props.js';
+import { ask } from '../api.js';
 import { useAction, useAnswer } from '../hooks.js';
-import { Week } from '../parts/week.js';
-import { Ago, Failed, State, TaskLink } from '../parts/parts.js';
+import { Week } from '../components/week.js';
+import { Ago, Failed, State, TaskLink } from '../components/common.js';
 import { count, dateMs, duration, fullTime, mayDo, runText } from '../text.js';
 
 const LIMIT = 500;

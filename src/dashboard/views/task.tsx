@@ -1,14 +1,14 @@
 import { useEffect } from 'preact/hooks';
 import type { TaskView } from '../../protocol/schemas.js';
-import { linkTo } from '../address.js';
-import type { Seen } from '../seen.js';
-import { ask } from '../ask.js';
+import { linkTo } from '../router.js';
+import type { Seen } from '../view-props.js';
+import { ask } from '../api.js';
 import { follow } from '../follow.js';
 import { useAction, useAnswer } from '../hooks.js';
-import { Log } from '../parts/log.js';
-import { Ago, Failed, Section, State, Twice } from '../parts/parts.js';
+import { Log } from '../components/log.js';
+import { Ago, Failed, Section, State, Twice } from '../components/common.js';
 import { clockTime, counted, dateMs, duration, fullTime, mayDo, memory, runText } from '../text.js';
-import { Waiting } from './waiting.js';
+import { Waiting } from './scheduling.js';
 
 const LOOK_MS = 5000;
 const SECONDS_BELOW_MS = 600_000;

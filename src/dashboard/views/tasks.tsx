@@ -1,11 +1,11 @@
 import { useState } from 'preact/hooks';
 import type { TaskView } from '../../protocol/schemas.js';
 import type { QueryOf } from '../../protocol/http.js';
-import { linkTo } from '../address.js';
-import type { Seen } from '../seen.js';
-import { ask } from '../ask.js';
+import { linkTo } from '../router.js';
+import type { Seen } from '../view-props.js';
+import { ask } from '../api.js';
 import { useAction, useAnswer } from '../hooks.js';
-import { Ago, Failed, State, TaskLink } from '../parts/parts.js';
+import { Ago, Failed, State, TaskLink } from '../components/common.js';
 import { count, duration, runText } from '../text.js';
 
 const PAGE = 50;

@@ -3,16 +3,16 @@ import * as fsp from 'node:fs/promises';
 import { dirname } from 'node:path';
 import { pipeline, Readable } from 'node:stream';
 import { createGunzip, createGzip } from 'node:zlib';
-import { BACKUP_FORMAT, BackupError, type BackupHead } from './head.js';
-import { SEAL_BYTES, SealCheck, Sealer } from './seal.js';
+import { BACKUP_FORMAT, BackupError, type BackupHead } from './header.js';
+import { SEAL_BYTES, SealCheck, Sealer } from './checksum.js';
 
 /**
  * A backup file is gzip, so `gzip -t` and `zcat` read it. It holds
  *
- *   a line of JSON            the head (head.ts)
+ *   a line of JSON            the head (header.ts)
  *   length(4) chunk, repeated the state, in the same chunks as managers stream it to each other
  *     (storage/snapshots.ts)
- *   sha256 DIGEST             of all bytes before it, in a gzip member of its own (seal.ts)
+ *   sha256 DIGEST             of all bytes before it, in a gzip member of its own (checksum.ts)
  */
 
 /** Fast rather than small: the records are compressed already, and the manager has other work. */

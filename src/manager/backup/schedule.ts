@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import { createDirectory } from '../../../storage/directory.js';
 import type { Timer } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { WallTime } from '../../cluster/words/time.js';
+import type { WallTime } from '../../model/time.js';
 import type { BackupPlan } from '../shared/config.js';
 import { PART_SUFFIX, saveBackup } from './file.js';
-import { type BackupSource, HELD_MS_MAX, makeBackup } from './make.js';
+import { type BackupSource, HELD_MS_MAX, makeBackup } from './create.js';
 
 const CHECK_MS = 10_000;
 const RETRY_MS = 60_000;

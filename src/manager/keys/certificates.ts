@@ -40,9 +40,9 @@ import {
   X509Certificate,
 } from 'node:crypto';
 import { isIP } from 'node:net';
-import type { Authority } from '../../cluster/words/access.js';
-import type { WallTime } from '../../cluster/words/time.js';
-import { type CertifiedAs, nameInCertificate } from '../../protocol/certified.js';
+import type { Authority } from '../../model/access.js';
+import type { WallTime } from '../../model/time.js';
+import { type CertifiedAs, nameInCertificate } from '../../protocol/certificate-subject.js';
 import type { Random } from '../../random.js';
 
 /**

@@ -1,4 +1,4 @@
-import type { Token } from '../../cluster/words/access.js';
+import type { Token } from '../../model/access.js';
 import { parseToken, type TokenText, tokenText } from '../../protocol/token.js';
 import type { Random } from '../../random.js';
 import { readSecret, writeSecret } from './secrets.js';

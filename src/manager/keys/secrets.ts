@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { KEYS } from '../../../storage/directory.js';
-import { readSealed, removeSealed, writeSealed } from '../../../storage/sealed-file.js';
+import { readSealed, removeSealed, writeSealed } from '../../../storage/checksummed-file.js';
 
 /**
  * Files in the folder `keys` of a data directory are readable only for the user that runs the

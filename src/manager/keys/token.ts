@@ -1,5 +1,5 @@
 import { createHash, timingSafeEqual } from 'node:crypto';
-import type { Token } from '../../cluster/words/access.js';
+import type { Token } from '../../model/access.js';
 import { SECRET_LENGTH, type TokenText, tokenText } from '../../protocol/token.js';
 import { type Random, wordOf } from '../../random.js';
 

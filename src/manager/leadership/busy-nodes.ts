@@ -1,5 +1,5 @@
-import type { NodeId, Session } from '../../cluster/words/ids.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { NodeId, Session } from '../../model/ids.js';
+import type { MonotonicTime } from '../../model/time.js';
 
 interface Busy {
   readonly session: Session;

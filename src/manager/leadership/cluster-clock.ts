@@ -1,7 +1,7 @@
 import type { Clock } from '../../clock.js';
-import type { Command } from '../../cluster/words/command.js';
-import type { ClusterTime, MonotonicTime, WallTime } from '../../cluster/words/time.js';
-import type { Stretch } from '../../cluster/words/dates.js';
+import type { Command } from '../../model/command.js';
+import type { ClusterTime, MonotonicTime, WallTime } from '../../model/time.js';
+import type { Stretch } from '../../model/dates.js';
 import { AGREE_MS } from './wall-clocks.js';
 
 /**

@@ -1,6 +1,6 @@
 import type { NodeEntry } from '../../cluster/state/state.js';
-import type { ClusterTime } from '../../cluster/words/time.js';
-import type { NodeId } from '../../cluster/words/ids.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { NodeId } from '../../model/ids.js';
 
 interface Gone {
   readonly nodes: Set<NodeId>;

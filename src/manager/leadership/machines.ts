@@ -1,13 +1,13 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MachineStatus } from '../peers/transport.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { MonotonicTime } from '../../model/time.js';
 import {
   type DiskLevel,
   type DiskRoom,
   levelOf,
   majorityLevel,
   safeWriteRate,
-} from '../shared/disk-room.js';
+} from '../shared/disk-space.js';
 import { WallClocks } from './wall-clocks.js';
 
 /** A disk that was not reported for this long counts as having enough space. */

@@ -1,5 +1,5 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
+import type { MonotonicTime, WallTime } from '../../model/time.js';
 
 /** The maximum difference between clocks that agree on the date. */
 export const AGREE_MS = 2000;

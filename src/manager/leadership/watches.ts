@@ -1,10 +1,10 @@
 import { TransientMap } from '../../cluster/state/transient-map.js';
-import type { Epoch, NodeId, Session, TaskId } from '../../cluster/words/ids.js';
+import type { Epoch, NodeId, Session, TaskId } from '../../model/ids.js';
 import type { ClusterState, NodeEntry } from '../../cluster/state/state.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
-import { assignmentOf } from '../../cluster/rules/views.js';
+import type { MonotonicTime } from '../../model/time.js';
+import { assignmentOf } from '../../cluster/queries/views.js';
 import type { Assignment, AssignmentLine, StopOrder } from '../../protocol/worker-schemas.js';
-import { assignmentBytes } from './assignment-line.js';
+import { assignmentBytes } from './assignment-update.js';
 
 export interface WatchSource {
   readonly term: number;

@@ -1,6 +1,12 @@
 import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
-import { type AddressBook, bookOf, EMPTY_BOOK, entryOf, type ManagerEntry } from './book.js';
+import {
+  type AddressBook,
+  bookOf,
+  EMPTY_BOOK,
+  entryOf,
+  type ManagerEntry,
+} from './address-book.js';
 import { KnownVersions } from './versions.js';
 
 /** A committed address book as JSON, and the log index of its configuration. */

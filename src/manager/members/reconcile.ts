@@ -1,7 +1,7 @@
 import type { Configuration, Target } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
-import { type AddressBook, bookOf, bookText, hasJoined } from './book.js';
+import { type AddressBook, bookOf, bookText, hasJoined } from './address-book.js';
 
 /** More voters only make every write slower. */
 export const VOTERS_MAX = 5;

@@ -2,7 +2,13 @@ import type { Configuration, Target } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
 import type { ErrorCode } from '../../protocol/errors.js';
-import { type AddressBook, bookOf, entryNamed, hasJoined, type ManagerEntry } from './book.js';
+import {
+  type AddressBook,
+  bookOf,
+  entryNamed,
+  hasJoined,
+  type ManagerEntry,
+} from './address-book.js';
 import { type Presence, targetOf, tooManyWitnesses, VOTERS_MAX } from './reconcile.js';
 
 /**

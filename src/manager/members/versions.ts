@@ -1,13 +1,13 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Known } from '../../cluster/rules/versions.js';
+import type { Known } from '../../cluster/commands/versions.js';
 import {
   type ClusterVersion,
   FIRST_VERSION,
   newestOf,
   VERSIONS,
   type Versions,
-} from '../../cluster/words/versions.js';
-import { hasJoined, type ManagerEntry } from './book.js';
+} from '../../model/versions.js';
+import { hasJoined, type ManagerEntry } from './address-book.js';
 
 export interface ManagerVersion extends Known {
   readonly name: string;

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
-import { bookOf, wasRemoved, NO_ERA } from '../members/book.js';
+import { bookOf, wasRemoved, NO_ERA } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
-import { compareEras, eraText } from '../../protocol/era.js';
+import { compareEras, eraText } from '../../protocol/timeline.js';
 import type { Handshake, RefusalCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 

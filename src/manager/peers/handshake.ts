@@ -1,5 +1,5 @@
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
-import { isId } from '../../cluster/words/ids.js';
+import { isId } from '../../model/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
 import { HANDSHAKE_BYTES_MAX } from './frames.js';
 import { MAX_EARLIER_STARTS, type SeenStarts, type Start } from './starts.js';

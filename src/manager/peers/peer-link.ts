@@ -3,7 +3,7 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Timer } from '../../clock.js';
 import { jitter } from '../../random.js';
-import { encodeBriefing, encodeMachineStatus } from './briefing.js';
+import { encodeBriefing, encodeMachineStatus } from './handoff.js';
 import type { Connection } from './connection.js';
 import { dial } from './dial.js';
 import { encodeStarts } from './handshake.js';

@@ -3,7 +3,7 @@ import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import { decodeBriefing, decodeMachineStatus } from './briefing.js';
+import { decodeBriefing, decodeMachineStatus } from './handoff.js';
 import { Connection } from './connection.js';
 import type { FrameType } from './frames.js';
 import { certificateProblem, type PeerKeys, TLS_VERSION_MIN } from './tls.js';

@@ -1,7 +1,7 @@
 import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../clock.js';
 import { isTimeError, timeErrorText } from '../keys/certificate-time.js';
-import { certifiedAs } from '../../protocol/certified.js';
+import { certifiedAs } from '../../protocol/certificate-subject.js';
 import type { RefusalCode } from './handshake.js';
 
 /** Certificates for mutual TLS on the peer port. Servers and clients use the same ones. */

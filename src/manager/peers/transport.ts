@@ -1,10 +1,10 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
 import type { ServerId, Term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { ClusterTime, WallTime } from '../../cluster/words/time.js';
+import type { ClusterTime, WallTime } from '../../model/time.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
-import type { DiskRoom } from '../shared/disk-room.js';
-import type { Session } from '../../cluster/words/ids.js';
+import type { DiskRoom } from '../shared/disk-space.js';
+import type { Session } from '../../model/ids.js';
 
 /** The chunks of a snapshot from the leader. */
 export interface IncomingChunks extends AsyncIterable<Uint8Array> {

@@ -1,5 +1,5 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { MonotonicTime } from '../../model/time.js';
 import type { Status } from '../../../raft/index.js';
 
 interface Peer {

@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { MonotonicTime, WallTime } from '../../cluster/words/time.js';
+import type { MonotonicTime, WallTime } from '../../model/time.js';
 import { Machines } from '../leadership/machines.js';
 import { AGREE_MS } from '../leadership/wall-clocks.js';
 import type { MachineStatus } from '../peers/transport.js';
@@ -11,7 +11,7 @@ import {
   isAtLeast,
   levelOf,
   safeWriteRate,
-} from '../shared/disk-room.js';
+} from '../shared/disk-space.js';
 
 const BROADCAST_MS = 1000;
 

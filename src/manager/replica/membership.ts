@@ -4,9 +4,9 @@ import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import type { Status } from '../../../raft/index.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
-import type { ManagerEntry } from '../members/book.js';
+import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import {
   type ServerFacts,

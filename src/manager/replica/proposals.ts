@@ -1,7 +1,7 @@
 import Denque from 'denque';
 import type { LogIndex, Term } from '../../../raft/ids.js';
-import type { Block, Command, Outcome } from '../../cluster/words/command.js';
-import type { ClusterTime, MonotonicTime } from '../../cluster/words/time.js';
+import type { Block, Command, Outcome } from '../../model/command.js';
+import type { ClusterTime, MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 /** One call of propose(). Its commands are always in the same block. */

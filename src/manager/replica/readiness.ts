@@ -1,7 +1,7 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { ProbedFacts } from '../members/requests.js';
-import { isAtLeast, levelOf } from '../shared/disk-room.js';
+import { isAtLeast, levelOf } from '../shared/disk-space.js';
 import type { Replica } from './replica.js';
 
 /**

@@ -1,5 +1,5 @@
 import type { LogIndex } from '../../../raft/ids.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 interface Reader {

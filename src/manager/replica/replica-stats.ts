@@ -1,4 +1,4 @@
-import { dirtyCount } from '../../cluster/state/changes.js';
+import { dirtyCount } from '../../cluster/state/dirty-set.js';
 import type { WriteStats } from './group-commit.js';
 import type { Leadership } from '../leadership/leadership.js';
 import type { Proposals, ProposalStats } from './proposals.js';

@@ -9,7 +9,7 @@ import {
 } from '../../../storage/storage.js';
 import type { Clock, Timer } from '../../clock.js';
 import { Restore, RESTORE_RANGES } from '../../cluster/state/restore.js';
-import { newestOf, VERSIONS, type Versions } from '../../cluster/words/versions.js';
+import { newestOf, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Logger } from '../../logger.js';
 import { tooOldText } from '../members/versions.js';

@@ -2,12 +2,12 @@ import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
-import type { Retention } from '../../cluster/state/change-log.js';
-import { applyBlock } from '../../cluster/rules/apply.js';
-import { decodeBlock } from '../../cluster/format/blocks.js';
-import type { Block } from '../../cluster/words/command.js';
-import { VERSIONS, type Versions } from '../../cluster/words/versions.js';
-import { revision } from '../../cluster/words/ids.js';
+import type { Retention } from '../../cluster/state/event-log.js';
+import { applyBlock } from '../../cluster/commands/apply.js';
+import { decodeBlock } from '../../cluster/codec/command-batch.js';
+import type { Block } from '../../model/command.js';
+import { VERSIONS, type Versions } from '../../model/versions.js';
+import { revision } from '../../model/ids.js';
 import {
   type Applied,
   type ClusterState,

@@ -2,7 +2,7 @@ import { decodeConfiguration } from '../../../raft/codec.js';
 import type { Configuration, Entry, SnapshotMeta } from '../../../raft/entry.js';
 import type { LogIndex, Term } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
-import { changesDurable, dirtyCount, takeChanges } from '../../cluster/state/changes.js';
+import { changesDurable, dirtyCount, takeChanges } from '../../cluster/state/dirty-set.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import { fraction, type Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../clock.js';
-import type { MonotonicTime } from '../../cluster/words/time.js';
+import type { MonotonicTime } from '../../model/time.js';
 
 /**
  * After a short delay, missed ticks are made up for. A longer gap is a stall, and counts as one

@@ -1,5 +1,5 @@
 import type { ClusterEvent, ClusterState } from '../../cluster/state/state.js';
-import type { TaskId } from '../../cluster/words/ids.js';
+import type { TaskId } from '../../model/ids.js';
 import type { Clock, Timer } from '../../clock.js';
 
 /**

@@ -1,5 +1,5 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Retention } from '../../cluster/state/change-log.js';
+import type { Retention } from '../../cluster/state/event-log.js';
 import type { Endpoint } from '../../endpoint.js';
 
 export type { Endpoint };

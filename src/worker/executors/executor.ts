@@ -1,8 +1,8 @@
 import type { Static } from 'typebox';
-import { nonDefaultFields } from '../../cluster/format/fields.js';
-import { type AttemptResult, NO_RESULT } from '../../cluster/words/model.js';
+import { nonDefaultFields } from '../../cluster/codec/fields.js';
+import { type AttemptResult, NO_RESULT } from '../../model/model.js';
 import type { Assignment, ReportedResultSchema } from '../../protocol/worker-schemas.js';
-import type { Given } from '../given.js';
+import type { Given } from '../resources/attempt-resources.js';
 import type { AttemptOutput } from './output.js';
 
 export type { AttemptResult };

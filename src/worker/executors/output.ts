@@ -1,10 +1,10 @@
-import { turnsBetween, type Written, writtenOf } from '../../client/written.js';
+import { turnsBetween, type Written, writtenOf } from '../../client/output.js';
 import type { Clock } from '../../clock.js';
-import type { AttemptResult } from '../../cluster/words/model.js';
+import type { AttemptResult } from '../../model/model.js';
 import type { LogAnswer } from '../../protocol/log-schemas.js';
 import type { Assignment } from '../../protocol/worker-schemas.js';
-import type { Mask, MaskedStream } from '../mask.js';
-import type { OutputStream } from './host.js';
+import type { Mask, MaskedStream } from '../task/mask.js';
+import type { OutputStream } from './exec/launcher.js';
 
 /** How much output stays with the result: the last bytes of stdout and stderr together. */
 export const OUTPUT_BYTES = 64 << 10;

@@ -1,5 +1,5 @@
-import type { Change } from '../../../src/cluster/words/change.js';
-import type { ChangeView } from '../../../src/protocol/change-schemas.js';
+import type { Change } from '../../../src/model/event.js';
+import type { ChangeView } from '../../../src/protocol/event-schemas.js';
 import { fail } from '../failure.js';
 
 const CHECK = 'no event is missed or doubled';

@@ -1,5 +1,5 @@
-import type { Block, Command, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
-import { FINISHED, type Task, type TaskSpec } from '../../../src/cluster/words/model.js';
+import type { Block, Command, Outcome, ReportItem } from '../../../src/model/command.js';
+import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
 import { fail } from '../failure.js';
 
 const HOUR_MS = 3_600_000;

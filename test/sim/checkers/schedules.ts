@@ -1,4 +1,4 @@
-import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
+import type { Block, Command, Outcome } from '../../../src/model/command.js';
 import { fail } from '../failure.js';
 
 /**

@@ -8,17 +8,17 @@ import { devNull, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Command } from 'commander';
 import t, { type Test } from 'tap';
-import { command as manager } from '../../../src/cli/manager.js';
-import { command as worker } from '../../../src/cli/worker.js';
+import { command as manager } from '../../../src/cli/commands/manager.js';
+import { command as worker } from '../../../src/cli/commands/worker.js';
 import {
   configurationOf,
   inOwnWords,
   type Origin,
   type Setting,
   settingsOf,
-} from '../../../src/cli/config/configuration.js';
-import { readSettings } from '../../../src/cli/config/file.js';
-import { prepare } from '../../../src/manager/founding/prepare.js';
+} from '../../../src/cli/lib/config/configuration.js';
+import { readSettings } from '../../../src/cli/lib/config/file.js';
+import { prepare } from '../../../src/manager/bootstrap/prepare.js';
 import { nearest } from '../../../src/protocol/nearest.js';
 import { packageRoot } from '../../package-root.js';
 

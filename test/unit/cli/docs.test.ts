@@ -3,12 +3,12 @@ import { readFileSync } from 'node:fs';
 import { isAbsolute, join } from 'node:path';
 import type { Command, Option } from 'commander';
 import t from 'tap';
-import { CLI_CODES, EXIT } from '../../../src/cli/exit.js';
-import { count } from '../../../src/cli/output.js';
-import { durationMs } from '../../../src/cli/parse.js';
-import { taskId } from '../../../src/cluster/words/ids.js';
-import { specFromRequest } from '../../../src/cluster/rules/spec.js';
-import { TASK_OPTIONS } from '../../../src/cluster/words/model.js';
+import { CLI_CODES, EXIT } from '../../../src/cli/lib/exit.js';
+import { count } from '../../../src/cli/lib/output.js';
+import { durationMs } from '../../../src/cli/lib/parse.js';
+import { taskId } from '../../../src/model/ids.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { TASK_OPTIONS } from '../../../src/model/model.js';
 import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../../src/manager/shared/config.js';
 import { ERROR_STATUS, type ErrorCode } from '../../../src/protocol/errors.js';
 import { TaskRequestSchema } from '../../../src/protocol/schemas.js';
@@ -93,7 +93,7 @@ for (const verb of VERBS)
   t.test(
     `${verb}: docs/cli.md lists every flag with its default, and no unknown flag`,
     async (t) => {
-      const { command } = (await import(`../../../src/cli/${ROOMS[verb] ?? verb}.js`)) as {
+      const { command } = (await import(`../../../src/cli/lib/${ROOMS[verb] ?? verb}.js`)) as {
         command(): Command;
       };
       const options = optionsOf(command());
@@ -117,7 +117,7 @@ for (const verb of VERBS)
   );
 
 t.test('the defaults that a manager applies are given in --help and in docs/cli.md', async (t) => {
-  const { command } = await import('../../../src/cli/submit.js');
+  const { command } = await import('../../../src/cli/commands/tasks/submit.js');
   const spec = specFromRequest({ run: { type: 'exec', argv: ['true'] } }, taskId('x'));
   const values = {
     '--priority': spec.priority,

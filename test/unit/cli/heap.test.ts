@@ -1,6 +1,6 @@
 /** How much a manager's heap may grow between two full garbage collections. */
 import t from 'tap';
-import { growingPercent } from '../../../src/cli/heap.js';
+import { growingPercent } from '../../../src/cli/lib/heap.js';
 
 const MIB = 1 << 20;
 

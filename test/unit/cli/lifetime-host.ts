@@ -1,4 +1,4 @@
-import { untilStopped } from '../../../src/cli/lifetime.js';
+import { untilStopped } from '../../../src/cli/lib/lifetime.js';
 
 /** An idle server process that prints why it was stopped. */
 const stopped = untilStopped(false);

@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test } from 'tap';
-import { overview } from '../../../src/cli/verbs.js';
+import { overview } from '../../../src/cli/commands.js';
 import { program } from '../../../src/cli/program.js';
 import { packageRoot } from '../../package-root.js';
 
@@ -59,7 +59,7 @@ t.test('--version and --help load one file besides the entry point, and no packa
   for (const flag of ['--help', 'help'])
     t.strictSame(
       await loadedBy(t, [flag]),
-      { files: ['src/cli/main.js', 'src/cli/verbs.js'], packages: [] },
+      { files: ['src/cli/main.js', 'src/cli/commands.js'], packages: [] },
       flag,
     );
 });

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { CLI_CODES } from '../../../src/cli/exit.js';
+import { CLI_CODES } from '../../../src/cli/lib/exit.js';
 import { packageRoot } from '../../package-root.js';
 
 const read = (path: string): string => readFileSync(join(packageRoot(), path), 'utf8');

@@ -1,6 +1,6 @@
 /** Mistakes in a task's flags, and a token without the required role, are reported early. */
 import t from 'tap';
-import { taskRequest } from '../../../src/cli/task-flags.js';
+import { taskRequest } from '../../../src/cli/lib/task-flags.js';
 import { ANYBODY, roleMissing } from '../../../src/manager/api/access/roles.js';
 
 t.test('--mount takes two absolute paths', async (t) => {

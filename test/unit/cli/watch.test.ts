@@ -2,13 +2,13 @@
  * `quorate dashboard`, a proxy for a local browser, and `quorate top`, the overview in a terminal.
  */
 import t from 'tap';
-import { sparkline, topText } from '../../../src/cli/watch/top.js';
+import { sparkline, topText } from '../../../src/cli/commands/top.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
-import { Doorway } from '../../../src/cli/watch/doorway.js';
+import { Doorway } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
-import { ask, isProblem, serve } from '../manager/shell-http-kit.js';
-import { until } from '../manager/shell-kit.js';
+import { ask, isProblem, serve } from '../manager/http-helpers.js';
+import { until } from '../manager/process-helpers.js';
 import { NO, Trio } from '../manager/trio.js';
 
 t.setTimeout(300_000);

@@ -1,6 +1,6 @@
 /** Invalid flags are refused before the worker starts. */
 import t from 'tap';
-import { command as worker, check } from '../../../src/cli/worker.js';
+import { command as worker, check } from '../../../src/cli/commands/worker.js';
 
 /** The result of `quorate config check` for a worker with these flags. */
 async function checked(...flags: string[]): Promise<string> {

@@ -1,6 +1,6 @@
-import type { ClusterMark } from '../../../src/protocol/era.js';
+import type { ClusterMark } from '../../../src/protocol/timeline.js';
 import type { Clock } from '../../../src/clock.js';
-import type { CallPort, CallResult } from '../../../src/protocol/call.js';
+import type { CallPort, CallResult } from '../../../src/protocol/transport.js';
 import { type ErrorCode, problem } from '../../../src/protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';

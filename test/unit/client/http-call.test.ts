@@ -9,7 +9,7 @@ import { newToken } from '../../../src/manager/keys/token.js';
 import { systemRandom } from '../../../src/random.js';
 import { problem } from '../../../src/protocol/errors.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
-import { freePort } from '../manager/shell-kit.js';
+import { freePort } from '../manager/process-helpers.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.setTimeout(300_000);

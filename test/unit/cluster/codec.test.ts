@@ -1,8 +1,8 @@
 /** Encoding and decoding of log entries and state records. */
 import t from 'tap';
-import { takeChanges } from '../../../src/cluster/state/changes.js';
-import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
-import type { CodecError } from '../../../src/cluster/format/bytes.js';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import type { CodecError } from '../../../src/cluster/codec/bytes.js';
 import {
   aliveIds,
   decodeMeta,
@@ -10,15 +10,15 @@ import {
   encodeAlivePack,
   finishedHeader,
   tasksInPack,
-} from '../../../src/cluster/format/records.js';
-import type { Block, Command } from '../../../src/cluster/words/command.js';
-import { epoch, nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
-import { jsonProblem } from '../../../src/cluster/format/json.js';
-import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/cluster/words/model.js';
+} from '../../../src/cluster/codec/records.js';
+import type { Block, Command } from '../../../src/model/command.js';
+import { epoch, nodeId, revision, session, taskId } from '../../../src/model/ids.js';
+import { jsonProblem } from '../../../src/cluster/codec/json.js';
+import { type Attempt, type Json, NO_RESULT, type Task } from '../../../src/model/model.js';
 import { Restore } from '../../../src/cluster/state/restore.js';
-import { findTask, taskView } from '../../../src/cluster/rules/views.js';
-import type { SpecRequest } from '../../../src/cluster/rules/spec.js';
-import { bare, handler, item, register, submit } from './kit.js';
+import { findTask, taskView } from '../../../src/cluster/queries/views.js';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { bare, handler, item, register, submit } from './helpers.js';
 
 const NASTY = [
   '',

@@ -3,11 +3,11 @@
  * restarts.
  */
 import t from 'tap';
-import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import { RELEASED_PER_BLOCK_MAX } from '../../../src/cluster/state/queue.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { bare, Cluster, register, submit } from './kit.js';
+import { bare, Cluster, register, submit } from './helpers.js';
 
 const tick = { type: 'tick' } as const;
 

@@ -1,5 +1,5 @@
 /**
- * A field is declared in one table (words/model.ts) and nowhere else. This file adds a new field to
+ * A field is declared in one table (model/model.ts) and nowhere else. This file adds a new field to
  * each table, then loads the rest of src/cluster, and checks that the field appears wherever tasks,
  * attempts, results and nodes do.
  */
@@ -17,7 +17,7 @@ import {
   TASK_OPTIONS,
   TIME_OPTION_NAMES,
   TIME_OPTIONS,
-} from '../../../src/cluster/words/model.js';
+} from '../../../src/model/model.js';
 
 for (const table of [
   TASK_OPTIONS,
@@ -36,13 +36,13 @@ for (const table of [TIME_OPTIONS, TASK_OPTIONS, BLANK_SPEC]) Object.assign(tabl
 (TIME_OPTION_NAMES as string[]).push('remindAt');
 
 // Imported only now, because some modules copy the tables when they load.
-const { Cluster, handler, register, submit } = await import('./kit.js');
-const { taskWithDates } = await import('../../../src/cluster/rules/dates.js');
-const { givenOptions } = await import('../../../src/manager/api/handlers/options-given.js');
-const { markTask } = await import('../../../src/cluster/state/changes.js');
-const { nodeId, taskId } = await import('../../../src/cluster/words/ids.js');
+const { Cluster, handler, register, submit } = await import('./helpers.js');
+const { taskWithDates } = await import('../../../src/cluster/queries/dates.js');
+const { givenOptions } = await import('../../../src/manager/api/handlers/task-options.js');
+const { markTask } = await import('../../../src/cluster/state/dirty-set.js');
+const { nodeId, taskId } = await import('../../../src/model/ids.js');
 const { assignmentOf, findTask, nodeView, taskView } = await import(
-  '../../../src/cluster/rules/views.js'
+  '../../../src/cluster/queries/views.js'
 );
 
 /** Untyped, because no options type knows the field. */

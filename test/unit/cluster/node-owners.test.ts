@@ -1,8 +1,8 @@
 import t from 'tap';
-import { MAX_NODE_OWNERS, type Token } from '../../../src/cluster/words/access.js';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { nodeId } from '../../../src/cluster/words/ids.js';
-import { bare, Cluster, register } from './kit.js';
+import { MAX_NODE_OWNERS, type Token } from '../../../src/model/access.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId } from '../../../src/model/ids.js';
+import { bare, Cluster, register } from './helpers.js';
 
 const n = nodeId('n');
 const putToken = (id: string, more: Partial<Token> = {}): Command => ({

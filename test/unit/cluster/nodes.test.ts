@@ -1,9 +1,9 @@
 /** The life cycle of nodes: registration, draining, loss, return and removal. */
 import t from 'tap';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { nodeId, session } from '../../../src/cluster/words/ids.js';
-import { nodeView } from '../../../src/cluster/rules/views.js';
-import { Cluster } from './kit.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, session } from '../../../src/model/ids.js';
+import { nodeView } from '../../../src/cluster/queries/views.js';
+import { Cluster } from './helpers.js';
 
 const drain = (id: string, draining = true): Command => ({
   type: 'setDraining',
@@ -97,7 +97,7 @@ t.test(
     t.same(keep, [{ taskId: 'd', epoch: 4 }]);
     t.equal(states(c), 'pending pending pending assigned');
     t.match(c.task('c').attempts[0], { end: 'lost', reason: 'the worker was restarted' });
-    t.same(c.place(), {}, 'tasks that ran there are retried alone (suspects.test.ts)');
+    t.same(c.place(), {}, 'tasks that ran there are retried alone (quarantine.test.ts)');
     c.report('d', 'succeeded');
     for (const id of ['a', 'b', 'c']) {
       t.same(c.place(), { [id]: 'n' }, 'in the order of submission');

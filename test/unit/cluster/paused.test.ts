@@ -1,11 +1,11 @@
 /** Paused tasks are never started. Running attempts continue. */
 import t from 'tap';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
-import { PAUSES_MAX } from '../../../src/cluster/rules/paused.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import { PAUSES_MAX } from '../../../src/cluster/commands/pause.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { explain } from '../../../src/scheduler/explain.js';
-import { bare, Cluster } from './kit.js';
+import { bare, Cluster } from './helpers.js';
 
 const pause = (handler: string | null = null): Command => ({ type: 'pause', handler });
 const resume = (handler: string | null = null): Command => ({ type: 'resume', handler });

@@ -5,9 +5,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
-import { decodeBlock, encodeBlock } from '../../../src/cluster/format/blocks.js';
-import { type Change, isBefore } from '../../../src/cluster/words/change.js';
-import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
+import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { type Change, isBefore } from '../../../src/model/event.js';
+import type { Block, Command, Outcome } from '../../../src/model/command.js';
 import {
   epoch,
   type NodeId,
@@ -15,11 +15,11 @@ import {
   session,
   type TaskId,
   taskId,
-} from '../../../src/cluster/words/ids.js';
-import { FINISHED, type Task } from '../../../src/cluster/words/model.js';
-import { findTask } from '../../../src/cluster/rules/views.js';
+} from '../../../src/model/ids.js';
+import { FINISHED, type Task } from '../../../src/model/model.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { changesIn, handler, item, register, Replica, submit } from './kit.js';
+import { changesIn, handler, item, register, Replica, submit } from './helpers.js';
 
 const TASKS = ['a', 'b', 'c', 'd', 'e', 'f', 'g'];
 const NODES = ['n1', 'n2', 'n3'];

@@ -1,30 +1,30 @@
 /** Which state records are written, when, and how they are read back. */
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/rules/apply.js';
-import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/changes.js';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { changesDurable, dirtyCount, takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import {
   finishedHeader,
   finishedKey,
   packKey,
   tasksInPack,
-} from '../../../src/cluster/format/records.js';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
-import { TASK_OPTIONS } from '../../../src/cluster/words/model.js';
-import { handlerMark } from '../../../src/cluster/state/pack-head.js';
-import { ANY_TASK, pageOfKnown, type TaskFilter } from '../../../src/cluster/rules/pages.js';
+} from '../../../src/cluster/codec/records.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
+import { TASK_OPTIONS } from '../../../src/model/model.js';
+import { handlerMark } from '../../../src/cluster/state/pack-header.js';
+import { ANY_TASK, pageOfKnown, type TaskFilter } from '../../../src/cluster/queries/pages.js';
 import { FinishedIndex } from '../../../src/cluster/state/finished-index.js';
 import { hashOf } from '../../../src/cluster/state/id-hash.js';
 import type { newState } from '../../../src/cluster/state/state.js';
-import { findTask, specFromRequest, taskView } from '../../../src/cluster/rules/views.js';
+import { findTask, specFromRequest, taskView } from '../../../src/cluster/queries/views.js';
 import type {
   NodeView as ProtocolNodeView,
   TaskView as ProtocolTaskView,
 } from '../../../src/protocol/schemas.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import { assignmentOf, nodeView } from '../../../src/cluster/rules/views.js';
-import type { SpecRequest } from '../../../src/cluster/rules/spec.js';
-import { bare, Cluster, item, register, submit } from './kit.js';
+import { assignmentOf, nodeView } from '../../../src/cluster/queries/views.js';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import { bare, Cluster, item, register, submit } from './helpers.js';
 import type { TaskPack } from '../../../src/cluster/state/task-store.js';
 
 /** Without the record of changes, which has tests of its own. */

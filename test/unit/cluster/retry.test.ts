@@ -3,9 +3,9 @@
  * it is stored.
  */
 import t from 'tap';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
-import { Cluster, item, submit } from './kit.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import { Cluster, item, submit } from './helpers.js';
 
 const retry = (id: string): Command => ({ type: 'retry', taskId: taskId(id) });
 const cancel = (id: string): Command => ({ type: 'cancel', taskId: taskId(id), reason: '' });

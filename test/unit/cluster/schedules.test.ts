@@ -1,8 +1,8 @@
 import t from 'tap';
-import { scheduleId, taskId } from '../../../src/cluster/words/ids.js';
-import { BLANK_SPEC } from '../../../src/cluster/words/model.js';
-import type { Schedule, ScheduleSpec } from '../../../src/cluster/words/schedule.js';
-import { Cluster, submit } from './kit.js';
+import { scheduleId, taskId } from '../../../src/model/ids.js';
+import { BLANK_SPEC } from '../../../src/model/model.js';
+import type { Schedule, ScheduleSpec } from '../../../src/model/schedule.js';
+import { Cluster, submit } from './helpers.js';
 
 const id = scheduleId('nightly');
 const HOUR = 3_600_000;

@@ -2,13 +2,13 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
-import { encodeBlock } from '../../../src/cluster/format/blocks.js';
-import { applyBlock } from '../../../src/cluster/rules/apply.js';
-import { specFromRequest } from '../../../src/cluster/rules/spec.js';
-import { takeChanges } from '../../../src/cluster/state/changes.js';
+import { encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
+import { takeChanges } from '../../../src/cluster/state/dirty-set.js';
 import { newState } from '../../../src/cluster/state/state.js';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { revision, taskId } from '../../../src/cluster/words/ids.js';
+import type { Command } from '../../../src/model/command.js';
+import { revision, taskId } from '../../../src/model/ids.js';
 import { packageRoot } from '../../package-root.js';
 
 t.test('the log entry and the records in docs/state.md match what is written', async (t) => {

@@ -5,19 +5,19 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
-import type { Command } from '../../../src/cluster/words/command.js';
+import type { Command } from '../../../src/model/command.js';
 import { hashOf } from '../../../src/cluster/state/id-hash.js';
-import { type TaskId, taskId } from '../../../src/cluster/words/ids.js';
+import { type TaskId, taskId } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
-import type { Task } from '../../../src/cluster/words/model.js';
-import { ALIVE_PACK_TASKS } from '../../../src/cluster/words/model.js';
+import type { Task } from '../../../src/model/model.js';
+import { ALIVE_PACK_TASKS } from '../../../src/model/model.js';
 import { Restore } from '../../../src/cluster/state/restore.js';
 import { type ClusterState, newState } from '../../../src/cluster/state/state.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
-import { findTask, taskView } from '../../../src/cluster/rules/views.js';
+import { findTask, taskView } from '../../../src/cluster/queries/views.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bare, handler, item, register, Replica, submit } from './kit.js';
+import { bare, handler, item, register, Replica, submit } from './helpers.js';
 
 const dehydratedPacks = (state: ClusterState): number =>
   [...state.tasks.inspect().packs.values()].filter(({ dehydrated }) => dehydrated !== null).length;

@@ -2,8 +2,8 @@
 import t from 'tap';
 import { newTask, type Requirement, type TaskEntry } from '../../../src/cluster/state/entries.js';
 import { hashOf, idHash } from '../../../src/cluster/state/id-hash.js';
-import { revision, type TaskId, taskId } from '../../../src/cluster/words/ids.js';
-import { specFromRequest } from '../../../src/cluster/rules/spec.js';
+import { revision, type TaskId, taskId } from '../../../src/model/ids.js';
+import { specFromRequest } from '../../../src/cluster/commands/spec.js';
 import { TaskTable } from '../../../src/cluster/state/task-table.js';
 import { SimRandom } from '../../sim/random.js';
 

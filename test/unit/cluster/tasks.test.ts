@@ -1,16 +1,16 @@
 /**
  * The life cycle of tasks. Each test runs on a leader, a follower and a replica that restarts after
- * every block; see kit.ts.
+ * every block; see helpers.ts.
  */
 import t from 'tap';
-import { type Token, TOKENS_MAX } from '../../../src/cluster/words/access.js';
-import type { Command, Outcome, ReportItem } from '../../../src/cluster/words/command.js';
-import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/cluster/words/ids.js';
-import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/cluster/words/model.js';
-import { PAUSES_MAX } from '../../../src/cluster/rules/paused.js';
-import { assignmentOf, taskView } from '../../../src/cluster/rules/views.js';
+import { type Token, TOKENS_MAX } from '../../../src/model/access.js';
+import type { Command, Outcome, ReportItem } from '../../../src/model/command.js';
+import { epoch, nodeId, scheduleId, session, taskId } from '../../../src/model/ids.js';
+import { BLANK_SPEC, TASK_OPTIONS } from '../../../src/model/model.js';
+import { PAUSES_MAX } from '../../../src/cluster/commands/pause.js';
+import { assignmentOf, taskView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, item, submit } from './kit.js';
+import { Cluster, item, submit } from './helpers.js';
 
 const cancel = (id: string, reason = 'not needed any more'): Command => ({
   type: 'cancel',

@@ -1,10 +1,10 @@
 /** At most one task holds a unique key, and at most one more waits for it to finish. */
 import t from 'tap';
-import type { Command } from '../../../src/cluster/words/command.js';
-import { taskId } from '../../../src/cluster/words/ids.js';
-import type { Unique } from '../../../src/cluster/words/model.js';
+import type { Command } from '../../../src/model/command.js';
+import { taskId } from '../../../src/model/ids.js';
+import type { Unique } from '../../../src/model/model.js';
 import { explain } from '../../../src/scheduler/explain.js';
-import { Cluster, submit } from './kit.js';
+import { Cluster, submit } from './helpers.js';
 
 const unique = (
   onConflict: Unique['onConflict'] = 'reject',

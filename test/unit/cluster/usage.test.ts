@@ -3,10 +3,10 @@
  */
 import t from 'tap';
 import { stateBytes } from '../../../src/cluster/state/usage.js';
-import { nodeId, scheduleId, taskId } from '../../../src/cluster/words/ids.js';
-import { BLANK_SPEC } from '../../../src/cluster/words/model.js';
+import { nodeId, scheduleId, taskId } from '../../../src/model/ids.js';
+import { BLANK_SPEC } from '../../../src/model/model.js';
 import { taskRetentionController } from '../../../src/manager/leadership/controllers/retention.js';
-import { Cluster, handler, register, submit } from './kit.js';
+import { Cluster, handler, register, submit } from './helpers.js';
 
 const leaveSpace = (c: Cluster, bytes: number) =>
   c.one({ type: 'updateSettings', settings: { maxStateBytes: stateBytes(c.state) + bytes } }, 'ok');

@@ -1,11 +1,16 @@
 import t from 'tap';
-import { encodeMeta } from '../../../src/cluster/format/records.js';
-import { allowed, type Known, tooEarly, versionDue } from '../../../src/cluster/rules/versions.js';
+import { encodeMeta } from '../../../src/cluster/codec/records.js';
+import {
+  allowed,
+  type Known,
+  tooEarly,
+  versionDue,
+} from '../../../src/cluster/commands/versions.js';
 import { newState } from '../../../src/cluster/state/state.js';
-import { NODE_OFFER } from '../../../src/cluster/words/model.js';
-import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/cluster/words/versions.js';
+import { NODE_OFFER } from '../../../src/model/model.js';
+import { FIRST_VERSION, VERSIONS, type Versions } from '../../../src/model/versions.js';
 import { packageVersion } from '../../../src/package.js';
-import { Cluster } from './kit.js';
+import { Cluster } from './helpers.js';
 
 const NEXT: Versions = {
   releases: ['0.1.0', '0.2.0'],

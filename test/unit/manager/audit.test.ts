@@ -7,9 +7,9 @@ import { systemRandom } from '../../../src/random.js';
 import { makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { makeRecoveryKey } from '../../../src/manager/keys/recovery-key.js';
 import type { Caller } from '../../../src/manager/api/access/roles.js';
-import { CHANGE_TYPES, CHANGE_VERBS } from '../../../src/cluster/words/change-types.js';
+import { CHANGE_TYPES, CHANGE_VERBS } from '../../../src/model/event-types.js';
 import type { AnsweringRoute, routes } from '../../../src/protocol/routes.js';
-import { type VirtualManager, VirtualCluster } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster } from './helpers.js';
 
 /** Routes that are called by processes, not by people. */
 type Machine =

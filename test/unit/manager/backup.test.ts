@@ -9,14 +9,14 @@ import t, { type Test } from 'tap';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { download } from '../../../src/client/http-call.js';
 import { openBackup, packBackup, saveBackup } from '../../../src/manager/backup/file.js';
-import { BACKUP_FORMAT, type BackupHead } from '../../../src/manager/backup/head.js';
-import { HELD_MS_MAX, makeBackup } from '../../../src/manager/backup/make.js';
+import { BACKUP_FORMAT, type BackupHead } from '../../../src/manager/backup/header.js';
+import { HELD_MS_MAX, makeBackup } from '../../../src/manager/backup/create.js';
 import { scheduleBackups } from '../../../src/manager/backup/schedule.js';
-import { SealCheck } from '../../../src/manager/backup/seal.js';
+import { SealCheck } from '../../../src/manager/backup/checksum.js';
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import { ChunkReader } from '../../../storage/snapshots.js';
 import { ManualClock } from '../../manual-clock.js';
-import { memoryLogger, until } from './shell-kit.js';
+import { memoryLogger, until } from './process-helpers.js';
 import { tasks, Trio } from './trio.js';
 
 const HEAD: BackupHead = {

@@ -3,10 +3,10 @@ import { generateKeyPairSync, X509Certificate } from 'node:crypto';
 import type { AddressInfo } from 'node:net';
 import t from 'tap';
 import { connect, createServer } from 'node:tls';
-import type { Authority } from '../../../src/cluster/words/access.js';
+import type { Authority } from '../../../src/model/access.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { chainOf } from '../../../src/manager/keys/keyring.js';
-import { certifiedAs } from '../../../src/protocol/certified.js';
+import { certifiedAs } from '../../../src/protocol/certificate-subject.js';
 import { systemRandom } from '../../../src/random.js';
 
 const DAY_MS = 86_400_000;

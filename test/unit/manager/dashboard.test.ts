@@ -3,10 +3,10 @@ import { get } from 'node:http';
 import { gunzipSync } from 'node:zlib';
 import t from 'tap';
 import { createHttpCall } from '../../../src/client/http-call.js';
-import { MAX_LOGINS_PER_TOKEN } from '../../../src/cluster/words/access.js';
+import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
 import { sessionOf } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import { ask, isProblem, serve } from './shell-http-kit.js';
+import { ask, isProblem, serve } from './http-helpers.js';
 import { Trio } from './trio.js';
 
 t.setTimeout(300_000);

@@ -4,9 +4,9 @@
  */
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
-import { dateOf, offSince, timeOf } from '../../../src/cluster/words/dates.js';
+import { dateOf, offSince, timeOf } from '../../../src/model/dates.js';
 import { WallClocks } from '../../../src/manager/leadership/wall-clocks.js';
-import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 import { createMetrics, createWriteHistogram } from '../../../src/manager/metrics.js';
 
 const DAY_MS = 86_400_000;

@@ -11,8 +11,8 @@ import {
   majorityLevel,
   thresholdsOf,
   reserveBytes,
-} from '../../../src/manager/shared/disk-room.js';
-import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
+} from '../../../src/manager/shared/disk-space.js';
+import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 
 const GB = 1e9;
 

@@ -5,8 +5,8 @@ import { QuorateClient } from '../../../src/client/index.js';
 import type { EventLine, EventView } from '../../../src/protocol/events.js';
 import type { Problem } from '../../../src/protocol/errors.js';
 import { ManualClock } from '../../manual-clock.js';
-import { ask, serve } from './shell-http-kit.js';
-import { until } from './shell-kit.js';
+import { ask, serve } from './http-helpers.js';
+import { until } from './process-helpers.js';
 import { tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);

@@ -3,7 +3,7 @@
  */
 import t, { type Test } from 'tap';
 import type { routes } from '../../../src/protocol/routes.js';
-import { type VirtualManager, VirtualCluster } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster } from './helpers.js';
 
 type ReadRoute = {
   [Name in keyof typeof routes]: (typeof routes)[Name]['method'] extends 'GET' ? Name : never;

@@ -5,7 +5,7 @@ import { serverId } from '../../../raft/ids.js';
 import { longestWaitSinceMs } from '../../../src/cluster/state/walk.js';
 import { LeaderCounts } from '../../../src/manager/leadership/leader-counts.js';
 import { ReplicationLag } from '../../../src/manager/replica/lag.js';
-import { VirtualCluster, succeeded } from './logic-kit.js';
+import { VirtualCluster, succeeded } from './helpers.js';
 
 const read = async (histogram: Histogram, part: 'sum' | 'count'): Promise<number> =>
   (await histogram.get()).values.find(({ metricName }) => metricName?.endsWith(part))?.value ?? 0;

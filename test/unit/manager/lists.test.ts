@@ -1,15 +1,15 @@
 /** Filtered task lists match a full scan, in both orders, and skip packs that cannot match. */
 import t from 'tap';
-import type { Task } from '../../../src/cluster/words/model.js';
-import { ANY_TASK, timeOfTask } from '../../../src/cluster/rules/pages.js';
-import { findTask } from '../../../src/cluster/rules/views.js';
+import type { Task } from '../../../src/model/model.js';
+import { ANY_TASK, timeOfTask } from '../../../src/cluster/queries/pages.js';
+import { findTask } from '../../../src/cluster/queries/views.js';
 import {
   type ListSource,
   pageOfTasks,
   type Wanted,
 } from '../../../src/manager/api/handlers/list-tasks.js';
 import type { TaskView } from '../../../src/protocol/schemas.js';
-import { VirtualCluster, succeeded } from './logic-kit.js';
+import { VirtualCluster, succeeded } from './helpers.js';
 
 const MANY = 300;
 

@@ -1,6 +1,6 @@
 /** How the leader decides which nodes are alive: leases, stalls, and the brake on mass loss. */
 import t from 'tap';
-import { type NodeId, nodeId, session } from '../../../src/cluster/words/ids.js';
+import { type NodeId, nodeId, session } from '../../../src/model/ids.js';
 import { Liveness } from '../../../src/manager/leadership/liveness.js';
 
 const names = (lost: readonly { nodeId: NodeId }[]): string[] => lost.map((each) => each.nodeId);

@@ -9,8 +9,8 @@ import type {
   LogPlace,
   LogQuestion,
 } from '../../../src/protocol/log-schemas.js';
-import type { Wire } from '../../../src/protocol/line.js';
-import { type VirtualManager, VirtualCluster, running } from './logic-kit.js';
+import type { Wire } from '../../../src/protocol/worker-messages.js';
+import { type VirtualManager, VirtualCluster, running } from './helpers.js';
 
 /** A fake worker with the output of its attempts, by epoch. `null` marks the end of an attempt. */
 class FakeWorker {

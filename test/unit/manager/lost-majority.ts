@@ -5,12 +5,12 @@
  */
 import { rename } from 'node:fs/promises';
 import type { Test } from 'tap';
-import { Recovery } from '../../../src/manager/founding/recover.js';
+import { Recovery } from '../../../src/manager/bootstrap/recover.js';
 import { openManager } from '../../../src/manager/open.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
-import { until } from './shell-kit.js';
+import { until } from './process-helpers.js';
 import { NO, tasks, Trio } from './trio.js';
 
 const ORDERS = [

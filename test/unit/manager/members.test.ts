@@ -12,9 +12,9 @@ import {
   bookText,
   wasRemoved,
   type ManagerEntry,
-} from '../../../src/manager/members/book.js';
+} from '../../../src/manager/members/address-book.js';
 import { Members } from '../../../src/manager/members/members.js';
-import { compareEras, parseEra } from '../../../src/protocol/era.js';
+import { compareEras, parseEra } from '../../../src/protocol/timeline.js';
 import {
   type ProbedFacts,
   initialBook,

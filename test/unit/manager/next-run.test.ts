@@ -3,7 +3,7 @@
  * one run per instant.
  */
 import t from 'tap';
-import { nextRun } from '../../../src/manager/leadership/next-run.js';
+import { nextRun } from '../../../src/manager/cron/next-run.js';
 
 const HOUR = 3_600_000;
 

@@ -7,17 +7,17 @@ import {
   EndedCounts,
   STEP_MS,
   STEPS,
-} from '../../../src/manager/api/handlers/overview/ended-counts.js';
-import { alike, familiesOf } from '../../../src/manager/api/handlers/overview/families.js';
+} from '../../../src/manager/api/handlers/overview/finished-counts.js';
+import { alike, familiesOf } from '../../../src/manager/api/handlers/overview/error-groups.js';
 import { runsOf } from '../../../src/manager/api/handlers/past-runs.js';
 import { filledPercent, stuckIn } from '../../../src/manager/api/handlers/overview/overview.js';
-import { wantsOf } from '../../../src/manager/api/handlers/overview/wants.js';
+import { wantsOf } from '../../../src/manager/api/handlers/overview/alerts.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
-import { nodeId, type Session, taskId } from '../../../src/cluster/words/ids.js';
-import { taskView } from '../../../src/cluster/rules/views.js';
+import { nodeId, type Session, taskId } from '../../../src/model/ids.js';
+import { taskView } from '../../../src/cluster/queries/views.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, Cluster, item, NOTHING, register, submit } from '../cluster/kit.js';
+import { bareAt, Cluster, item, NOTHING, register, submit } from '../cluster/helpers.js';
 
 const sum = (counts: readonly number[]): number => counts.reduce((all, each) => all + each, 0);
 

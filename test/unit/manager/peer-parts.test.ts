@@ -4,7 +4,7 @@ import t from 'tap';
 import { Connection } from '../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../src/manager/peers/frames.js';
 import { parseEndpoint } from '../../../src/endpoint.js';
-import { frame } from './shell-kit.js';
+import { frame } from './process-helpers.js';
 
 /** The parts of a link between managers: frames, write batching and endpoints. */
 

@@ -5,7 +5,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
 import t from 'tap';
-import { freePort, until } from './shell-kit.js';
+import { freePort, until } from './process-helpers.js';
 import { Trio } from './trio.js';
 
 t.setTimeout(300_000);

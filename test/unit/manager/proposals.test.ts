@@ -1,8 +1,8 @@
 /** Queued proposals and reads: batching, limits, and their outcomes when leadership is lost. */
 import t from 'tap';
 import { logIndex, term } from '../../../raft/ids.js';
-import type { Block, Command, Outcome } from '../../../src/cluster/words/command.js';
-import { revision } from '../../../src/cluster/words/ids.js';
+import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import { revision } from '../../../src/model/ids.js';
 import { type Placed, Proposals } from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
 import { track, tick } from './promises.js';

@@ -4,7 +4,7 @@
  */
 import t from 'tap';
 import { Readiness } from '../../../src/manager/replica/readiness.js';
-import { VirtualCluster, type VirtualManager } from './logic-kit.js';
+import { VirtualCluster, type VirtualManager } from './helpers.js';
 
 async function open(witnesses: number[] = []) {
   const writeMs = new Map<number, number>();

@@ -8,11 +8,11 @@ import { join } from 'node:path';
 import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
 import { systemRandom } from '../../../src/random.js';
-import { Recovery } from '../../../src/manager/founding/recover.js';
-import { bookOf } from '../../../src/manager/members/book.js';
+import { Recovery } from '../../../src/manager/bootstrap/recover.js';
+import { bookOf } from '../../../src/manager/members/address-book.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { Storage } from '../../../storage/storage.js';
-import { founded } from '../../founded.js';
+import { founded } from '../../bootstrapped.js';
 
 t.test('recover begins a new era, in which the survivor is the only voter', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'quorate-recover-'));

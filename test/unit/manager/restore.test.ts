@@ -16,17 +16,17 @@ import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup
 import {
   keepFirstRecoveryKey,
   makeFirstToken,
-} from '../../../src/manager/founding/initial-access.js';
-import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
-import { authoritiesOf, restore } from '../../../src/manager/founding/restore.js';
+} from '../../../src/manager/bootstrap/initial-access.js';
+import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
+import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
+import { authoritiesOf, restore } from '../../../src/manager/bootstrap/restore.js';
 import { makeRecoveryKey, sealFor, unseal } from '../../../src/manager/keys/recovery-key.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import { Worker } from '../../../src/worker/worker.js';
-import { freePort, until } from './shell-kit.js';
+import { freePort, until } from './process-helpers.js';
 
 t.setTimeout(300_000);
 

@@ -1,12 +1,12 @@
 /** Schedules on managers in virtual time. */
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
-import { nextRun } from '../../../src/manager/leadership/next-run.js';
-import { duesByHour } from '../../../src/manager/leadership/calendar.js';
+import { nextRun } from '../../../src/manager/cron/next-run.js';
+import { duesByHour } from '../../../src/manager/cron/calendar.js';
 import { DueSchedules } from '../../../src/manager/leadership/controllers/schedules.js';
-import { duesOf, nextDue } from '../../../src/manager/leadership/timetable.js';
+import { duesOf, nextDue } from '../../../src/manager/cron/trigger.js';
 import type { ScheduleBody, ScheduleView } from '../../../src/protocol/schedule-schemas.js';
-import { VirtualCluster, type VirtualClusterOptions } from './logic-kit.js';
+import { VirtualCluster, type VirtualClusterOptions } from './helpers.js';
 
 t.setTimeout(300_000);
 

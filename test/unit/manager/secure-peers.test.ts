@@ -3,13 +3,13 @@ import { generateKeyPairSync } from 'node:crypto';
 import t, { type Test } from 'tap';
 import { logIndex, serverId, term } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import type { Authority } from '../../../src/cluster/words/access.js';
+import type { Authority } from '../../../src/model/access.js';
 import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
 import { systemRandom } from '../../../src/random.js';
-import { directoryOf, founded } from '../../founded.js';
-import { freePort, memoryLogger, until } from './shell-kit.js';
+import { directoryOf, founded } from '../../bootstrapped.js';
+import { freePort, memoryLogger, until } from './process-helpers.js';
 import { tcpWorld } from './tcp-world.js';
 import { transportContract } from './transport-contract.js';
 

@@ -13,8 +13,8 @@ import type { IncomingChunks, Transport } from '../../../src/manager/peers/trans
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
 import { ManualClock } from '../../manual-clock.js';
-import { directoryOf, founded } from '../../founded.js';
-import { batch, hard, meta, OPTIONS, put, run, state } from '../storage/kit.js';
+import { directoryOf, founded } from '../../bootstrapped.js';
+import { batch, hard, meta, OPTIONS, put, run, state } from '../storage/helpers.js';
 
 t.setTimeout(120_000);
 

@@ -1,7 +1,7 @@
 /** The size limit of the state in a cluster on virtual time. */
 import t from 'tap';
 import { ParseBudget } from '../../../src/manager/api/http/parse-budget.js';
-import { VirtualCluster } from './logic-kit.js';
+import { VirtualCluster } from './helpers.js';
 
 const MEBI = 1 << 20;
 const runOf = (bytes: number) =>

@@ -2,12 +2,12 @@
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import t, { type Test } from 'tap';
-import type { Gate } from '../../../src/manager/api/access/gate.js';
+import type { Gate } from '../../../src/manager/api/access/authorizer.js';
 import { ANYBODY } from '../../../src/manager/api/access/roles.js';
 import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
 import { QuorateError } from '../../../src/protocol/errors.js';
-import { until } from './shell-kit.js';
-import { serve } from './shell-http-kit.js';
+import { until } from './process-helpers.js';
+import { serve } from './http-helpers.js';
 
 /** A server that accepts any token, and a function that connects to it. */
 async function closed(t: Test, connectionsMax: number) {

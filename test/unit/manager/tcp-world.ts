@@ -4,8 +4,8 @@ import { silentLogger } from '../../../src/logger.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
 import { type Start, startAfter } from '../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
-import { directoryOf, founded } from '../../founded.js';
-import { freePort, until } from './shell-kit.js';
+import { directoryOf, founded } from '../../bootstrapped.js';
+import { freePort, until } from './process-helpers.js';
 import type { TransportWorld } from './transport-contract.js';
 
 /** Real sockets on loopback, with TLS if `keysOf` returns keys. */

@@ -3,18 +3,18 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 import { tmpdir } from 'node:os';
 import { QuorateClient } from '../../../src/client/index.js';
-import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
-import { intentToJoin } from '../../../src/manager/founding/join-intent.js';
-import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
+import { makeFirstToken } from '../../../src/manager/bootstrap/initial-access.js';
+import { intentToJoin } from '../../../src/manager/bootstrap/join-intent.js';
+import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
+import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { silentLogger } from '../../../src/logger.js';
-import type { CallPort } from '../../../src/protocol/call.js';
+import type { CallPort } from '../../../src/protocol/transport.js';
 import { systemRandom as random } from '../../../src/random.js';
 import { systemClock } from '../../../src/clock.js';
-import { freePort, until } from './shell-kit.js';
+import { freePort, until } from './process-helpers.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
 
 /**

@@ -7,17 +7,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { connect } from 'node:tls';
 import t, { type Test } from 'tap';
-import { Doorway } from '../../../src/cli/watch/doorway.js';
+import { Doorway } from '../../../src/cli/lib/dashboard-proxy.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
 import { QuorateClient } from '../../../src/client/index.js';
 import { CLUSTER_NAME, isManager } from '../../../src/client/trust.js';
 import { type Clock, systemClock } from '../../../src/clock.js';
-import type { Authority } from '../../../src/cluster/words/access.js';
-import { nodeId } from '../../../src/cluster/words/ids.js';
+import type { Authority } from '../../../src/model/access.js';
+import { nodeId } from '../../../src/model/ids.js';
 import { silentLogger } from '../../../src/logger.js';
-import { makeFirstToken } from '../../../src/manager/founding/initial-access.js';
-import { makeFirstAuthority } from '../../../src/manager/founding/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/founding/prepare.js';
+import { makeFirstToken } from '../../../src/manager/bootstrap/initial-access.js';
+import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
+import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
 import {
   certify,
   keyFingerprint,
@@ -27,14 +27,14 @@ import {
 import { writeKeyring, readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { type OpenOptions, openManager } from '../../../src/manager/open.js';
-import type { Calls, CallResult, Unreachable } from '../../../src/protocol/call.js';
-import type { CertifiedAs } from '../../../src/protocol/certified.js';
+import type { Calls, CallResult, Unreachable } from '../../../src/protocol/transport.js';
+import type { CertifiedAs } from '../../../src/protocol/certificate-subject.js';
 import type { CallInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom } from '../../../src/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
-import { ask } from './shell-http-kit.js';
-import { freePort, memoryLogger, until } from './shell-kit.js';
+import { ask } from './http-helpers.js';
+import { freePort, memoryLogger, until } from './process-helpers.js';
 import { NO } from './trio.js';
 
 t.setTimeout(300_000);

@@ -9,7 +9,7 @@ import {
   term,
 } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import { session } from '../../../src/cluster/words/ids.js';
+import { session } from '../../../src/model/ids.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import type {
   Briefing,

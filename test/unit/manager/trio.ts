@@ -7,11 +7,11 @@ import { type Logger, silentLogger } from '../../../src/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
-import type { CallPort, CallResult } from '../../../src/protocol/call.js';
+import type { CallPort, CallResult } from '../../../src/protocol/transport.js';
 import type { AnswerOf, CallInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
-import { freePort, until } from './shell-kit.js';
+import { freePort, until } from './process-helpers.js';
 
 export const tasks = (tag: string, count: number, input = ''): TaskRequest[] =>
   Array.from({ length: count }, (_, at) => ({

@@ -3,7 +3,7 @@
  */
 import t from 'tap';
 import type { ManagerConfig } from '../../../src/manager/shared/config.js';
-import { type VirtualManager, VirtualCluster, succeeded } from './logic-kit.js';
+import { type VirtualManager, VirtualCluster, succeeded } from './helpers.js';
 
 const WITNESS = { managers: 3, witnesses: [3] };
 

@@ -10,7 +10,7 @@ import {
   type RaftOptions,
 } from '../../../raft/index.js';
 import { numbersOf } from '../../model/core.js';
-import { change, ids, of, target } from './membership-kit.js';
+import { change, ids, of, target } from './membership-helpers.js';
 import { entry, OPTIONS, text } from './network.js';
 import { initOf, Solo } from './solo.js';
 

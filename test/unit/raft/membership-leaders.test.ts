@@ -9,7 +9,7 @@ import {
   of,
   T,
   withLearner,
-} from './membership-kit.js';
+} from './membership-helpers.js';
 import { ix, Network, sid, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 

@@ -18,7 +18,7 @@ import {
   of,
   T,
   withLearner,
-} from './membership-kit.js';
+} from './membership-helpers.js';
 import { entry, ix, Network, OPTIONS, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 

@@ -10,7 +10,7 @@ import {
   T,
   voteOf,
   withLearner,
-} from './membership-kit.js';
+} from './membership-helpers.js';
 import { Network, OPTIONS, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
 

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { isVoter, members, UNKNOWN_CLUSTER } from '../../../raft/index.js';
-import { appendEntries, configurationEntry, ids, joint, of, T } from './membership-kit.js';
+import { appendEntries, configurationEntry, ids, joint, of, T } from './membership-helpers.js';
 import { Network, Prng, sid, voters } from './network.js';
 import { Solo } from './solo.js';
 

@@ -1,5 +1,5 @@
 import t from 'tap';
-import { appendEntries, configurationEntry, of, T } from './membership-kit.js';
+import { appendEntries, configurationEntry, of, T } from './membership-helpers.js';
 import { entry, ix, Network, tm } from './network.js';
 import { Solo } from './solo.js';
 

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { type Configuration, targetFault } from '../../../raft/index.js';
-import { appendEntries, ids, of, T } from './membership-kit.js';
+import { appendEntries, ids, of, T } from './membership-helpers.js';
 import { entry, ix, Network, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
 

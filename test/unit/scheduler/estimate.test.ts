@@ -5,8 +5,8 @@
 import t from 'tap';
 import { waitsSinceMs } from '../../../src/cluster/state/queue.js';
 import { Heap } from '../../../src/cluster/state/heap.js';
-import { nodeId, taskId } from '../../../src/cluster/words/ids.js';
-import type { Resources } from '../../../src/cluster/words/model.js';
+import { nodeId, taskId } from '../../../src/model/ids.js';
+import type { Resources } from '../../../src/model/model.js';
 import type { TaskEntry } from '../../../src/cluster/state/state.js';
 import {
   STARTS_MIN,
@@ -17,7 +17,7 @@ import {
   startText,
 } from '../../../src/scheduler/estimate.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { bareAt, item, register, submit } from '../cluster/kit.js';
+import { bareAt, item, register, submit } from '../cluster/helpers.js';
 
 const MINUTE = 60_000;
 const HOUR = 60 * MINUTE;

@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/rules/apply.js';
-import type { Command, Outcome } from '../../../src/cluster/words/command.js';
-import { nodeId, revision, session } from '../../../src/cluster/words/ids.js';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import type { Command, Outcome } from '../../../src/model/command.js';
+import { nodeId, revision, session } from '../../../src/model/ids.js';
 import { checkInvariants } from '../../invariants.js';
 import {
   type ClusterState,
@@ -15,7 +15,7 @@ import {
 import { InFlight } from '../../../src/scheduler/in-flight.js';
 import { newTasksOf } from '../../../src/scheduler/new-tasks.js';
 import { plan } from '../../../src/scheduler/plan.js';
-import { item, register, submit } from '../cluster/kit.js';
+import { item, register, submit } from '../cluster/helpers.js';
 
 const ENDS = ['succeeded', 'failed', 'timedOut', 'cancelled', 'returned'] as const;
 

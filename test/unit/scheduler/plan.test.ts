@@ -4,8 +4,8 @@ import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import fc from 'fast-check';
 import t from 'tap';
-import { applyBlock } from '../../../src/cluster/rules/apply.js';
-import type { Command } from '../../../src/cluster/words/command.js';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import type { Command } from '../../../src/model/command.js';
 import { checkInvariants } from '../../invariants.js';
 import type { Needs } from '../../../src/cluster/state/entries.js';
 import {
@@ -15,21 +15,21 @@ import {
   mayRun,
   addUsage,
 } from '../../../src/cluster/state/fit.js';
-import { nodeId, revision, session, taskId } from '../../../src/cluster/words/ids.js';
+import { nodeId, revision, session, taskId } from '../../../src/model/ids.js';
 import {
   type Constraint,
   type DeviceCounts,
   NO_DEVICES,
   NO_SECRETS,
   type Resources,
-} from '../../../src/cluster/words/model.js';
+} from '../../../src/model/model.js';
 import { type ClusterState, newState, type TaskEntry } from '../../../src/cluster/state/state.js';
 import { explain } from '../../../src/scheduler/explain.js';
 import { whyNot } from '../../../src/scheduler/filters.js';
 import { hasPlaceable, type Pair, plan } from '../../../src/scheduler/plan.js';
-import { nodeView } from '../../../src/cluster/rules/views.js';
+import { nodeView } from '../../../src/cluster/queries/views.js';
 import { nextDueMs } from '../../../src/scheduler/timers.js';
-import { Cluster, register, submit } from '../cluster/kit.js';
+import { Cluster, register, submit } from '../cluster/helpers.js';
 
 const into = (c: Cluster, pairsMax = 1000) =>
   plan(c.state, pairsMax).map((pair) => `${pair.taskId}:${pair.nodeId}`);

@@ -5,16 +5,20 @@ import { createServer } from 'node:http';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import t from 'tap';
-import type { ContainerRun } from '../../../src/cluster/words/model.js';
+import type { ContainerRun } from '../../../src/model/model.js';
 import type { Logger } from '../../../src/logger.js';
 import { imageNameFlaw } from '../../../src/protocol/image-name.js';
-import { Engine, engineSocket } from '../../../src/worker/containers/engine.js';
-import { ContainerExecutor } from '../../../src/worker/containers/executor.js';
-import { LogFrames } from '../../../src/worker/containers/log-frames.js';
-import { credentialsFor } from '../../../src/worker/containers/registry-login.js';
-import { ANYTHING, type ContainerRules, permitted } from '../../../src/worker/containers/rules.js';
+import { Engine, engineSocket } from '../../../src/worker/executors/docker/client.js';
+import { ContainerExecutor } from '../../../src/worker/executors/docker/executor.js';
+import { LogFrames } from '../../../src/worker/executors/docker/log-frames.js';
+import { credentialsFor } from '../../../src/worker/executors/docker/registry-login.js';
+import {
+  ANYTHING,
+  type ContainerRules,
+  permitted,
+} from '../../../src/worker/executors/docker/policy.js';
 import { ManualClock } from '../../manual-clock.js';
-import { until } from '../manager/shell-kit.js';
+import { until } from '../manager/process-helpers.js';
 
 t.test('image names are parsed as registries expect', async (t) => {
   const digest = `sha256:${'ab'.repeat(32)}`;

@@ -6,7 +6,7 @@ import { systemClock } from '../../../src/clock.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { SimDisk } from '../../sim/disk.js';
 import { type Home, storageContract } from './contract.js';
-import { OPTIONS, seeded } from './kit.js';
+import { OPTIONS, seeded } from './helpers.js';
 
 // tap's default of 30 s per file is too short for a busy machine.
 t.setTimeout(120_000);

@@ -17,7 +17,7 @@ import {
   show,
   state,
   text,
-} from './kit.js';
+} from './helpers.js';
 
 /** One data directory: opened, closed and opened again within a test. */
 export interface Home {

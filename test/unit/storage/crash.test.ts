@@ -17,7 +17,7 @@ import {
   seeded,
   show,
   state,
-} from './kit.js';
+} from './helpers.js';
 import { draw, Model, picture } from './model.js';
 
 // tap's default of 30 s per file is too short for a busy machine.

@@ -31,7 +31,7 @@ import {
   run,
   seeded,
   show,
-} from './kit.js';
+} from './helpers.js';
 import { flip, flipOnce, footerMeaning, makeSpecimen, readEverything } from './rot.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
@@ -424,7 +424,7 @@ t.test(
     const script = `
     import { closeSync, openSync, rmSync, writeSync } from 'node:fs';
     import { openLevelStorage } from ${JSON.stringify(new URL('../../../storage/level-storage.js', import.meta.url).href)};
-    import { batch, entry, hard, OPTIONS, readAll } from ${JSON.stringify(new URL('kit.js', import.meta.url).href)};
+    import { batch, entry, hard, OPTIONS, readAll } from ${JSON.stringify(new URL('helpers.js', import.meta.url).href)};
     const open = () => openLevelStorage({ ...OPTIONS, directory: ${JSON.stringify(join(path, 'disk', 'd'))} });
     const filler = ${JSON.stringify(join(path, 'disk', 'filler'))};
     let storage = await open();

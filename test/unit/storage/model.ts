@@ -1,7 +1,7 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { Random } from '../../../src/random.js';
 import type { Batch, Storage } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, order, put, readAll, show, state } from './kit.js';
+import { batch, entry, hard, meta, order, put, readAll, show, state } from './helpers.js';
 
 /** The contents of a storage as plain data, for comparison before and after crashes. */
 export interface Picture {

@@ -14,7 +14,7 @@ import { deepStrictEqual } from 'node:assert';
 import type { Random } from '../../../src/random.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { type Storage, StorageError } from '../../../storage/storage.js';
-import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './kit.js';
+import { batch, entry, hard, meta, OPTIONS, put, readAll, show, state, text } from './helpers.js';
 
 /**
  * A closed data directory with every kind of LevelDB content: several tables, old versions,

@@ -5,7 +5,7 @@ import t, { type Test } from 'tap';
 import { serverId } from '../../../raft/ids.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { writeBufferBytes } from '../../../storage/write-buffer.js';
-import { batch, entry, OPTIONS } from './kit.js';
+import { batch, entry, OPTIONS } from './helpers.js';
 
 t.setTimeout(120_000);
 

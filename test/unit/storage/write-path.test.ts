@@ -10,7 +10,7 @@ import { planWrite } from '../../../storage/plan.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { PositionFile } from '../../../storage/position-file.js';
 import { Sealer, seal, unseal, unsealEntry } from '../../../storage/record.js';
-import { batch, entry, hard, meta, OPTIONS, run } from './kit.js';
+import { batch, entry, hard, meta, OPTIONS, run } from './helpers.js';
 
 const noRecord = (): never => {
   throw new Error('no old record is needed');

@@ -1,7 +1,7 @@
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import { createExecExecutor } from '../../../src/worker/executors/exec.js';
-import type { Containment } from '../../../src/worker/executors/host.js';
+import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
+import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 /**

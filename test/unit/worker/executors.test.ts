@@ -4,11 +4,14 @@ import t, { type Test } from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { type Logger, silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import { createExecExecutor } from '../../../src/worker/executors/exec.js';
+import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { ExecutorHooks } from '../../../src/worker/executors/executor.js';
-import type { HandlerContext, Handlers } from '../../../src/protocol/jobs.js';
-import { createHandlerExecutor, StoppedError } from '../../../src/worker/executors/handler.js';
-import { responsible } from '../../../src/worker/executors/responsible.js';
+import type { HandlerContext, Handlers } from '../../../src/protocol/handlers.js';
+import {
+  createHandlerExecutor,
+  StoppedError,
+} from '../../../src/worker/executors/handler/handler.js';
+import { responsible } from '../../../src/worker/executors/handler/code-owner.js';
 import {
   AttemptOutput,
   CHANGES_MAX,

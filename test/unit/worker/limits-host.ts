@@ -6,10 +6,10 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import { createExecExecutor } from '../../../src/worker/executors/exec.js';
-import { RUN_OPTIONS } from '../../../src/cluster/words/model.js';
+import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { Limits } from '../../../src/worker/executors/limits.js';
+import { Limits } from '../../../src/worker/executors/exec/limits.js';
 
 const [memory, cpu] = process.argv
   .slice(2)

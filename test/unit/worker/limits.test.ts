@@ -13,11 +13,11 @@ import { pathToFileURL } from 'node:url';
 import t from 'tap';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
-import { limitAt, ownPlace, placeOf } from '../../../src/worker/control-groups.js';
-import { createExecExecutor } from '../../../src/worker/executors/exec.js';
-import { RUN_OPTIONS } from '../../../src/cluster/words/model.js';
+import { limitAt, ownPlace, placeOf } from '../../../src/worker/resources/cgroups.js';
+import { createExecExecutor } from '../../../src/worker/executors/exec/exec.js';
+import { RUN_OPTIONS } from '../../../src/model/model.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
-import { Limits } from '../../../src/worker/executors/limits.js';
+import { Limits } from '../../../src/worker/executors/exec/limits.js';
 import { packageRoot } from '../../package-root.js';
 import { waitUntil, folder, isRunning } from './programs.js';
 
@@ -229,7 +229,7 @@ t.test('real control groups limit programs to the resources that they requested'
     service.memory,
     service.cpu,
   ];
-  const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/control-groups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
+  const ask = `import { ownLimits } from '${pathToFileURL(join(packageRoot(), 'dist/src/worker/resources/cgroups.js')).href}'; console.log(JSON.stringify(ownLimits()))`;
   t.same(
     JSON.parse(execFileSync('/bin/sh', [...inside, process.execPath, ask], { encoding: 'utf8' })),
     { cpuMillis: 500, memoryMiB: 768 },

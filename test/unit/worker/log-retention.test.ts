@@ -1,6 +1,6 @@
 import t from 'tap';
 import { silentLogger } from '../../../src/logger.js';
-import { Shelf } from '../../../src/worker/logs/shelf.js';
+import { Shelf } from '../../../src/worker/task/log-store.js';
 import { ManualClock } from '../../manual-clock.js';
 
 t.test('a log is kept for its retention time, even if the wall clock jumps', async (t) => {

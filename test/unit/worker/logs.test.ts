@@ -1,14 +1,14 @@
 /** The output of attempts: in memory, on disk, and when it is read. */
 import { readdirSync } from 'node:fs';
 import t from 'tap';
-import { piecesOf } from '../../../src/client/written.js';
+import { piecesOf } from '../../../src/client/output.js';
 import type { LogAnswer } from '../../../src/protocol/log-schemas.js';
 import { silentLogger } from '../../../src/logger.js';
 import { AttemptOutput, OUTPUT_BYTES } from '../../../src/worker/executors/output.js';
-import { Logs } from '../../../src/worker/logs/logs.js';
+import { Logs } from '../../../src/worker/task/logs.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { folder } from './programs.js';
-import { assignment } from './worker-kit.js';
+import { assignment } from './helpers.js';
 
 const HOUR = 3_600_000;
 

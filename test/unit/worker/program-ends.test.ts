@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import t, { type Test } from 'tap';
-import type { Containment } from '../../../src/worker/executors/host.js';
+import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
 import { waitUntil, folder, launcher, processes, uniqueSleep, written } from './programs.js';
 
 /**

@@ -2,13 +2,13 @@ import { existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Test } from 'tap';
-import type { ProgramOptions } from '../../../src/cluster/words/model.js';
+import type { ProgramOptions } from '../../../src/model/model.js';
 import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
-import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec.js';
+import { createExecExecutor, type ExecExecutor } from '../../../src/worker/executors/exec/exec.js';
 import type { RunningAttempt } from '../../../src/worker/executors/executor.js';
-import type { Containment } from '../../../src/worker/executors/host.js';
+import type { Containment } from '../../../src/worker/executors/exec/launcher.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 /** Helpers for tests that run real programs. */

@@ -1,9 +1,9 @@
 import t from 'tap';
 import { ending } from '../../../src/worker/executors/executor.js';
-import { EndedEpochs, isOlder, reconcile } from '../../../src/worker/reconcile.js';
-import { Outbox } from '../../../src/worker/reports.js';
+import { EndedEpochs, isOlder, reconcile } from '../../../src/worker/task/reconcile.js';
+import { Outbox } from '../../../src/worker/task/reports.js';
 import { settle } from '../../manual-clock.js';
-import { assignment } from './worker-kit.js';
+import { assignment } from './helpers.js';
 
 t.test(
   'reconcile: compares assignments with running attempts, and returns what to start and stop',

@@ -4,9 +4,9 @@ import { systemClock } from '../../../src/clock.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { Assignment } from '../../../src/protocol/worker-schemas.js';
 import type { AttemptEnding, RunningAttempt } from '../../../src/worker/index.js';
-import { createHandlerThreads } from '../../../src/worker/executors/threads.js';
+import { createHandlerThreads } from '../../../src/worker/executors/handler/threads.js';
 import { Worker } from '../../../src/worker/worker.js';
-import { assignment, handler } from './worker-kit.js';
+import { assignment, handler } from './helpers.js';
 import { AttemptOutput } from '../../../src/worker/executors/output.js';
 
 const MODULE = new URL('./thread-handlers.js', import.meta.url);
@@ -128,7 +128,7 @@ t.test('an invalid module and invalid options are refused', async (t) => {
     /could not be loaded: .*nowhere/,
   );
   await t.rejects(
-    open(t, 1, new URL('./worker-kit.js', import.meta.url)).executor.handlers,
+    open(t, 1, new URL('./helpers.js', import.meta.url)).executor.handlers,
     /not defineHandlers/,
   );
   const managers = ['http://127.0.0.1:1'];

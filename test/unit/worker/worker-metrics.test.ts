@@ -4,7 +4,7 @@ import type { AddressInfo } from 'node:net';
 import t from 'tap';
 import { settle } from '../../manual-clock.js';
 import { faultsOf, missingIn, promtool } from '../metrics/rules.js';
-import { handler, setUp } from './worker-kit.js';
+import { handler, setUp } from './helpers.js';
 
 const listenMetrics = { host: '127.0.0.1', port: 0 };
 

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { settle } from '../../manual-clock.js';
-import { handler, setUp, started } from './worker-kit.js';
+import { handler, setUp, started } from './helpers.js';
 
 t.test(
   'stop: accepts no new tasks, ends running attempts within the grace period, reports them, and closes',

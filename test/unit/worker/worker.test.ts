@@ -4,7 +4,7 @@ import type { AttemptEnding, Executor } from '../../../src/worker/index.js';
 import { problem } from '../../../src/protocol/errors.js';
 import { refusal } from '../client/fake-cluster.js';
 import { settle } from '../../manual-clock.js';
-import { assignment, handler, setUp, started } from './worker-kit.js';
+import { assignment, handler, setUp, started } from './helpers.js';
 
 t.test(
   'a worker registers with the leader, runs its assignments, and reports in batches',

@@ -1,8 +1,8 @@
-import type { WorkerCredential } from '../../../cluster/words/access.js';
-import type { ClaimRejection } from '../../../cluster/rules/node-owners.js';
+import type { WorkerCredential } from '../../../model/access.js';
+import type { ClaimRejection } from '../../../cluster/commands/node-owners.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { certificateRevoked } from './certified.js';
+import { certificateRevoked } from './client-certificate.js';
 import type { Caller } from './roles.js';
 
 /**

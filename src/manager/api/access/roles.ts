@@ -1,5 +1,5 @@
-import type { TaskView } from '../../../cluster/rules/views.js';
-import { HIDDEN, type Role } from '../../../cluster/words/access.js';
+import type { TaskView } from '../../../cluster/queries/views.js';
+import { HIDDEN, type Role } from '../../../model/access.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Need } from '../../../protocol/routes.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';

@@ -1,7 +1,7 @@
-import { dateOf } from '../../../cluster/words/dates.js';
-import type { Schedule } from '../../../cluster/words/schedule.js';
-import { duesByHour, HOUR_MS } from '../../leadership/calendar.js';
-import { TimetableError } from '../../leadership/next-run.js';
+import { dateOf } from '../../../model/dates.js';
+import type { Schedule } from '../../../model/schedule.js';
+import { duesByHour, HOUR_MS } from '../../cron/calendar.js';
+import { TimetableError } from '../../cron/next-run.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent } from './reads.js';

@@ -1,13 +1,13 @@
 import { isWitness } from '../../../../raft/membership.js';
 import type { Status } from '../../../../raft/raft-types.js';
-import { raise } from '../../../cluster/rules/versions.js';
+import { raise } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Command } from '../../../cluster/words/command.js';
-import { dateOf } from '../../../cluster/words/dates.js';
+import type { Command } from '../../../model/command.js';
+import { dateOf } from '../../../model/dates.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
 import type { ClusterVersionView, ClusterView, SettingsView } from '../../../protocol/schemas.js';
-import { hasJoined } from '../../members/book.js';
+import { hasJoined } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import type { CallContext, Handlers } from '../api.js';
 import { forward } from './forward.js';
@@ -16,7 +16,7 @@ import { proposeOne, unexpected } from './outcomes.js';
 import { pausesOf } from './pauses.js';
 import { clusterMarkOf, leadershipOf } from './reads.js';
 import { stateBytes } from '../../../cluster/state/usage.js';
-import { stateLimitOf } from '../../../cluster/words/settings.js';
+import { stateLimitOf } from '../../../model/settings.js';
 import { heapCapacityFor } from '../../leadership/controllers/state-limit.js';
 
 /**

@@ -1,4 +1,4 @@
-import { compareEras, eraText, parseEra } from '../../../protocol/era.js';
+import { compareEras, eraText, parseEra } from '../../../protocol/timeline.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 

@@ -1,14 +1,14 @@
-import { type ChangeFilter, ChangeTail, positionSince } from '../../../cluster/rules/record.js';
-import { type Change, isBefore, type ChangePosition } from '../../../cluster/words/change.js';
-import { timeOf } from '../../../cluster/words/dates.js';
+import { type ChangeFilter, ChangeTail, positionSince } from '../../../cluster/queries/events.js';
+import { type Change, isBefore, type ChangePosition } from '../../../model/event.js';
+import { timeOf } from '../../../model/dates.js';
 import type { EventLine, EventsEnd, EventView } from '../../../protocol/events.js';
 import { CompactedError, QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
-import { stoppingError } from '../../replica/refusals.js';
+import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { changeView, filterOf, mayRead, placeText, positionOf } from './changes.js';
+import { changeView, filterOf, mayRead, placeText, positionOf } from './audit.js';
 import { cursorAt, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 

@@ -1,7 +1,7 @@
 import { QuorateError } from '../../../protocol/errors.js';
 import type { AnswerOf, CallInput } from '../../../protocol/http.js';
 import { type AnsweringRoute, routes } from '../../../protocol/routes.js';
-import { stoppingError } from '../../replica/refusals.js';
+import { stoppingError } from '../../replica/errors.js';
 import type { CallContext } from '../api.js';
 import type { HandlersOptions } from './options.js';
 

@@ -7,11 +7,11 @@ import {
   packFirst,
   packKey,
   tasksInPack,
-} from '../../../cluster/format/records.js';
+} from '../../../cluster/codec/records.js';
 import { findFinished, headerOf, isNewest, packAt } from '../../../cluster/state/finished.js';
-import type { PackHead } from '../../../cluster/state/pack-head.js';
-import type { TaskId } from '../../../cluster/words/ids.js';
-import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../cluster/words/model.js';
+import type { PackHead } from '../../../cluster/state/pack-header.js';
+import type { TaskId } from '../../../model/ids.js';
+import { ALIVE_PACK_TASKS, FINISHED, type Task } from '../../../model/model.js';
 import {
   marksOf,
   matches,
@@ -19,10 +19,10 @@ import {
   pageOfKnown,
   type TaskFilter,
   timeOfTask,
-} from '../../../cluster/rules/pages.js';
-import type { ClusterTime } from '../../../cluster/words/time.js';
+} from '../../../cluster/queries/pages.js';
+import type { ClusterTime } from '../../../model/time.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import { type TaskView, taskView } from '../../../cluster/rules/views.js';
+import { type TaskView, taskView } from '../../../cluster/queries/views.js';
 import type { Clock } from '../../../clock.js';
 import { JSON_DEPTH_MAX } from '../../../protocol/schemas.js';
 import type { Replica } from '../../replica/replica.js';

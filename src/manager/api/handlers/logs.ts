@@ -1,18 +1,13 @@
-import { bytesOf, type Written, writtenBehind } from '../../../client/written.js';
-import { findTask } from '../../../cluster/rules/views.js';
-import { taskId } from '../../../cluster/words/ids.js';
-import {
-  type Attempt,
-  type AttemptResult,
-  FINISHED,
-  type Task,
-} from '../../../cluster/words/model.js';
+import { bytesOf, type Written, writtenBehind } from '../../../client/output.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import { taskId } from '../../../model/ids.js';
+import { type Attempt, type AttemptResult, FINISHED, type Task } from '../../../model/model.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { LogAnswer, LogPage, LogPlace } from '../../../protocol/log-schemas.js';
-import { hasJoined } from '../../members/book.js';
-import { stoppingError } from '../../replica/refusals.js';
+import { hasJoined } from '../../members/address-book.js';
+import { stoppingError } from '../../replica/errors.js';
 import type { CallContext, Handlers } from '../api.js';
-import type { Unanswered } from '../lines/questions.js';
+import type { Unanswered } from '../workers/requests.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, taskOf } from './reads.js';
 

@@ -1,4 +1,4 @@
-import type { ManagerVerb } from '../../../cluster/words/change-types.js';
+import type { ManagerVerb } from '../../../model/event-types.js';
 import type { Status } from '../../../../raft/raft-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
@@ -8,8 +8,8 @@ import {
   entryNamed,
   hasJoined,
   type ManagerEntry,
-} from '../../members/book.js';
-import { eraText } from '../../../protocol/era.js';
+} from '../../members/address-book.js';
+import { eraText } from '../../../protocol/timeline.js';
 import {
   join,
   refusalToStop,

@@ -1,7 +1,7 @@
-import { isId, nodeId as toNodeId } from '../../../cluster/words/ids.js';
+import { isId, nodeId as toNodeId } from '../../../model/ids.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
-import { nodeWithDates } from '../../../cluster/rules/dates.js';
-import { nodeView } from '../../../cluster/rules/views.js';
+import { nodeWithDates } from '../../../cluster/queries/dates.js';
+import { nodeView } from '../../../cluster/queries/views.js';
 import type { NodeView } from '../../../protocol/schemas.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
@@ -9,7 +9,7 @@ import { cursorAt, madeUp, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
 import { nameOf, proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, nodeOf, PAGE_DEFAULT } from './reads.js';
-import { nodeNotFound } from './refusals.js';
+import { nodeNotFound } from './errors.js';
 
 type NodeHandlers = Pick<
   Handlers,

@@ -1,9 +1,9 @@
 import type { Clock } from '../../../clock.js';
 import type { Logger } from '../../../logger.js';
-import type { CallPort } from '../../../protocol/call.js';
+import type { CallPort } from '../../../protocol/transport.js';
 import type { Random } from '../../../random.js';
 import type { Keyring } from '../../keys/keyring.js';
-import type { Questions } from '../lines/questions.js';
+import type { Questions } from '../workers/requests.js';
 import type { Replica } from '../../replica/replica.js';
 import type { ManagerConfig } from '../../shared/config.js';
 

@@ -1,5 +1,5 @@
-import { ANYBODY_NAME } from '../../../cluster/words/change.js';
-import type { Command, Outcome } from '../../../cluster/words/command.js';
+import { ANYBODY_NAME } from '../../../model/event.js';
+import type { Command, Outcome } from '../../../model/command.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import type { Caller } from '../access/roles.js';

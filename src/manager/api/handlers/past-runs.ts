@@ -1,9 +1,9 @@
-import { finishedKey, tasksInPack } from '../../../cluster/format/records.js';
+import { finishedKey, tasksInPack } from '../../../cluster/codec/records.js';
 import type { Requirement } from '../../../cluster/state/entries.js';
 import { dueAtMs } from '../../../cluster/state/queue.js';
-import { handlerMark, holdsMark, type PackHead } from '../../../cluster/state/pack-head.js';
+import { handlerMark, holdsMark, type PackHead } from '../../../cluster/state/pack-header.js';
 import type { ClusterState, FinishedLookup } from '../../../cluster/state/state.js';
-import type { Task } from '../../../cluster/words/model.js';
+import type { Task } from '../../../model/model.js';
 import { STARTS_MIN, similarityKey, type Run, type Runs } from '../../../scheduler/estimate.js';
 
 /**

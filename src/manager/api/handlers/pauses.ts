@@ -1,4 +1,4 @@
-import { dateOf } from '../../../cluster/words/dates.js';
+import { dateOf } from '../../../model/dates.js';
 import { EVERYTHING } from '../../../cluster/state/paused.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';

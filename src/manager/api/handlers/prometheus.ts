@@ -1,5 +1,5 @@
 import type { AnswerOf } from '../../../protocol/http.js';
-import { hasJoined, type ManagerEntry } from '../../members/book.js';
+import { hasJoined, type ManagerEntry } from '../../members/address-book.js';
 import type { Handlers } from '../api.js';
 import type { HandlersOptions } from './options.js';
 import { untilConsistent, leadershipOf } from './reads.js';

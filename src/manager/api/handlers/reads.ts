@@ -1,12 +1,12 @@
-import { nodeId as toNodeId, taskId as toTaskId } from '../../../cluster/words/ids.js';
-import type { Task } from '../../../cluster/words/model.js';
+import { nodeId as toNodeId, taskId as toTaskId } from '../../../model/ids.js';
+import type { Task } from '../../../model/model.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
-import { findTask } from '../../../cluster/rules/views.js';
-import { type ClusterMark, eraText } from '../../../protocol/era.js';
+import { findTask } from '../../../cluster/queries/views.js';
+import { type ClusterMark, eraText } from '../../../protocol/timeline.js';
 import type { Leadership } from '../../leadership/leadership.js';
-import { stoppingError } from '../../replica/refusals.js';
+import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
-import { nodeNotFound, taskNotFound } from './refusals.js';
+import { nodeNotFound, taskNotFound } from './errors.js';
 
 /** The default for `limit`. */
 export const PAGE_DEFAULT = 100;

@@ -1,7 +1,7 @@
-import type { ReportItem } from '../../../cluster/words/command.js';
-import { epoch, taskId as toTaskId } from '../../../cluster/words/ids.js';
-import { type AttemptResult, NO_RESULT } from '../../../cluster/words/model.js';
-import { fieldsOf } from '../../../cluster/format/fields.js';
+import type { ReportItem } from '../../../model/command.js';
+import { epoch, taskId as toTaskId } from '../../../model/ids.js';
+import { type AttemptResult, NO_RESULT } from '../../../model/model.js';
+import { fieldsOf } from '../../../cluster/codec/fields.js';
 import type { CallInput } from '../../../protocol/http.js';
 import { JSON_DEPTH_MAX } from '../../../protocol/schemas.js';
 import { largerThan, measureJson } from '../../shared/json-size.js';

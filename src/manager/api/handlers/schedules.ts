@@ -1,23 +1,23 @@
-import { sameJson } from '../../../cluster/format/json.js';
-import { scheduledTaskView } from '../../../cluster/rules/views.js';
-import type { Command, Outcome } from '../../../cluster/words/command.js';
-import { type ScheduleId, scheduleId, type TaskId } from '../../../cluster/words/ids.js';
-import { dateOf, type Stretch } from '../../../cluster/words/dates.js';
-import { dueTime, type Schedule, type Timetable } from '../../../cluster/words/schedule.js';
+import { sameJson } from '../../../cluster/codec/json.js';
+import { scheduledTaskView } from '../../../cluster/queries/views.js';
+import type { Command, Outcome } from '../../../model/command.js';
+import { type ScheduleId, scheduleId, type TaskId } from '../../../model/ids.js';
+import { dateOf, type Stretch } from '../../../model/dates.js';
+import { dueTime, type Schedule, type Timetable } from '../../../model/schedule.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ScheduleBody, ScheduleView } from '../../../protocol/schedule-schemas.js';
 import type { TaskRequest } from '../../../protocol/schemas.js';
-import { TimetableError } from '../../leadership/next-run.js';
-import { nextDue, upcoming } from '../../leadership/timetable.js';
+import { TimetableError } from '../../cron/next-run.js';
+import { nextDue, upcoming } from '../../cron/trigger.js';
 import type { Replica } from '../../replica/replica.js';
 import { type Caller, shownTo } from '../access/roles.js';
 import type { Handlers } from '../api.js';
 import { cursorAt, madeUp, placeOf } from './cursors.js';
 import type { HandlersOptions } from './options.js';
-import { DURATION_TEXT, durationMs, TIME_TEXT, timeMs } from './options-given.js';
+import { DURATION_TEXT, durationMs, TIME_TEXT, timeMs } from './task-options.js';
 import { proposeOne, unexpected } from './outcomes.js';
 import { untilConsistent, leadershipOf, PAGE_DEFAULT } from './reads.js';
-import { scheduleNotFound, stateFullError } from './refusals.js';
+import { scheduleNotFound, stateFullError } from './errors.js';
 import { checked, specOf } from './submit.js';
 
 type ScheduleHandlers = Pick<

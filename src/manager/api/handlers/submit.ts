@@ -1,9 +1,9 @@
-import type { Command, Outcome } from '../../../cluster/words/command.js';
-import { type TaskId, taskId } from '../../../cluster/words/ids.js';
-import { tooEarly } from '../../../cluster/rules/versions.js';
-import type { SpecRequest } from '../../../cluster/rules/spec.js';
-import { specFromRequest } from '../../../cluster/rules/views.js';
-import type { TaskSpec } from '../../../cluster/words/model.js';
+import type { Command, Outcome } from '../../../model/command.js';
+import { type TaskId, taskId } from '../../../model/ids.js';
+import { tooEarly } from '../../../cluster/commands/versions.js';
+import type { SpecRequest } from '../../../cluster/commands/spec.js';
+import { specFromRequest } from '../../../cluster/queries/views.js';
+import type { TaskSpec } from '../../../model/model.js';
 import { type ErrorCode, QuorateError } from '../../../protocol/errors.js';
 import { JSON_DEPTH_MAX, type SubmitResult, type TaskRequest } from '../../../protocol/schemas.js';
 import { imageNameFlaw } from '../../../protocol/image-name.js';
@@ -16,9 +16,9 @@ import {
   stateFullText,
   tooEarlyText,
   uniqueTaken,
-} from './refusals.js';
+} from './errors.js';
 import type { TaskIds } from './task-ids.js';
-import { givenOptions, optionsFlaw } from './options-given.js';
+import { givenOptions, optionsFlaw } from './task-options.js';
 
 /** The levels of the request around the input. */
 const REQUEST_LEVELS = 2;

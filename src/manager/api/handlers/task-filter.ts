@@ -1,9 +1,9 @@
-import { ANY_TASK, type TaskFilter } from '../../../cluster/rules/pages.js';
-import { type Stretch, timeOf } from '../../../cluster/words/dates.js';
-import type { WallTime } from '../../../cluster/words/time.js';
+import { ANY_TASK, type TaskFilter } from '../../../cluster/queries/pages.js';
+import { type Stretch, timeOf } from '../../../model/dates.js';
+import type { WallTime } from '../../../model/time.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { QueryOf } from '../../../protocol/http.js';
-import { timeMs } from './options-given.js';
+import { timeMs } from './task-options.js';
 
 /** Converts the query of a list into a filter. Throws QuorateError invalidRequest. */
 export function taskFilter(

@@ -1,6 +1,6 @@
 import { v7 } from 'uuid';
 import type { Clock } from '../../../clock.js';
-import { type TaskId, taskId } from '../../../cluster/words/ids.js';
+import { type TaskId, taskId } from '../../../model/ids.js';
 import { type Random, uuidBytes } from '../../../random.js';
 
 /**

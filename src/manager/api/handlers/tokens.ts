@@ -1,13 +1,13 @@
-import { revocableTokens } from '../../../cluster/rules/node-owners.js';
-import type { JoinToken } from '../../../cluster/words/access.js';
-import type { Command, Outcome } from '../../../cluster/words/command.js';
+import { revocableTokens } from '../../../cluster/commands/node-owners.js';
+import type { JoinToken } from '../../../model/access.js';
+import type { Command, Outcome } from '../../../model/command.js';
 import type { TokenView } from '../../../protocol/access-schemas.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import { newLogin, parseLogin } from '../../keys/login.js';
 import { newToken } from '../../keys/token.js';
 import type { Caller } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { trustedAuthorities } from '../access/certified.js';
+import { trustedAuthorities } from '../access/client-certificate.js';
 import { authorityWord } from './certificates.js';
 import type { HandlersOptions } from './options.js';
 import { proposeOne, unexpected } from './outcomes.js';

@@ -1,30 +1,30 @@
-import { workerName } from '../../../cluster/words/change.js';
-import type { Command, HeldAttempt } from '../../../cluster/words/command.js';
+import { workerName } from '../../../model/event.js';
+import type { Command, HeldAttempt } from '../../../model/command.js';
 import {
   epoch,
   nodeId as toNodeId,
   session as toSession,
   taskId as toTaskId,
   workerOf,
-} from '../../../cluster/words/ids.js';
-import { type AttemptResult, NO_RESULT, NODE_OFFER } from '../../../cluster/words/model.js';
-import { checkClaim, ownsNode } from '../../../cluster/rules/node-owners.js';
-import { allowed } from '../../../cluster/rules/versions.js';
-import { fieldsOf } from '../../../cluster/format/fields.js';
+} from '../../../model/ids.js';
+import { type AttemptResult, NO_RESULT, NODE_OFFER } from '../../../model/model.js';
+import { checkClaim, ownsNode } from '../../../cluster/commands/node-owners.js';
+import { allowed } from '../../../cluster/commands/versions.js';
+import { fieldsOf } from '../../../cluster/codec/fields.js';
 import type { NodeEntry } from '../../../cluster/state/state.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { AnswerOf } from '../../../protocol/http.js';
-import { stoppingError } from '../../replica/refusals.js';
+import { stoppingError } from '../../replica/errors.js';
 import type { Replica } from '../../replica/replica.js';
 import { measureJson } from '../../shared/json-size.js';
 import { type Caller, refuseOtherNode } from '../access/roles.js';
 import type { Handlers } from '../api.js';
-import { meetWorker } from './meet.js';
+import { meetWorker } from './check-cluster.js';
 import { credentialOf, ownershipError } from '../access/node-owners.js';
 import type { HandlersOptions } from './options.js';
 import { unexpected } from './outcomes.js';
 import { clusterMarkOf, leadershipOf, nodeOf } from './reads.js';
-import { nodeNotFound, stateFullError, superseded } from './refusals.js';
+import { nodeNotFound, stateFullError, superseded } from './errors.js';
 import { reportPieces } from './reports.js';
 
 type WorkerHandlers = Pick<

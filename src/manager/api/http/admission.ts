@@ -1,6 +1,6 @@
 import type { FastifyInstance, FastifyRequest, HookHandlerDoneFunction } from 'fastify';
 import { type Need, type Route, type RouteName, routes } from '../../../protocol/routes.js';
-import type { Gate } from '../access/gate.js';
+import type { Gate } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import { sessionOf } from './session.js';
 

@@ -2,7 +2,7 @@ import type { FastifyReply, FastifyRequest } from 'fastify';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { CallInput } from '../../../protocol/http.js';
 import type { AssignmentLine } from '../../../protocol/worker-schemas.js';
-import { lineText } from '../../leadership/assignment-line.js';
+import { lineText } from '../../leadership/assignment-update.js';
 import type { Handlers } from '../api.js';
 import { drained, type RequestContext } from './context.js';
 import type { Replies } from './replies.js';

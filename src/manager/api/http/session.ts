@@ -3,7 +3,7 @@ import type { FastifyInstance, FastifyRequest } from 'fastify';
 import { ERROR_STATUS, QuorateError } from '../../../protocol/errors.js';
 import { bearer, parseToken } from '../../../protocol/token.js';
 import { loginHeader } from '../../keys/login.js';
-import type { Gate } from '../access/gate.js';
+import type { Gate } from '../access/authorizer.js';
 import type { Caller } from '../access/roles.js';
 import type { CallContext, Handlers } from '../api.js';
 

@@ -1,4 +1,4 @@
-import { lastStretch } from '../../../cluster/words/dates.js';
+import { lastStretch } from '../../../model/dates.js';
 import { nextDueMs } from '../../../scheduler/timers.js';
 import type { WrongClock } from '../wall-clocks.js';
 import type { Controller, ControllerContext } from './controller.js';

@@ -1,4 +1,4 @@
-import { isAtLeast, levelOf } from '../../shared/disk-room.js';
+import { isAtLeast, levelOf } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /**

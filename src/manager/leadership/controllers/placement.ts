@@ -1,7 +1,7 @@
 import type { ClusterEvent, ClusterState } from '../../../cluster/state/state.js';
-import type { Command } from '../../../cluster/words/command.js';
-import type { NodeId } from '../../../cluster/words/ids.js';
-import type { MonotonicTime } from '../../../cluster/words/time.js';
+import type { Command } from '../../../model/command.js';
+import type { NodeId } from '../../../model/ids.js';
+import type { MonotonicTime } from '../../../model/time.js';
 import { InFlight } from '../../../scheduler/in-flight.js';
 import { newTasksOf } from '../../../scheduler/new-tasks.js';
 import { hasPlaceable, plan } from '../../../scheduler/plan.js';

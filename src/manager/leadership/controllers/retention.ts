@@ -1,10 +1,10 @@
-import { finishedCount } from '../../../cluster/state/changes.js';
+import { finishedCount } from '../../../cluster/state/dirty-set.js';
 import { type FinishedLookup, headerOf } from '../../../cluster/state/finished.js';
-import type { PackHead } from '../../../cluster/state/pack-head.js';
-import type { ClusterTime, MonotonicTime } from '../../../cluster/words/time.js';
-import { offSince } from '../../../cluster/words/dates.js';
+import type { PackHead } from '../../../cluster/state/pack-header.js';
+import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
+import { offSince } from '../../../model/dates.js';
 import type { ClusterState, NodeEntry } from '../../../cluster/state/state.js';
-import { DEFAULT_SETTINGS } from '../../../cluster/words/settings.js';
+import { DEFAULT_SETTINGS } from '../../../model/settings.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** The limit for one command, because applying it blocks the event loop. */

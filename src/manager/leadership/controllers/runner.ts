@@ -1,5 +1,5 @@
-import type { Outcome } from '../../../cluster/words/command.js';
-import type { MonotonicTime } from '../../../cluster/words/time.js';
+import type { Outcome } from '../../../model/command.js';
+import type { MonotonicTime } from '../../../model/time.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 interface Slot {

@@ -1,15 +1,15 @@
 import type { Clock } from '../../../clock.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
-import type { Command } from '../../../cluster/words/command.js';
-import { type ScheduleId, taskId } from '../../../cluster/words/ids.js';
-import type { ClusterTime } from '../../../cluster/words/time.js';
-import { dateOf } from '../../../cluster/words/dates.js';
-import { dueTime, type Schedule } from '../../../cluster/words/schedule.js';
+import type { Command } from '../../../model/command.js';
+import { type ScheduleId, taskId } from '../../../model/ids.js';
+import type { ClusterTime } from '../../../model/time.js';
+import { dateOf } from '../../../model/dates.js';
+import { dueTime, type Schedule } from '../../../model/schedule.js';
 import type { Logger } from '../../../logger.js';
-import { TimetableError } from '../next-run.js';
-import { duesOf } from '../timetable.js';
+import { TimetableError } from '../../cron/next-run.js';
+import { duesOf } from '../../cron/trigger.js';
 import { checkRunSpace } from '../../../cluster/state/usage.js';
-import { isAtLeast } from '../../shared/disk-room.js';
+import { isAtLeast } from '../../shared/disk-space.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** The maximum number of tasks in one proposal. */

@@ -1,5 +1,5 @@
 import { stateBytes } from '../../../cluster/state/usage.js';
-import { DEFAULT_SETTINGS, stateLimitOf } from '../../../cluster/words/settings.js';
+import { DEFAULT_SETTINGS, stateLimitOf } from '../../../model/settings.js';
 import { formatMiB, heapTooSmallText } from '../../shared/heap-capacity.js';
 import type { Controller, ControllerContext, LeadershipHost } from './controller.js';
 

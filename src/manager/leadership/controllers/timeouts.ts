@@ -1,6 +1,6 @@
 import { Heap } from '../../../cluster/state/heap.js';
-import type { MonotonicTime } from '../../../cluster/words/time.js';
-import type { Epoch, TaskId } from '../../../cluster/words/ids.js';
+import type { MonotonicTime } from '../../../model/time.js';
+import type { Epoch, TaskId } from '../../../model/ids.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Controller, ControllerContext } from './controller.js';
 

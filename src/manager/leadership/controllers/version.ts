@@ -1,4 +1,4 @@
-import { versionDue } from '../../../cluster/rules/versions.js';
+import { versionDue } from '../../../cluster/commands/versions.js';
 import type { Controller, ControllerContext } from './controller.js';
 
 /** Raises or confirms the version of the cluster when the managers' builds allow it. */

@@ -1,8 +1,8 @@
-import { dateOf } from '../../../../cluster/words/dates.js';
+import { dateOf } from '../../../../model/dates.js';
 import type { Handlers } from '../../api.js';
 import { cursorAt, placeOf } from '../cursors.js';
-import { familiesOf } from './families.js';
-import type { ClusterTime, WallTime } from '../../../../cluster/words/time.js';
+import { familiesOf } from './error-groups.js';
+import type { ClusterTime, WallTime } from '../../../../model/time.js';
 import { listSourceOf, pageOfTasks } from '../list-tasks.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';

@@ -1,4 +1,4 @@
-import type { Resources } from '../../../../cluster/words/model.js';
+import type { Resources } from '../../../../model/model.js';
 import { devicesOf, mayRun } from '../../../../cluster/state/fit.js';
 import { isPaused } from '../../../../cluster/state/paused.js';
 import { firstWaiting } from '../../../../cluster/state/walk.js';
@@ -7,11 +7,11 @@ import type { Overview } from '../../../../protocol/overview-schemas.js';
 import type { Handlers } from '../../api.js';
 import { clusterView } from '../cluster.js';
 import { explain } from '../../../../scheduler/explain.js';
-import { EndedCounts } from './ended-counts.js';
+import { EndedCounts } from './finished-counts.js';
 import { managerHandlers } from '../managers.js';
 import type { HandlersOptions } from '../options.js';
 import { untilConsistent } from '../reads.js';
-import { STUCK_TOLD, type Stuck, wantsOf } from './wants.js';
+import { STUCK_TOLD, type Stuck, wantsOf } from './alerts.js';
 
 /** The overview is computed at most this often, for any number of readers. */
 const AGE_MS = 500;

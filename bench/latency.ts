@@ -1,0 +1,117 @@
+/**
+ * From submit to the start of the handler with 50 connected workers, for one caller with pauses and
+ * for 300 tasks a second. Compared with BullMQ with the same workers and concurrency. Windows are
+ * interleaved, start on an idle machine, and alternate their order each round. `node
+ * dist/bench/latency.js [--rounds 12] [--warm 4] [--seconds 3]`
+ */
+import { parseArgs } from 'node:util';
+import { peer } from './support/peers.js';
+import type { Arrivals, Pickup } from './support/latency.js';
+import type { PickupLoad } from './support/latency-load.js';
+import { Remote } from './support/processes.js';
+import { QuorateProcesses } from './support/quorate.js';
+import { startRedis } from './support/redis.js';
+import {
+  printTable,
+  progress,
+  ratios,
+  type Series,
+  series,
+  spread,
+  writeResult,
+} from './support/report.js';
+import { atRest } from './support/stolen.js';
+
+const { values } = parseArgs({
+  options: {
+    rounds: { type: 'string', default: '12' },
+    warm: { type: 'string', default: '4' },
+    seconds: { type: 'string', default: '3' },
+  },
+});
+const rounds = Number(values.rounds);
+const warm = Number(values.warm);
+const seconds = Number(values.seconds);
+const fleet = { workers: 50, slots: 10 };
+const PATTERNS = { paused: 'one caller with pauses', steady: '300 tasks a second' } as const;
+
+interface System {
+  readonly name: 'quorate' | 'bullmq';
+  readonly run: (arrivals: Arrivals) => Promise<Pickup>;
+}
+type Times = { readonly p50Ms: Series; readonly p99Ms: Series };
+
+const quorate = await QuorateProcesses.start({ managers: 3 });
+const redis = await startRedis();
+const ours = new Remote<PickupLoad, Pickup>(process.execPath, [
+  `${import.meta.dirname}/support/pickup-load.js`,
+]);
+const theirs = redis === null ? null : peer<object, Pickup>('bullmq.mjs');
+const systems: System[] = [
+  {
+    name: 'quorate',
+    run: (arrivals) => ours.ask({ ...arrivals, ...fleet, managers: quorate.addresses }),
+  },
+];
+if (redis === null || theirs === null)
+  process.stderr.write('redis-server or the peers’ packages are missing: no BullMQ column\n');
+else
+  systems.push({
+    name: 'bullmq',
+    run: (arrivals) =>
+      theirs.ask({ ...arrivals, ...fleet, type: 'pickup', queue: 'pickup', port: redis.port }),
+  });
+
+const seen = {
+  paused: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
+  steady: { quorate: [] as Pickup[], bullmq: [] as Pickup[] },
+};
+try {
+  for (let round = 1 - warm; round <= rounds; round += 1)
+    for (const pattern of ['paused', 'steady'] as const)
+      for (const { name, run } of round % 2 === 0 ? systems : systems.toReversed()) {
+        progress(
+          `pickup, ${round > 0 ? `round ${round}/${rounds}` : `warming up ${round + warm}/${warm}`}, ${PATTERNS[pattern]}: ${name}`,
+        );
+        await atRest();
+        const window = await run({ pattern, seconds, tag: `${pattern}${round + warm}` });
+        if (round > 0) seen[pattern][name].push(window);
+      }
+} finally {
+  progress('');
+  await Promise.all([ours.end(), theirs?.end()]);
+  await Promise.all([quorate.stop(), redis?.stop()]);
+}
+
+const times = (windows: readonly Pickup[]): Times => ({
+  p50Ms: series(windows.map(({ p50Ms }) => p50Ms)),
+  p99Ms: series(windows.map(({ p99Ms }) => p99Ms)),
+});
+const results = Object.fromEntries(
+  (['paused', 'steady'] as const).map((pattern) => {
+    const [quorate, bullmq] = [
+      times(seen[pattern].quorate),
+      seen[pattern].bullmq.length === 0 ? null : times(seen[pattern].bullmq),
+    ];
+    const over = (what: keyof Times): Series | null =>
+      bullmq === null ? null : ratios(quorate[what].samples, bullmq[what].samples);
+    return [
+      PATTERNS[pattern],
+      { quorate, bullmq, ratio: { p50Ms: over('p50Ms'), p99Ms: over('p99Ms') } },
+    ];
+  }),
+);
+printTable(
+  `Milliseconds from submit to the start of the handler, median (lowest .. highest) of ${rounds} interleaved windows of ${seconds} s after ${warm} warm-up windows; a ratio below 1 favours Quorate`,
+  ['50 workers connected', '', 'Quorate', 'BullMQ, one Redis, fsync always', 'Quorate / BullMQ'],
+  Object.entries(results).flatMap(([name, { quorate, bullmq, ratio }]) =>
+    (['p50Ms', 'p99Ms'] as const).map((what) => [
+      name,
+      what === 'p50Ms' ? 'median' : '99th percentile',
+      spread(quorate[what]),
+      bullmq === null ? 'not installed' : spread(bullmq[what]),
+      ratio[what] === null ? '' : spread(ratio[what]),
+    ]),
+  ),
+);
+writeResult('pickup', { rounds, warm, seconds, ...fleet, results });

@@ -1,0 +1,60 @@
+/**
+ * 50 connected workers with no-op handlers, and the callers that submit to them, in one process.
+ * The workers stay connected from window to window.
+ */
+import { QuorateClient } from '../../src/client/index.js';
+import { defineHandlers, Worker } from '../../src/worker/index.js';
+import { type Arrivals, type Pickup, Pickups } from './latency.js';
+import { serve } from './processes.js';
+
+export interface PickupLoad extends Arrivals {
+  readonly managers: readonly string[];
+  readonly workers: number;
+  readonly slots: number;
+}
+
+const pickups = new Pickups();
+let client: Promise<QuorateClient> | null = null;
+
+async function connect({ managers, workers, slots }: PickupLoad): Promise<QuorateClient> {
+  const fleet = Array.from(
+    { length: workers },
+    (_, at) =>
+      new Worker({
+        nodeId: `bench-${at}`,
+        managers: [...managers],
+        capacity: { cpuMillis: 0, memoryMiB: 0, slots },
+        handlers: defineHandlers({
+          noop: async (_input, { taskId }) => {
+            pickups.started(taskId);
+            return null;
+          },
+        }),
+        exec: false,
+        state: null,
+      }),
+  );
+  await Promise.all(fleet.map((worker) => worker.start()));
+  return new QuorateClient({ managers: [...managers] });
+}
+
+serve<PickupLoad, Pickup>(async (load) => {
+  client ??= connect(load);
+  const quorate = await client;
+  return pickups.run(load, (id) =>
+    quorate.submit({
+      id,
+      run: {
+        type: 'handler',
+        name: 'noop',
+        input: {
+          path: `/srv/images/2026/11/${id}.jpg`,
+          width: 1280,
+          height: 720,
+          format: 'webp',
+          owner: 'customer-4711',
+        },
+      },
+    }),
+  );
+});

@@ -1,0 +1,203 @@
+import type { Command } from 'commander';
+
+export interface Verb {
+  readonly name: string;
+  readonly summary: string;
+  load(): Promise<{ command(): Command }>;
+}
+
+/** Only the verb that is used is loaded. */
+export const VERBS: readonly Verb[] = [
+  {
+    name: 'dev',
+    summary: 'run a whole cluster on this machine, until Ctrl-C',
+    load: () => import('./commands/dev.js'),
+  },
+  {
+    name: 'init',
+    summary: 'prepare a manager that founds a new cluster',
+    load: () => import('./commands/init.js'),
+  },
+  {
+    name: 'join',
+    summary: 'prepare a manager that joins a cluster',
+    load: () => import('./commands/join.js'),
+  },
+  { name: 'manager', summary: 'run a manager', load: () => import('./commands/manager.js') },
+  { name: 'worker', summary: 'run a worker', load: () => import('./commands/worker.js') },
+  {
+    name: 'config',
+    summary: 'check the configuration of a manager or worker',
+    load: () => import('./commands/config.js'),
+  },
+  {
+    name: 'backup',
+    summary: 'write the state of the cluster into one file',
+    load: () => import('./commands/backup.js'),
+  },
+  {
+    name: 'restore',
+    summary: 'start again from a backup',
+    load: () => import('./commands/restore.js'),
+  },
+  {
+    name: 'recover',
+    summary: 'start again from one manager when the majority is gone',
+    load: () => import('./commands/recover.js'),
+  },
+  {
+    name: 'submit',
+    summary: 'submit one task or many',
+    load: () => import('./commands/tasks/submit.js'),
+  },
+  {
+    name: 'run',
+    summary: 'submit a task, follow it, exit with its code',
+    load: () => import('./commands/tasks/run.js'),
+  },
+  {
+    name: 'tasks',
+    summary: 'list tasks, or show one',
+    load: () => import('./commands/tasks/list.js'),
+  },
+  {
+    name: 'logs',
+    summary: 'show the output of a task',
+    load: () => import('./commands/tasks/logs.js'),
+  },
+  { name: 'cancel', summary: 'cancel tasks', load: () => import('./commands/tasks/cancel.js') },
+  {
+    name: 'retry',
+    summary: 'run failed tasks again',
+    load: () => import('./commands/tasks/retry.js'),
+  },
+  {
+    name: 'schedules',
+    summary: 'run tasks at certain times: list, add, remove, pause or resume',
+    load: () => import('./commands/schedules.js'),
+  },
+  {
+    name: 'forget',
+    summary: 'delete finished tasks, to free disk space',
+    load: () => import('./commands/tasks/purge.js'),
+  },
+  {
+    name: 'pause',
+    summary: 'stop starting tasks, of one handler or all',
+    load: () => import('./commands/tasks/pause.js'),
+  },
+  {
+    name: 'resume',
+    summary: 'start tasks again',
+    load: () => import('./commands/tasks/resume.js'),
+  },
+  {
+    name: 'nodes',
+    summary: 'list, drain, undrain or remove nodes',
+    load: () => import('./commands/nodes.js'),
+  },
+  {
+    name: 'managers',
+    summary: 'list, remove, promote, demote or move managers',
+    load: () => import('./commands/managers.js'),
+  },
+  {
+    name: 'settings',
+    summary: 'show or change the size limit of the cluster state',
+    load: () => import('./commands/settings.js'),
+  },
+  {
+    name: 'upgrade',
+    summary: 'finish an upgrade of the managers',
+    load: () => import('./commands/upgrade.js'),
+  },
+  {
+    name: 'login',
+    summary: 'store the address and token of a cluster',
+    load: () => import('./commands/login.js'),
+  },
+  {
+    name: 'tokens',
+    summary: 'list, make or revoke tokens',
+    load: () => import('./commands/tokens.js'),
+  },
+  {
+    name: 'authority',
+    summary: 'show or change the certificate authority',
+    load: () => import('./commands/ca.js'),
+  },
+  {
+    name: 'prometheus',
+    summary: 'write a configuration for Prometheus',
+    load: () => import('./commands/prometheus.js'),
+  },
+  {
+    name: 'status',
+    summary: 'show the state of the cluster and its managers',
+    load: () => import('./commands/status.js'),
+  },
+  {
+    name: 'dashboard',
+    summary: 'open the dashboard in a browser',
+    load: () => import('./commands/dashboard.js'),
+  },
+  {
+    name: 'top',
+    summary: 'show the live state of the cluster in the terminal',
+    load: () => import('./commands/top.js'),
+  },
+  {
+    name: 'events',
+    summary: 'show the events of the cluster',
+    load: () => import('./commands/events.js'),
+  },
+  {
+    name: 'audit',
+    summary: 'show who did what, and when',
+    load: () => import('./commands/audit.js'),
+  },
+  {
+    name: 'explain',
+    summary: 'show why a task does not run',
+    load: () => import('./commands/tasks/explain.js'),
+  },
+];
+
+export const DESCRIPTION = 'A Raft-replicated, consistent cluster manager.';
+export const VERSION_HELP = 'print the version';
+
+/** The text of `quorate --help`, in the layout of commander. */
+export function overview(): string {
+  const rows = (lines: readonly (readonly [string, string])[]): string =>
+    lines.map(([term, text]) => `  ${term.padEnd(WIDTH)}  ${text}\n`).join('');
+  return `Usage: quorate [options] [command]
+
+${DESCRIPTION}
+
+Options:
+${rows([
+  ['-V, --version', VERSION_HELP],
+  ['-h, --help', 'display help for command'],
+])}
+Commands:
+${rows([...VERBS.map(({ name, summary }) => [name, summary] as const), [HELP_VERB, 'display help for command']])}
+${AFTER}`;
+}
+
+const HELP_VERB = 'help [command]';
+const WIDTH = HELP_VERB.length;
+
+const AFTER = `Exit codes:
+  0   done
+  1   the task or the operation failed
+  2   wrong usage, or a request that is not valid
+  3   no manager could be reached, or the cluster has no leader
+  4   there is no such task or node
+  5   conflict: the id is taken, or the task is already finished
+  74  done, but stdout could not be written
+  78  this manager has no place in its cluster any more, or its release is too old
+  run exits with the code of its task: 128+n for a signal, 124 for a timeout,
+  130 if cancelled, 69 if the cluster could not be reached any more.
+
+QUORATE_MANAGERS names the managers to talk to (default: http://127.0.0.1:7101).
+`;

@@ -1,0 +1,168 @@
+import { existsSync } from 'node:fs';
+import { Command } from 'commander';
+import { download } from '../../client/http-call.js';
+import { openBackup, saveBackup } from '../../manager/backup/file.js';
+import type { BackupHead } from '../../manager/backup/header.js';
+import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { newTokenFile } from '../lib/token-file.js';
+import {
+  type ClusterFlags,
+  clusterVerb,
+  entryOf,
+  jsonOption,
+  merged,
+  withClient,
+} from '../lib/command.js';
+import { UsageError } from '../lib/exit.js';
+import { notReadable } from '../lib/file-error.js';
+import { counted, note, print, printJson, time } from '../lib/output.js';
+import { durationMs } from '../lib/parse.js';
+import { ProgressBar } from '../lib/progress.js';
+import { recoveryKeyOption } from '../lib/recovery-key.js';
+
+export const command = (): Command =>
+  clusterVerb('backup', 'Write the state of the cluster into one file, while it keeps working.')
+    .argument('<file>', 'the file; it appears under this name when it is complete')
+    .option('--force', 'overwrite an existing file')
+    .action(async (file: string, flags: ClusterFlags & { readonly force?: boolean }) => {
+      if (flags.force !== true && existsSync(file))
+        throw new UsageError(
+          `${file} exists already: choose another name, or overwrite it with --force`,
+        );
+      const bytes = await withProgress('backup', async (onBytes) =>
+        saveBackup(file, await fromAnyManager(flags), onBytes),
+      );
+      const { head } = await openBackup(file);
+      if (flags.json === true) printJson(viewOf(file, bytes, head));
+      else print(`${file}: ${size(bytes)}, ${tasksText(head)}, revision ${head.meta.index}`);
+      if (head.tls && head.authorities === null) note(NO_KEY);
+    })
+    .addCommand(inspect())
+    .addCommand(newKey());
+
+const inspect = (): Command =>
+  new Command('inspect')
+    .description('Check a backup, and show what it contains.')
+    .argument('<file>')
+    .addOption(jsonOption())
+    .action(async (file: string, _flags: unknown, self: Command) => {
+      const { head, bytes } = await withProgress('checking', (onBytes) =>
+        openBackup(file, onBytes),
+      ).catch(notReadable(file));
+      if (self.optsWithGlobals<{ readonly json?: boolean }>().json === true)
+        printJson(viewOf(file, bytes, head));
+      else print(backupText(head, bytes));
+    });
+
+const newKey = (): Command =>
+  clusterVerb(
+    'key',
+    'Make a new recovery key. It opens later backups. Earlier ones still need the earlier key.',
+  )
+    .addOption(
+      recoveryKeyOption('write it into this file, which only you can read, instead of printing it'),
+    )
+    .action(async ({ recoveryKeyFile }: { readonly recoveryKeyFile?: string }, self: Command) => {
+      const flags = merged(self);
+      const file = recoveryKeyFile === undefined ? null : newTokenFile(recoveryKeyFile);
+      const { text, publicKey } = makeRecoveryKey();
+      // The key must be stored before the cluster uses it, or backups could not be opened.
+      file?.write(text);
+      const { revision } = await withClient(flags, (client) =>
+        client.setRecoveryKey(publicKey),
+      ).catch((error: unknown) => {
+        if (file === null && error instanceof QuorateError && error.code === 'outcomeUnknown') {
+          if (flags.json === true) printJson({ revision: null, recoveryKey: text });
+          else print(text);
+          note('the cluster may be using this key already: keep it together with the previous one');
+        }
+        throw error;
+      });
+      if (flags.json === true)
+        printJson({ revision, ...(file === null ? { recoveryKey: text } : {}) });
+      else
+        print(
+          file === null
+            ? text
+            : `the recovery key is in ${recoveryKeyFile}: keep it apart from the backups`,
+        );
+    });
+
+const NO_KEY =
+  'this cluster has no recovery key, so the backup does not contain its authority, and after a restore every worker must join again. Make a key with quorate backup key';
+
+/** Tries one manager after the other, because a witness has no backup, and others can be down. */
+async function fromAnyManager(flags: ClusterFlags): Promise<AsyncIterable<Uint8Array>> {
+  const silenceMs = durationMs(flags.within, '--within');
+  let refusal: QuorateError | null = null;
+  const { managers, pass } = entryOf(flags);
+  for (const address of managers) {
+    const answer = await download(address, 'getBackup', silenceMs, pass);
+    if (answer.kind === 'ok') return answer.bytes;
+    if (answer.kind === 'refused')
+      refusal = new QuorateError(answer.problem.code, answer.problem.detail);
+    else
+      refusal ??= new QuorateError(
+        answer.lasting?.code ?? 'noLeader',
+        `the manager at ${address} could not be reached: ${answer.reason}`,
+      );
+  }
+  throw refusal ?? new QuorateError('noLeader', '--managers names none');
+}
+
+/** Shows the progress of work that reports how many bytes it has processed. */
+export async function withProgress<T>(
+  label: string,
+  work: (onBytes: (bytes: number) => void) => Promise<T>,
+): Promise<T> {
+  let bytes = 0;
+  const bar = new ProgressBar(`${label}, MiB`, () => ({
+    done: Math.floor(bytes / MEBI),
+    total: null,
+    note: '',
+  }));
+  try {
+    return await work((sum) => {
+      bytes = sum;
+    });
+  } finally {
+    bar.stop();
+  }
+}
+
+const MEBI = 1 << 20;
+const size = (bytes: number): string =>
+  bytes < MEBI ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / MEBI).toFixed(1)} MiB`;
+
+const sum = ({ tasks }: BackupHead, states: readonly (keyof BackupHead['tasks'])[]): number =>
+  states.reduce((all, state) => all + tasks[state], 0);
+const alive = (head: BackupHead): number => sum(head, ['pending', 'assigned', 'running']);
+const finished = (head: BackupHead): number => sum(head, ['succeeded', 'failed', 'cancelled']);
+const tasksText = (head: BackupHead): string =>
+  `${counted(alive(head), 'task')} not finished, ${counted(finished(head), 'finished one')}`;
+
+export const backupText = (head: BackupHead, bytes: number): string =>
+  [
+    `Cluster ${head.clusterId}, era ${head.era}, as of revision ${head.meta.index}.`,
+    `Made ${time(head.madeAtMs)} by manager ${head.madeBy} (Quorate ${head.version}); ${size(bytes)}, complete.`,
+    `It holds ${tasksText(head)}.`,
+  ].join('\n');
+
+const viewOf = (
+  file: string,
+  bytes: number,
+  { clusterId, era, meta, madeAtMs, madeBy, version, tasks, tls, authorities }: BackupHead,
+): object => ({
+  file,
+  bytes,
+  clusterId,
+  era,
+  revision: meta.index,
+  madeAtMs,
+  madeBy,
+  version,
+  tasks,
+  /** Whether workers can continue after a restore. Otherwise each must join again. */
+  keepsWorkers: !tls || authorities !== null,
+});

@@ -1,0 +1,137 @@
+import { Command, Option } from 'commander';
+import { parseToken } from '../../protocol/token.js';
+import { jsonOption } from '../lib/command.js';
+import { note, print, printJson } from '../lib/output.js';
+import { table } from '../lib/table.js';
+import {
+  type Configuration,
+  configurationOf,
+  inOwnWords,
+  type Origin,
+  type Setting,
+  settingsOf,
+} from '../lib/config/configuration.js';
+import { nearest } from '../../protocol/nearest.js';
+
+/** The module of a process that has a configuration. */
+interface Serving {
+  command(): Command;
+  /**
+   * Checks the flags without starting anything. Throws if the process would not start with them.
+   * Returns a summary.
+   */
+  check(flags: object): Promise<string>;
+}
+const SERVING = {
+  manager: (): Promise<Serving> => import('./manager.js'),
+  worker: (): Promise<Serving> => import('./worker.js'),
+};
+type Kind = keyof typeof SERVING;
+const KINDS = Object.keys(SERVING) as Kind[];
+
+interface Flags {
+  readonly for?: Kind;
+  readonly json?: boolean;
+}
+
+export const command = (): Command =>
+  new Command('config').description('The configuration of managers and workers.').addCommand(
+    new Command('check')
+      .description(
+        'Print the settings that a manager or worker would use, and where each value comes from. Starts nothing.',
+      )
+      .argument('[file]', 'the file (default: the one that the process would read)')
+      .addOption(
+        new Option(
+          '--for <process>',
+          'the process that the configuration is for (default: the one that knows all settings in the file)',
+        ).choices(KINDS),
+      )
+      .addOption(jsonOption())
+      .action(async (file: string | undefined, flags: Flags) =>
+        check(file ?? process.env['QUORATE_CONFIG'], flags),
+      ),
+  );
+
+async function check(file: string | undefined, { for: wanted, json }: Flags): Promise<void> {
+  const kind = wanted ?? (await kindOf(file));
+  const serving = await SERVING[kind]();
+  const own = serving.command();
+  const origins = new Map<string, Origin>();
+  try {
+    const configuration = await configurationOf<object>(own, { file, origins });
+    // The settings are shown even if the manager could not start, because its directory may be
+    // prepared later.
+    show(settingsOf(own), configuration, json === true);
+    const summary = await serving.check(configuration.flags);
+    if (json !== true)
+      print(`\n${configuration.file === null ? 'There is no configuration file. ' : ''}${summary}`);
+  } catch (error) {
+    if (error instanceof Error) error.message = inOwnWords(error.message, origins);
+    throw error;
+  }
+  await warnOfVariables();
+}
+
+/**
+ * Returns the first process that knows all settings in the file. If there is none, the error of the
+ * manager is shown.
+ */
+async function kindOf(file: string | undefined): Promise<Kind> {
+  for (const kind of KINDS) {
+    const own = (await SERVING[kind]()).command();
+    const known = await configurationOf(own, { file }).then(
+      (found) => file !== undefined || found.file !== null,
+      () => false,
+    );
+    if (known) return kind;
+  }
+  return 'manager';
+}
+
+function show(
+  settings: readonly Setting[],
+  { flags, origins }: Configuration<object>,
+  json: boolean,
+): void {
+  const rows = settings.flatMap(({ key, flag, option }) => {
+    const origin = origins.get(flag);
+    const value = (flags as Record<string, unknown>)[key];
+    // Some defaults are computed later, and appear in the description of the flag. A switch without
+    // a value, such as TLS, can still be on: the summary shows that.
+    const text =
+      value === undefined
+        ? (/\(default: (.*)\)$/.exec(option.description)?.[1] ?? null)
+        : String(value);
+    if (text === null) return [];
+    // A token that was given instead of the name of its file must not be printed.
+    const shown = parseToken(text) === null ? text : '(a token)';
+    return [
+      {
+        name: key,
+        value: shown,
+        from: origin === undefined ? 'default' : (origin.place ?? origin.name),
+      },
+    ];
+  });
+  if (json) for (const row of rows) printJson(row);
+  else
+    print(
+      table(
+        [{ title: 'SETTING' }, { title: 'VALUE', shrinks: true }, { title: 'FROM' }],
+        rows.map(({ name, value, from }) => [name, value, from]),
+      ),
+    );
+}
+
+/** Warns about variables with a misspelt name, which would have no effect. */
+async function warnOfVariables(): Promise<void> {
+  const known = ['QUORATE_TOKEN', 'QUORATE_CONFIG'];
+  for (const kind of KINDS)
+    known.push(...settingsOf((await SERVING[kind]()).command()).map(({ variable }) => variable));
+  for (const name of Object.keys(process.env)) {
+    if (!name.startsWith('QUORATE_') || known.includes(name)) continue;
+    const meant = nearest(name, known);
+    if (meant !== null) note(`the variable ${name} has no effect; did you mean ${meant}?`);
+  }
+}

@@ -1,0 +1,62 @@
+import { spawn } from 'node:child_process';
+import type { Command } from 'commander';
+import { type ClusterFlags, clusterVerb, entryOf, withClient } from '../lib/command.js';
+import { announce, untilStopped } from '../lib/lifetime.js';
+import { UsageError } from '../lib/exit.js';
+import { isTerminal } from '../lib/output.js';
+import { integer } from '../lib/parse.js';
+import { Doorway } from '../lib/dashboard-proxy.js';
+
+interface Flags extends ClusterFlags {
+  readonly port: string;
+  readonly open: boolean;
+}
+
+export const command = (): Command =>
+  clusterVerb(
+    'dashboard',
+    'Open the dashboard in a browser, with the token of your login. Runs until Ctrl-C.',
+  )
+    .option('--port <n>', 'the port on 127.0.0.1; 0 for a free one', '0')
+    .option('--no-open', 'only print the address')
+    .action(async (flags: Flags) => {
+      const stopped = untilStopped(false);
+      const port = integer(flags.port, '--port', 0, 65_535);
+      // A refused token is reported here, not in the browser.
+      const listed = await withClient(flags, (client) => client.listManagers());
+      const { managers, pass } = entryOf(flags);
+      const all = [
+        ...new Set([...managers, ...listed.managers.map(({ api }) => new URL(api).origin)]),
+      ];
+      const doorway = new Doorway(all, pass);
+      await doorway.listen(port).catch((error: NodeJS.ErrnoException) => {
+        throw error.code === 'EADDRINUSE'
+          ? new UsageError(
+              `--port ${port}: another process listens there; give another port, or 0 for a free one`,
+              'addressInUse',
+            )
+          : error;
+      });
+      const address = doorway.address('lasting');
+      announce(flags.json === true, { event: 'ready', address }, `${address}\nCtrl-C ends it.`);
+      if (flags.open && isTerminal(process.stdout)) openBrowser(doorway.address('once'));
+      await stopped;
+      doorway.close();
+    });
+
+function openBrowser(address: string): void {
+  const [program, ...args] =
+    process.platform === 'darwin'
+      ? ['open']
+      : process.platform === 'win32'
+        ? ['cmd', '/c', 'start', '']
+        : ['xdg-open'];
+  const failed = (): void =>
+    void process.stderr.write('No browser could be opened here: open the address above in one.\n');
+  spawn(program as string, [...args, address], { stdio: 'ignore', detached: true })
+    .on('error', failed)
+    .on('exit', (code) => {
+      if (code !== 0) failed();
+    })
+    .unref();
+}

@@ -1,0 +1,383 @@
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { Command, Option } from 'commander';
+import { createDirectory, openFailed } from '../../../storage/directory.js';
+import type { QuorateClient } from '../../client/index.js';
+import { sleep, systemClock } from '../../clock.js';
+import type { ClusterView } from '../../protocol/schemas.js';
+import {
+  asChild,
+  Child,
+  exitText,
+  type ManagerPlace,
+  managerArgs,
+  placeManagers,
+} from '../lib/local/children.js';
+import { currentContext } from '../lib/contexts.js';
+import { DEFAULT_MANAGERS } from '../lib/command.js';
+import { EXIT, ExitWith, errorText, UsageError } from '../lib/exit.js';
+import { untilStopped } from '../lib/lifetime.js';
+import {
+  count,
+  counted,
+  duration,
+  note,
+  outliveOutput,
+  paint,
+  print,
+  printJson,
+} from '../lib/output.js';
+import { packageRoot } from '../../package.js';
+import { integer } from '../lib/parse.js';
+import { shellWord } from '../lib/text.js';
+
+interface Flags {
+  managers: string;
+  workers: string;
+  data?: string;
+  port: string;
+  handlers: string;
+  json?: boolean;
+  logs?: boolean;
+}
+
+const MANAGERS: readonly string[] = ['1', '3', '5'];
+const POLL_MS = 500;
+/** Task counts are printed at most this often. */
+const TASKS_MS = 3000;
+const READY_MS = 30_000;
+
+export const command = (): Command =>
+  new Command('dev')
+    .description(
+      'Run a whole cluster on this machine, with a process for each manager and worker. Ctrl-C ends all of them.',
+    )
+    .addOption(new Option('--managers <n>', 'how many managers').choices(MANAGERS).default('3'))
+    .option('--workers <n>', 'how many workers', '2')
+    .option(
+      '--data <directory>',
+      'keep the data in this directory, and continue with it next time (default: a temporary directory, removed at the end)',
+    )
+    .option(
+      '--port <n>',
+      'the API port of manager 1; the others follow. Used ports are skipped',
+      '7101',
+    )
+    .option(
+      '--handlers <file>',
+      'the module with the handlers of the workers',
+      join(packageRoot(), 'dist/src/cli/lib/local/sample-handlers.js'),
+    )
+    .option('--logs', 'print the logs of the processes')
+    .addOption(new Option('--json', 'events as JSON lines'))
+    .action(async (flags: Flags) => {
+      const stopped = untilStopped(false);
+      outliveOutput('the cluster keeps running', 'own');
+      const workers = integer(flags.workers, '--workers', 0, 100);
+      const port = integer(flags.port, '--port', 1024, 64_000);
+      const data = await dataDirectory(flags, Number(flags.managers));
+      const dev = new Dev(flags, data.path);
+      let code: number = EXIT.ok;
+      try {
+        const why = await Promise.race([
+          dev.run(Number(flags.managers), workers, port).then(() => stopped),
+          stopped,
+        ]);
+        dev.say('stopping', `stopping (${why})`, { reason: why });
+      } catch (error) {
+        code = EXIT.failed;
+        const { message } = error as Error;
+        note(errorText('devFailed', message));
+        if (flags.json === true) dev.say('failed', '', { error: message });
+      }
+      if (!(await dev.end())) code = EXIT.failed;
+      if (data.temporary) rmSync(data.path, { recursive: true, force: true });
+      throw new ExitWith(code);
+    });
+
+/**
+ * @throws StorageError storageOpenFailed; UsageError if the directory has a cluster of another
+ * size.
+ */
+async function dataDirectory(
+  flags: Flags,
+  managers: number,
+): Promise<{ readonly path: string; readonly temporary: boolean }> {
+  const path = flags.data === undefined ? tmpdir() : resolve(flags.data);
+  try {
+    if (flags.data === undefined)
+      return { path: mkdtempSync(join(path, 'quorate-dev-')), temporary: true };
+    await createDirectory(path);
+    const note = join(path, 'dev.json');
+    const before = existsSync(note) ? managersOf(readFileSync(note, 'utf8')) : managers;
+    if (before === null)
+      throw new UsageError(
+        `--data ${path}: ${note} does not have the number of managers; write {"managers":3} into it (the number of directories manager-N), or use another directory`,
+        'invalidConfig',
+      );
+    if (before !== managers)
+      throw new UsageError(
+        `--managers ${managers}: the data in ${path} belongs to ${before} managers; use --managers ${before}, or another directory`,
+      );
+    writeFileSync(note, `${JSON.stringify({ managers })}\n`);
+    return { path, temporary: false };
+  } catch (error) {
+    throw error instanceof UsageError ? error : openFailed(path, error);
+  }
+}
+
+/** The number of managers that an earlier start has stored, or null if the text is not valid. */
+function managersOf(text: string): number | null {
+  try {
+    const { managers } = JSON.parse(text) as { readonly managers?: unknown };
+    return MANAGERS.includes(String(managers)) ? Number(managers) : null;
+  } catch {
+    return null;
+  }
+}
+
+class Dev {
+  readonly #flags: Flags;
+  readonly #directory: string;
+  readonly #managers: Child[] = [];
+  readonly #workers: Child[] = [];
+  readonly #startedMs = systemClock.nowMs();
+  #client: QuorateClient | null = null;
+  #ending = false;
+  #printedTasks = '';
+  #printedMs = Number.NEGATIVE_INFINITY;
+
+  constructor(flags: Flags, directory: string) {
+    this.#flags = flags;
+    this.#directory = directory;
+  }
+
+  /** Prints an event. */
+  say(event: string, line: string, more: Record<string, unknown> = {}): void {
+    if (this.#flags.json === true) printJson({ event, atMs: systemClock.wallMs(), ...more });
+    else
+      print(
+        `${paint(process.stdout, 'dim', new Date(systemClock.wallMs()).toTimeString().slice(0, 8))}  ${line}`,
+      );
+  }
+
+  /** Starts the cluster. Resolves when it works, and prints its changes from then on. */
+  async run(managers: number, workers: number, port: number): Promise<void> {
+    const places = await placeManagers(managers, this.#directory, { api: port, peer: port + 100 });
+    for (const place of places)
+      this.#managers.push(
+        this.#start(`manager ${place.serverId}`, managerArgs(places, place.serverId)),
+      );
+    await Promise.all(this.#managers.map((child) => child.ready));
+    for (const [at, place] of places.entries()) {
+      const { pid } = this.#managers[at] as Child;
+      this.say('managerReady', `manager ${place.serverId}  serves ${place.address}  pid ${pid}`, {
+        manager: place.serverId,
+        address: place.address,
+        pid,
+      });
+    }
+    const addresses = places.map((place) => place.address);
+    const { QuorateClient } = await import('../../client/index.js');
+    this.#client = new QuorateClient({ managers: addresses });
+    const view = await this.#untilLed(this.#client);
+    if (view === null || this.#ending) return;
+    this.#sayLeader(view, systemClock.nowMs() - this.#startedMs);
+    for (let at = 1; at <= workers; at += 1) {
+      this.#workers.push(
+        this.#start(`worker node-${at}`, [
+          'worker',
+          '--node',
+          `node-${at}`,
+          '--managers',
+          addresses.join(','),
+          '--state',
+          this.#directory,
+          '--handlers',
+          this.#flags.handlers,
+          '--label',
+          `zone=${'ab'[(at - 1) % 2]}`,
+          // Short, because a person waits at the terminal.
+          '--grace',
+          '2s',
+        ]),
+      );
+    }
+    for (const child of this.#workers) {
+      await child.ready;
+      this.say('workerReady', `${child.name}  registered  pid ${child.pid}`, {
+        name: child.name,
+        pid: child.pid,
+      });
+    }
+    if (this.#ending) return;
+    this.#printUsage(places);
+    void this.#watch(this.#client, view);
+  }
+
+  #start(name: string, args: readonly string[]): Child {
+    const onLog = (line: string): void => {
+      if (this.#flags.logs === true) this.say('log', `${name}  ${line}`, { name, line });
+    };
+    const child = new Child(
+      name,
+      asChild([...args, '--log-level', this.#flags.logs === true ? 'info' : 'warn']),
+      { onLog },
+    );
+    void child.exited.then((exit) => {
+      if (this.#ending) return;
+      this.say(
+        'processDied',
+        `${paint(process.stdout, 'red', `${name} (pid ${child.pid}) died`)}: ${exitText(exit)}${child.lastLines()}`,
+        {
+          name,
+          pid: child.pid,
+          ...exit,
+        },
+      );
+      if (this.#flags.json !== true)
+        print(`          start it again with: quorate ${args.map(shellWord).join(' ')}`);
+    });
+    return child;
+  }
+
+  async #untilLed(client: QuorateClient): Promise<ClusterView | null> {
+    const untilMs = systemClock.nowMs() + READY_MS;
+    while (!this.#ending) {
+      const view = await client.cluster().catch(() => null);
+      if (view?.role === 'leader') return view;
+      if (systemClock.nowMs() > untilMs)
+        throw new Error(
+          `no leader after ${READY_MS / 1000} s${this.#managers.map((child) => child.lastLines(2)).join('')}`,
+        );
+      await sleep(systemClock, 50);
+    }
+    return null;
+  }
+
+  #sayLeader(view: ClusterView, afterMs: number | null): void {
+    const after = afterMs === null ? '' : ` (${duration(afterMs)} after the start)`;
+    this.say(
+      'leader',
+      `manager ${view.leader ?? '?'}  ${paint(process.stdout, 'green', 'leads')} in term ${view.term}${after}`,
+      {
+        manager: view.leader,
+        term: view.term,
+      },
+    );
+  }
+
+  #printUsage(places: readonly ManagerPlace[]): void {
+    const addresses = places.map((place) => place.address).join(',');
+    this.say(
+      'ready',
+      paint(
+        process.stdout,
+        'bold',
+        `ready: ${counted(this.#managers.length, 'manager')}, ${counted(this.#workers.length, 'worker')}; data in ${this.#directory}`,
+      ),
+      {
+        managers: places.map((place) => place.address),
+        data: this.#directory,
+      },
+    );
+    if (this.#flags.json === true) return;
+    const given =
+      addresses.split(',')[0] === DEFAULT_MANAGERS && currentContext() === null
+        ? ''
+        : `\n  export QUORATE_MANAGERS=${addresses}`;
+    print(`
+Talk to it from another terminal:${given}
+  quorate status
+  quorate run -- echo hello
+  quorate submit --handler sleep --input '{"ms":3000}' --wait
+  curl ${places[0]?.address ?? ''}/v1/cluster
+Or look at it in a browser: ${places[0]?.address ?? ''}
+Kill a manager (kill -9 PID) and watch. Ctrl-C ends everything.
+`);
+  }
+
+  /**
+   * Polls the state of the cluster and prints changes. Ignores errors, because there may be no
+   * leader for a moment.
+   */
+  async #watch(client: QuorateClient, first: ClusterView): Promise<void> {
+    let before = first;
+    this.#printedTasks = JSON.stringify(first.tasks);
+    while (!this.#ending) {
+      await sleep(systemClock, POLL_MS);
+      if (this.#ending) return;
+      const view = await client.cluster().catch(() => null);
+      if (this.#ending) return;
+      if (view === null || view.role !== 'leader') continue;
+      if (view.term !== before.term || view.leader !== before.leader) this.#sayLeader(view, null);
+      this.#sayChanges(before, view);
+      before = view;
+    }
+  }
+
+  #sayChanges(before: ClusterView, view: ClusterView): void {
+    if (JSON.stringify(before.nodes) !== JSON.stringify(view.nodes)) {
+      this.say(
+        'nodes',
+        `nodes  ${count(view.nodes.ready)} ready, ${count(view.nodes.draining)} draining, ${count(view.nodes.lost)} lost`,
+        {
+          nodes: view.nodes,
+        },
+      );
+    }
+    this.#sayTasks(view.tasks);
+    for (const notice of view.notices)
+      if (!before.notices.includes(notice)) this.say('notice', `notice  ${notice}`, { notice });
+  }
+
+  /**
+   * Prints the counts every few seconds while they change, and once when all tasks are finished.
+   */
+  #sayTasks(tasks: ClusterView['tasks']): void {
+    const { pending, assigned, running, succeeded, failed, cancelled } = tasks;
+    const text = JSON.stringify(tasks);
+    const idle = pending + assigned + running === 0;
+    if (text === this.#printedTasks || (!idle && systemClock.nowMs() - this.#printedMs < TASKS_MS))
+      return;
+    this.#printedTasks = text;
+    this.#printedMs = systemClock.nowMs();
+    this.say(
+      'tasks',
+      `tasks  ${count(pending)} pending, ${count(assigned + running)} on nodes, ${count(succeeded)} succeeded, ${count(failed)} failed, ${count(cancelled)} cancelled`,
+      { tasks },
+    );
+  }
+
+  /**
+   * Stops all processes. Workers stop first, so that managers can accept their last reports.
+   * Returns whether all ended cleanly.
+   */
+  async end(): Promise<boolean> {
+    this.#ending = true;
+    await this.#client?.close();
+    let clean = true;
+    for (const group of [this.#workers, this.#managers]) {
+      const ended = await Promise.all(
+        group.map(async (child) => ({ child, diedBefore: !child.alive, ...(await child.stop()) })),
+      );
+      for (const { child, diedBefore, exit, clean: well } of ended) {
+        if (diedBefore || well) continue;
+        clean = false;
+        this.say('uncleanEnd', `${child.name}: ${exitText(exit)}${child.lastLines()}`, {
+          name: child.name,
+          ...exit,
+        });
+      }
+    }
+    this.say(
+      'ended',
+      `all ${counted(this.#workers.length + this.#managers.length, 'process', 'processes')} ended${clean ? '' : ', not all of them cleanly'}`,
+      {
+        clean,
+      },
+    );
+    return clean;
+  }
+}

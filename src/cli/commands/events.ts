@@ -1,0 +1,65 @@
+import type { Command } from 'commander';
+import type { ChangeType } from '../../model/event-types.js';
+import type { EventView } from '../../protocol/events.js';
+import { dateMs } from '../lib/date.js';
+import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
+import { paintState, print, printJson, time } from '../lib/output.js';
+import { durationMs, id } from '../lib/parse.js';
+import { plain } from '../lib/text.js';
+
+interface Flags extends ClusterFlags {
+  readonly follow?: boolean;
+  readonly since?: string;
+  readonly after?: string;
+  readonly type?: string;
+  readonly task?: string;
+  readonly node?: string;
+  readonly handler?: string;
+}
+
+const SINCE = '10m';
+
+export const command = (): Command =>
+  clusterVerb('events', 'Show the events of the last minutes, or with -f new ones as they happen.')
+    .option('-f, --follow', 'continue until Ctrl-C, also after a failover')
+    .option('--since <duration>', `how far back to begin (default: ${SINCE}; with -f: now)`)
+    .option('--after <cursor>', 'begin after the event with this cursor, which --json shows')
+    .option(
+      '--type <types>',
+      'only events of these types, separated by commas: task, node, task.succeeded, node.lost, ...',
+    )
+    .option('--task <id>', 'only events of this task')
+    .option('--node <id>', 'only events of this node and its tasks')
+    .option('--handler <name>', 'only tasks of this handler')
+    .action(async (flags: Flags) => {
+      const follow = flags.follow === true;
+      const since = flags.since ?? (follow || flags.after !== undefined ? undefined : SINCE);
+      await withClient(flags, async (client) => {
+        const events = client.events({
+          follow,
+          ...(since === undefined
+            ? {}
+            : { sinceMs: Math.max(0, Math.round(dateMs() - durationMs(since, '--since'))) }),
+          ...(flags.after === undefined ? {} : { after: flags.after }),
+          ...(flags.type === undefined
+            ? {}
+            : { types: flags.type.split(',').map((type) => type.trim() as ChangeType) }),
+          ...(flags.task === undefined ? {} : { task: id(flags.task, '--task') }),
+          ...(flags.node === undefined ? {} : { node: id(flags.node, '--node') }),
+          ...(flags.handler === undefined ? {} : { handler: flags.handler }),
+        });
+        for await (const event of events) {
+          if (flags.json === true) printJson(event);
+          else print(lineOf(event));
+        }
+      });
+    });
+
+function lineOf({ atMs, kind, id: about, before, after, verb, by, node }: EventView): string {
+  const change =
+    before === after
+      ? plain(verb)
+      : `${before === null ? '' : `${paintState(before)} -> `}${after === null ? 'removed' : paintState(after)}`;
+  const where = node === null ? '' : ` on ${node}`;
+  return `${time(atMs)}  ${plain(`${kind} ${about}`)}  ${change}${where}${by === null ? '' : `  by ${plain(by)}`}`;
+}

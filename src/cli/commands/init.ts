@@ -1,0 +1,60 @@
+import { Command } from 'commander';
+import { systemClock } from '../../clock.js';
+import { makeFirstAuthority } from '../../manager/bootstrap/keyring.js';
+import { intentToFound, prepare } from '../../manager/bootstrap/prepare.js';
+import { systemRandom } from '../../random.js';
+import { withFirstCredentials } from '../lib/first-credentials.js';
+import { outOption } from '../lib/token-file.js';
+import { recoveryKeyOption } from '../lib/recovery-key.js';
+import { jsonOption } from '../lib/command.js';
+import { announce } from '../lib/lifetime.js';
+
+interface Flags {
+  readonly data: string;
+  readonly out?: string;
+  readonly recoveryKeyFile?: string;
+  readonly json?: boolean;
+}
+
+export const command = (): Command =>
+  new Command('init')
+    .description(
+      'Prepare an empty data directory. Its manager will found a new cluster, which others can join.',
+    )
+    .requiredOption('--data <directory>', 'the empty data directory of the manager')
+    .addOption(outOption())
+    .addOption(
+      recoveryKeyOption(
+        'write the recovery key into this file, which only you can read, instead of printing it',
+      ),
+    )
+    .addOption(jsonOption())
+    .addHelpText(
+      'after',
+      '\nThen: quorate manager --data DIRECTORY. docs/tls.md shows three machines, step by step.',
+    )
+    .action(init);
+
+async function init({ data, out, recoveryKeyFile, json }: Flags): Promise<void> {
+  const { directory, clusterId, secrets, lines } = await withFirstCredentials(
+    out,
+    recoveryKeyFile,
+    async () => {
+      const intent = intentToFound(systemRandom);
+      const created = {
+        directory: await prepare(data, intent),
+        clusterId: intent.founds as string,
+      };
+      makeFirstAuthority(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
+      return created;
+    },
+  );
+  announce(
+    json === true,
+    { event: 'prepared', cluster: clusterId, data: directory, ...secrets },
+    [
+      `${directory} is ready. Its manager founds cluster ${clusterId} when you start it: quorate manager --data ${directory}`,
+      ...lines,
+    ].join('\n'),
+  );
+}

@@ -1,0 +1,212 @@
+import { Command, Option } from 'commander';
+import { DEFAULT_LIMITS, DEFAULT_TIMING } from '../../manager/shared/config.js';
+import type { ManagerOptions } from '../../manager/options.js';
+import { collect } from '../lib/command.js';
+import { configurable } from '../lib/config/configuration.js';
+import { ExitWith, errorLine, exitCodeOf } from '../lib/exit.js';
+import { tuneHeap } from '../lib/heap.js';
+import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
+import { tokenFileOption, tokenFrom } from '../lib/token-file.js';
+import { note, outliveOutput } from '../lib/output.js';
+import { serviceManager } from '../lib/sd-notify.js';
+
+type Flags = ManagerOptions & {
+  readonly tokenFile?: string;
+  readonly logLevel: 'debug' | 'info' | 'warn' | 'error';
+  readonly json?: boolean;
+  readonly withParent?: boolean;
+};
+
+const STOP_MS = 15_000;
+
+/** Flags for limits and times that rarely need to change. */
+const TUNING: Record<keyof typeof DEFAULT_TIMING | keyof typeof DEFAULT_LIMITS, string> = {
+  tickMs: 'the length of a Raft tick',
+  electionTicks: 'ticks without a leader before an election',
+  heartbeatTicks: "ticks between a leader's heartbeats",
+  workerHeartbeatMs: 'workers report at least this often',
+  leaseMs: 'a node is lost after being silent for this long',
+  writeTimeoutMs: 'a write waits this long for its commit',
+  flushMs: 'the longest delay before the state is written',
+  upgradeAfterMs: 'how long the previous release can come back after the last manager was upgraded',
+  taskBytesMax: 'the maximum size of one task as JSON',
+  bodyBytesMax: 'the maximum size of one request',
+  pendingCommandsMax: 'writes waiting for their commit, before 429',
+  pendingBytesMax: 'bytes waiting for their commit, before 429',
+  connectionsMax: 'connections to the API',
+  watchersMax: 'workers connected',
+  finishedCountMax: 'finished tasks that are kept',
+  reserveBytesMax:
+    'the largest reserve file (1 % of the disk, more of a small one), which is deleted when the disk is full; 0 for none',
+  finishedAgeMs: 'how long finished tasks are kept',
+  lostNodeAgeMs: 'how long lost nodes are listed',
+  logBytesKept: 'the part of the log that is kept for slow followers, at most 2 % of the disk',
+};
+
+export function command(): Command {
+  const manager = new Command('manager')
+    .description(
+      'Run a manager. It stores a copy of the cluster state, serves the API, and can become the leader. On SIGTERM it hands over leadership and stops.',
+    )
+    .addOption(
+      new Option('--name <name>', 'its name in the cluster (default: the name of this machine)'),
+    )
+    .addOption(new Option('--data <directory>', 'the directory for its log and state'))
+    .addOption(
+      new Option(
+        '--expect <name=host:port>',
+        'the managers that found a cluster together, each with its name and API address, including this one. Use the same list on all of them',
+      ).argParser(collect),
+    )
+    .addOption(
+      new Option(
+        '--listen <host:port>',
+        'the address of the API (default: the one in --expect for this manager, else 127.0.0.1:7101)',
+      ),
+    )
+    .option(
+      '--listen-peer <host:port>',
+      "the address for the other managers (default: the API's host, its port + 100)",
+    )
+    .option(
+      '--advertise <host:port>',
+      'the address at which others reach the API, if it differs from --listen',
+    )
+    .option(
+      '--advertise-peer <host:port>',
+      'the address at which the other managers reach this one, if it differs from --listen-peer',
+    )
+    .option('--label <name=value>', 'a label of this manager, such as zone=a', collect)
+    .option(
+      '--witness',
+      'with --expect: it votes and acknowledges writes, but stores no tasks (to join as a witness: quorate join --witness)',
+    )
+    .option(
+      '--replace-after-ms <n>',
+      'a manager with an empty disk replaces the one of the same name when that has been silent for this long (default: 60000)',
+    )
+    .option(
+      '--changes-kept <age,size>',
+      'how much of the record of changes (quorate audit, quorate events) it keeps (default: 7d,1GiB)',
+    )
+    .option('--insecure', 'listen beyond loopback without TLS and tokens')
+    .addOption(tokenFileOption())
+    .option(
+      '--tls',
+      'mutual TLS between managers and https for the API, also on loopback. On other addresses this is the default',
+    )
+    .option('--tls-cert <file>', 'your own certificate for the API, as PEM with its chain')
+    .option('--tls-key <file>', 'its key')
+    .option(
+      '--allow-host <name>',
+      'another host name of the API, for example of a proxy; may be repeated',
+      collect,
+    )
+    .option(
+      '--backup-every <duration>',
+      'the leader makes a backup this often; set it on all managers',
+    )
+    .option(
+      '--backup-to <directory>',
+      'the directory for these backups, which the managers may share',
+    )
+    .option('--backup-keep <n>', 'how many of these backups to keep (default: 24)')
+    .option('--tokens', 'callers of the API need a token: see quorate tokens')
+    .addOption(
+      new Option('--log-level <level>', 'the lowest level that is logged on stderr')
+        .choices(['debug', 'info', 'warn', 'error'])
+        .default('info'),
+    )
+    .addOption(new Option('--json', 'events on stdout as JSON lines'))
+    .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp())
+    .addOption(
+      new Option('--reach <name=host:port>', 'reach the peer port of this manager here')
+        .argParser(collect)
+        .hideHelp(),
+    );
+  const defaults: Record<string, number> = { ...DEFAULT_TIMING, ...DEFAULT_LIMITS };
+  for (const [name, words] of Object.entries(TUNING)) {
+    manager.addOption(
+      new Option(
+        `--${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)} <n>`,
+        `${words} (default: ${defaults[name]})`,
+      ).helpGroup('Tuning:'),
+    );
+  }
+  return configurable(manager, (flags: Flags) =>
+    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
+  ).addHelpText(
+    'after',
+    '\nExample, a cluster of one:\n  quorate init --data ./data && quorate manager --data ./data',
+  );
+}
+
+/** For `quorate config check`: makes all checks of the manager that need no network. */
+export async function check(flags: Flags): Promise<string> {
+  const { managerSettings } = await import('../../manager/options.js');
+  const { inspectDirectory } = await import('../../manager/bootstrap/enter.js');
+  const { settings, expected } = managerSettings(flags);
+  await inspectDirectory(settings, { expected, token: () => tokenFrom(flags.tokenFile).token });
+  const { name, directory, at, tls, tokens } = settings;
+  return `Manager ${name} serves ${at.api} (${tls === true ? 'TLS' : 'no TLS'}, ${tokens === true ? 'callers need a token' : 'every caller is allowed'}), other managers reach it at ${at.peer}, and its data is in ${directory}.`;
+}
+
+async function serve(
+  flags: Flags,
+  stopped: Promise<StopReason>,
+  onStarted: () => void,
+): Promise<void> {
+  tuneHeap();
+  outliveOutput('the manager keeps running', 'own');
+  // Loaded after the flags were checked, because it takes time.
+  const { openManager } = await import('../../manager/open.js');
+  const json = flags.json === true;
+  const service = serviceManager();
+  const { stderrLogger } = await import('../../logger.js');
+  const manager = await openManager(flags, {
+    logger: (name) => stderrLogger(flags.logLevel, { manager: name }),
+    stop: stopped,
+    token: () => tokenFrom(flags.tokenFile).token,
+    onWait: ({ name, at, directory }) => {
+      service.status('does not belong to a cluster yet, and is looking for one');
+      announce(
+        json,
+        { event: 'waiting', manager: name, address: at.api, data: directory, pid: process.pid },
+        `manager ${name} does not belong to a cluster yet, and is looking for one (data in ${directory})`,
+      );
+    },
+  });
+  if (manager === null) return;
+  onStarted();
+  const { config } = manager;
+  service.status(`serves ${manager.apiAddress}`);
+  announce(
+    json,
+    {
+      event: 'ready',
+      manager: config.name,
+      server: config.serverId,
+      cluster: config.clusterId,
+      address: manager.apiAddress,
+      data: config.directory,
+      pid: process.pid,
+    },
+    `manager ${config.name} of cluster ${config.clusterId} serves ${manager.apiAddress} (data in ${config.directory})`,
+  );
+  const why = await Promise.race([stopped, manager.failed]);
+  service.stopping();
+  stopWithin(STOP_MS, `manager ${config.name}`);
+  if (why instanceof Error) {
+    // The manager has halted, and acknowledges nothing more. Everything that it acknowledged is on
+    // a majority of the disks.
+    note(errorLine(why));
+    await manager.stop().catch(() => {});
+    throw new ExitWith(exitCodeOf(why));
+  }
+  await manager.stop();
+  announce(
+    json,
+    { event: 'stopped', manager: config.name, reason: why },
+    `manager ${config.name} stopped (${why})`,
+  );
+}

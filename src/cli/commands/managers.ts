@@ -1,0 +1,237 @@
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { sleep, systemClock } from '../../clock.js';
+import { type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import type { ManagersAnswer, ManagerView } from '../../protocol/manager-schemas.js';
+import { type ClusterFlags, clusterVerb, entryOf, merged, withClient } from '../lib/command.js';
+import { EXIT, errorText, ExitWith } from '../lib/exit.js';
+import { duration, note, print, printJson } from '../lib/output.js';
+import { keepManagers } from '../lib/contexts.js';
+import { baseUrlFor } from '../lib/token-file.js';
+import { durationMs, id, managerAddresses } from '../lib/parse.js';
+import { table } from '../lib/table.js';
+
+const POLL_MS = 200;
+
+export function command(): Command {
+  const managers = clusterVerb(
+    'managers',
+    'List the managers of the cluster, or change one.',
+  ).action(async (flags: ClusterFlags) => {
+    await withClient(flags, async (client) => {
+      const answer = await client.listManagers();
+      keepManagers(answer.managers.filter(({ role }) => role !== 'replaced').map(({ api }) => api));
+      if (flags.json === true) for (const manager of answer.managers) printJson(manager);
+      else print(managersText(answer));
+    });
+  });
+  managers.addCommand(add());
+  managers.addCommand(
+    change(
+      'remove',
+      'Remove a manager from the cluster for good. Its data stays on its disk.',
+      async (client, name) => {
+        await client.removeManager(name);
+        return { name, removed: true };
+      },
+      async (client, name) => {
+        const left = (answer: ManagersAnswer): boolean =>
+          answer.managers.every((manager) => manager.name !== name);
+        await until(client, left);
+        return `${name} was removed from the cluster; its process ends by itself`;
+      },
+    ),
+  );
+  managers.addCommand(
+    change(
+      'promote',
+      'Make a learner a voter, as soon as it has caught up.',
+      (client, name) => client.promoteManager(name),
+      async (client, name) => {
+        await until(client, ({ managers: all }) =>
+          all.some(
+            (manager) =>
+              manager.name === name && ['voter', 'leader', 'witness'].includes(manager.role),
+          ),
+        );
+        return `${name} votes`;
+      },
+    ),
+  );
+  managers.addCommand(
+    change(
+      'demote',
+      'Make a voter a learner: it still gets all entries, but does not vote.',
+      (client, name) => client.demoteManager(name),
+      async (client, name) => {
+        await until(client, ({ managers: all }) =>
+          all.some((manager) => manager.name === name && manager.role === 'learner'),
+        );
+        return `${name} is a learner`;
+      },
+    ),
+  );
+  managers.addCommand(
+    change(
+      'transfer',
+      'Hand leadership to this manager.',
+      (client, name) => client.transferLeadership(name),
+      async (_client, name) => `${name} leads`,
+    ),
+  );
+  managers.addCommand(address());
+  managers.addCommand(mayStop());
+  return managers;
+}
+
+function change(
+  verb: string,
+  description: string,
+  act: (client: Client, name: string) => Promise<object>,
+  done: (client: Client, name: string) => Promise<string>,
+): Command {
+  return clusterVerb(verb, description)
+    .argument('<name>', 'the manager')
+    .action(async (name: string, _flags: ClusterFlags, self: Command) => {
+      const flags = merged(self);
+      await withClient(flags, async (client) => {
+        const view = await act(client, id(name, 'manager'));
+        const text = await done(client, name);
+        if (flags.json === true) printJson(view);
+        else print(text);
+      });
+    });
+}
+
+/**
+ * Waits until `done` returns true, or for the timeout of the client. The change continues in any
+ * case.
+ */
+async function until(client: Client, done: (answer: ManagersAnswer) => boolean): Promise<void> {
+  const untilMs = systemClock.nowMs() + client.timeoutMs;
+  while (!done(await client.listManagers())) {
+    if (systemClock.nowMs() > untilMs) {
+      note(
+        errorText(
+          'changeUnderWay',
+          'the change was accepted, but is not finished yet; check it with quorate managers',
+        ),
+      );
+      throw new ExitWith(EXIT.failed);
+    }
+    await sleep(systemClock, POLL_MS);
+  }
+}
+
+/** Only prints commands, because a new manager joins by itself when it starts. */
+const add = (): Command =>
+  clusterVerb('add', 'Print the commands that add a new manager. Run them on its machine.')
+    .argument('<name>', 'the name of the new manager')
+    .option('--witness', 'it votes and acknowledges writes, but stores no tasks')
+    .action(async (given: string, { witness }: { readonly witness?: boolean }, self: Command) => {
+      const flags = merged(self);
+      const name = id(given, 'manager');
+      await withClient(flags, async (client) => {
+        const { managers } = await client.listManagers();
+        const isHere = ({ role, silentMs }: ManagerView): boolean =>
+          role !== 'expected' && silentMs === 0;
+        const holder = managers.find((manager) => manager.name === name && isHere(manager));
+        if (holder !== undefined)
+          throw new QuorateError(
+            'nameTaken',
+            `${name} is alive at ${holder.api}. Choose another name`,
+          );
+        const through = managers.find(({ role }) => role === 'leader') ?? managers.find(isHere);
+        // If this command needs a token, the new manager needs one with the role manager.
+        const token = entryOf(flags).pass.token === undefined ? '' : ' --token-file FILE';
+        const commands = [
+          `quorate join ${through?.api.replace(/^https?:\/\//, '')} --data DIRECTORY${witness === true ? ' --witness' : ''}${token}`,
+          `quorate manager --data DIRECTORY --name ${name} --listen HOST:PORT`,
+        ];
+        if (flags.json === true) printJson({ commands });
+        else print(commands.join('\n'));
+      });
+    });
+
+const address = (): Command =>
+  clusterVerb(
+    'address',
+    'Change the address at which the others reach a manager. Not needed if the manager restarts with a new address: it reports that itself.',
+  )
+    .argument('<name>', 'the manager')
+    .argument('<api>', 'HOST:PORT of its API')
+    .argument('<peer>', 'HOST:PORT for the other managers')
+    .action(
+      async (name: string, api: string, peer: string, _flags: ClusterFlags, self: Command) => {
+        const flags = merged(self);
+        await withClient(flags, async (client) => {
+          const view = await client.moveManager(id(name, 'manager'), {
+            api: managerAddresses(api, 'API', baseUrlFor(entryOf(flags).pass))[0] as string,
+            peer,
+          });
+          if (flags.json === true) printJson(view);
+          else
+            print(`${name} is reached at ${view.api} and, by the other managers, at ${view.peer}`);
+        });
+      },
+    );
+
+const mayStop = (): Command =>
+  clusterVerb(
+    'may-stop',
+    'Check whether the cluster keeps working if this manager stops now. Exits with 0 if so, else with 1. For the steps of a rolling restart.',
+  )
+    .argument('<name>', 'the manager')
+    .option('--wait <duration>', 'wait up to this long until it is safe to stop', '0s')
+    .action(async (name: string, { wait }: { readonly wait: string }, self: Command) => {
+      const flags = merged(self);
+      const untilMs = systemClock.nowMs() + durationMs(wait, '--wait');
+      await withClient(flags, async (client) => {
+        for (;;) {
+          const answer = await client.mayStop(id(name, 'manager'));
+          if (!answer.ok && systemClock.nowMs() < untilMs) {
+            await sleep(systemClock, POLL_MS);
+            continue;
+          }
+          if (flags.json === true) printJson(answer);
+          else if (answer.ok) print(`${name} may stop`);
+          else
+            note(
+              errorText((answer.code ?? 'quorumAtRisk') as ErrorCode, answer.reason ?? 'not now'),
+            );
+          if (!answer.ok) throw new ExitWith(EXIT.failed);
+          return;
+        }
+      });
+    });
+
+function managersText({ managers, open }: ManagersAnswer): string {
+  const rows = managers.map(({ name, serverId, role, api, behind, silentMs, labels }) => [
+    name,
+    role,
+    api,
+    silentMs > 0
+      ? `silent for ${duration(silentMs)}`
+      : behind === null
+        ? ''
+        : behind === 0
+          ? 'level'
+          : `${behind} behind`,
+    String(serverId),
+    Object.entries(labels)
+      .map(([label, value]) => `${label}=${value}`)
+      .join(','),
+  ]);
+  const heads = [
+    { title: 'NAME' },
+    { title: 'ROLE' },
+    { title: 'ADDRESS' },
+    { title: 'LOG' },
+    { title: 'SERVER', align: 'right' as const },
+    { title: 'LABELS' },
+  ];
+  const text = table(heads, rows);
+  return open
+    ? text
+    : `${text}\nThe cluster is being founded: no work is accepted before three managers vote.`;
+}

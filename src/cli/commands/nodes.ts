@@ -1,0 +1,71 @@
+import type { Command } from 'commander';
+import type { Client } from '../../client/client.js';
+import { dateMs } from '../lib/date.js';
+import { type ClusterFlags, clusterVerb, forEach, merged, withClient } from '../lib/command.js';
+import { nodeTable } from '../lib/describe.js';
+import { note, outliveOutput, print, printJson } from '../lib/output.js';
+import { id } from '../lib/parse.js';
+
+export function command(): Command {
+  const nodes = clusterVerb('nodes', 'List nodes, or change one.')
+    .argument('[id]', 'only this node')
+    .action(async (nodeId: string | undefined, flags: ClusterFlags) => {
+      await withClient(flags, async (client) => {
+        const found =
+          nodeId === undefined
+            ? await client.listNodes()
+            : [await client.getNode(id(nodeId, 'node'))];
+        if (flags.json === true) for (const node of found) printJson(node);
+        else if (found.length === 0) note("no nodes yet; start one with 'quorate worker'");
+        else print(nodeTable(found, dateMs()));
+      });
+    });
+  nodes.addCommand(
+    change(
+      'drain',
+      'Assign no new tasks to the node. Running tasks continue.',
+      (client, nodeId) => client.drain(nodeId),
+      'gets no new tasks',
+    ),
+  );
+  nodes.addCommand(
+    change(
+      'undrain',
+      'Assign tasks to the node again.',
+      (client, nodeId) => client.undrain(nodeId),
+      'gets tasks again',
+    ),
+  );
+  nodes.addCommand(
+    change(
+      'remove',
+      'Remove the node, revoke its certificate and free its name. Its attempts are lost at once, and their tasks run elsewhere.',
+      (client, nodeId) => client.removeNode(nodeId),
+      'is removed',
+    ),
+  );
+  return nodes;
+}
+
+function change(
+  name: string,
+  description: string,
+  act: (client: Client, nodeId: string) => Promise<unknown>,
+  done: string,
+): Command {
+  return clusterVerb(name, description)
+    .argument('<id...>', 'the nodes')
+    .action(async (nodeIds: string[], _flags: ClusterFlags, self: Command) => {
+      // Flags can come before and after the word `drain`.
+      const flags = merged(self);
+      outliveOutput('changes that were made stay, and the rest continues');
+      const wanted = nodeIds.map((each) => id(each, 'node'));
+      await withClient(flags, (client) =>
+        forEach(wanted, async (nodeId) => {
+          const answer = await act(client, nodeId);
+          if (flags.json === true) printJson(answer ?? { id: nodeId });
+          else print(`${nodeId} ${done}`);
+        }),
+      );
+    });
+}

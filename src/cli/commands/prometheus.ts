@@ -1,0 +1,99 @@
+import { copyFileSync, existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { join, resolve } from 'node:path';
+import type { Client } from '../../client/client.js';
+import { systemRandom, wordOf } from '../../random.js';
+import { keepManagers } from '../lib/contexts.js';
+import { newTokenFile } from '../lib/token-file.js';
+import { type ClusterFlags, clusterVerb, withClient } from '../lib/command.js';
+import { print, printJson } from '../lib/output.js';
+import { packageRoot } from '../../package.js';
+import { shellWord } from '../lib/text.js';
+
+const CONFIGURATION = 'prometheus.yml';
+const TOKEN = 'quorate-token';
+const AUTHORITY = 'quorate.pem';
+const RULES = 'quorate.rules.yml';
+
+export const command = () =>
+  clusterVerb(
+    'prometheus',
+    'Write the files with which Prometheus finds this cluster and reads its metrics: configuration, alerts, token, authority.',
+  )
+    .argument(
+      '<directory>',
+      'the directory for the files. Run this again after a change of the managers or of the authority',
+    )
+    .action(async (directory: string, flags: ClusterFlags) => {
+      const folder = resolve(directory);
+      const written = await withClient(flags, (client) => write(client, folder));
+      if (flags.json === true) printJson({ directory: folder, files: written });
+      else
+        print(
+          `${written.join(', ')} written. Start it: prometheus --config.file=${shellWord(join(folder, CONFIGURATION))}`,
+        );
+    });
+
+async function write(client: Client, folder: string): Promise<string[]> {
+  const { managers } = await client.listManagers();
+  keepManagers(managers.map(({ api }) => api));
+  const { role } = await client.whoAmI();
+  const addresses = managers.map(({ api }) => new URL(api).origin);
+  const hasTls = addresses.some((address) => address.startsWith('https:'));
+  const { certificates } = hasTls ? await client.authorities() : { certificates: [] };
+  mkdirSync(folder, { recursive: true });
+  const path = (name: string): string => join(folder, name);
+  // An existing token is kept, because a running Prometheus may use it.
+  if (role !== null && !existsSync(path(TOKEN))) {
+    const file = newTokenFile(path(TOKEN));
+    try {
+      file.write(
+        (
+          await client.makeToken({
+            name: `prometheus-${wordOf(systemRandom, 4)}`,
+            role: 'metrics',
+            endsAtMs: null,
+          })
+        ).token,
+      );
+    } catch (error) {
+      file.drop();
+      throw error;
+    }
+  }
+  // All trusted authorities, so that Prometheus keeps working when another one signs.
+  if (hasTls)
+    writeFileSync(path(AUTHORITY), certificates.map((each) => `${each.trim()}\n`).join(''));
+  copyFileSync(join(packageRoot(), 'deploy/prometheus', RULES), path(RULES));
+  writeFileSync(
+    path(CONFIGURATION),
+    configuration(addresses, { token: role !== null, tls: hasTls }),
+  );
+  return [CONFIGURATION, RULES, ...(role === null ? [] : [TOKEN]), ...(hasTls ? [AUTHORITY] : [])];
+}
+
+/**
+ * Prometheus finds the other files next to its configuration. Workers serve metrics over plain HTTP
+ * without a token, so the token must not be sent to them.
+ */
+export function configuration(
+  managers: readonly string[],
+  { token, tls }: { readonly token: boolean; readonly tls: boolean },
+): string {
+  const way = [
+    ...(token ? [`authorization: { type: Bearer, credentials_file: ${TOKEN} }`] : []),
+    ...(tls ? [`tls_config: { ca_file: ${AUTHORITY} }`] : []),
+  ];
+  const lines = (indent: number, more: readonly string[]): string =>
+    more.map((line) => `${' '.repeat(indent)}${line}\n`).join('');
+  const job = (name: string, component: string, own: readonly string[]): string =>
+    `  - job_name: ${name}
+${lines(4, own)}    http_sd_configs:
+${managers.map((address) => `      - url: ${JSON.stringify(`${address}/v1/prometheus/targets`)}\n${lines(8, ['refresh_interval: 15s', ...way])}`).join('')}    relabel_configs:
+      - { source_labels: [component], regex: ${component}, action: keep }
+`;
+  return `# Written by quorate prometheus.
+global: { scrape_interval: 15s, evaluation_interval: 15s }
+rule_files: [${RULES}]
+scrape_configs:
+${job('quorate', 'manager', way)}${job('quorate-workers', 'worker', [])}`;
+}

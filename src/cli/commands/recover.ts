@@ -1,0 +1,64 @@
+import { Command } from 'commander';
+import { Recovery, type Survivor } from '../../manager/bootstrap/recover.js';
+import { systemRandom } from '../../random.js';
+import { agreed } from '../lib/confirm.js';
+import { jsonOption } from '../lib/command.js';
+import { EXIT, ExitWith } from '../lib/exit.js';
+import { count, note, print, printJson } from '../lib/output.js';
+
+export const command = (): Command =>
+  new Command('recover')
+    .description(
+      'Start again from the data directory of one manager when the majority is gone for good. Shows what the directory has, and asks before it changes anything.',
+    )
+    .requiredOption(
+      '--data <directory>',
+      'the data directory of the surviving manager, which must be stopped',
+    )
+    .option('--yes', 'do not ask for confirmation')
+    .addOption(jsonOption())
+    .action(
+      async ({
+        data,
+        yes,
+        json,
+      }: {
+        readonly data: string;
+        readonly yes?: boolean;
+        readonly json?: boolean;
+      }) => {
+        const recovery = await Recovery.open(data);
+        try {
+          const { survivor } = recovery;
+          if (json === true) printJson({ event: 'survivor', ...survivor });
+          else print(survivorText(survivor, data));
+          if (yes !== true && !(await agreed('Start again from this data?'))) {
+            note('nothing was changed');
+            throw new ExitWith(EXIT.failed);
+          }
+          const era = await recovery.begin(systemRandom);
+          if (json === true) printJson({ event: 'recovered', era });
+          else
+            print(
+              `Era ${era} has begun. Start the manager with the flags that it had: quorate manager --data ${data} --name ${survivor.name} --listen ${new URL(survivor.api).host}\nThen let the others join again, each with: quorate join ${new URL(survivor.api).host} --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)`,
+            );
+        } finally {
+          await recovery.close();
+        }
+      },
+    );
+
+function survivorText(
+  { clusterId, name, era, lastIndex, tasks, finished, nodes, others }: Survivor,
+  data: string,
+): string {
+  return [
+    `${data} is ${name} of cluster ${clusterId}, in era ${era}.`,
+    `It has everything up to log entry ${lastIndex}: ${count(tasks)} unfinished tasks, ${count(finished)} finished tasks, ${count(nodes)} nodes.`,
+    'Later entries, which only the other managers have, are lost.',
+    others.length === 0
+      ? 'It is the only manager of its cluster.'
+      : `Never start these again with their old data, or they could continue the old cluster: ${others.map((one) => `${one.name} (${one.api})`).join(', ')}.`,
+    'If a majority of them can still be started, do that instead. Then nothing is lost.',
+  ].join('\n');
+}

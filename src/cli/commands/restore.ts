@@ -1,0 +1,142 @@
+import { hostname } from 'node:os';
+import { Command } from 'commander';
+import { systemClock } from '../../clock.js';
+import { type Backup, openBackup } from '../../manager/backup/file.js';
+import type { BackupHead } from '../../manager/backup/header.js';
+import { authoritiesOf, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
+import { systemRandom } from '../../random.js';
+import { withFirstCredentials } from '../lib/first-credentials.js';
+import { agreed } from '../lib/confirm.js';
+import { jsonOption } from '../lib/command.js';
+import { EXIT, ExitWith, UsageError } from '../lib/exit.js';
+import { notReadable } from '../lib/file-error.js';
+import { announce } from '../lib/lifetime.js';
+import { note, print } from '../lib/output.js';
+import { id } from '../lib/parse.js';
+import { backupText, withProgress } from './backup.js';
+import { readRecoveryKey, recoveryKeyOption } from '../lib/recovery-key.js';
+
+interface Flags {
+  readonly data: string;
+  readonly name?: string;
+  readonly recoveryKeyFile?: string;
+  readonly takeOver?: boolean;
+  readonly out?: string;
+  readonly yes?: boolean;
+  readonly json?: boolean;
+}
+
+export const command = (): Command =>
+  new Command('restore')
+    .description(
+      'Restore a backup into an empty data directory, as an independent cluster with a new id, CA and tokens. It starts no tasks before quorate resume.',
+    )
+    .argument('<file>', 'a backup')
+    .requiredOption('--data <directory>', 'the empty data directory of the manager')
+    .option('--name <name>', 'the name of the manager (default: the name of this machine)')
+    .option(
+      '--out <file>',
+      'write the new admin token into this file, which only you can read, instead of printing it',
+    )
+    .option(
+      '--take-over',
+      'replace the lost cluster, and keep its id, tokens and workers. Rejected while that cluster has a quorum',
+    )
+    .addOption(
+      recoveryKeyOption(
+        'with --take-over: the file with the recovery key that quorate init has shown; with it the workers reconnect by themselves',
+      ),
+    )
+    .option('--yes', 'do not ask for confirmation')
+    .addOption(jsonOption())
+    .action(run);
+
+async function run(
+  file: string,
+  { data, name, takeOver, out, recoveryKeyFile, yes, json }: Flags,
+): Promise<void> {
+  if (takeOver === true && out !== undefined)
+    throw new UsageError('--out: a take-over keeps the tokens of the backup, and creates none');
+  const own = id(name ?? hostname().replace(/[^A-Za-z0-9._:-]/g, '-'), '--name');
+  const backup = await withProgress('checking', (onBytes) => openBackup(file, onBytes)).catch(
+    notReadable(file),
+  );
+  const { head, bytes } = backup;
+  const authorities =
+    recoveryKeyFile === undefined ? null : authoritiesOf(head, readRecoveryKey(recoveryKeyFile));
+  if (json !== true) print(backupText(head, bytes));
+  const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
+    withProgress('restoring', (onBytes) =>
+      restore(counting(backup, onBytes), {
+        directory: data,
+        name: own,
+        ...mode,
+        random: systemRandom,
+        wallMs: systemClock.wallMs(),
+      }),
+    );
+  const event = {
+    event: 'restored',
+    takeOver: takeOver === true,
+    manager: own,
+    revision: head.meta.index,
+  };
+  if (takeOver !== true) {
+    if (authorities !== null)
+      note('The recovery key opens this backup. It is used only with --take-over.');
+    const { directory, clusterId, era, secrets, lines } = await withFirstCredentials(
+      out,
+      undefined,
+      () => fill({}),
+    );
+    announce(
+      json === true,
+      { ...event, cluster: clusterId, era, data: directory, ...secrets },
+      [
+        `Cluster ${clusterId} is an independent copy, without the tokens and workers of ${head.clusterId}. To replace that cluster, restore with --take-over instead.`,
+        `Start the copy: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+        'No task is started before you run: quorate resume',
+        ...lines,
+      ].join('\n'),
+    );
+    return;
+  }
+  if (head.tls && authorities === null) {
+    note(withoutAuthorityText(head, recoveryKeyFile));
+    if (yes !== true && !(await agreed('Continue without it?'))) throw new ExitWith(EXIT.failed);
+  }
+  const { directory, era } = await fill({ takeOver: { authorities } });
+  announce(
+    json === true,
+    { ...event, cluster: head.clusterId, era, data: directory },
+    [
+      `Era ${era} begins when its manager starts: quorate manager --data ${directory} --name ${own} --listen HOST:PORT`,
+      'No task is started before you run: quorate resume',
+      'Let the other managers join again, each with: quorate join HOST:PORT --again --data DIRECTORY (add --token-file FILE if the cluster uses tokens)',
+    ].join('\n'),
+  );
+}
+
+/** Reports how many uncompressed bytes of the state were read. */
+function counting(backup: Backup, onBytes: (bytes: number) => void): Backup {
+  return {
+    ...backup,
+    async *chunks() {
+      let bytes = 0;
+      for await (const chunk of backup.chunks()) {
+        bytes += chunk.byteLength;
+        onBytes(bytes);
+        yield chunk;
+      }
+    },
+  };
+}
+
+const withoutAuthorityText = ({ authorities }: BackupHead, file: string | undefined): string =>
+  `${
+    authorities === null
+      ? 'This backup was made without a recovery key, so it does not contain the authority of the cluster.'
+      : 'Without its recovery key (--recovery-key-file) the authority in this backup cannot be read.'
+  } The cluster gets a new authority: every worker must join again with a new token, and you need a new token, too (quorate tokens reset --data DIRECTORY).${
+    authorities === null && file !== undefined ? ' The given recovery key is not used.' : ''
+  }`;

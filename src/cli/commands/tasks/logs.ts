@@ -1,0 +1,111 @@
+import type { Command } from 'commander';
+import type { Client } from '../../../client/client.js';
+import type { LogPiece } from '../../../client/logs.js';
+import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
+import { count, note, paint, printJson } from '../../lib/output.js';
+import { UsageError } from '../../lib/exit.js';
+import { id, integer } from '../../lib/parse.js';
+
+interface Flags extends ClusterFlags {
+  readonly follow?: boolean;
+  readonly all?: boolean;
+  readonly tail?: string;
+}
+
+export const command = (): Command =>
+  clusterVerb('logs', 'Print the output of a task: its stdout to stdout, its stderr to stderr.')
+    .argument('<id>', 'the task')
+    .option(
+      '-f, --follow',
+      'follow the output until the task is finished; Ctrl-C does not stop the task',
+    )
+    .option('-n, --tail <lines>', 'begin this many lines before the current end')
+    .option('--all', 'begin with the first attempt, not with the latest one')
+    .addHelpText(
+      'after',
+      '\nThe last 64 KiB of the output stay with a finished task. To keep all of it on the node: quorate submit --keep-log 2d',
+    )
+    .action(async (taskId: string, flags: Flags) => {
+      const task = id(taskId, 'task');
+      const lines = flags.tail === undefined ? null : integer(flags.tail, '--tail', 0, LINES_MAX);
+      if (lines !== null && flags.all === true)
+        throw new UsageError(
+          '--tail begins in the latest attempt, and --all with the first one: use one of them',
+        );
+      await withClient(flags, async (client) => {
+        const { attempts, finishedAtMs, state } = await client.getTask(task);
+        if (attempts.length === 0 && finishedAtMs === null)
+          note(
+            paint(
+              process.stderr,
+              'dim',
+              `${task} has not started; 'quorate explain ${task}' shows why`,
+            ),
+          );
+        const follow = flags.follow === true;
+        const pieces =
+          lines === null
+            ? client.logs(task, {
+                follow,
+                ...(flags.all === true ? { after: { epoch: 0, from: 0 } } : {}),
+              })
+            : tail(client, task, lines, follow);
+        if (flags.json === true)
+          for await (const { bytes, ...piece } of pieces)
+            printJson({ ...piece, text: bytes.toString() });
+        else if (!(await printLog(task, pieces)) && finishedAtMs !== null)
+          note(paint(process.stderr, 'dim', `${task} has written nothing (${state})`));
+      });
+    });
+
+/** A manager returns at most this much of the end of a log, so it cannot have more lines either. */
+const LAST_BYTES = 65_536;
+const LINES_MAX = LAST_BYTES;
+const NEWLINE = 0x0a;
+
+/** Returns the last lines of the current output, and with `follow` everything after them. */
+async function* tail(
+  client: Client,
+  task: string,
+  lines: number,
+  follow: boolean,
+): AsyncGenerator<LogPiece> {
+  const there: LogPiece[] = [];
+  for await (const piece of client.logs(task, { last: LAST_BYTES })) there.push(piece);
+  const bytes = Buffer.concat(there.map((piece) => piece.bytes));
+  // A newline at the end belongs to the last line.
+  let cut = bytes.at(-1) === NEWLINE ? bytes.length - 1 : bytes.length;
+  for (let left = lines; left > 0 && cut > 0; left--) cut = bytes.lastIndexOf(NEWLINE, cut - 1);
+  let skip = lines === 0 ? bytes.length : cut + 1;
+  for (const piece of there) {
+    yield { ...piece, bytes: piece.bytes.subarray(skip) };
+    skip = Math.max(0, skip - piece.bytes.length);
+  }
+  const last = there.at(-1);
+  if (follow)
+    yield* client.logs(task, { follow, ...(last === undefined ? {} : { after: last.next }) });
+}
+
+/**
+ * Writes each piece to its stream, or all to `to`. Notices go to stderr. Resolves with whether
+ * there was any output.
+ */
+export async function printLog(
+  task: string,
+  pieces: AsyncIterable<LogPiece>,
+  to: LogPiece['stream'] | null = null,
+): Promise<boolean> {
+  const say = (text: string): void => note(paint(process.stderr, 'dim', `${task}: ${text}`));
+  let last: LogPiece | null = null;
+  for await (const piece of pieces) {
+    const { stream, bytes, attempt, epoch, nodeId, skipped, missing } = piece;
+    if (last !== null && last.epoch !== epoch) say(`attempt ${attempt}, on ${nodeId}`);
+    if (skipped > 0) say(`${count(skipped)} bytes before this are missing`);
+    if (missing !== null) say(missing);
+    // Node.js writes to files, pipes and terminals synchronously, so stdout and stderr keep their
+    // order if both go to the same place.
+    if (bytes.length > 0) process[to ?? stream].write(bytes);
+    last = piece;
+  }
+  return last !== null;
+}

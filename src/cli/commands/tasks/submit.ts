@@ -1,0 +1,385 @@
+import { createReadStream } from 'node:fs';
+import { createInterface } from 'node:readline';
+import type { Command } from 'commander';
+import type { Client } from '../../../client/client.js';
+import { TasksRefusedError } from '../../../client/errors.js';
+import { fieldsOf } from '../../../cluster/codec/fields.js';
+import { HIDDEN } from '../../../model/access.js';
+import {
+  type ExecRun,
+  type ProgramOptions,
+  TASK_OPTIONS,
+  type TaskOptions,
+} from '../../../model/model.js';
+import type { TaskRequest, TaskView } from '../../../protocol/schemas.js';
+import { type ClusterFlags, clusterVerb, withClient } from '../../lib/command.js';
+import { EXIT, ExitWith, errorLine, exitCodeOf, UsageError } from '../../lib/exit.js';
+import { uuidv7 } from '../../lib/ids.js';
+import {
+  count,
+  counted,
+  note,
+  outliveOutput,
+  paintState,
+  print,
+  printJson,
+} from '../../lib/output.js';
+import { id, pairs } from '../../lib/parse.js';
+import {
+  addTaskOptions,
+  programOptions,
+  type TaskFlags,
+  taskDefaults,
+  taskRequest,
+} from '../../lib/task-flags.js';
+import { ProgressBar } from '../../lib/progress.js';
+
+interface Flags extends ClusterFlags, TaskFlags {
+  file?: string;
+  wait?: boolean;
+}
+type Named = TaskRequest & { id: string };
+
+/** The limits of one request, and how many requests are in flight at once. */
+const BATCH_TASKS = 500;
+const BATCH_BYTES = 4 << 20;
+const BATCHES_AT_ONCE = 4;
+/** How many tasks of --file --wait are polled at once. */
+const WAITS_AT_ONCE = 64;
+/** How many refusals are printed. Further ones are only counted. */
+const REFUSALS_SHOWN = 20;
+
+export const command = (): Command =>
+  addTaskOptions(
+    clusterVerb(
+      'submit',
+      'Submit one task (a command after --, or a --handler), or many from a file of JSON lines. Returns when the cluster has stored them durably.',
+    ),
+  )
+    .argument('[command...]', 'the command and its arguments, best after --')
+    .option(
+      '--file <path>',
+      'a file with a task as JSON on each line, as for POST /v1/tasks or from quorate tasks --json; - reads stdin; flags are defaults for all lines',
+    )
+    .option('--wait', 'wait until the tasks are finished; exits 1 if one did not succeed')
+    .passThroughOptions()
+    .addHelpText(
+      'after',
+      '\nExamples:\n  quorate submit -- sha256sum /etc/hostname\n  quorate submit --handler sha256 --input \'{"path":"/etc/hostname"}\' --wait\n  quorate submit --file tasks.ndjson',
+    )
+    .action(async (argv: string[], flags: Flags) => {
+      if (flags.file === undefined) return submitOne(taskRequest(flags, argv, uuidv7), flags);
+      for (const name of [
+        'id',
+        'handler',
+        'input',
+        'cwd',
+        'image',
+        'mount',
+        'user',
+        'network',
+        'pull',
+      ] as const)
+        if (flags[name] !== undefined)
+          throw new UsageError(`--${name} is for one task: with --file, set it in each line`);
+      outliveOutput('submitted tasks stay, and the rest continues');
+      if (argv.length > 0)
+        throw new UsageError('--file and a command were given: name one of them');
+      return submitFile(flags.file, flags);
+    });
+
+async function submitOne(request: Named, flags: Flags): Promise<void> {
+  await withClient(flags, async (client) => {
+    const result = await client.submit(request);
+    outliveOutput(`task ${request.id} was submitted`);
+    if (flags.wait !== true) {
+      if (flags.json === true) printJson(result);
+      else print(result.id);
+      return;
+    }
+    const bar = new ProgressBar(`waiting for ${result.id}`, () => ({
+      done: 0,
+      total: null,
+      note: '',
+    }));
+    const stay = onLeaving(
+      bar,
+      () =>
+        `task ${result.id} continues: 'quorate tasks ${result.id}' shows it, 'quorate cancel ${result.id}' stops it`,
+    );
+    const task = await client.waitFor(result.id).finally(() => {
+      stay();
+      bar.stop();
+    });
+    if (flags.json === true) printJson(task);
+    else print(`${task.id}  ${paintState(task.state)}`);
+    if (task.state !== 'succeeded') throw new ExitWith(EXIT.failed);
+  });
+}
+
+/**
+ * Ctrl-C ends the wait, but not the tasks. This prints so, and then the signal ends the process.
+ * Returns a function that undoes it.
+ */
+function onLeaving(bar: ProgressBar, text: () => string): () => void {
+  const stay = (): void => {
+    process.off('SIGINT', leave).off('SIGTERM', leave);
+  };
+  const leave = (signal: NodeJS.Signals): void => {
+    stay();
+    bar.stop();
+    note(text());
+    process.kill(process.pid, signal);
+  };
+  process.on('SIGINT', leave).on('SIGTERM', leave);
+  return stay;
+}
+
+interface Tally {
+  read: number;
+  accepted: number;
+  existing: number;
+  refused: number;
+  finished: number;
+  unsuccessful: number;
+}
+
+async function submitFile(path: string, flags: Flags): Promise<void> {
+  const tally: Tally = {
+    read: 0,
+    accepted: 0,
+    existing: 0,
+    refused: 0,
+    finished: 0,
+    unsuccessful: 0,
+  };
+  const refuse = (line: number, error: unknown): void => {
+    tally.refused += 1;
+    if (tally.refused <= REFUSALS_SHOWN)
+      bar.say(errorLine(error).replace(/: /, `: line ${line}: `));
+    if (tally.refused === REFUSALS_SHOWN + 1) bar.say('further refusals are only counted');
+  };
+  const bar = new ProgressBar('submitted', () => ({
+    done: tally.accepted + tally.existing,
+    total: null,
+    note: tally.refused === 0 ? '' : `${count(tally.refused)} refused`,
+  }));
+  let failure: unknown = null;
+  try {
+    await withClient(flags, async (client) => {
+      const ids: string[] = [];
+      const inFlight = new Set<Promise<void>>();
+      try {
+        for await (const batch of batches(
+          path,
+          taskDefaults(flags),
+          { env: pairs(flags.env ?? [], '--env'), ...programOptions(flags) },
+          tally,
+          refuse,
+        )) {
+          const sent = send(client, batch, tally, refuse, flags, ids)
+            .catch((error: unknown) => {
+              failure ??= error;
+            })
+            .finally(() => inFlight.delete(sent));
+          inFlight.add(sent);
+          if (inFlight.size >= BATCHES_AT_ONCE) await Promise.race(inFlight);
+          if (failure !== null) break;
+        }
+      } finally {
+        await Promise.all(inFlight);
+      }
+      if (failure === null && flags.wait === true) await waitForAll(client, ids, tally, flags);
+    });
+  } finally {
+    bar.stop();
+  }
+  const waited =
+    flags.wait === true && failure === null
+      ? `, ${count(tally.finished)} finished, ${count(tally.unsuccessful)} of them without success`
+      : '';
+  note(
+    `${counted(tally.read, 'line')} read, ${counted(tally.accepted, 'task')} submitted, ${count(tally.existing)} known before, ${count(tally.refused)} refused${waited}`,
+  );
+  if (failure !== null) {
+    note(errorLine(failure));
+    if (exitCodeOf(failure) === EXIT.unreachable)
+      note('if every line has an id, it is safe to submit the same file again');
+    throw new ExitWith(exitCodeOf(failure));
+  }
+  if (tally.refused > 0 || tally.unsuccessful > 0) throw new ExitWith(EXIT.failed);
+}
+
+interface Line {
+  readonly number: number;
+  readonly task: Named;
+}
+
+/**
+ * Reads the file in batches, so that it can be larger than memory. Refuses lines that are no task,
+ * with their number.
+ */
+async function* batches(
+  path: string,
+  defaults: Omit<TaskRequest, 'run' | 'id'>,
+  ofCommands: CommandDefaults,
+  tally: Tally,
+  refuse: (line: number, error: unknown) => void,
+): AsyncGenerator<Line[]> {
+  const source = path === '-' ? process.stdin : createReadStream(path);
+  const opened = new Promise<never>((_, reject) => {
+    source.once('error', (error: Error) =>
+      reject(new UsageError(`--file ${path}: ${error.message}`)),
+    );
+  });
+  opened.catch(() => {});
+  let batch: Line[] = [];
+  let bytes = 0;
+  let number = 0;
+  const lines = createInterface({ input: source, crlfDelay: Number.POSITIVE_INFINITY })[
+    Symbol.asyncIterator
+  ]();
+  for (;;) {
+    const next = await Promise.race([lines.next(), opened]);
+    if (next.done === true) break;
+    number += 1;
+    if (next.value.trim() === '') continue;
+    tally.read += 1;
+    try {
+      batch.push({ number, task: taskOfLine(next.value, defaults, ofCommands) });
+      bytes += next.value.length;
+    } catch (error) {
+      refuse(number, error);
+    }
+    if (batch.length >= BATCH_TASKS || bytes >= BATCH_BYTES) {
+      yield batch;
+      batch = [];
+      bytes = 0;
+    }
+  }
+  if (batch.length > 0) yield batch;
+}
+
+/** Defaults for lines with commands and containers, but not for handlers. */
+interface CommandDefaults extends Partial<ProgramOptions> {
+  readonly env: Readonly<Record<string, string>>;
+}
+
+/** Parses one line. Checks only what is needed here. The manager checks the rest. */
+export function taskOfLine(
+  text: string,
+  defaults: Omit<TaskRequest, 'run' | 'id'>,
+  ofCommands: CommandDefaults = { env: {} },
+): Named {
+  let value: unknown;
+  try {
+    value = JSON.parse(text);
+  } catch (error) {
+    throw new UsageError(`not JSON (${(error as Error).message})`, 'invalidRequest');
+  }
+  if (typeof value !== 'object' || value === null || Array.isArray(value) || !('run' in value)) {
+    throw new UsageError(
+      'not a task: a line looks like {"run":{"type":"exec","argv":["true"]}}',
+      'invalidRequest',
+    );
+  }
+  const task =
+    'submittedRevision' in value ? requestFrom(value as TaskView) : (value as TaskRequest);
+  const run = withDefaults(task.run, ofCommands);
+  return { ...defaults, ...task, run, id: task.id === undefined ? uuidv7() : id(task.id, 'id') };
+}
+
+/** Turns a line of `quorate tasks --json` back into the request, without the results. */
+function requestFrom(view: TaskView): TaskRequest {
+  const { submittedBy: _, ...options } = fieldsOf<TaskOptions>(TASK_OPTIONS, view as TaskOptions);
+  const { cwd, ...run } = view.run as ExecRun;
+  if (Object.values(run.env ?? {}).includes(HIDDEN))
+    throw new UsageError(
+      'the values of its environment are hidden: list the tasks with the token that submitted them, or with an admin token',
+      'invalidRequest',
+    );
+  return {
+    ...options,
+    id: view.id,
+    run: { ...run, ...(cwd == null ? {} : { cwd }) },
+  } as TaskRequest;
+}
+
+function withDefaults(
+  run: TaskRequest['run'],
+  { env, ...options }: CommandDefaults,
+): TaskRequest['run'] {
+  if ((run?.type !== 'exec' && run?.type !== 'container') || typeof (run.env ?? {}) !== 'object')
+    return run;
+  const { stopSignal } = options;
+  const own = run.type === 'exec' ? options : stopSignal === undefined ? {} : { stopSignal };
+  return {
+    ...own,
+    ...run,
+    ...(Object.keys(env).length === 0 ? {} : { env: { ...env, ...run.env } }),
+  };
+}
+
+async function send(
+  client: Client,
+  batch: readonly Line[],
+  tally: Tally,
+  refuse: (line: number, error: unknown) => void,
+  flags: Flags,
+  ids: string[],
+): Promise<void> {
+  const results = await client.submitMany(batch.map(({ task }) => task)).catch((error: unknown) => {
+    if (error instanceof TasksRefusedError) return error.results;
+    throw error;
+  });
+  for (const [at, result] of results.entries()) {
+    if (result.error !== null) {
+      refuse(
+        batch[at]?.number ?? 0,
+        Object.assign(new Error(`${result.id}: ${result.error.detail}`), {
+          code: result.error.code,
+        }),
+      );
+      continue;
+    }
+    if (result.existing) tally.existing += 1;
+    else tally.accepted += 1;
+    if (flags.wait === true) ids.push(result.id);
+    else if (flags.json === true) printJson(result);
+    else print(result.id);
+  }
+}
+
+async function waitForAll(
+  client: Client,
+  ids: readonly string[],
+  tally: Tally,
+  flags: Flags,
+): Promise<void> {
+  const bar = new ProgressBar('finished', () => ({
+    done: tally.finished,
+    total: ids.length,
+    note: tally.unsuccessful === 0 ? '' : `${count(tally.unsuccessful)} without success`,
+  }));
+  const stay = onLeaving(
+    bar,
+    () =>
+      `${counted(ids.length - tally.finished, 'task')} not finished yet: 'quorate tasks' lists them, 'quorate cancel' stops them`,
+  );
+  let next = 0;
+  const one = async (): Promise<void> => {
+    for (let taskId = ids[next++]; taskId !== undefined; taskId = ids[next++]) {
+      const task: TaskView = await client.waitFor(taskId);
+      tally.finished += 1;
+      if (task.state !== 'succeeded') tally.unsuccessful += 1;
+      if (flags.json === true) printJson(task);
+      else print(`${task.id}  ${paintState(task.state)}`);
+    }
+  };
+  try {
+    await Promise.all(Array.from({ length: Math.min(WAITS_AT_ONCE, ids.length) }, one));
+  } finally {
+    stay();
+    bar.stop();
+  }
+}

@@ -1,0 +1,28 @@
+import type { Command } from 'commander';
+import type { ClusterVersionView } from '../../protocol/schemas.js';
+import { type ClusterFlags, clusterVerb, merged, withClient } from '../lib/command.js';
+import { print, printJson, time } from '../lib/output.js';
+
+export const command = (): Command =>
+  clusterVerb(
+    'upgrade',
+    'Finish an upgrade of the managers. quorate status shows its progress.',
+  ).addCommand(
+    clusterVerb(
+      'finish',
+      'Let the newest version that all managers know take effect now. The previous release cannot come back afterwards.',
+    ).action(async (_flags: ClusterFlags, self: Command) => {
+      const flags = merged(self);
+      await withClient(flags, async (client) => {
+        const version = await client.finishUpgrade();
+        if (flags.json === true) printJson(version);
+        else print(versionText(version));
+      });
+    }),
+  );
+
+/** The oldest release that managers can run, and until when. */
+export const versionText = ({ number, release, next }: ClusterVersionView): string =>
+  next === null
+    ? `cluster version ${number}, for release ${release} and newer`
+    : `release ${release} can come back until ${time(next.atMs)}. Then cluster version ${next.number} takes effect. Sooner: quorate upgrade finish`;

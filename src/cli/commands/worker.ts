@@ -1,0 +1,392 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { hostname } from 'node:os';
+import { isAbsolute, resolve } from 'node:path';
+import { pathToFileURL } from 'node:url';
+import { Command, Option } from 'commander';
+import { nodeId } from '../../model/ids.js';
+import { isLoopback } from '../../client/loopback.js';
+import type { ContainerRules } from '../../worker/executors/docker/policy.js';
+import { chooseExecUser, warnIfReadable } from '../../worker/executors/exec/exec-user.js';
+import { type Containment, CONTAINMENTS } from '../../worker/executors/exec/launcher.js';
+import { collect, managersOption } from '../lib/command.js';
+import { configurable } from '../lib/config/configuration.js';
+import { EXIT, ExitWith, errorLine, UsageError } from '../lib/exit.js';
+import { announce, runService, type StopReason, stopWithin } from '../lib/lifetime.js';
+import { counted, note, outliveOutput } from '../lib/output.js';
+import { baseUrlFor, tokenFileOption, tokenFrom } from '../lib/token-file.js';
+import { serviceManager } from '../lib/sd-notify.js';
+import {
+  cpuMillis,
+  deviceIds,
+  durationMs,
+  endpoint,
+  id,
+  integer,
+  managerAddresses,
+  memoryMiB,
+  pairs,
+} from '../lib/parse.js';
+
+interface Flags {
+  managers: string;
+  node?: string;
+  label?: string[];
+  cpu?: string;
+  memory?: string;
+  device?: string[];
+  secrets?: string;
+  slots?: string;
+  logSpace?: string;
+  threads?: string;
+  state?: string;
+  handlers?: string;
+  allow?: string[];
+  allowMount?: string[];
+  allowUser?: string[];
+  allowNetwork?: string[];
+  execUser?: string;
+  maxProcesses?: string;
+  engine?: string;
+  contain?: Containment;
+  insecure?: boolean;
+  tokenFile?: string;
+  grace: string;
+  maxBlock: string;
+  listenMetrics?: string;
+  logLevel: 'debug' | 'info' | 'warn' | 'error';
+  json?: boolean;
+  withParent?: boolean;
+}
+
+/** How long a stop may take beyond the graces of the tasks. */
+const STOP_EXTRA_MS = 15_000;
+
+export const command = (): Command =>
+  configurable(worker(), (flags: Flags) =>
+    runService(flags.withParent === true, (...rest) => serve(flags, ...rest)),
+  );
+
+const worker = (): Command =>
+  new Command('worker')
+    .description(
+      'Run a worker. It serves one node of the cluster and runs its tasks. On SIGTERM it waits for them, returns the unfinished ones to the cluster, and stops.',
+    )
+    .addOption(managersOption())
+    .addOption(tokenFileOption())
+    .addOption(new Option('--node <id>', 'the node it serves (default: the host name)'))
+    .option(
+      '--label <name=value>',
+      'a label of the node, for constraints; may be repeated',
+      collect,
+    )
+    .option('--cpu <amount>', 'how many cores it offers: 4, 0.5 or 500m (default: all)')
+    .option(
+      '--memory <amount>',
+      'how much memory it offers, and its programs may use together: 8192MiB, 8GiB (default: all but a reserve)',
+    )
+    .option('--max-processes <n>', 'the most processes and threads of one task (default: 4096)')
+    .option(
+      '--exec-user <user>',
+      'the name or id of the user that programs run as; needs root (default: quorate-task, else nobody; see docs/worker.md)',
+    )
+    .addOption(
+      new Option(
+        '--state <directory>',
+        'the directory for its identity and logs (default: /var/lib/quorate for root, else ~/.local/state/quorate)',
+      ),
+    )
+    .option(
+      '--log-space <size>',
+      'disk space for logs of tasks under --state: those longer than 64KiB, and those to be kept (default: 1GiB, or a tenth of the disk; 0: none)',
+    )
+    .option(
+      '--device <kind=ids>',
+      'devices that it offers, each for one task at a time: gpu=0,1,2,3; may be repeated (default: the GPUs of nvidia-smi)',
+      collect,
+    )
+    .option('--secrets <directory>', 'a directory with a file for each secret that tasks may use')
+    .option('--slots <n>', 'how many tasks it runs at once (default: 10, or as many as --threads)')
+    .option(
+      '--handlers <file>',
+      'a module whose default export is defineHandlers({...}) of quorate/worker',
+    )
+    .option(
+      '--threads <n>',
+      'run the handlers in n threads, each with one task at a time, so that no handler blocks the others',
+    )
+    .option(
+      '--allow <what>',
+      'what tasks may run beside handlers: exec (programs of this machine), container, or handlers for nothing else. May be repeated (default: all if all managers are on this machine, else handlers)',
+      collect,
+    )
+    .option(
+      '--allow-mount <directory>',
+      'a directory from which containers may mount files and folders; may be repeated',
+      collect,
+    )
+    .option(
+      '--allow-user <user>',
+      'a user that containers may run as, such as 1000:1000; the first is the default; may be repeated',
+      collect,
+    )
+    .option(
+      '--allow-network <name>',
+      "a network that containers may use, beside none and the engine's own; may be repeated",
+      collect,
+    )
+    .option(
+      '--engine <socket>',
+      'the unix socket of the container engine (default: DOCKER_HOST, else that of Docker or Podman)',
+    )
+    .addOption(
+      new Option(
+        '--contain <way>',
+        'how to find all processes of a command, so that they end with its task: see docs/worker.md (default: the best way that works here)',
+      ).choices(CONTAINMENTS),
+    )
+    .option('--insecure', 'talk to managers beyond loopback without TLS')
+    .option(
+      '--max-block <duration>',
+      'how long a handler without a timeout may compute without an await, before the worker ends',
+      '5m',
+    )
+    .option('--listen-metrics <host:port>', 'serve /metrics, /healthz and /readyz here')
+    .option(
+      '--grace <duration>',
+      'how long its tasks may continue after SIGTERM; unfinished ones then return to the cluster',
+      '10s',
+    )
+    .addOption(
+      new Option('--log-level <level>', 'the lowest level that is logged on stderr')
+        .choices(['debug', 'info', 'warn', 'error'])
+        .default('info'),
+    )
+    .addOption(new Option('--json', 'events on stdout as JSON lines'))
+    .addOption(new Option('--with-parent', 'stop when stdin ends').hideHelp());
+
+function readable(directory: string, flag: string): string {
+  try {
+    readdirSync(directory);
+    return directory;
+  } catch (error) {
+    throw new UsageError(
+      `${flag} ${directory}: not a directory that this worker can read (${(error as NodeJS.ErrnoException).code})`,
+      'invalidConfig',
+    );
+  }
+}
+
+function checkExecUser(user: string): string {
+  try {
+    chooseExecUser(user, false);
+    return user;
+  } catch (error) {
+    throw new UsageError(`--exec-user ${user}: ${(error as Error).message}`, 'invalidConfig');
+  }
+}
+
+/** Checks the flags without starting anything. Throws UsageError. */
+function settingsFrom(flags: Flags) {
+  const node = id(flags.node ?? hostname(), '--node');
+  const threads = flags.threads === undefined ? null : integer(flags.threads, '--threads', 1, 1000);
+  if (threads !== null && flags.handlers === undefined)
+    throw new UsageError(
+      '--threads: only handlers run in threads, so this needs --handlers',
+      'invalidConfig',
+    );
+  const file = flags.handlers === undefined ? null : pathToFileURL(resolve(flags.handlers));
+  const pass = tokenFrom(flags.tokenFile);
+  const managers = managerAddresses(flags.managers, '--managers', (address) => {
+    const url = baseUrlFor(pass)(address);
+    return isLoopback(url) || flags.insecure === true ? url : url.replace(/^http:/, 'https:');
+  });
+  const beyond = managers.find((address) => !isLoopback(address));
+  // A worker runs what its manager sends. Over plain HTTP, an attacker in between could send
+  // anything.
+  const plain = managers.find((address) => !isLoopback(address) && address.startsWith('http:'));
+  if (plain !== undefined && flags.insecure !== true)
+    throw new UsageError(
+      `--managers ${plain}: this address is not on loopback, and has no TLS; write https://, or add --insecure in a network that you trust`,
+      'invalidConfig',
+    );
+  return {
+    options: {
+      nodeId: nodeId(node),
+      managers,
+      labels: pairs(flags.label ?? [], '--label'),
+      capacity: {
+        ...(flags.cpu === undefined ? {} : { cpuMillis: cpuMillis(flags.cpu, '--cpu') }),
+        ...(flags.memory === undefined ? {} : { memoryMiB: memoryMiB(flags.memory, '--memory') }),
+        slots:
+          flags.slots === undefined ? (threads ?? 10) : integer(flags.slots, '--slots', 0, 100_000),
+      },
+      devices: deviceIds(flags.device ?? []),
+      ...(flags.secrets === undefined ? {} : { secrets: readable(flags.secrets, '--secrets') }),
+      ...(threads === null ? {} : { threads }),
+      ...allowedHere(flags, beyond === undefined),
+      ...(flags.execUser === undefined ? {} : { execUser: checkExecUser(flags.execUser) }),
+      ...(flags.maxProcesses === undefined
+        ? {}
+        : { maxProcesses: integer(flags.maxProcesses, '--max-processes', 1, 4_000_000) }),
+      ...(flags.engine === undefined ? {} : { engine: flags.engine }),
+      maxBlockMs: durationMs(flags.maxBlock, '--max-block'),
+      ...pass,
+      ...(flags.listenMetrics === undefined
+        ? {}
+        : { listenMetrics: endpoint(flags.listenMetrics, '--listen-metrics') }),
+      ...(flags.state === undefined ? {} : { state: flags.state }),
+      ...(flags.logSpace === undefined
+        ? {}
+        : { logBytesMax: memoryMiB(flags.logSpace, '--log-space') * 2 ** 20 }),
+      ...(flags.contain === undefined ? {} : { containment: flags.contain }),
+    },
+    file,
+    graceMs: durationMs(flags.grace, '--grace'),
+  };
+}
+
+const KINDS = ['exec', 'container', 'handlers'];
+/** USER or USER:GROUP, each a name or a number. */
+const USER = /^[\w.-]+(:[\w.-]+)?$/;
+
+/**
+ * With `local`, all managers are on this machine, and so are their clients. Then everything is
+ * allowed by default.
+ */
+function allowedHere(
+  flags: Flags,
+  local: boolean,
+): { readonly exec: boolean; readonly containers: false | ContainerRules } {
+  const { allow, allowMount, allowUser, allowNetwork } = flags;
+  const unknown = allow?.find((what) => !KINDS.includes(what));
+  if (unknown !== undefined)
+    throw new UsageError(
+      `--allow ${unknown}: expected one of ${KINDS.join(', ')}`,
+      'invalidConfig',
+    );
+  if (allow?.includes('handlers') === true && allow.length > 1)
+    throw new UsageError(
+      '--allow handlers excludes everything else: give it alone',
+      'invalidConfig',
+    );
+  const containers = allow?.includes('container') ?? local;
+  for (const [flag, given] of Object.entries({
+    '--allow-mount': allowMount,
+    '--allow-user': allowUser,
+    '--allow-network': allowNetwork,
+  }))
+    if (given !== undefined && !containers)
+      throw new UsageError(
+        `${flag} is for containers: it goes with --allow container`,
+        'invalidConfig',
+      );
+  const relative = allowMount?.find((folder) => !isAbsolute(folder));
+  if (relative !== undefined)
+    throw new UsageError(`--allow-mount ${relative}: expected an absolute path`, 'invalidConfig');
+  const missing = allowMount?.find((folder) => !existsSync(folder));
+  if (missing !== undefined)
+    throw new UsageError(`--allow-mount ${missing}: not on this machine`, 'invalidConfig');
+  const noUser = allowUser?.find((user) => !USER.test(user));
+  if (noUser !== undefined)
+    throw new UsageError(
+      `--allow-user ${noUser}: expected a user such as 1000, 1000:1000 or www-data`,
+      'invalidConfig',
+    );
+  const otherwise = local ? null : [];
+  const rules = {
+    mounts: allowMount ?? otherwise,
+    users: allowUser ?? otherwise,
+    networks: allowNetwork ?? otherwise,
+  };
+  return { exec: allow?.includes('exec') ?? local, containers: containers && rules };
+}
+
+/** For `quorate config check`. */
+export async function check(flags: Flags): Promise<string> {
+  const { options, file } = settingsFrom(flags);
+  const runs =
+    [
+      ...(options.exec ? ['programs'] : []),
+      ...(options.containers === false ? [] : ['containers']),
+      ...(file === null ? [] : [`the handlers of ${flags.handlers}`]),
+    ].join(' and ') || 'nothing';
+  return `Worker ${options.nodeId} connects to ${options.managers.join(', ')}, runs ${runs}, and has ${counted(options.capacity.slots, 'slot')}.`;
+}
+
+async function serve(
+  flags: Flags,
+  stopped: Promise<StopReason>,
+  onStarted: () => void,
+): Promise<void> {
+  outliveOutput('the worker keeps running', 'own');
+  const { options, file, graceMs } = settingsFrom(flags);
+  const { nodeId: node, managers, exec } = options;
+  // Loaded after the flags were checked, because it takes time.
+  const { Worker } = await import('../../worker/index.js');
+  const { loadHandlers } = await import('../../worker/executors/handler/handler.js');
+  const notHandlers = (error: Error): never => {
+    throw new UsageError(`--handlers ${flags.handlers ?? ''}: ${error.message}`, 'invalidHandlers');
+  };
+  const handlers =
+    file === null || flags.threads !== undefined
+      ? file
+      : await loadHandlers(file).catch(notHandlers);
+  const { stderrLogger } = await import('../../logger.js');
+  const logger = stderrLogger(flags.logLevel, { node });
+  const worker = new Worker({ ...options, ...(handlers === null ? {} : { handlers }), logger });
+  if (worker.execUser !== null && flags.tokenFile !== undefined)
+    warnIfReadable(worker.execUser, flags.tokenFile, logger);
+  const containment = await worker.containment.catch(async (error: Error) => {
+    await worker.stop();
+    throw new UsageError(`--contain ${flags.contain ?? ''}: ${error.message}`, 'invalidConfig');
+  });
+  const names = await worker.handlers.catch(async (error: Error) => {
+    await worker.stop();
+    return notHandlers(error);
+  });
+  announce(
+    flags.json === true,
+    { event: 'starting', node, pid: process.pid },
+    `worker ${node} connects to ${managers.join(', ')}`,
+  );
+  const service = serviceManager();
+  service.status(`connects to ${managers.join(', ')}`);
+  // It may adopt containers from now on, so it needs an orderly stop.
+  onStarted();
+  const started = worker.start().then(() => 'started' as const);
+  const first = await Promise.race([started, stopped, worker.failed]);
+  if (first === 'started') {
+    const { nodeId: node } = worker;
+    service.status(`registered as ${node}`);
+    const able = [
+      ...(containment === null ? [] : [`commands, each in its own process ${containment}`]),
+      ...(worker.runsContainers ? ['containers'] : []),
+      ...names,
+    ].join(', ');
+    announce(
+      flags.json === true,
+      {
+        event: 'ready',
+        node,
+        handlers: names,
+        exec,
+        containers: worker.runsContainers,
+        containment,
+        pid: process.pid,
+      },
+      `worker ${node} is registered (runs ${able || 'nothing'})`,
+    );
+  }
+  const why = first === 'started' ? await Promise.race([stopped, worker.failed]) : first;
+  service.stopping();
+  stopWithin(graceMs + worker.graceMs + STOP_EXTRA_MS, `worker ${node}`);
+  if (why instanceof Error) note(errorLine(why));
+  started.catch(() => {});
+  await worker.stop({ drainMs: graceMs });
+  if (why instanceof Error) throw new ExitWith(EXIT.failed);
+  announce(
+    flags.json === true,
+    { event: 'stopped', node, reason: why },
+    `worker ${node} stopped (${why})`,
+  );
+}

@@ -1,0 +1,92 @@
+import { readFileSync } from 'node:fs';
+import type { Node } from './yaml.js';
+import { UsageError } from '../exit.js';
+import { nearest } from '../../../protocol/nearest.js';
+
+/** The value of a setting in a file. */
+export interface Entry {
+  /** As on a command line. A repeated flag has several texts. */
+  readonly texts: readonly string[];
+  readonly line: number;
+}
+
+/**
+ * Reads the settings in a YAML file. Only names in `known` are allowed. A list stands for a
+ * repeated flag, and a map for a repeated flag with NAME=VALUE. Returns null if there is no such
+ * file. Throws a UsageError with the file and line, but without the value, which could be a secret.
+ */
+export async function readSettings(
+  path: string,
+  known: readonly string[],
+): Promise<ReadonlyMap<string, Entry> | null> {
+  const text = read(path);
+  if (text === null || text.trim() === '') return text === null ? null : new Map();
+  // The parser is loaded only if there is a file.
+  const { isAlias, isMap, isScalar, isSeq, LineCounter, parseDocument } = await import('./yaml.js');
+  const lineCounter = new LineCounter();
+  const document = parseDocument(text, { lineCounter, prettyErrors: false });
+  const refuse = (offset: number | undefined, reason: string): never => {
+    throw new UsageError(
+      `${path}:${lineCounter.linePos(offset ?? 0).line}: ${reason}`,
+      'invalidConfig',
+    );
+  };
+  const [wrong] = [...document.errors, ...document.warnings];
+  if (wrong !== undefined) refuse(wrong.pos[0], `not YAML: ${wrong.message}`);
+  const resolved = (node: unknown): unknown => {
+    if (!isAlias(node)) return node;
+    return (
+      node.resolve(document) ??
+      refuse(
+        node.range?.[0],
+        'there is no anchor with this name; put a value that begins with * in quotes',
+      )
+    );
+  };
+  const root = document.contents;
+  const settings = new Map<string, Entry>();
+  if (root === null || (isScalar(root) && root.value === null)) return settings;
+  if (!isMap(root))
+    return refuse(root.range?.[0], 'expected one setting on each line, such as name: m1');
+
+  for (const { key, value } of root.items) {
+    const offset = (key as Node).range?.[0];
+    const name = isScalar(key) ? String(key.value) : '';
+    if (!known.includes(name)) {
+      const meant = nearest(name, known);
+      refuse(
+        offset,
+        `there is no setting ${JSON.stringify(name.slice(0, 40))}${meant === null ? '' : `; did you mean ${meant}?`}`,
+      );
+    }
+    const textOf = (node: unknown): string => {
+      const scalar = resolved(node);
+      if (!isScalar(scalar))
+        return refuse(offset, `${name}: expected a value, a list of values, or a map of them`);
+      if (scalar.value === null || scalar.value === '')
+        refuse(offset, `${name} has no value: give it one, or leave the line out`);
+      // The original text, because YAML would change 0640 and 1e3.
+      return scalar.type === 'PLAIN' ? (scalar.source as string) : String(scalar.value);
+    };
+    const content = resolved(value);
+    const texts = isSeq(content)
+      ? content.items.map(textOf)
+      : isMap(content)
+        ? content.items.map((pair) => `${textOf(pair.key)}=${textOf(pair.value)}`)
+        : [textOf(content)];
+    settings.set(name, { texts, line: lineCounter.linePos(offset ?? 0).line });
+  }
+  return settings;
+}
+
+function read(path: string): string | null {
+  try {
+    return readFileSync(path, 'utf8');
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return null;
+    throw new UsageError(
+      `${path}: cannot be read (${(error as Error).message}); --config FILE names another one`,
+      'invalidConfig',
+    );
+  }
+}

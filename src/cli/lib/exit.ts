@@ -1,0 +1,170 @@
+import type { StorageError } from '../../../storage/storage.js';
+import type { BackupError } from '../../manager/backup/header.js';
+import type { ConfigError } from '../../manager/shared/config.js';
+import type { FinalCode } from '../../manager/peers/handshake.js';
+import type { ListenError } from '../../manager/shared/listen-error.js';
+import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
+import { plain } from './text.js';
+
+/**
+ * The exit codes. `run` exits with the code of its task instead, and with `lost` if the cluster
+ * cannot be reached.
+ */
+export const EXIT = {
+  ok: 0,
+  failed: 1,
+  usage: 2,
+  unreachable: 3,
+  notFound: 4,
+  conflict: 5,
+  /** EX_IOERR of sysexits: the work is done, but stdout could not be written. */
+  outputFailed: 74,
+  /**
+   * `run` only: EX_UNAVAILABLE of sysexits, because `unreachable` could also be the code of the
+   * task.
+   */
+  lost: 69,
+  /**
+   * `manager` only: EX_CONFIG of sysexits. The manager no longer belongs to the cluster, or its
+   * release is too old, so a restart will not help.
+   */
+  out: 78,
+  /** `run` only: the same code as timeout(1). */
+  timedOut: 124,
+  /** `run` only: 128 + SIGINT, as in a shell. */
+  cancelled: 130,
+} as const;
+
+/** The command was called in a wrong way. `what` says which part, and what to do. */
+export class UsageError extends Error {
+  readonly code: CliCode;
+  constructor(what: string, code: CliCode = 'usage') {
+    super(what);
+    this.name = 'UsageError';
+    this.code = code;
+  }
+}
+
+/** Ends the command with this code, without another message. */
+export class ExitWith extends Error {
+  readonly exitCode: number;
+  constructor(exitCode: number) {
+    super(`exit ${exitCode}`);
+    this.exitCode = exitCode;
+  }
+}
+
+export function exitCodeOf(error: unknown): number {
+  if (error instanceof ExitWith) return error.exitCode;
+  if (error instanceof UsageError) return EXIT.usage;
+  if (!(error instanceof QuorateError)) {
+    const code = codeOf(error);
+    if (code === 'clusterRunning') return EXIT.conflict;
+    return OUT_CODES.has(code) ? EXIT.out : code === 'invalidConfig' ? EXIT.usage : EXIT.failed;
+  }
+  switch (error.code) {
+    case 'invalidRequest':
+    case 'bodyTooLarge':
+    case 'unsupportedMediaType':
+    case 'wrongScheme':
+      return EXIT.usage;
+    case 'taskNotFound':
+    case 'scheduleNotFound':
+    case 'nodeNotFound':
+    case 'tokenNotFound':
+    case 'managerNotFound':
+    case 'routeNotFound':
+      return EXIT.notFound;
+    case 'taskConflict':
+    case 'taskFinished':
+    case 'deadlinePassed':
+    case 'uniqueTaken':
+    case 'tooManyPauses':
+    case 'sessionSuperseded':
+    case 'nameTaken':
+    case 'addressTaken':
+    case 'changeUnderWay':
+    case 'upgradeUnfinished':
+    case 'quorumAtRisk':
+    case 'lastAdmin':
+      return EXIT.conflict;
+    case 'noLeader':
+    case 'shuttingDown':
+    case 'notFounded':
+    case 'outcomeUnknown':
+    case 'overloaded':
+      return EXIT.unreachable;
+    default:
+      return EXIT.failed;
+  }
+}
+
+/** The error codes after which a manager must not be restarted unchanged. */
+const OUT_CODES: ReadonlySet<string> = new Set<FinalCode>([
+  'managerOut',
+  'eraOver',
+  'diskRolledBack',
+  'diskCopied',
+  'versionTooOld',
+]);
+
+/** The codes that only the command line has. */
+const OWN_CODES = [
+  'usage',
+  'invalidHandlers',
+  'devFailed',
+  'clusterRunning',
+  'stopTimeout',
+  'outputFailed',
+  'systemError',
+  'managerOut',
+  'diskRolledBack',
+  'diskCopied',
+  'versionTooOld',
+] as const;
+const OTHER_CODES: Record<
+  StorageError['code'] | ConfigError['code'] | ListenError['code'] | BackupError['code'],
+  true
+> = {
+  invalidConfig: true,
+  addressInUse: true,
+  addressUnavailable: true,
+  backupDamaged: true,
+  backupFormat: true,
+  recoveryKeyWrong: true,
+  storageLocked: true,
+  identityMismatch: true,
+  formatVersion: true,
+  storageDamaged: true,
+  snapshotDamaged: true,
+  storageWriteFailed: true,
+  storageOpenFailed: true,
+  storageClosed: true,
+};
+export type CliCode = ErrorCode | (typeof OWN_CODES)[number] | keyof typeof OTHER_CODES;
+/** Every code that can appear in `error [code]`. docs/errors.md lists them. */
+export const CLI_CODES: ReadonlySet<string> = new Set<CliCode>([
+  ...OWN_CODES,
+  ...(Object.keys(OTHER_CODES) as (keyof typeof OTHER_CODES)[]),
+  ...(Object.keys(ERROR_STATUS) as ErrorCode[]),
+]);
+
+/**
+ * Returns one of `CLI_CODES`. Codes of the operating system and of Node.js are not stable, so they
+ * become `systemError` or `internal`.
+ */
+export function codeOf(error: unknown): CliCode {
+  const code =
+    error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
+  if (CLI_CODES.has(code)) return code as CliCode;
+  return /^E[A-Z0-9]+$/.test(code) ? 'systemError' : 'internal';
+}
+
+/** The error on one line: `error [code]: what happened, to which thing, what to do`. */
+export function errorLine(error: unknown): string {
+  const message = error instanceof Error ? error.message : String(error);
+  return errorText(codeOf(error), message);
+}
+
+export const errorText = (code: CliCode, message: string): string =>
+  `error [${code}]: ${plain(message.replace(/\s*\n\s*/g, ' ').trim())}`;

@@ -1,0 +1,241 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { randomInt } from 'node:crypto';
+import { createServer } from 'node:net';
+import { devNull } from 'node:os';
+import { createInterface } from 'node:readline';
+import { join } from 'node:path';
+import { systemClock } from '../../../clock.js';
+import { packageRoot } from '../../../package.js';
+
+/**
+ * Runs managers and workers as child processes, for `quorate dev`, the demo and the end-to-end
+ * tests.
+ */
+
+export const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
+const LINES_KEPT = 40;
+
+export interface Exit {
+  readonly code: number | null;
+  readonly signal: NodeJS.Signals | null;
+}
+
+export const exitText = ({ code, signal }: Exit): string =>
+  signal === null ? `exit code ${code ?? '?'}` : `killed by ${signal}`;
+
+/**
+ * A process of our own CLI. It has its own process group, so that Ctrl-C reaches only the parent.
+ * Its stdin is a pipe that ends with the parent, and it stops then, even if the parent was killed.
+ */
+export class Child {
+  readonly name: string;
+  readonly pid: number;
+  /** The `ready` event of the process. Rejects with its last lines of stderr if it ends before. */
+  readonly ready: Promise<Record<string, unknown>>;
+  readonly exited: Promise<Exit>;
+  exit: Exit | null = null;
+  readonly #process: ChildProcess;
+  readonly #lines: string[] = [];
+
+  constructor(
+    name: string,
+    args: readonly string[],
+    options: {
+      readonly env?: Record<string, string>;
+      readonly onLog?: (line: string) => void;
+      /** The command line of another build. */
+      readonly main?: string | undefined;
+    } = {},
+  ) {
+    this.name = name;
+    this.#process = spawn(process.execPath, [options.main ?? MAIN, ...args], {
+      stdio: ['pipe', 'pipe', 'pipe'],
+      detached: true,
+      // The programs of a local cluster work on the files of the user who started it.
+      env: { ...environment(), QUORATE_EXEC_USER: process.getuid?.().toString(), ...options.env },
+    });
+    if (this.#process.pid === undefined)
+      throw new Error(
+        `${name}: ${process.execPath} could not be started; is the machine out of processes?`,
+      );
+    this.pid = this.#process.pid;
+    this.#process.stdin?.on('error', () => {});
+    const keep = (line: string): void => {
+      this.#lines.push(line);
+      if (this.#lines.length > LINES_KEPT) this.#lines.shift();
+      options.onLog?.(line);
+    };
+    createInterface({ input: this.#process.stderr as NodeJS.ReadableStream }).on('line', keep);
+    this.exited = new Promise((resolve) => {
+      // 'close' comes after all output was read.
+      this.#process.once('close', (code, signal) => {
+        this.exit = { code, signal };
+        resolve(this.exit);
+      });
+    });
+    this.ready = new Promise((resolve, reject) => {
+      createInterface({ input: this.#process.stdout as NodeJS.ReadableStream }).on(
+        'line',
+        (line) => {
+          const event = parseEvent(line);
+          if (event?.['event'] === 'ready') resolve(event);
+          else if (event === null) keep(line);
+        },
+      );
+      void this.exited.then((exit) =>
+        reject(
+          new Error(`${name} ended before it was ready: ${exitText(exit)}${this.lastLines()}`),
+        ),
+      );
+    });
+    this.ready.catch(() => {});
+  }
+
+  /** The last lines of its stderr, indented. */
+  lastLines(most = 5): string {
+    return this.#lines
+      .slice(-most)
+      .map((line) => `\n    ${line}`)
+      .join('');
+  }
+
+  get alive(): boolean {
+    return this.exit === null;
+  }
+
+  signal(signal: NodeJS.Signals): void {
+    if (this.exit === null) this.#process.kill(signal);
+  }
+
+  /** Sends SIGKILL. Resolves when the process has ended. */
+  async kill(): Promise<void> {
+    this.signal('SIGKILL');
+    await this.exited;
+  }
+
+  /** Sends SIGTERM, and SIGKILL after `graceMs`. `clean` means that the exit code was 0. */
+  async stop(graceMs = 20_000): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
+    this.signal('SIGTERM');
+    const timer = systemClock.after(graceMs, () => this.signal('SIGKILL'));
+    const exit = await this.exited;
+    timer.cancel();
+    return { exit, clean: exit.code === 0 };
+  }
+}
+
+/** The environment without QUORATE_ variables, which could be meant for other processes. */
+function environment(): NodeJS.ProcessEnv {
+  const kept = Object.entries(process.env).filter(
+    ([name]) => !name.startsWith('QUORATE_') || name === 'QUORATE_LOG_LEVEL',
+  );
+  return { ...Object.fromEntries(kept), QUORATE_CONFIG: devNull };
+}
+
+function parseEvent(line: string): Record<string, unknown> | null {
+  try {
+    const value: unknown = JSON.parse(line);
+    return typeof value === 'object' && value !== null && 'event' in value
+      ? (value as Record<string, unknown>)
+      : null;
+  } catch {
+    return null;
+  }
+}
+
+export interface ManagerPlace {
+  /** m1 founds the cluster, and ids follow the order of the names. */
+  readonly serverId: number;
+  readonly name: string;
+  readonly peerPort: number;
+  readonly apiPort: number;
+  readonly address: string;
+  readonly directory: string;
+}
+
+/**
+ * Returns the arguments of one manager. `portTo` returns the port at which it reaches another
+ * manager, if that is not the peer port.
+ */
+export function managerArgs(
+  places: readonly ManagerPlace[],
+  serverId: number,
+  portTo?: (to: number) => number,
+): string[] {
+  const own = places.find((place) => place.serverId === serverId) as ManagerPlace;
+  const reach =
+    portTo === undefined
+      ? []
+      : places
+          .filter((place) => place !== own)
+          .map((place) => `${place.name}=127.0.0.1:${portTo(place.serverId)}`);
+  return [
+    'manager',
+    '--name',
+    own.name,
+    '--data',
+    own.directory,
+    '--listen-peer',
+    `127.0.0.1:${own.peerPort}`,
+    '--expect',
+    places.map((place) => `${place.name}=127.0.0.1:${place.apiPort}`).join(','),
+    // A reserve file is not worth it for a short-lived cluster.
+    '--reserve-bytes-max',
+    '0',
+    ...reach.flatMap((one) => ['--reach', one]),
+  ];
+}
+
+/** Adds the flags with which a child reports events as JSON, and ends with its parent. */
+export const asChild = (args: readonly string[]): string[] => [...args, '--json', '--with-parent'];
+
+/**
+ * Chooses free loopback ports for managers 1 to `total`, starting with the wanted ones if they are
+ * free.
+ */
+export async function placeManagers(
+  total: number,
+  directory: string,
+  wanted: { readonly api: number; readonly peer: number } | null,
+): Promise<ManagerPlace[]> {
+  const taken = new Set<number>();
+  const places: ManagerPlace[] = [];
+  for (let serverId = 1; serverId <= total; serverId += 1) {
+    const apiPort = await freePort(taken, wanted === null ? null : wanted.api + serverId - 1);
+    const peerPort = await freePort(taken, wanted === null ? null : wanted.peer + serverId - 1);
+    places.push({
+      serverId,
+      name: `m${serverId}`,
+      apiPort,
+      peerPort,
+      address: `http://127.0.0.1:${apiPort}`,
+      directory: join(directory, `manager-${serverId}`),
+    });
+  }
+  return places;
+}
+
+/**
+ * Finds a free port that will most likely stay free. It is below the range of ports for outgoing
+ * connections, because one of those could take the port while a manager restarts.
+ */
+export async function freePort(taken: Set<number>, wanted: number | null): Promise<number> {
+  for (let round = 0; round < 200; round += 1) {
+    const port = round === 0 && wanted !== null ? wanted : randomInt(10_240, 32_000);
+    if (taken.has(port)) continue;
+    taken.add(port);
+    if (await isFree(port)) return port;
+  }
+  throw new Error(
+    'no free port was found on 127.0.0.1 between 10240 and 32000: stop processes that use them',
+  );
+}
+
+function isFree(port: number): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer();
+    server.once('error', () => resolve(false));
+    server.listen({ port, host: '127.0.0.1', exclusive: true }, () =>
+      server.close(() => resolve(true)),
+    );
+  });
+}

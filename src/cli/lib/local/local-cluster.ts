@@ -1,0 +1,347 @@
+import { execFile } from 'node:child_process';
+import { readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import { QuorateClient } from '../../../client/index.js';
+import { sleep, systemClock } from '../../../clock.js';
+import type { ClusterView } from '../../../protocol/schemas.js';
+import {
+  asChild,
+  Child,
+  type Exit,
+  exitText,
+  MAIN,
+  type ManagerPlace,
+  managerArgs,
+  placeManagers,
+} from './children.js';
+
+export interface LocalClusterOptions {
+  readonly managers: number;
+  /** The node ids of the workers. */
+  readonly workers: readonly string[];
+  /** An existing directory without the data of a cluster. */
+  readonly directory: string;
+  /**
+   * The reason why this cluster has no TLS and no tokens. By default it has both, as a cluster in
+   * production does.
+   */
+  readonly plainText?: string;
+  /** The server ids of the witnesses. */
+  readonly witnesses?: readonly number[];
+  /** More flags for each manager. */
+  readonly managerArgs?: readonly string[];
+  readonly workerArgs?: readonly string[];
+  /**
+   * The command line of the build with which `manager 1` or `worker NODE` is started. Default: this
+   * one.
+   */
+  readonly mainOf?: (name: string) => string;
+  readonly env?: Record<string, string>;
+  /**
+   * Called before the managers start, to put proxies between them. Resolves with a function that
+   * returns the port at which `from` reaches `to`.
+   */
+  readonly wire?: (
+    places: readonly ManagerPlace[],
+  ) => Promise<(from: number, to: number) => number>;
+  /** Gets the lines that the processes write to stderr. */
+  readonly onLog?: (name: string, line: string) => void;
+}
+
+/** The longest start of a cluster. It is long, because the machine can be busy. */
+const READY_MS = 60_000;
+
+/**
+ * A cluster of real processes on this machine, for the demo and the end-to-end tests. A program can
+ * kill and start each process. All of them end with that program.
+ */
+export class LocalCluster {
+  readonly places: readonly ManagerPlace[];
+  readonly managers = new Map<number, Child>();
+  readonly workers = new Map<string, Child>();
+  /** The first admin token, as options for a client. Empty without TLS. */
+  readonly credentials: { readonly token?: string };
+  readonly #options: LocalClusterOptions;
+  readonly #portOf: ((from: number, to: number) => number) | null;
+  /** For reading the state of the cluster. Clients with work should use their own. */
+  readonly client: QuorateClient;
+  /** Every process that was started, and those of them that were killed or stopped on purpose. */
+  readonly #all: Child[] = [];
+  readonly #killed = new Set<Child>();
+  readonly #stopped = new Set<Child>();
+  /**
+   * Whether a process that exits by itself is started again, whatever its exit code, as Docker and
+   * Kubernetes do. Its exit is still reported.
+   */
+  restartOnExit = false;
+  /** The last answer of each manager, for error messages. */
+  #answers: string[] = [];
+
+  private constructor(
+    options: LocalClusterOptions,
+    places: readonly ManagerPlace[],
+    portOf: ((from: number, to: number) => number) | null,
+  ) {
+    this.#options = options;
+    this.#portOf = portOf;
+    this.places = places;
+    this.credentials =
+      options.plainText === undefined
+        ? { token: readFileSync(this.tokenFile('admin'), 'utf8').trim() }
+        : {};
+    this.client = new QuorateClient({ managers: this.addresses, ...this.credentials });
+  }
+
+  static async start(options: LocalClusterOptions): Promise<LocalCluster> {
+    const { directory, mainOf } = options;
+    const tls = options.plainText === undefined;
+    let places = await placeManagers(options.managers, directory, null);
+    if (tls) {
+      places = places.map((place) => ({
+        ...place,
+        address: place.address.replace('http:', 'https:'),
+      }));
+      const files = [
+        '--out',
+        join(directory, 'admin-token'),
+        '--recovery-key-file',
+        join(directory, 'recovery-key'),
+      ];
+      await promisify(execFile)(process.execPath, [
+        mainOf?.('manager 1') ?? MAIN,
+        'init',
+        '--data',
+        (places[0] as ManagerPlace).directory,
+        ...files,
+      ]);
+    }
+    const cluster = new LocalCluster(options, places, (await options.wire?.(places)) ?? null);
+    try {
+      if (tls) await cluster.#bootstrapWithTls();
+      else await Promise.all(places.map(({ serverId }) => cluster.startManager(serverId).ready));
+      await cluster.#opened();
+      for (const node of options.workers) cluster.startWorker(node);
+      await Promise.all([...cluster.workers.values()].map((child) => child.ready));
+      return cluster;
+    } catch (error) {
+      await cluster.close();
+      throw error;
+    }
+  }
+
+  async #bootstrapWithTls(): Promise<void> {
+    await this.startManager(1).ready;
+    await this.leader();
+    for (const role of ['manager', 'worker'] as const) {
+      const { token } = await this.client.makeToken({ name: `${role}s`, role });
+      writeFileSync(this.tokenFile(role), token, { mode: 0o600 });
+    }
+    // One at a time, because server ids are assigned in the order of joining.
+    for (const { serverId } of this.places.slice(1)) await this.startManager(serverId).ready;
+  }
+
+  /** The path of the file with the token of this role. It exists only with TLS. */
+  tokenFile(role: 'admin' | 'manager' | 'worker'): string {
+    return join(this.#options.directory, `${role}-token`);
+  }
+
+  /** The path of the file with the recovery key. It exists only with TLS. */
+  get recoveryKeyFile(): string {
+    return join(this.#options.directory, 'recovery-key');
+  }
+
+  /** The flags that a manager or worker needs for this cluster's TLS. */
+  tlsArgs(role: 'manager' | 'worker'): string[] {
+    if (this.#options.plainText !== undefined) return [];
+    return [...(role === 'manager' ? ['--tls'] : []), '--token-file', this.tokenFile(role)];
+  }
+
+  get addresses(): string[] {
+    return this.places.map((place) => place.address);
+  }
+
+  addressOf(serverId: number): string {
+    const place = this.places.find((each) => each.serverId === serverId);
+    if (place === undefined) throw new Error(`the cluster has no manager ${serverId}`);
+    return place.address;
+  }
+
+  /** `main`: the command line of another build, this once. */
+  startManager(serverId: number, main?: string): Child {
+    const { witnesses = [], managerArgs: more = [] } = this.#options;
+    const portOf = this.#portOf;
+    const portTo = portOf === null ? undefined : (to: number): number => portOf(serverId, to);
+    const args = [
+      ...managerArgs(this.places, serverId, portTo),
+      ...(witnesses.includes(serverId) ? ['--witness'] : []),
+      ...this.tlsArgs('manager'),
+      ...more,
+    ];
+    const child = this.#start(`manager ${serverId}`, args, main);
+    this.managers.set(serverId, child);
+    return this.#supervise(child, () => this.startManager(serverId, main));
+  }
+
+  startWorker(node: string, args: readonly string[] = []): Child {
+    const child = this.#start(`worker ${node}`, [
+      'worker',
+      '--node',
+      node,
+      '--managers',
+      this.addresses.join(','),
+      '--state',
+      this.#options.directory,
+      ...this.tlsArgs('worker'),
+      ...(this.#options.workerArgs ?? []),
+      ...args,
+    ]);
+    this.workers.set(node, child);
+    return this.#supervise(child, () => this.startWorker(node, args));
+  }
+
+  #supervise(child: Child, restart: () => void): Child {
+    void child.exited.then(() => {
+      if (this.restartOnExit && !this.#killed.has(child) && !this.#stopped.has(child)) restart();
+    });
+    return child;
+  }
+
+  #start(name: string, args: readonly string[], main?: string): Child {
+    const { env, onLog, mainOf } = this.#options;
+    const child = new Child(name, asChild([...args, '--log-level', 'warn']), {
+      main: main ?? mainOf?.(name),
+      ...(env === undefined ? {} : { env }),
+      ...(onLog === undefined ? {} : { onLog: (line: string) => onLog(name, line) }),
+    });
+    this.#all.push(child);
+    return child;
+  }
+
+  /** Kills a process with SIGKILL, like a power cut. */
+  async kill(child: Child): Promise<void> {
+    this.#killed.add(child);
+    await child.kill();
+  }
+
+  /** The cluster as its leader sees it, or null while no manager leads. */
+  async view(): Promise<ClusterView | null> {
+    const alive = this.places.filter(({ serverId }) => this.managers.get(serverId)?.alive === true);
+    this.#answers = [];
+    const views = await Promise.all(
+      alive.map(({ serverId, address }) =>
+        this.client.clusterOf(address).then(
+          (view) => {
+            this.#answers.push(`manager ${serverId} is ${view.role} in term ${view.term}`);
+            return view;
+          },
+          (error: Error) => {
+            this.#answers.push(`manager ${serverId}: ${error.message}`);
+            return null;
+          },
+        ),
+      ),
+    );
+    const leaders = views.filter((view) => view?.role === 'leader') as ClusterView[];
+    // A deposed leader may not know it yet, so the higher term counts.
+    return leaders.sort((a, b) => b.term - a.term)[0] ?? null;
+  }
+
+  /** Waits for a leader, and returns the server id of its place. */
+  async leader(withinMs = READY_MS): Promise<number> {
+    const untilMs = systemClock.nowMs() + withinMs;
+    for (;;) {
+      const view = await this.view();
+      // By name: a manager whose disk was replaced has another server id than its place.
+      const name = view?.managers.find((manager) => manager.serverId === view.serverId)?.name;
+      const place = this.places.find((each) => each.name === name);
+      if (place !== undefined) return place.serverId;
+      this.assertNobodyDied();
+      if (systemClock.nowMs() > untilMs)
+        throw new Error(
+          `no manager leads after ${withinMs} ms: ${this.#answers.join('; ') || 'none of them runs'}${this.lastLines()}`,
+        );
+      await sleep(systemClock, 20);
+    }
+  }
+
+  /** Resolves when the cluster accepts tasks, and all managers vote. */
+  async #opened(): Promise<void> {
+    const untilMs = systemClock.nowMs() + READY_MS;
+    for (;;) {
+      await this.leader();
+      const { open, managers } = await this.client.listManagers();
+      if (open && managers.every(({ role }) => ['leader', 'voter', 'witness'].includes(role)))
+        return;
+      this.assertNobodyDied();
+      if (systemClock.nowMs() > untilMs)
+        throw new Error(
+          `the cluster is not founded after ${READY_MS} ms: ${managers.map(({ name, role }) => `${name} is ${role}`).join(', ')}${this.lastLines()}`,
+        );
+      await sleep(systemClock, 20);
+    }
+  }
+
+  /** Throws if a process ended by itself. */
+  assertNobodyDied(): void {
+    const dead = this.#all.find(
+      (child) => !child.alive && !this.#killed.has(child) && !this.#stopped.has(child),
+    );
+    if (dead?.exit)
+      throw new Error(
+        `${dead.name} (pid ${dead.pid}) died: ${exitText(dead.exit)}${dead.lastLines()}`,
+      );
+  }
+
+  lastLines(): string {
+    return this.#all
+      .filter((child) => child.alive)
+      .map((child) => child.lastLines(2))
+      .join('');
+  }
+
+  /** Stops one process with SIGTERM. */
+  async stopOne(
+    child: Child,
+    graceMs?: number,
+  ): Promise<{ readonly exit: Exit; readonly clean: boolean }> {
+    this.#stopped.add(child);
+    return child.stop(graceMs);
+  }
+
+  /** Resolves when the child has ended by itself. */
+  async stopsItself(child: Child): Promise<Exit> {
+    this.#killed.add(child);
+    return child.exited;
+  }
+
+  /**
+   * Stops all processes, workers first. Returns those that did not end cleanly. A process that was
+   * killed on purpose counts as clean.
+   */
+  async stop(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
+    this.restartOnExit = false;
+    const unclean: { readonly name: string; readonly exit: Exit }[] = [];
+    const managers = new Set(this.managers.values());
+    for (const group of [this.#all.filter((child) => !managers.has(child)), [...managers]]) {
+      await Promise.all(
+        group.map(async (child) => {
+          const { exit, clean } = await this.stopOne(child);
+          if (!clean && !this.#killed.has(child)) unclean.push({ name: child.name, exit });
+        }),
+      );
+    }
+    return unclean;
+  }
+
+  /** Stops all processes, and closes the client. */
+  async close(): Promise<{ readonly name: string; readonly exit: Exit }[]> {
+    const unclean = await this.stop();
+    await this.client.close();
+    return unclean;
+  }
+
+  get pids(): number[] {
+    return this.#all.map((child) => child.pid);
+  }
+}

@@ -1,0 +1,133 @@
+import { styleText } from 'node:util';
+import { EXIT, errorText } from './exit.js';
+import type { WallTime } from '../../model/time.js';
+
+/** Writes to the terminal: results to stdout, messages to stderr. */
+
+type Style = Parameters<typeof styleText>[0];
+type Stream = NodeJS.WriteStream;
+
+export const isTerminal = (stream: Stream): boolean => stream.isTTY === true;
+const coloured = (stream: Stream): boolean =>
+  isTerminal(stream) && (process.env['NO_COLOR'] ?? '') === '' && process.env['TERM'] !== 'dumb';
+
+/** Uses colour only on a terminal, and respects NO_COLOR. */
+export function paint(stream: Stream, style: Style, text: string): string {
+  return coloured(stream) ? styleText(style, text, { validateStream: false }) : text;
+}
+
+export const columns = (stream: Stream): number =>
+  isTerminal(stream) ? stream.columns || 80 : Number.POSITIVE_INFINITY;
+
+export function print(line: string): void {
+  process.stdout.write(`${line}\n`);
+}
+
+/** One JSON value on one line. */
+export function printJson(value: unknown): void {
+  print(JSON.stringify(value));
+}
+
+export function note(line: string): void {
+  process.stderr.write(`${line}\n`);
+}
+
+interface Outliving {
+  /** What happens although stdout cannot be written, for the error message. */
+  readonly anyway: string;
+  /** The exit code of a command that has otherwise succeeded: `outputFailed`, or its own. */
+  readonly code: 'outputFailed' | 'own';
+}
+let outliving: Outliving | null = null;
+
+/**
+ * For a command that does more than print: it continues when stdout cannot be written. A later call
+ * replaces the text.
+ */
+export function outliveOutput(anyway: string, code: Outliving['code'] = 'outputFailed'): void {
+  outliving = { anyway, code };
+}
+
+/** Ends a command that only prints, because stdout cannot be written. */
+export function endWithoutOutput(error: NodeJS.ErrnoException): never {
+  if (error.code === 'EPIPE') process.exit(EXIT.ok);
+  note(errorText('outputFailed', `stdout could not be written (${error.message})`));
+  process.exit(EXIT.outputFailed);
+}
+
+/**
+ * Handles errors of stdout and stderr. `quorate tasks | head` closes stdout, which is no error and
+ * ends a command that only prints. Another error of stdout, such as a full disk, is reported once.
+ * Errors of stderr are ignored.
+ */
+export function guardOutput(): void {
+  let failed = false;
+  process.stdout.on('error', (error: NodeJS.ErrnoException) => {
+    if (outliving === null) endWithoutOutput(error);
+    if (error.code === 'EPIPE' || failed) return;
+    failed = true;
+    note(
+      errorText(
+        'outputFailed',
+        `stdout could not be written (${error.message}); ${outliving.anyway}`,
+      ),
+    );
+  });
+  process.stderr.on('error', () => {});
+  process.on('exit', (code) => {
+    if (failed && code === EXIT.ok && outliving?.code === 'outputFailed')
+      process.exitCode = EXIT.outputFailed;
+  });
+}
+
+const STATE_STYLE: Record<string, Style> = {
+  pending: 'yellow',
+  assigned: 'cyan',
+  running: 'blue',
+  succeeded: 'green',
+  failed: 'red',
+  cancelled: 'gray',
+  ready: 'green',
+  draining: 'yellow',
+  lost: 'red',
+  leader: 'green',
+  follower: 'cyan',
+  unreachable: 'red',
+};
+
+export const paintState = (state: string): string => {
+  const style = STATE_STYLE[state];
+  return style === undefined ? state : paint(process.stdout, style, state);
+};
+
+/** 0.24 s, 14 s, 3 min, 5 h, 12 d */
+export function duration(ms: number): string {
+  if (!Number.isFinite(ms)) return '-';
+  const seconds = Math.max(0, ms) / 1000;
+  if (seconds < 1) return `${seconds.toFixed(2)} s`;
+  if (seconds < 10) return `${seconds.toFixed(1)} s`;
+  if (seconds < 120) return `${Math.round(seconds)} s`;
+  if (seconds < 7200) return `${Math.round(seconds / 60)} min`;
+  if (seconds < 172_800) return `${Math.round(seconds / 3600)} h`;
+  return `${Math.round(seconds / 86_400)} d`;
+}
+
+/**
+ * Formats a whole number with commas: 1,234,567. Intl would take longer to load than most commands
+ * take to run.
+ */
+export const count = (value: number): string => String(value).replace(/\B(?=(\d{3})+$)/g, ',');
+
+/** `1 task`, `2 tasks` */
+export const counted = (value: number, one: string, many = `${one}s`): string =>
+  `${count(value)} ${value === 1 ? one : many}`;
+
+export function memory(miB: number): string {
+  return miB >= 1024 && miB % 256 === 0 ? `${miB / 1024} GiB` : `${count(miB)} MiB`;
+}
+
+export const time = (wallMs: WallTime): string =>
+  new Date(wallMs)
+    .toISOString()
+    .replace('T', ' ')
+    .replace(/\.(\d{3})Z$/, '.$1Z');

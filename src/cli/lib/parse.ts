@@ -1,0 +1,207 @@
+import { type Endpoint, parseEndpoint } from '../../endpoint.js';
+import {
+  DEVICE_ID_PATTERN,
+  DEVICE_KIND_PATTERN,
+  isId,
+  SECRET_NAME_PATTERN,
+} from '../../model/ids.js';
+import { millisecondsOf } from '../../protocol/durations.js';
+import { parseBytes } from '../../protocol/sizes.js';
+import type { TaskRequest } from '../../protocol/schemas.js';
+import { UsageError } from './exit.js';
+
+/** Parses the values of flags. Everything here is pure, and throws a UsageError with an example. */
+
+/** Parses 250ms, 30s, 5m, 2h, 1d, 1m30s or 0 into milliseconds. */
+export function durationMs(text: string, flag: string): number {
+  const ms = millisecondsOf(text);
+  if (Number.isNaN(ms))
+    throw new UsageError(
+      `${flag} ${text}: not a duration; write it with a unit, such as 250ms, 30s, 5m or 1h30m`,
+    );
+  return ms;
+}
+
+/** Parses 512Mi, 2GiB, 2G or a number of MiB into MiB, rounded up. */
+export function memoryMiB(text: string, flag: string): number {
+  const bytes = parseBytes(/\d$/.test(text) ? `${text}Mi` : text);
+  if (Number.isNaN(bytes))
+    throw new UsageError(
+      `${flag} ${text}: not a size; write 512MiB, 512Mi, 2G, or a number of MiB`,
+    );
+  return Math.ceil(bytes / 2 ** 20);
+}
+
+/** Parses cores as in Docker and Kubernetes (2, 0.5 or 500m), and also 2cores, into millicores. */
+export function cpuMillis(text: string, flag: string): number {
+  const [, cores, millis] = /^(?:(\d+(?:\.\d{1,3})?)(?:cores?)?|(\d+)m)$/.exec(text) ?? [];
+  if (cores !== undefined) return Math.round(Number(cores) * 1000);
+  if (millis !== undefined) return Number(millis);
+  throw new UsageError(
+    `${flag} ${text}: not an amount of processor time; write cores, such as 2 or 0.5, or thousandths of one, such as 500m`,
+  );
+}
+
+export function integer(text: string, flag: string, least: number, most: number): number {
+  const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
+  if (!(value >= least && value <= most))
+    throw new UsageError(`${flag} ${text}: not a whole number from ${least} to ${most}`);
+  return value;
+}
+
+export function share(text: string, flag: string): number {
+  const value = /^\d*\.?\d+$/.test(text) ? Number(text) : Number.NaN;
+  if (!(value >= 0 && value <= 1))
+    throw new UsageError(`${flag} ${text}: not a share from 0 to 1, such as 0.5`);
+  return value;
+}
+
+export function id(text: string, what: string): string {
+  if (!isId(text))
+    throw new UsageError(
+      `${what} ${JSON.stringify(text)}: not an id; use a letter or digit, then up to 127 letters, digits and . _ : -`,
+    );
+  return text;
+}
+
+type Constraint = NonNullable<TaskRequest['constraints']>[number];
+
+/** zone in a,b | zone notin a,b | zone=a | zone!=a | zone exists | zone | zone notexists | !zone */
+export function constraint(text: string): Constraint {
+  const words = text.trim();
+  const set = /^(\S+?)\s+(in|not\s?in)\s+(.+)$/i.exec(words);
+  if (set !== null) {
+    const values = (set[3] as string)
+      .split(',')
+      .map((value) => value.trim())
+      .filter((value) => value !== '');
+    if (values.length > 0)
+      return {
+        label: set[1] as string,
+        operator: (set[2] as string).toLowerCase() === 'in' ? 'in' : 'notIn',
+        values,
+      };
+  }
+  const equal = /^([^\s!=]+)\s*(!?=)\s*([^\s=]+)$/.exec(words);
+  if (equal !== null)
+    return {
+      label: equal[1] as string,
+      operator: equal[2] === '=' ? 'in' : 'notIn',
+      values: [equal[3] as string],
+    };
+  const presence = /^(!?)([^\s!=,]+)(?:\s+(exists|not\s?exists))?$/i.exec(words);
+  if (presence !== null && !(presence[1] === '!' && presence[3] !== undefined)) {
+    const absent = presence[1] === '!' || presence[3]?.toLowerCase().startsWith('not') === true;
+    return { label: presence[2] as string, operator: absent ? 'notExists' : 'exists' };
+  }
+  throw new UsageError(
+    `--constraint ${JSON.stringify(text)}: not understood; write 'zone in a,b', 'zone notin a,b', 'zone=a', 'zone!=a', 'gpu' or '!gpu'`,
+  );
+}
+
+/** Parses NAME=VALUE. The value can be empty, and can have more = signs. */
+export function pair(text: string, flag: string): [string, string] {
+  const at = text.indexOf('=');
+  if (at < 1) throw new UsageError(`${flag} ${text}: write it as NAME=VALUE`);
+  return [text.slice(0, at), text.slice(at + 1)];
+}
+
+export function pairs(texts: readonly string[], flag: string): Record<string, string> {
+  return Object.fromEntries(texts.map((text) => pair(text, flag)));
+}
+
+const deviceKind = (text: string, kind: string): string => {
+  if (!new RegExp(DEVICE_KIND_PATTERN).test(kind))
+    throw new UsageError(
+      `--device ${text}: ${JSON.stringify(kind)} is not a valid device kind; use a lowercase letter, then lowercase letters, digits and -, such as gpu`,
+    );
+  return kind;
+};
+
+/** The devices that a task asks for: gpu=2. */
+export const deviceCounts = (texts: readonly string[]): Record<string, number> =>
+  Object.fromEntries(
+    texts.map((text) => {
+      const [kind, count] = text.split('=', 2) as [string, string | undefined];
+      if (count === undefined || !/^[1-9]\d{0,3}$/.test(count))
+        throw new UsageError(
+          `--device ${text}: give a number from 1 to 9999, such as gpu=2; the worker chooses the devices`,
+        );
+      return [deviceKind(text, kind), Number(count)];
+    }),
+  );
+
+/** The devices that a worker offers: gpu=0,1,2,3, or gpu=none. */
+export const deviceIds = (texts: readonly string[]): Record<string, string[]> =>
+  Object.fromEntries(
+    texts.map((text) => {
+      const [kind, list] = text.split('=', 2) as [string, string | undefined];
+      const ids = list === 'none' ? [] : (list ?? '').split(',').map((each) => each.trim());
+      if (ids.some((each) => !new RegExp(DEVICE_ID_PATTERN).test(each)))
+        throw new UsageError(
+          `--device ${text}: name each device, with commas between, such as gpu=0,1,2,3; gpu=none if there is none`,
+        );
+      if (new Set(ids).size < ids.length)
+        throw new UsageError(`--device ${text}: one device is named twice`);
+      return [deviceKind(text, kind), ids];
+    }),
+  );
+
+export function secretName(text: string): string {
+  if (!new RegExp(SECRET_NAME_PATTERN).test(text))
+    throw new UsageError(
+      `--secret ${JSON.stringify(text)}: not the name of a secret; use letters, digits and _ . -, such as DB_PASSWORD`,
+    );
+  return text;
+}
+
+export function json(text: string, flag: string): unknown {
+  try {
+    return JSON.parse(text);
+  } catch (error) {
+    throw new UsageError(
+      `${flag}: not JSON (${(error as Error).message}); quote it for the shell, such as '{"path":"/etc/hosts"}'`,
+    );
+  }
+}
+
+/** HOST:PORT */
+export function endpoint(text: string, flag: string): Endpoint {
+  const parsed = parseEndpoint(text);
+  if (parsed === null)
+    throw new UsageError(`${flag} ${text}: expected HOST:PORT, such as 127.0.0.1:9464`);
+  return parsed;
+}
+
+/**
+ * Parses URL,URL or HOST:PORT,HOST:PORT into base URLs without a slash at the end. `baseUrl`
+ * returns the URL of a HOST:PORT.
+ */
+export function managerAddresses(
+  text: string,
+  flag: string,
+  baseUrl = (address: string): string => `http://${address}`,
+): string[] {
+  const addresses = text
+    .split(',')
+    .map((part) => part.trim())
+    .filter((part) => part !== '');
+  if (addresses.length === 0)
+    throw new UsageError(`${flag}: name at least one manager, such as 127.0.0.1:7101`);
+  return addresses.map((address) => {
+    const whole = parseEndpoint(address) === null ? address : baseUrl(address);
+    const url = URL.canParse(whole) ? new URL(whole) : null;
+    if (
+      url === null ||
+      (url.protocol !== 'http:' && url.protocol !== 'https:') ||
+      url.pathname !== '/' ||
+      url.search !== '' ||
+      url.hash !== ''
+    ) {
+      throw new UsageError(
+        `${flag} ${address}: not the address of a manager; write HOST:PORT, several with commas between`,
+      );
+    }
+    return url.origin;
+  });
+}

@@ -1,0 +1,39 @@
+import { mkdir, readFile, rm, writeFile } from 'node:fs/promises';
+import { join } from 'node:path';
+import { SECRET_LENGTH } from '../../protocol/token.js';
+import { systemRandom, wordOf } from '../../random.js';
+import { codeOf } from './exit.js';
+import { configDirectory } from './contexts.js';
+
+/**
+ * Calls `create` with the secret for a new token. The secret stays on disk while the outcome is
+ * unknown, so that a command which timed out or was killed gets the same token when it is repeated.
+ * `command` identifies the cluster and the token. Without a writable home directory, each call has
+ * a new secret.
+ */
+export async function withPendingSecret(
+  command: unknown,
+  create: (secret: string) => Promise<void>,
+): Promise<void> {
+  const { createHash } = await import('node:crypto');
+  const file = join(
+    configDirectory(),
+    `pending-token-${createHash('sha256').update(JSON.stringify(command)).digest('hex').slice(0, 32)}`,
+  );
+  const stored = await readFile(file, 'utf8').catch(() => '');
+  const isRepeated = stored.length === SECRET_LENGTH;
+  const secret = isRepeated ? stored : wordOf(systemRandom, SECRET_LENGTH);
+  const remove = (): Promise<void> => rm(file).catch(() => {});
+  if (!isRepeated)
+    await mkdir(configDirectory(), { recursive: true, mode: 0o700 })
+      .then(() => writeFile(file, secret, { mode: 0o600 }))
+      .catch(() => {});
+  try {
+    await create(secret);
+  } catch (error) {
+    // After a systemError the token may exist, but could not be written.
+    if (!isRepeated && !['outcomeUnknown', 'systemError'].includes(codeOf(error))) await remove();
+    throw error;
+  }
+  await remove();
+}

@@ -1,0 +1,89 @@
+import { type Command, Option } from 'commander';
+import type { Client, TaskFilter } from '../../client/client.js';
+import type { TaskView } from '../../protocol/schemas.js';
+import { UsageError } from './exit.js';
+import type { WallTime } from '../../model/time.js';
+import { time } from './output.js';
+import { durationMs, id } from './parse.js';
+import { ProgressBar } from './progress.js';
+
+/** The flags that select tasks, for `tasks`, `retry` and `cancel`. */
+export interface FilterFlags {
+  state?: TaskView['state'];
+  node?: string;
+  handler?: string;
+  key?: string;
+  label?: string;
+  since?: string;
+  until?: string;
+  text?: string;
+}
+
+export function addFilterOptions(command: Command, states: readonly TaskView['state'][]): Command {
+  return command
+    .addOption(new Option('--state <state>', 'only tasks in this state').choices(states))
+    .option('--node <id>', 'only tasks on this node')
+    .option('--handler <name>', 'only tasks of this handler')
+    .option('--key <key>', 'only tasks with this unique key')
+    .option('--label <NAME=VALUE>', 'only tasks with this label')
+    .option(
+      '--since <time>',
+      'only tasks that finished since then, or were submitted since then if they are not finished: 2h, or 2026-12-24T18:00:00Z',
+    )
+    .option('--until <time>', 'the same, until then')
+    .option(
+      '--text <text>',
+      'only tasks with this text in their id, command, input, output or error',
+    );
+}
+
+export function filterOf(
+  flags: FilterFlags,
+  wallMs: WallTime,
+): Omit<TaskFilter, 'cursor' | 'limit' | 'order' | 'consistency'> {
+  const { state, node, handler, key, label, since, until, text } = flags;
+  if (label !== undefined && label.indexOf('=') < 1)
+    throw new UsageError(`--label ${label}: write it as NAME=VALUE`);
+  return {
+    ...(state === undefined ? {} : { state }),
+    ...(node === undefined ? {} : { nodeId: id(node, '--node') }),
+    ...(handler === undefined ? {} : { handler: id(handler, '--handler') }),
+    ...(key === undefined ? {} : { key }),
+    ...(label === undefined ? {} : { label }),
+    ...(since === undefined ? {} : { since: timeOf(since, '--since', wallMs) }),
+    ...(until === undefined ? {} : { until: timeOf(until, '--until', wallMs) }),
+    ...(text === undefined ? {} : { text }),
+  };
+}
+
+/** `2h` means two hours ago. The manager parses a date. */
+const timeOf = (text: string, flag: string, wallMs: WallTime): number | string =>
+  /^\d{4}-/.test(text) ? text : Math.floor(wallMs - durationMs(text, flag));
+
+/** Finds all matching tasks. Shows the progress of a long search. */
+export async function* search(
+  client: Client,
+  filter: Omit<TaskFilter, 'cursor'>,
+): AsyncGenerator<TaskView, void, void> {
+  let found = 0;
+  let reachedMs = 0;
+  // Created with the first answer. Until then the client reports what it waits for.
+  let bar: ProgressBar | null = null;
+  const reached = (timeMs: number): void => {
+    reachedMs = timeMs;
+    bar ??= new ProgressBar('found', () => ({
+      done: found,
+      total: null,
+      note: `searched up to ${time(reachedMs)}`,
+    }));
+  };
+  try {
+    for await (const task of client.tasks(filter, reached)) {
+      found += 1;
+      yield task;
+    }
+  } finally {
+    // The compiler does not know that a callback has set it.
+    (bar as ProgressBar | null)?.stop();
+  }
+}

@@ -1,0 +1,87 @@
+import { closeSync, openSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { Option } from 'commander';
+import { parseToken } from '../../protocol/token.js';
+import { UsageError } from './exit.js';
+
+/** The credentials of a command. */
+export interface Pass {
+  readonly token?: string;
+}
+
+/**
+ * A token comes from a file or the environment, because other users can see the arguments of a
+ * process.
+ */
+export const tokenFileOption = (): Option =>
+  new Option(
+    '--token-file <file>',
+    'the file with your token, if the managers require one (or put the token itself into QUORATE_TOKEN)',
+  ).env('QUORATE_TOKEN_FILE');
+
+/** Throws a UsageError that does not contain the text, because that could be a secret. */
+export function tokenFrom(file: string | undefined): Pass {
+  const token = (file === undefined ? (process.env['QUORATE_TOKEN'] ?? '') : read(file)).trim();
+  if (token === '' && file === undefined) return {};
+  if (parseToken(token) === null)
+    throw new UsageError(
+      `${file === undefined ? 'QUORATE_TOKEN' : `--token-file ${file}`}: this is not a token; a token is a line that begins with quorate_`,
+    );
+  return { token };
+}
+
+function read(file: string): string {
+  if (parseToken(file) !== null)
+    throw new UsageError('--token-file: expected the name of a file, got the token itself');
+  try {
+    return readFileSync(file, 'utf8');
+  } catch (error) {
+    throw new UsageError(`--token-file ${file}: cannot be read (${(error as Error).message})`);
+  }
+}
+
+/**
+ * Returns the base URL of a HOST:PORT. Uses https if the token names an authority, which means that
+ * the cluster has TLS.
+ */
+export const baseUrlFor =
+  ({ token }: Pass) =>
+  (address: string): string =>
+    `${token !== undefined && parseToken(token)?.authority != null ? 'https' : 'http'}://${address}`;
+
+/**
+ * Opens the file before the token is made, because a token that cannot be written would be lost.
+ * Only the owner can read it. Throws a UsageError if it exists.
+ */
+export function newTokenFile(path: string): { write(token: string): void; drop(): void } {
+  const file = openNew(path);
+  return {
+    write(token) {
+      writeSync(file, `${token}\n`);
+      closeSync(file);
+    },
+    drop() {
+      closeSync(file);
+      rmSync(path, { force: true });
+    },
+  };
+}
+
+function openNew(path: string): number {
+  try {
+    return openSync(path, 'wx', 0o600);
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code === 'EEXIST')
+      throw new UsageError(
+        `${path} exists already, and may have a secret that is in use: choose another name, or remove it first`,
+      );
+    if (code === 'ENOENT') throw new UsageError(`${path}: there is no such directory`);
+    throw error;
+  }
+}
+
+export const outOption = (): Option =>
+  new Option(
+    '--out <file>',
+    'write the token into this file, which only you can read, instead of printing it',
+  );

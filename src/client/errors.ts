@@ -1,0 +1,70 @@
+import type { Thrown } from '../model/model.js';
+import { ERROR_STATUS, type ErrorCode, QuorateError } from '../protocol/errors.js';
+import type { SubmitResult, TaskView } from '../protocol/schemas.js';
+
+/** The code of a refused task. A code that this release does not know becomes `internal`. */
+export const codeOf = ({ code }: { readonly code: string }): ErrorCode =>
+  Object.hasOwn(ERROR_STATUS, code) ? (code as ErrorCode) : 'internal';
+
+/**
+ * Some tasks of a submitMany() were refused, and the others were accepted. `code` is that of the
+ * first refusal.
+ */
+export class TasksRefusedError extends QuorateError {
+  /** One result for each task, in the same order. `error` is null for an accepted task. */
+  readonly results: readonly SubmitResult[];
+  constructor(results: readonly SubmitResult[]) {
+    const refused = results.filter(({ error }) => error !== null);
+    const { id, error } = refused[0] as SubmitResult;
+    const { detail } = error as NonNullable<typeof error>;
+    super(
+      codeOf(error as NonNullable<typeof error>),
+      `${refused.length} of ${results.length} tasks were refused. The first, ${id || 'without an id'}: ${detail}`,
+    );
+    this.name = 'TasksRefusedError';
+    this.results = results;
+  }
+}
+
+/**
+ * A task failed or was cancelled. Has the message, `code` and `cause` of the error that its handler
+ * threw. The stack begins with that of the handler.
+ */
+export class TaskFailedError extends Error {
+  /**
+   * The code of the handler's error, or else how the last attempt ended: `failed`, `timedOut`,
+   * `lost` or `cancelled`.
+   */
+  readonly code: string | number;
+  readonly taskId: string;
+  readonly #task: TaskView;
+
+  constructor(task: TaskView) {
+    const [first, ...causes] = task.result?.thrown ?? [];
+    const text = task.result?.error ?? `task ${task.id} ${task.state}`;
+    super(first?.message ?? text, causes.length === 0 ? undefined : { cause: causeOf(causes) });
+    this.name = 'TaskFailedError';
+    this.code =
+      first?.code ??
+      (task.state === 'cancelled' ? 'cancelled' : (task.attempts.at(-1)?.end ?? 'failed'));
+    this.taskId = task.id;
+    this.#task = task;
+    const own = this.stack ?? '';
+    const frames = own.indexOf('\n    at ');
+    this.stack = `${text}\n    at task ${task.id}${task.nodeId === null ? '' : `, attempt ${task.attempt} on node ${task.nodeId}`}${frames < 0 ? '' : own.slice(frames)}`;
+  }
+
+  /** The finished task. */
+  get task(): TaskView {
+    return this.#task;
+  }
+}
+
+/** The causes get short stacks, because the stack of the TaskFailedError has all of them. */
+function causeOf([first, ...causes]: readonly Thrown[]): Error {
+  const { name, message, code } = first as Thrown;
+  const error = new Error(message, causes.length === 0 ? undefined : { cause: causeOf(causes) });
+  error.name = name;
+  error.stack = `${name}: ${message}`;
+  return code === null ? error : Object.assign(error, { code });
+}

@@ -1,0 +1,36 @@
+import type { Handlers, InputOf, NameOf } from '../protocol/handlers.js';
+import type { ScheduleBody, ScheduledTask } from '../protocol/schedule-schemas.js';
+import type { TaskRequest } from '../protocol/schemas.js';
+
+/**
+ * The types of requests. A client that knows the handlers of the workers accepts only their names
+ * and inputs. Another client accepts all.
+ */
+
+export type AnyRun = TaskRequest['run'];
+type HandlerRun<Name, Input> = {
+  readonly type: 'handler';
+  readonly name: Name;
+} & (undefined extends Input ? { readonly input?: Input } : { readonly input: Input });
+/**
+ * What a task can run if the workers have these handlers: a program, a container, or a handler with
+ * its type of input.
+ */
+export type RunOf<Jobs extends Handlers> =
+  | Exclude<AnyRun, { type: 'handler' }>
+  | { [Name in NameOf<Jobs>]: HandlerRun<Name, InputOf<Jobs, Name>> }[NameOf<Jobs>];
+
+/** A task of which `run` has this type. */
+export type RequestOf<Run> = Omit<TaskRequest, 'run'> & { readonly run: Run };
+/** What `QuorateClient<Jobs>` submits. */
+export type JobRequest<Jobs extends Handlers> = RequestOf<RunOf<Jobs>>;
+/** A task with an id, so that a repeated submit is the same task. */
+export type NamedTask<Run = AnyRun> = RequestOf<Run> & { readonly id: string };
+export type ScheduleOf<Run> = Omit<ScheduleBody, 'task'> & {
+  readonly task: Omit<ScheduledTask, 'run'> & { readonly run: Run };
+};
+
+/** A filter whose `handler` is one of these names. */
+export type ByHandler<Filter, Name extends string> = Omit<Filter, 'handler'> & {
+  readonly handler?: Name;
+};

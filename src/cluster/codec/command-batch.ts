@@ -1,0 +1,165 @@
+import { CodecError, encodeVersioned, parseVersioned } from './bytes.js';
+import type { Block, Command, ReportItem } from '../../model/command.js';
+import type { Epoch, NodeId, TaskId } from '../../model/ids.js';
+import { assertJson } from './fields.js';
+import {
+  jsonWithTexts,
+  packOptions,
+  packResult,
+  packRun,
+  resultOf,
+  specAt,
+  stateFromLetter,
+  stateLetter,
+  tabbedInput,
+  TabbedTexts,
+} from './packing.js';
+
+/** Incremented with every change of the format. An entry of another version is refused. */
+const BLOCK_VERSION = 11;
+
+/**
+ * Throws CodecError `unwritable` for a value that managers could not decode or encode again: it
+ * must not get into the log.
+ */
+export function encodeBlock(block: Block): Uint8Array {
+  const { commands } = block;
+  let inputs = '';
+  for (const command of commands)
+    if (command.type === 'submit') inputs += tabbedInput(command.task);
+  return encodeVersioned(
+    BLOCK_VERSION,
+    jsonWithTexts([block.atMs, commands.map(packCommand)], inputs),
+  );
+}
+
+/** Throws CodecError: unknownVersion, unknownCommand (a newer manager wrote it), damaged. */
+export function decodeBlock(bytes: Uint8Array): Block {
+  const inputs = new TabbedTexts(bytes);
+  const value = parseVersioned(bytes.subarray(0, inputs.from), BLOCK_VERSION, 'block');
+  if (!Array.isArray(value) || typeof value[0] !== 'number' || !Array.isArray(value[1])) {
+    throw new CodecError(
+      'damaged',
+      'A block must be a time and a list of commands: the data is damaged',
+    );
+  }
+  const commands: Command[] = [];
+  for (const packed of value[1] as readonly unknown[])
+    commands.push(unpackCommand(packed, inputs.next));
+  if (inputs.left)
+    throw new CodecError(
+      'damaged',
+      `A block of ${bytes.length} bytes holds more inputs than tasks: the data is damaged`,
+    );
+  return { atMs: value[0], commands };
+}
+
+/**
+ * Writes submit, report and assign as arrays, which are shorter. The rare commands stay objects.
+ */
+function packCommand(command: Command): unknown {
+  switch (command.type) {
+    case 'submit':
+      return ['s', command.task.id, packRun(command.task.run), packOptions(command.task)];
+    case 'report':
+      return ['r', command.nodeId, command.session, command.items.map(packItem)];
+    case 'assign': {
+      const ids: string[] = [];
+      for (const { taskId, nodeId } of command.pairs) ids.push(taskId, nodeId);
+      return ['a', ids];
+    }
+    default:
+      return command;
+  }
+}
+
+const OBJECTS: ReadonlySet<unknown> = new Set<
+  Exclude<Command['type'], 'submit' | 'report' | 'assign'>
+>([
+  'cancel',
+  'retry',
+  'pause',
+  'resume',
+  'registerNode',
+  'setDraining',
+  'loseNode',
+  'removeNode',
+  'timeoutAttempt',
+  'forget',
+  'putSchedule',
+  'removeSchedule',
+  'pauseSchedule',
+  'resumeSchedule',
+  'runSchedule',
+  'putToken',
+  'removeToken',
+  'login',
+  'logout',
+  'issueCertificate',
+  'putAuthority',
+  'dropAuthorities',
+  'setRecoveryKey',
+  'note',
+  'beginEra',
+  'setClock',
+  'planVersion',
+  'setVersion',
+  'updateSettings',
+  'tick',
+]);
+
+function unpackCommand(packed: unknown, inputOf: () => string): Command {
+  if (Array.isArray(packed)) {
+    switch (packed[0]) {
+      case 's':
+        return { type: 'submit', task: specAt(packed, 1, inputOf) };
+      case 'r':
+        return {
+          type: 'report',
+          nodeId: packed[1],
+          session: packed[2],
+          items: packed[3].map(unpackItem),
+        };
+      case 'a':
+        return { type: 'assign', pairs: unpackPairs(packed[1]) };
+    }
+  } else if (OBJECTS.has((packed as Command | null)?.type)) {
+    return packed as Command;
+  }
+  throw new CodecError(
+    'unknownCommand',
+    `A block holds a command that this build does not know: ${JSON.stringify(packed).slice(0, 100)}. Run a newer build`,
+  );
+}
+
+function packItem(item: ReportItem): unknown[] {
+  const { taskId, epoch } = item;
+  const state = stateLetter(item.state);
+  if (item.state !== 'running') return [taskId, epoch, state, packResult(item.result)];
+  if (item.progress === null) return [taskId, epoch, state];
+  assertJson(item.progress.fraction, 'fraction');
+  return [taskId, epoch, state, item.progress.fraction, item.progress.message];
+}
+
+function unpackItem(packed: readonly unknown[]): ReportItem {
+  const taskId = packed[0] as TaskId;
+  const epoch = packed[1] as Epoch;
+  const state = stateFromLetter(packed[2]) as ReportItem['state'];
+  if (state !== 'running') return { taskId, epoch, state, result: resultOf(packed[3]) };
+  return {
+    taskId,
+    epoch,
+    state,
+    progress:
+      packed.length === 3
+        ? null
+        : { fraction: packed[3] as number | null, message: packed[4] as string | null },
+  };
+}
+
+function unpackPairs(packed: readonly string[]): { taskId: TaskId; nodeId: NodeId }[] {
+  const pairs: { taskId: TaskId; nodeId: NodeId }[] = [];
+  for (let at = 0; at < packed.length; at += 2)
+    pairs.push({ taskId: packed[at] as TaskId, nodeId: packed[at + 1] as NodeId });
+  return pairs;
+}

@@ -1,0 +1,101 @@
+import { CodecError } from './bytes.js';
+import { jsonProblem, sameJson } from './json.js';
+import type { Json } from '../../model/model.js';
+
+/**
+ * Generic code for the tables of fields in model/model.ts: it compares, writes and reads every
+ * field that a table has.
+ */
+
+const same = (a: unknown, b: unknown): boolean =>
+  a === b || (typeof a === 'object' && sameJson(a as Json, b as Json));
+
+type Comparison = (a: object, b: object) => boolean;
+const comparisons = new Map<object, Comparison>();
+
+/**
+ * Returns a function that tells whether two objects hold the identical value in each field of the
+ * table. They usually do, because defaults are shared objects.
+ * PERF: the generated function reads each field with one inline access. A loop over names costs a
+ * microsecond a task.
+ */
+export function compileComparison(table: object): Comparison {
+  const tests = Object.keys(table).map((name) => `a.${name} === b.${name}`);
+  return new Function('a', 'b', `return ${tests.join(' && ')}`) as Comparison;
+}
+
+function identical<Table extends object>(table: Table, a: Table, b: Table): boolean {
+  let comparison = comparisons.get(table);
+  if (comparison === undefined) {
+    comparison = compileComparison(table);
+    comparisons.set(table, comparison);
+  }
+  return comparison(a, b);
+}
+
+/** Whether a and b are equal by value in all fields of the table. */
+export function sameFields<Table extends object>(table: Table, a: Table, b: Table): boolean {
+  if (identical(table, a, b)) return true;
+  for (const name in table) if (!same(a[name], b[name])) return false;
+  return true;
+}
+
+/**
+ * The fields that differ from the table, or 0 if none does. Throws CodecError `unwritable` for a
+ * value that JSON cannot hold.
+ */
+export function packFields<Table extends object>(table: Table, value: Table): PackedFields {
+  if (identical(table, value, table)) return 0;
+  let packed: Partial<Table> | 0 = 0;
+  for (const name in table) {
+    const own = value[name];
+    if (own === undefined || same(own, table[name])) continue;
+    assertJson(own, name);
+    if (packed === 0) packed = {};
+    packed[name] = own;
+  }
+  return packed;
+}
+
+/** Throws CodecError `unwritable`; `what` names the value in its message. */
+export function assertJson(value: unknown, what: string): void {
+  const flaw = jsonProblem(value);
+  if (flaw !== null)
+    throw new CodecError('unwritable', `${what} cannot be written to the log: ${flaw}`);
+}
+
+export type PackedFields = 0 | object;
+
+type Some<Table> = { readonly [Name in keyof Table]?: Table[Name] | undefined };
+
+/** The fields of the table and no others, with defaults for those that `value` lacks. */
+export const fieldsOf = <Table extends object>(table: Table, value: Some<Table>): Table =>
+  assignFields({ ...table }, table, value);
+
+/** Copies the fields that `value` has to `into`, which must have all of them already. */
+export function assignFields<Table extends object, Into extends Table>(
+  into: Into,
+  table: Table,
+  value: Some<Table>,
+): Into {
+  // PERF: loops over `value`, because most fields are missing there and V8 is slow to find that.
+  for (const name in value) {
+    const own = value[name];
+    if (own !== undefined && Object.hasOwn(table, name))
+      (into as Table)[name] = own as Table[typeof name];
+  }
+  return into;
+}
+
+/** The fields of the table in which `value` differs from it. */
+export function nonDefaultFields<Table extends object>(
+  table: Table,
+  value: { readonly [Name in keyof Table]?: Table[Name] | undefined },
+): Partial<Table> {
+  const fields: Partial<Table> = {};
+  for (const name in table) {
+    const own = value[name];
+    if (own !== undefined && !same(own, table[name])) fields[name] = own;
+  }
+  return fields;
+}

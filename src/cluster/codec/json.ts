@@ -1,0 +1,99 @@
+import type { Json, StoredRun } from '../../model/model.js';
+
+/**
+ * The deepest nesting that may enter the log. JSON.parse takes any depth, but JSON.stringify
+ * overflows the stack at some thousands: managers could read such a value and never write it again.
+ * The API has a lower limit; this one is the last defence.
+ */
+const JSON_DEPTH_MAX = 128;
+
+/**
+ * Why a value would not survive the log unchanged, or null if it would. Never recurses deeper than
+ * JSON_DEPTH_MAX.
+ */
+export const jsonProblem = (value: unknown): string | null => problemWithin(value, JSON_DEPTH_MAX);
+
+function problemWithin(value: unknown, levels: number): string | null {
+  // 1e999 is JSON and parses to Infinity, which JSON.stringify turns into null: the leader would
+  // keep another value than its followers.
+  if (typeof value === 'number')
+    return Number.isFinite(value) ? null : 'a number is too large for JSON';
+  if (typeof value !== 'object' || value === null) return null;
+  if (levels === 0) return `a value nests deeper than ${JSON_DEPTH_MAX} levels`;
+  if (Array.isArray(value)) {
+    for (const item of value) {
+      const problem = problemWithin(item, levels - 1);
+      if (problem !== null) return problem;
+    }
+    return null;
+  }
+  for (const key in value) {
+    const problem = problemWithin((value as Record<string, unknown>)[key], levels - 1);
+    if (problem !== null) return problem;
+  }
+  return null;
+}
+
+const LARGE_RUN_CHARS = 2048;
+
+/**
+ * Whether a run takes more than about 2,048 characters. Must never change: the key of the task's
+ * record depends on it.
+ */
+export function isLargeRun(run: StoredRun): boolean {
+  if (run.type === 'handler') return run.inputText.length > LARGE_RUN_CHARS;
+  let left = LARGE_RUN_CHARS - (run.cwd?.length ?? 0);
+  if (run.type === 'container')
+    for (const { source, target } of run.mounts ?? []) left -= source.length + target.length;
+  for (const argument of (run.type === 'exec' ? run.argv : run.command) ?? [])
+    left -= argument.length + 3;
+  for (const name in run.env) left -= name.length + (run.env[name] as string).length + 6;
+  return left < 0;
+}
+
+/** Whether two values are equal, whatever the order of their keys. */
+export function sameJson(a: Json, b: Json): boolean {
+  if (a === b) return true;
+  if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return false;
+  if (isArray(a)) {
+    if (!isArray(b) || a.length !== b.length) return false;
+    for (let i = 0; i < a.length; i++) if (!sameJson(a[i] as Json, b[i] as Json)) return false;
+    return true;
+  }
+  if (isArray(b)) return false;
+  const keys = Object.keys(a);
+  if (keys.length !== Object.keys(b).length) return false;
+  for (const key of keys)
+    if (!Object.hasOwn(b, key) || !sameJson(a[key] as Json, b[key] as Json)) return false;
+  return true;
+}
+
+export function sameStrings(a: readonly string[], b: readonly string[]): boolean {
+  if (a === b) return true;
+  if (a.length !== b.length) return false;
+  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false;
+  return true;
+}
+
+/**
+ * The same entries with sorted keys. Uses fromEntries, because assignment would lose a key named
+ * __proto__.
+ */
+export const sortedKeys = <Value>(map: {
+  readonly [key: string]: Value;
+}): { readonly [key: string]: Value } =>
+  Object.fromEntries(
+    Object.keys(map)
+      .sort()
+      .map((key) => [key, map[key] as Value]),
+  );
+
+export const sortedStrings = (map: {
+  readonly [key: string]: string;
+}): { readonly [key: string]: string } =>
+  Object.keys(map).length === 0 ? NO_STRINGS : sortedKeys(map);
+
+/** Shared, because a million empty objects take 56 MB. */
+export const NO_STRINGS: { readonly [key: string]: string } = Object.freeze({});
+
+const isArray = (value: Json): value is readonly Json[] => Array.isArray(value);

@@ -1,0 +1,218 @@
+import { asBuffer, CodecError } from './bytes.js';
+import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
+import type { TaskId } from '../../model/ids.js';
+import { NO_STRINGS } from './json.js';
+import {
+  type AttemptEnd,
+  type AttemptResult,
+  BLANK_SPEC,
+  CONTAINER_OPTIONS,
+  type ContainerOptions,
+  NO_RESULT,
+  PROGRAM_OPTIONS,
+  type ProgramOptions,
+  type StoredRun,
+  TASK_OPTIONS,
+  type TaskOptions,
+  type TaskSpec,
+  type TaskState,
+} from '../../model/model.js';
+
+/**
+ * The encoding of specs and results, which blocks and records share: JSON values in a fixed order
+ * within a surrounding array. Fields from a table (model/model.ts) are packed by packFields,
+ * without those that have their default.
+ */
+
+/** How many values a spec takes: id, run, options. */
+export const SPEC_WIDTH = 3;
+
+/**
+ * Delimits the inputs of handlers, which follow the JSON as plain text. Output of JSON.stringify
+ * never contains a tab.
+ * PERF: as a JSON string within the JSON, an input of a hundred characters takes five times as long
+ * to write and twice as long to read.
+ */
+export const TAB = 9;
+
+/** Reads the texts after the JSON of a block or record, each between two tabs. */
+export class TabbedTexts {
+  /** The offset at which the JSON ends and the texts begin. */
+  readonly from: number;
+  readonly #bytes: Buffer;
+  /** The offset of the tab before the next text. */
+  #at: number;
+
+  constructor(bytes: Uint8Array) {
+    this.#bytes = asBuffer(bytes);
+    const tab = this.#bytes.indexOf(TAB, 1);
+    this.from = tab < 0 ? bytes.length : tab;
+    this.#at = this.from;
+  }
+
+  get left(): boolean {
+    return this.#at < this.#bytes.length - 1;
+  }
+
+  /** Throws CodecError. */
+  readonly next = (): string => {
+    const from = this.#at + 1;
+    return this.#bytes.toString('utf8', from, this.#end(from));
+  };
+
+  /** Reads an id, which is ASCII. Throws CodecError. */
+  nextId(): TaskId {
+    const from = this.#at + 1;
+    return this.#bytes.toString('latin1', from, this.#end(from)) as TaskId;
+  }
+
+  skip(): void {
+    this.#end(this.#at + 1);
+  }
+
+  #end(from: number): number {
+    const tab = this.left ? this.#bytes.indexOf(TAB, from) : -1;
+    if (tab < 0)
+      throw new CodecError(
+        'damaged',
+        `An input is cut off in a value of ${this.#bytes.length} bytes: the data is damaged`,
+      );
+    this.#at = tab;
+    return tab;
+  }
+}
+
+/** A tab and the input, or nothing if the task has no handler. */
+export const tabbedInput = ({ run }: TaskSpec): string =>
+  run.type === 'handler' ? `\t${run.inputText}` : '';
+
+/** JSON, followed by texts that each begin with a tab. */
+export const jsonWithTexts = (value: unknown, texts: string): string =>
+  texts === '' ? JSON.stringify(value) : `${JSON.stringify(value)}${texts}\t`;
+
+/** Whether two tasks for handlers differ in nothing but their ids and inputs. */
+export const sameHandlerAndOptions = (a: TaskSpec, b: TaskSpec): boolean =>
+  a.run.type === 'handler' &&
+  b.run.type === 'handler' &&
+  a.run.name === b.run.name &&
+  sameFields<TaskOptions>(TASK_OPTIONS, a, b);
+
+/** Whether an id can be written between tabs without escapes. Every id that the API accepts can. */
+export function isPrintableAscii(id: string): boolean {
+  for (let at = 0; at < id.length; at++) {
+    const unit = id.charCodeAt(at);
+    if (unit <= 32 || unit >= 127) return false;
+  }
+  return true;
+}
+
+/**
+ * Yields `count` specs with the same packed run and options. `texts` has the id and input of each.
+ */
+export function* readSimilarSpecs(
+  name: unknown,
+  rest: unknown,
+  count: number,
+  texts: TabbedTexts,
+): Generator<TaskSpec, void, undefined> {
+  const handler = (name as readonly [string])[0];
+  const common = specOf('' as TaskId, BLANK_SPEC.run, rest as PackedFields);
+  for (let left = count; left > 0; left--) {
+    const id = texts.nextId();
+    yield { ...common, id, run: { type: 'handler', name: handler, inputText: texts.next() } };
+  }
+}
+
+export const packOptions = (spec: TaskSpec): PackedFields =>
+  packFields<TaskOptions>(TASK_OPTIONS, spec);
+
+/** Without a handler's input, which follows the JSON. */
+export function packRun(run: StoredRun): PackedRun {
+  if (run.type === 'handler') return [run.name];
+  if (run.type === 'container')
+    return [0, run.image, packFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, run)];
+  return [
+    run.argv,
+    Object.keys(run.env).length === 0 ? 0 : run.env,
+    run.cwd,
+    packFields<Partial<ProgramOptions>>(PROGRAM_OPTIONS, run),
+  ];
+}
+
+/**
+ * Reads a spec from the SPEC_WIDTH values at `at`. `inputOf` reads the next input; it is called for
+ * handlers only.
+ */
+export function specAt(values: readonly unknown[], at: number, inputOf: () => string): TaskSpec {
+  return specOf(
+    values[at] as TaskId,
+    unpackRun(values[at + 1] as PackedRun, inputOf),
+    values[at + 2] as PackedFields,
+  );
+}
+
+const specOf = (id: TaskId, run: StoredRun, rest: PackedFields): TaskSpec => ({
+  ...BLANK_SPEC,
+  ...(rest === 0 ? null : rest),
+  id,
+  run,
+});
+
+/** A handler: its name. A container: 0, image, options. A program: argv, env or 0, cwd, options. */
+type PackedRun =
+  | readonly [string]
+  | readonly [0, string, PackedFields]
+  | readonly [
+      readonly string[],
+      { readonly [name: string]: string } | 0,
+      string | null,
+      PackedFields,
+    ];
+
+function unpackRun(packed: PackedRun, inputOf: () => string): StoredRun {
+  if (typeof packed[0] === 'string')
+    return { type: 'handler', name: packed[0], inputText: inputOf() };
+  if (packed[0] === 0)
+    return {
+      type: 'container',
+      image: packed[1] as string,
+      ...(packed[2] === 0 ? null : (packed[2] as object)),
+    };
+  const [argv, env, cwd, options] = packed as Exclude<
+    PackedRun,
+    readonly [string] | readonly [0, ...unknown[]]
+  >;
+  return {
+    type: 'exec',
+    argv,
+    env: env === 0 ? NO_STRINGS : env,
+    cwd,
+    ...(options === 0 ? null : options),
+  };
+}
+
+/** One letter for each state of a task and each end of an attempt. */
+type State = TaskState | AttemptEnd;
+const LETTERS: { readonly [word in State]: string } = {
+  pending: 'p',
+  assigned: 'a',
+  running: 'r',
+  succeeded: 's',
+  failed: 'f',
+  cancelled: 'c',
+  timedOut: 't',
+  returned: 'b',
+  lost: 'l',
+};
+const STATES: ReadonlyMap<string, State> = new Map(
+  Object.entries(LETTERS).map(([word, letter]) => [letter, word as State]),
+);
+
+export const stateLetter = (state: State): string => LETTERS[state] ?? state;
+export const stateFromLetter = (letter: unknown): State =>
+  STATES.get(letter as string) ?? (letter as State);
+
+export const packResult = (result: AttemptResult | null): PackedFields | null =>
+  result === null ? null : packFields(NO_RESULT, result);
+export const resultOf = (packed: unknown): AttemptResult =>
+  packed === 0 ? NO_RESULT : fieldsOf(NO_RESULT, packed as Partial<AttemptResult>);

@@ -1,0 +1,340 @@
+import type { Authority, NodeOwner, Token } from '../../model/access.js';
+import type { Stretch } from '../../model/dates.js';
+import { encodeVersioned, parseVersioned } from './bytes.js';
+import {
+  idsInUntouchedPack,
+  isUntouchedPack,
+  tasksInUntouchedPack,
+  untouchedPackText,
+} from './submitted-pack.js';
+import type { ChangePosition } from '../../model/event.js';
+import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from '../../model/ids.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Schedule } from '../../model/schedule.js';
+import { fieldsOf, sameFields } from './fields.js';
+import {
+  ALIVE_PACK_TASKS,
+  type KeptKey,
+  type Node,
+  NODE_OFFER,
+  type Task,
+  type TaskState,
+} from '../../model/model.js';
+import { type ClusterVersion, FIRST_VERSION } from '../../model/versions.js';
+import { stateFromLetter } from './packing.js';
+import { taskFrom, taskLine } from './task-record.js';
+import { type ClusterSettings, DEFAULT_SETTINGS } from '../../model/settings.js';
+
+/**
+ * Incremented with every change of the format. A directory of another version is refused. Never 9,
+ * 10 or 13, which separate the parts of a record.
+ */
+export const RECORD_VERSION = 11;
+
+// Keys of records. 16 hex digits sort like the numbers.
+const seqText = (seq: number): string => seq.toString(16).padStart(16, '0');
+export const META_KEY = 'm';
+/** Tokens and authorities. Missing in a cluster without tokens. */
+export const ACCESS_KEY = 'a';
+/** Paused handlers. Missing while nothing is paused. */
+export const PAUSED_KEY = 'p';
+/** The key of a unique key that stays taken after its task has ended. */
+export const keptKey = (queuedSeq: number): string => `u/${seqText(queuedSeq)}`;
+export const scheduleKey = (id: ScheduleId): string => `s/${id}`;
+export const nodeKey = (id: NodeId): string => `n/${id}`;
+export const nodeOwnerKey = (id: NodeId): string => `o/${id}`;
+/**
+ * The lowest queuedSeq of the group to which a task belongs. A group is stored as one pack, and one
+ * more for each large task.
+ */
+export const groupOf = (queuedSeq: number): number => queuedSeq - (queuedSeq % ALIVE_PACK_TASKS);
+/**
+ * The key of a pack of alive tasks. A large task has a pack of its own, which sorts after the pack
+ * that it would otherwise be in.
+ */
+export const packKey = (first: number, large: boolean): string =>
+  large ? `t/${seqText(first)}+` : `t/${seqText(first)}`;
+/** The lowest queuedSeq that the pack with this key may hold. */
+export const packFirst = (key: string): number => Number.parseInt(key.slice(2, 18), 16);
+/** The key of a pack of finished tasks. */
+export const finishedKey = (first: number): string => `f/${seqText(first)}`;
+
+/** Bounds of the record of changes. */
+export const HISTORY_KEY = 'h';
+/** Prefixes of the packs of changes: all changes, and those made by people. */
+export const RECORD_PREFIX = 'h/';
+export const PEOPLE_PREFIX = 'hp/';
+/** Packs are numbered from 1. */
+export const changesKey = (prefix: string, pack: number): string => prefix + seqText(pack);
+
+export interface KeyRange {
+  readonly gte: string;
+  readonly lt: string;
+}
+export const ALIVE_RANGE: KeyRange = { gte: 't/', lt: 't0' };
+export const NODE_RANGE: KeyRange = { gte: 'n/', lt: 'n0' };
+export const NODE_OWNER_RANGE: KeyRange = { gte: 'o/', lt: 'o0' };
+export const FINISHED_RANGE: KeyRange = { gte: 'f/', lt: 'f0' };
+
+/** Sets or, with a null value, deletes one record. The same shape as in storage/storage.ts. */
+export interface StateChange {
+  readonly key: string;
+  readonly value: Uint8Array | null;
+}
+
+/*
+ * A pack is the version byte, a header line, then one line for each task. JSON never contains a
+ * line feed, so a reader parses only the lines that it needs. A pack of tasks that are as they were
+ * submitted has a shorter form (submitted-pack.ts).
+ */
+const LINE_FEED = 10;
+
+/** The value of `t/`. */
+export function encodeAlivePack(tasks: readonly Task[]): Uint8Array {
+  const text =
+    untouchedPackText(tasks) ??
+    [JSON.stringify(tasks.map(({ spec }) => spec.id)), ...tasks.map(taskLine)].join('\n');
+  return encodeVersioned(RECORD_VERSION, text);
+}
+
+/** The value of `f/`. `lines` are the encoded tasks. */
+export function encodeFinishedPack(
+  { first, ids, states, finishedAtMs, marks }: FinishedHeader,
+  lines: Uint8Array,
+): Uint8Array {
+  const since = finishedAtMs[0] ?? 0;
+  const header = [
+    first,
+    ids,
+    states.map((state) => state[0]).join(''),
+    since,
+    finishedAtMs.map((timeMs) => timeMs - since),
+  ];
+  return Buffer.concat([
+    encodeRecord(marks === null ? header : [...header, marks]),
+    Uint8Array.of(LINE_FEED),
+    lines,
+  ]);
+}
+
+/** The ids of a `t/` record. Throws CodecError, as do all readers below. */
+export const aliveIds = (value: Uint8Array): readonly TaskId[] =>
+  isUntouchedPack(value)
+    ? idsInUntouchedPack(value, RECORD_VERSION)
+    : (parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks') as readonly TaskId[]);
+
+/** The header of an `f/` record. Task n has finishedSeq first + n. */
+export interface FinishedHeader {
+  readonly first: number;
+  readonly ids: readonly TaskId[];
+  readonly states: readonly TaskState[];
+  readonly finishedAtMs: readonly ClusterTime[];
+  /**
+   * Hashes by which lists find the tasks (state/pack-header.ts); null in a record of an older build.
+   */
+  readonly marks: readonly number[] | null;
+}
+
+type PackedHeader = [
+  first: number,
+  ids: TaskId[],
+  states: string,
+  since: number,
+  times: number[],
+  marks?: number[],
+];
+
+export function finishedHeader(value: Uint8Array): FinishedHeader {
+  const [first, ids, letters, since, times, marks] = parseVersioned(
+    headerBytes(value),
+    RECORD_VERSION,
+    'pack of finished tasks',
+  ) as PackedHeader;
+  const states = Array.from(letters, (letter) => stateFromLetter(letter) as TaskState);
+  return {
+    first,
+    ids,
+    states,
+    finishedAtMs: times.map((timeMs) => timeMs + since),
+    marks: marks ?? null,
+  };
+}
+
+/** All tasks of a `t/` or `f/` record. */
+export function tasksInPack(value: Uint8Array): Task[] {
+  if (isUntouchedPack(value)) return tasksInUntouchedPack(value, RECORD_VERSION);
+  parseVersioned(headerBytes(value), RECORD_VERSION, 'pack of tasks');
+  const tasks: Task[] = [];
+  for (let from = value.indexOf(LINE_FEED) + 1; from > 0 && from < value.length; ) {
+    const end = value.indexOf(LINE_FEED, from);
+    tasks.push(taskFrom(value, from, end < 0 ? value.length : end));
+    from = end + 1;
+  }
+  return tasks;
+}
+
+/** The newest task with this id in an `f/` record, or null. */
+export function taskInPack(value: Uint8Array, id: TaskId): Task | null {
+  const line = finishedHeader(value).ids.lastIndexOf(id);
+  return line < 0 ? null : taskInLines(value, value.indexOf(LINE_FEED) + 1, line);
+}
+
+/** The task on line `line`, counted from 0 at offset `from`. */
+export function taskInLines(value: Uint8Array, from: number, line: number): Task {
+  let start = from;
+  for (let before = 0; before < line; before++) start = value.indexOf(LINE_FEED, start) + 1;
+  const end = value.indexOf(LINE_FEED, start);
+  return taskFrom(value, start, end < 0 ? value.length : end);
+}
+
+/** The version byte and the first line. */
+function headerBytes(value: Uint8Array): Uint8Array {
+  const end = value.indexOf(LINE_FEED);
+  return end < 0 ? value : value.subarray(0, end);
+}
+
+/** PERF: Buffer.from is five times as fast as TextEncoder for short texts (Node 20). */
+const encodeRecord = (value: unknown): Uint8Array =>
+  Buffer.from(String.fromCharCode(RECORD_VERSION) + JSON.stringify(value), 'utf8');
+
+/** The value of `n/<id>`. The resources in use are not stored: they follow from the tasks. */
+export function encodeNode(node: Node): Uint8Array {
+  const { id, state, draining, incarnation, session, registeredAtMs, changedAtMs, revision } = node;
+  return encodeRecord({
+    id,
+    ...fieldsOf(NODE_OFFER, node),
+    state,
+    draining,
+    incarnation,
+    session,
+    registeredAtMs,
+    changedAtMs,
+    revision,
+  } satisfies Node);
+}
+
+export const decodeNode = (value: Uint8Array): Node =>
+  parseVersioned(value, RECORD_VERSION, 'node record') as Node;
+
+/** The value of `o/<id>`. */
+export const encodeNodeOwner = (owner: NodeOwner): Uint8Array => encodeRecord(owner);
+export const decodeNodeOwner = (value: Uint8Array): NodeOwner =>
+  parseVersioned(value, RECORD_VERSION, 'record of a node owner') as NodeOwner;
+
+/** The value of `m`: counters and other single values. */
+export interface Meta {
+  readonly revision: Revision;
+  readonly nowMs: ClusterTime;
+  readonly stretches: readonly Stretch[];
+  readonly epoch: Epoch;
+  readonly session: Session;
+  readonly queuedSeq: number;
+  readonly finishedSeq: number;
+  /** Finished tasks up to this finishedSeq are forgotten. */
+  readonly forgottenSeq: number;
+  readonly counts: { readonly [State in TaskState]: number };
+  /** Absent for the first version, because builds of that time do not know the field. */
+  readonly version?: ClusterVersion;
+  /** Absent while all settings have their defaults. */
+  readonly settings?: ClusterSettings;
+}
+
+export function encodeMeta(meta: Meta): Uint8Array {
+  const {
+    revision,
+    nowMs,
+    stretches,
+    epoch,
+    session,
+    queuedSeq,
+    finishedSeq,
+    forgottenSeq,
+    counts,
+    version = FIRST_VERSION,
+    settings = DEFAULT_SETTINGS,
+  } = meta;
+  const changed = sameFields(DEFAULT_SETTINGS, settings, DEFAULT_SETTINGS) ? null : { settings };
+  const later = version.number > FIRST_VERSION.number || version.next !== null ? { version } : null;
+  return encodeRecord({
+    revision,
+    nowMs,
+    stretches,
+    epoch,
+    session,
+    queuedSeq,
+    finishedSeq,
+    forgottenSeq,
+    counts,
+    ...later,
+    ...changed,
+  } satisfies Meta);
+}
+
+export const decodeMeta = (value: Uint8Array): Meta =>
+  parseVersioned(value, RECORD_VERSION, 'meta record') as Meta;
+
+/** The value of `p`: names of paused handlers, and since when. */
+export const encodePaused = (paused: ReadonlyMap<string, number>): Uint8Array =>
+  encodeRecord([...paused]);
+export const decodePaused = (value: Uint8Array): [string, number][] =>
+  parseVersioned(value, RECORD_VERSION, 'record of pauses') as [string, number][];
+
+/** The value of `u/`. */
+export const encodeKept = ({
+  key,
+  untilMs,
+  taskId,
+  queuedSeq,
+  state,
+  submittedRevision,
+}: KeptKey): Uint8Array =>
+  encodeRecord({ key, untilMs, taskId, queuedSeq, state, submittedRevision } satisfies KeptKey);
+export const decodeKept = (value: Uint8Array): KeptKey =>
+  parseVersioned(value, RECORD_VERSION, 'record of a unique key') as KeptKey;
+
+/** The value of `s/`. */
+export const encodeSchedule = (schedule: Schedule): Uint8Array => encodeRecord(schedule);
+export const decodeSchedule = (value: Uint8Array): Schedule =>
+  parseVersioned(value, RECORD_VERSION, 'record of a schedule') as Schedule;
+
+/** The value of `a`. */
+export interface AccessRecord {
+  readonly tokens: readonly Token[];
+  readonly authorities: readonly Authority[];
+  readonly recoveryKey: string | null;
+}
+
+export const encodeAccess = ({ tokens, authorities, recoveryKey }: AccessRecord): Uint8Array =>
+  encodeRecord({ tokens, authorities, recoveryKey } satisfies AccessRecord);
+
+export const decodeAccess = (value: Uint8Array): AccessRecord => ({
+  recoveryKey: null,
+  ...(parseVersioned(value, RECORD_VERSION, 'record of tokens') as Omit<
+    AccessRecord,
+    'recoveryKey'
+  >),
+});
+
+/** The value of `h`. */
+export interface HistoryRecord {
+  readonly all: ChangeLogNumbers;
+  readonly people: ChangeLogNumbers;
+  readonly eraBegan: number;
+}
+
+/** Packs have the numbers first <= n < next. */
+export interface ChangeLogNumbers {
+  readonly first: number;
+  readonly next: number;
+  /** The size of all packs. */
+  readonly bytes: number;
+  /** Changes before this position were deleted. */
+  readonly begin: ChangePosition;
+  /** The position after the last change. */
+  readonly end: ChangePosition;
+}
+
+export const encodeHistory = (history: HistoryRecord): Uint8Array => encodeRecord(history);
+
+export const decodeHistory = (value: Uint8Array): HistoryRecord =>
+  parseVersioned(value, RECORD_VERSION, 'record of numbers') as HistoryRecord;

@@ -1,0 +1,107 @@
+import { CodecError, parseVersioned } from './bytes.js';
+import type { Revision, TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import {
+  isPrintableAscii,
+  jsonWithTexts,
+  packOptions,
+  packRun,
+  readSimilarSpecs,
+  sameHandlerAndOptions,
+  tabbedInput,
+  TabbedTexts,
+} from './packing.js';
+import { isUntouched, untouchedTask } from './task-record.js';
+
+/*
+ * A pack of handler tasks that are all as they were submitted; a backlog consists of these.
+ * Consecutive tasks of one block with the same handler and options are one *run*: the common part
+ * is written once, followed by the id and input of each task.
+ *
+ *   [[count,[name],rest,submittedAtMs,submittedRevision,queuedSeq of the first], ...] TAB id TAB
+ *     input TAB id TAB input ... TAB
+ */
+
+/** count, [name], rest, submittedAtMs, submittedRevision, queuedSeq of the first. */
+type Run = readonly [number, unknown, unknown, number, Revision, number];
+
+const OPEN = 0x5b;
+
+/** Any other pack of alive tasks begins with a list of strings. */
+export const isUntouchedPack = (value: Uint8Array): boolean =>
+  value[1] === OPEN && value[2] === OPEN;
+
+/** Returns null if the tasks need the general form. */
+export function untouchedPackText(tasks: readonly Task[]): string | null {
+  if (tasks.length === 0) return null;
+  for (const task of tasks)
+    if (task.spec.run.type !== 'handler' || !isUntouched(task) || !isPrintableAscii(task.spec.id))
+      return null;
+  const runs: Run[] = [];
+  for (let at = 0, count = 0; at < tasks.length; at += count) {
+    count = runLength(tasks, at);
+    const { spec, submittedAtMs, submittedRevision, queuedSeq } = tasks[at] as Task;
+    runs.push([
+      count,
+      packRun(spec.run),
+      packOptions(spec),
+      submittedAtMs,
+      submittedRevision,
+      queuedSeq,
+    ]);
+  }
+  let texts = '';
+  for (const { spec } of tasks) texts += `\t${spec.id}${tabbedInput(spec)}`;
+  return jsonWithTexts(runs, texts);
+}
+
+function runLength(tasks: readonly Task[], at: number): number {
+  const first = tasks[at] as Task;
+  let end = at + 1;
+  for (; end < tasks.length; end++) {
+    const next = tasks[end] as Task;
+    if (
+      next.queuedSeq !== first.queuedSeq + end - at ||
+      next.submittedRevision !== first.submittedRevision ||
+      !sameHandlerAndOptions(first.spec, next.spec)
+    )
+      break;
+  }
+  return end - at;
+}
+
+/** Throws CodecError, as does idsInUntouchedPack. */
+export function tasksInUntouchedPack(value: Uint8Array, version: number): Task[] {
+  const tasks: Task[] = [];
+  const texts = new TabbedTexts(value);
+  for (const [count, name, rest, submittedAtMs, submittedRevision, queuedSeq] of runsOf(
+    value,
+    texts,
+    version,
+  )) {
+    let seq = queuedSeq;
+    for (const spec of readSimilarSpecs(name, rest, count, texts))
+      tasks.push(untouchedTask(spec, [submittedAtMs, submittedRevision, seq++]));
+  }
+  if (texts.left)
+    throw new CodecError(
+      'damaged',
+      `A pack of ${value.length} bytes holds more texts than tasks: the data is damaged`,
+    );
+  return tasks;
+}
+
+export function idsInUntouchedPack(value: Uint8Array, version: number): TaskId[] {
+  const ids: TaskId[] = [];
+  const texts = new TabbedTexts(value);
+  for (const [count] of runsOf(value, texts, version)) {
+    for (let left = count; left > 0; left--) {
+      ids.push(texts.nextId());
+      texts.skip();
+    }
+  }
+  return ids;
+}
+
+const runsOf = (value: Uint8Array, texts: TabbedTexts, version: number): readonly Run[] =>
+  parseVersioned(value.subarray(0, texts.from), version, 'pack of tasks') as readonly Run[];

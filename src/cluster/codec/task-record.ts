@@ -1,0 +1,262 @@
+import { asBuffer, CodecError } from './bytes.js';
+import type { Epoch, NodeId, Revision } from '../../model/ids.js';
+import { fieldsOf, type PackedFields, packFields, sameFields } from './fields.js';
+import {
+  type Attempt,
+  BLANK_TASK,
+  NEW_ATTEMPT,
+  NEW_TASK,
+  NO_ATTEMPTS,
+  type Task,
+  type TaskLife,
+  type TaskSpec,
+} from '../../model/model.js';
+import {
+  jsonWithTexts,
+  packOptions,
+  packResult,
+  packRun,
+  resultOf,
+  SPEC_WIDTH,
+  specAt,
+  TAB,
+  tabbedInput,
+} from './packing.js';
+import type { ClusterTime } from '../../model/time.js';
+
+/**
+ * The number after the spec selects the form of the rest: as submitted, succeeded at the first
+ * attempt, or any other task.
+ */
+const UNTOUCHED = 0;
+const FIRST_TRY = 1;
+const ANY = 2;
+
+/** A task as one line of its pack: JSON, then the input of a handler. */
+export function taskLine(task: Task): string {
+  const { spec } = task;
+  const packed: unknown[] = [spec.id, packRun(spec.run), packOptions(spec)];
+  if (isUntouched(task))
+    packed.push(UNTOUCHED, task.submittedAtMs, task.submittedRevision, task.queuedSeq);
+  else if (isFirstTry(task)) packed.push(FIRST_TRY, ...packFirstTry(task));
+  else packed.push(ANY, ...packAny(task));
+  return jsonWithTexts(packed, tabbedInput(spec));
+}
+
+/** Whether the task is exactly as it was submitted. */
+export const isUntouched = (task: Task): boolean =>
+  task.revision === task.submittedRevision && sameFields<TaskLife>(NEW_TASK, task, NEW_TASK);
+
+function isFirstTry(task: Task): boolean {
+  const first = task.attempts[0];
+  return (
+    task.state === 'succeeded' &&
+    task.attempts.length === 1 &&
+    first !== undefined &&
+    first.attempt === 1 &&
+    first.epoch === task.epoch &&
+    first.nodeId === task.nodeId &&
+    first.endedAtMs === task.finishedAtMs &&
+    first.end === 'succeeded' &&
+    task.attempt === 1 &&
+    sameFields(OTHER_ATTEMPT, first, OTHER_ATTEMPT) &&
+    sameFields(OTHER_TASK, task, OTHER_TASK)
+  );
+}
+
+/** The fields that packFirstTry leaves out, because they have their defaults. */
+const {
+  attempt: _a,
+  epoch: _b,
+  nodeId: _c,
+  assignedAtMs: _d,
+  startedAtMs: _1,
+  endedAtMs: _2,
+  end: _3,
+  ...OTHER_ATTEMPT
+} = NEW_ATTEMPT;
+const {
+  state: _4,
+  attempt: _5,
+  epoch: _6,
+  nodeId: _7,
+  finishedAtMs: _8,
+  finishedSeq: _9,
+  attempts: _10,
+  result: _11,
+  ...OTHER_TASK
+} = NEW_TASK;
+
+function packFirstTry(task: Task): FirstTryTask {
+  const { epoch, nodeId, submittedAtMs, submittedRevision, revision, queuedSeq, finishedSeq } =
+    task;
+  const { assignedAtMs, startedAtMs } = task.attempts[0] as Attempt;
+  const assigned = assignedAtMs - submittedAtMs;
+  const started = startedAtMs === null ? null : startedAtMs - submittedAtMs;
+  const finished = (task.finishedAtMs as ClusterTime) - submittedAtMs;
+  return [
+    epoch,
+    nodeId,
+    submittedAtMs,
+    assigned,
+    started,
+    finished,
+    submittedRevision,
+    revision,
+    queuedSeq,
+    finishedSeq,
+    packResult(task.result),
+  ];
+}
+
+function packAny(task: Task): AnyTask {
+  const attempts = task.attempts.map((attempt) => packFields(NEW_ATTEMPT, attempt));
+  return [
+    task.submittedAtMs,
+    task.submittedRevision,
+    task.queuedSeq,
+    task.revision,
+    packFields(LIFE, task),
+    attempts,
+    packResult(task.result),
+  ];
+}
+
+/** Without attempts and result, which have tables of their own. */
+const { attempts: _12, result: _13, ...LIFE } = NEW_TASK;
+
+function taskAt(packed: readonly unknown[], inputOf: () => string): Task {
+  const spec = specAt(packed, 0, inputOf);
+  const rest: unknown = packed.slice(SPEC_WIDTH + 1);
+  switch (packed[SPEC_WIDTH]) {
+    case UNTOUCHED:
+      return untouchedTask(spec, rest as UntouchedTask);
+    case FIRST_TRY:
+      return firstTryTask(spec, rest as FirstTryTask);
+    case ANY:
+      return anyTask(spec, rest as AnyTask);
+    default:
+      throw new RangeError('unknown form of a task');
+  }
+}
+
+/** submittedAtMs, submittedRevision, queuedSeq. */
+type UntouchedTask = readonly [number, Revision, number];
+/**
+ * epoch, nodeId, submittedAtMs; assigned, started and finished as milliseconds after it;
+ * submittedRevision, revision, queuedSeq, finishedSeq, result.
+ */
+type FirstTryTask = readonly [
+  Epoch,
+  NodeId | null,
+  number,
+  number,
+  number | null,
+  number,
+  Revision,
+  Revision,
+  number,
+  number,
+  unknown,
+];
+
+/** submittedAtMs, submittedRevision, queuedSeq, revision, other fields, attempts, result. */
+type AnyTask = readonly [
+  number,
+  Revision,
+  number,
+  Revision,
+  PackedFields,
+  readonly PackedFields[],
+  unknown,
+];
+
+export const untouchedTask = (
+  spec: TaskSpec,
+  [submittedAtMs, submittedRevision, queuedSeq]: UntouchedTask,
+): Task => ({
+  ...BLANK_TASK,
+  spec,
+  submittedAtMs,
+  submittedRevision,
+  queuedSeq,
+  revision: submittedRevision,
+});
+
+function firstTryTask(spec: TaskSpec, packed: FirstTryTask): Task {
+  const [
+    epoch,
+    nodeId,
+    submittedAtMs,
+    assigned,
+    started,
+    finished,
+    submittedRevision,
+    revision,
+    queuedSeq,
+    finishedSeq,
+    result,
+  ] = packed;
+  const finishedAtMs = submittedAtMs + finished;
+  const attempt: Attempt = {
+    ...NEW_ATTEMPT,
+    attempt: 1,
+    epoch,
+    nodeId: nodeId as NodeId,
+    assignedAtMs: submittedAtMs + assigned,
+    startedAtMs: started === null ? null : submittedAtMs + started,
+    endedAtMs: finishedAtMs,
+    end: 'succeeded',
+  };
+  return {
+    ...untouchedTask(spec, [submittedAtMs, submittedRevision, queuedSeq]),
+    state: 'succeeded',
+    attempt: 1,
+    epoch,
+    nodeId,
+    finishedAtMs,
+    revision,
+    finishedSeq,
+    attempts: [attempt],
+    result: result === null ? null : resultOf(result),
+  };
+}
+
+function anyTask(
+  spec: TaskSpec,
+  [submittedAtMs, submittedRevision, queuedSeq, revision, life, attempts, result]: AnyTask,
+): Task {
+  return {
+    ...untouchedTask(spec, [submittedAtMs, submittedRevision, queuedSeq]),
+    ...(life === 0 ? null : life),
+    revision,
+    attempts:
+      attempts.length === 0
+        ? NO_ATTEMPTS
+        : attempts.map((attempt) => fieldsOf(NEW_ATTEMPT, attempt === 0 ? NEW_ATTEMPT : attempt)),
+    result: result === null ? null : resultOf(result),
+  };
+}
+
+/** Reads the task on the line at from <= offset < end. Throws CodecError. */
+export function taskFrom(value: Uint8Array, from: number, end: number): Task {
+  const line = asBuffer(value).subarray(from, end);
+  const tab = line.indexOf(TAB);
+  try {
+    return taskAt(
+      JSON.parse(line.toString('utf8', 0, tab < 0 ? line.length : tab)) as readonly unknown[],
+      () => {
+        const last = line.length - 1;
+        if (tab < 0 || tab === last || line[last] !== TAB)
+          throw new RangeError('the input of a handler is cut off');
+        return line.toString('utf8', tab + 1, last);
+      },
+    );
+  } catch (error) {
+    throw new CodecError(
+      'damaged',
+      `A task in a record of ${value.length} bytes is not JSON: the data is damaged`,
+      { cause: error },
+    );
+  }
+}

@@ -1,0 +1,81 @@
+import { type Authority, type JoinToken, type Token, TOKENS_MAX } from '../../model/access.js';
+import type { Outcome } from '../../model/command.js';
+import type { WallTime } from '../../model/time.js';
+import { dateOf } from '../../model/dates.js';
+import type { Turn } from '../state/state.js';
+import { releaseName, revocableTokens } from './node-owners.js';
+
+/** Adds a token, unless it exists already. Deletes expired ones. */
+export function putToken({ state, index }: Turn, token: Token): Outcome {
+  const { tokens } = state.access;
+  const date = dateOf(state.stretches, state.nowMs);
+  for (const { id, endsAtMs } of tokens.values())
+    if (endsAtMs !== null && endsAtMs <= date) tokens.delete(id);
+  if (!tokens.has(token.id)) {
+    for (const { name } of tokens.values())
+      if (name === token.name) return { code: 'tokenNameTaken', name };
+    if (tokens.size >= TOKENS_MAX) return { code: 'tooManyTokens' };
+    tokens.set(token.id, token);
+    state.history.other('token', token.name, null, token.role);
+  }
+  state.changes.access = true;
+  return { code: 'ok', revision: index };
+}
+
+/**
+ * Another admin token counts only if it is valid for at least this long, or as long as the one to
+ * remove.
+ */
+const ADMIN_MARGIN_MS = 86_400_000;
+
+/** Refuses to remove the last admin token, because nobody could create new tokens without it. */
+export function removeToken({ state, index }: Turn, id: string): Outcome {
+  const { tokens, nodeOwners } = state.access;
+  const token = revocableTokens(state).get(id);
+  if (token === undefined) return { code: 'tokenNotFound', id };
+  if (isLastAdmin(token, tokens.values(), dateOf(state.stretches, state.nowMs)))
+    return { code: 'lastAdmin', name: token.name };
+  tokens.delete(id);
+  state.history.other('token', token.name, token.role, null);
+  for (const owner of nodeOwners.values())
+    if (owner.token.id === id) releaseName(state, owner.nodeId);
+  state.changes.access = true;
+  return { code: 'ok', revision: index };
+}
+
+function isLastAdmin(token: JoinToken, tokens: Iterable<Token>, date: WallTime): boolean {
+  const endOf = ({ endsAtMs }: JoinToken): number => endsAtMs ?? Number.POSITIVE_INFINITY;
+  if (token.role !== 'admin' || endOf(token) <= date) return false;
+  const wanted = Math.min(endOf(token), date + ADMIN_MARGIN_MS);
+  for (const other of tokens)
+    if (other.id !== token.id && other.role === 'admin' && endOf(other) >= wanted) return false;
+  return true;
+}
+
+export function putAuthority(
+  { state, index }: Turn,
+  authority: Authority,
+  after: string | null,
+): Outcome {
+  const { authorities } = state.access;
+  const newest = authorities.at(-1)?.certificate ?? null;
+  if (newest === authority.certificate) return { code: 'ok', revision: index };
+  if (newest !== after) return { code: 'stale', reason: 'another authority signs meanwhile' };
+  authorities.push(authority);
+  state.changes.access = true;
+  return { code: 'ok', revision: index };
+}
+
+export function dropAuthorities({ state, index }: Turn): Outcome {
+  const { authorities } = state.access;
+  const newest = authorities.splice(0).at(-1);
+  if (newest !== undefined) authorities.push({ ...newest, crossed: null });
+  state.changes.access = true;
+  return { code: 'ok', revision: index };
+}
+
+export function setRecoveryKey({ state, index }: Turn, publicKey: string): Outcome {
+  state.access.recoveryKey = publicKey;
+  state.changes.access = true;
+  return { code: 'ok', revision: index };
+}

@@ -1,0 +1,144 @@
+import type { ClusterState, Turn } from '../state/state.js';
+import {
+  type JoinToken,
+  MAX_NODE_OWNERS,
+  type NodeOwner,
+  type WorkerCredential,
+} from '../../model/access.js';
+import type { Command, Outcome } from '../../model/command.js';
+import type { NodeId } from '../../model/ids.js';
+
+/** Who may use the name of a node: docs/decisions/0030-certificates-follow-members.md. */
+
+export type ClaimRejection = Extract<Outcome, { code: 'nodeOwned' | 'credentialRevoked' }>;
+
+/**
+ * The time for a new owner to register. Without it, workers that start together would take one name
+ * from each other.
+ */
+const RESERVATION_MS = 5000;
+
+export function ownsNode(
+  { access }: ClusterState,
+  nodeId: NodeId,
+  { tokenId, key }: WorkerCredential,
+): boolean {
+  const owner = access.nodeOwners.get(nodeId);
+  return owner?.key === key && owner.token.id === tokenId;
+}
+
+/** Returns why `claimant` cannot have the name at the cluster's time `atMs`, or null if it can. */
+export function checkClaim(
+  state: ClusterState,
+  nodeId: NodeId,
+  claimant: WorkerCredential,
+  atMs: number,
+): ClaimRejection | null {
+  if (ownsNode(state, nodeId, claimant)) return null;
+  if (!state.access.tokens.has(claimant.tokenId)) return { code: 'credentialRevoked', nodeId };
+  const owner = state.access.nodeOwners.get(nodeId);
+  if (owner !== undefined && owner.token.id !== claimant.tokenId)
+    return { code: 'nodeOwned', nodeId, reason: 'otherToken' };
+  const isAlive = (state.nodes.get(nodeId)?.state ?? 'lost') !== 'lost';
+  const isReserved =
+    owner !== undefined && !owner.hasRegistered && atMs < owner.claimedAtMs + RESERVATION_MS;
+  return isAlive || isReserved ? { code: 'nodeOwned', nodeId, reason: 'inUse' } : null;
+}
+
+function claimNode(
+  state: ClusterState,
+  nodeId: NodeId,
+  claimant: WorkerCredential,
+): ClaimRejection | null {
+  const rejection = checkClaim(state, nodeId, claimant, state.nowMs);
+  if (rejection !== null || ownsNode(state, nodeId, claimant)) return rejection;
+  const { tokens, nodeOwners } = state.access;
+  if (!nodeOwners.has(nodeId) && nodeOwners.size >= MAX_NODE_OWNERS)
+    evictOwner(state, claimant.tokenId);
+  const { id, name, role, madeAtMs, endsAtMs, labels } = tokens.get(claimant.tokenId) as JoinToken;
+  const token = { id, name, role, madeAtMs, endsAtMs, ...(labels === undefined ? {} : { labels }) };
+  putOwner(state, {
+    nodeId,
+    key: claimant.key,
+    token,
+    claimedAtMs: state.nowMs,
+    hasRegistered: false,
+  });
+  return null;
+}
+
+/**
+ * Releases the oldest name without a node. Prefers those of the claimant's token, so that a flood
+ * of claims does not lock out other tokens' workers.
+ */
+function evictOwner(state: ClusterState, tokenId: string): void {
+  const compare = (a: NodeOwner, b: NodeOwner): number =>
+    Number(b.token.id === tokenId) - Number(a.token.id === tokenId) ||
+    a.claimedAtMs - b.claimedAtMs ||
+    (a.nodeId < b.nodeId ? -1 : 1);
+  let first: NodeOwner | null = null;
+  for (const owner of state.access.nodeOwners.values())
+    if ((first === null || compare(owner, first) < 0) && !state.nodes.has(owner.nodeId))
+      first = owner;
+  if (first !== null) releaseName(state, first.nodeId);
+}
+
+/**
+ * Records a certificate. For a worker, it also gives the name to the certificate's key, which
+ * revokes the certificates of other keys.
+ */
+export function issueCertificate(
+  { state, index }: Turn,
+  { id, worker }: Extract<Command, { type: 'issueCertificate' }>,
+): Outcome {
+  if (worker !== undefined) {
+    const { nodeId, tokenId, key, renewsKey } = worker;
+    if (renewsKey === null) {
+      const rejection = claimNode(state, nodeId, worker);
+      if (rejection !== null) return rejection;
+    } else if (ownsNode(state, nodeId, { tokenId, key: renewsKey }))
+      putOwner(state, { ...(state.access.nodeOwners.get(nodeId) as NodeOwner), key });
+    else return { code: 'credentialRevoked', nodeId };
+  }
+  state.history.other('certificate', id, null, 'issued');
+  return { code: 'ok', revision: index };
+}
+
+/**
+ * Returns why a worker may not register, or null. Without TLS there are no keys, and the
+ * registration claims the name for its token.
+ */
+export function admitWorker(
+  state: ClusterState,
+  nodeId: NodeId,
+  credential: WorkerCredential,
+): ClaimRejection | null {
+  const rejection = credential.key === null ? claimNode(state, nodeId, credential) : null;
+  if (!ownsNode(state, nodeId, credential))
+    return rejection ?? { code: 'credentialRevoked', nodeId };
+  const owner = state.access.nodeOwners.get(nodeId) as NodeOwner;
+  if (!owner.hasRegistered) putOwner(state, { ...owner, hasRegistered: true });
+  return null;
+}
+
+function putOwner({ access, changes }: ClusterState, owner: NodeOwner): void {
+  access.nodeOwners.set(owner.nodeId, owner);
+  changes.nodeOwners.set(owner.nodeId, owner);
+}
+
+/** Frees the name, and so revokes its certificates. Returns whether it had an owner. */
+export function releaseName({ access, changes }: ClusterState, nodeId: NodeId): boolean {
+  const hadOwner = access.nodeOwners.delete(nodeId);
+  if (hadOwner) changes.nodeOwners.set(nodeId, null);
+  return hadOwner;
+}
+
+/**
+ * All tokens that can be revoked, by id. An expired token is among them while a node that joined
+ * with it has its name.
+ */
+export function revocableTokens({ access }: ClusterState): Map<string, JoinToken> {
+  const tokens = new Map<string, JoinToken>(access.tokens);
+  for (const { token } of access.nodeOwners.values()) tokens.set(token.id, token);
+  return tokens;
+}

@@ -1,0 +1,188 @@
+import { markNode, markNodeRemoved } from '../state/dirty-set.js';
+import type { Command, HeldAttempt, Outcome } from '../../model/command.js';
+import { type NodeId, type Session, session, workerOf } from '../../model/ids.js';
+import { fieldsOf } from '../codec/fields.js';
+import { sortedKeys, sortedStrings } from '../codec/json.js';
+import { newNode } from '../state/entries.js';
+import { addLabels, removeLabels } from '../state/labels.js';
+import { NODE_OFFER, type NodeOffer } from '../../model/model.js';
+import type { NodeEntry, Turn } from '../state/state.js';
+import { admitWorker, releaseName } from './node-owners.js';
+import { loseTasks, type LossCause } from './quarantine.js';
+import { endAttempt } from './tasks.js';
+import { nodeBytes } from '../state/sizes.js';
+import { checkNodeSpace } from '../state/usage.js';
+
+type Register = Extract<Command, { type: 'registerNode' }>;
+
+/**
+ * Registers a worker for a node, with the attempts that it holds. Every registration gets a new
+ * session. Attempts that the state has on the node and the worker does not hold are lost, except
+ * those still on their way to the same incarnation. A worker that starts takes over the node. A
+ * worker that reconnects (`session` is set) does not take it back from a newer one, or two workers
+ * with the same node id would take it from each other for ever.
+ */
+export function registerNode(turn: Turn, command: Register): Outcome {
+  const { state, index } = turn;
+  const known = state.nodes.get(command.nodeId);
+  if (
+    command.session !== undefined &&
+    known !== undefined &&
+    known.incarnation !== command.incarnation
+  )
+    return { code: 'sessionSuperseded', nodeId: command.nodeId };
+  const spec = normalizeSpec(command);
+  const knownBytes = known === undefined ? 0 : nodeBytes(known);
+  const applyFixedLabels = (): void => {
+    spec.labels = sortedStrings(
+      state.access.nodeOwners.get(command.nodeId)?.token.labels ?? command.labels,
+    );
+  };
+  applyFixedLabels();
+  const full = checkNodeSpace(state, nodeBytes(spec) - knownBytes);
+  if (full !== null) return full;
+  const rejection =
+    command.credential === undefined
+      ? null
+      : admitWorker(state, command.nodeId, command.credential);
+  if (rejection !== null) return rejection;
+  // The owner may have changed.
+  applyFixedLabels();
+  state.usage.nodeBytes += nodeBytes(spec) - knownBytes;
+  state.session = session(state.session + 1);
+  const keep = known === undefined ? [] : endMissingAttempts(turn, known, command);
+  const node = known ?? addNode(turn, command);
+  removeLabels(state.labels, node);
+  Object.assign(node, spec);
+  addLabels(state.labels, node);
+  node.state = node.draining ? 'draining' : 'ready';
+  node.incarnation = command.incarnation;
+  node.session = state.session;
+  markChanged(turn, node);
+  turn.placeable = true;
+  return { code: 'registered', session: node.session, keep, revision: index };
+}
+
+function normalizeSpec(command: Register): NodeOffer {
+  const node = fieldsOf(NODE_OFFER, command);
+  if (node.runs !== null)
+    node.runs = { ...node.runs, handlers: [...new Set(node.runs.handlers)].sort() };
+  // Duplicates count once.
+  node.devices = sortedKeys(
+    Object.fromEntries(
+      Object.entries(node.devices).map(([kind, ids]) => [kind, [...new Set(ids)]]),
+    ),
+  );
+  node.secrets = [...new Set(node.secrets)].sort();
+  return node;
+}
+
+function addNode({ state, index }: Turn, { nodeId, incarnation }: Register): NodeEntry {
+  const node = newNode(
+    {
+      ...NODE_OFFER,
+      id: nodeId,
+      state: 'ready',
+      draining: false,
+      incarnation,
+      session: state.session,
+      registeredAtMs: state.nowMs,
+      changedAtMs: state.nowMs,
+      revision: index,
+    },
+    null,
+  );
+  state.nodes.set(nodeId, node);
+  return node;
+}
+
+/**
+ * Returns the held attempts that are still valid, and ends those on the node that the worker does
+ * not hold any more.
+ */
+function endMissingAttempts(
+  turn: Turn,
+  node: NodeEntry,
+  { incarnation, held }: Register,
+): HeldAttempt[] {
+  const keep: HeldAttempt[] = [];
+  const kept = new Set<string>();
+  for (const { taskId, epoch } of held) {
+    const task = node.assigned.get(taskId);
+    if (task === undefined || task.epoch !== epoch || kept.has(taskId)) continue;
+    keep.push({ taskId, epoch });
+    kept.add(taskId);
+  }
+  const same = node.incarnation === incarnation;
+  const lost = [...node.assigned.values()].filter(
+    (task) => !kept.has(task.spec.id) && !(same && task.state === 'assigned'),
+  );
+  const how: LossCause =
+    workerOf(incarnation) !== null && workerOf(incarnation) === workerOf(node.incarnation)
+      ? 'restarted'
+      : 'replaced';
+  if (!same) loseTasks(turn, lost, how, 'the worker was restarted');
+  else
+    for (const task of lost)
+      endAttempt(turn, task, 'lost', 'the worker does not have it any more', null);
+  return keep;
+}
+
+export function setDraining(turn: Turn, id: NodeId, draining: boolean): Outcome {
+  const node = turn.state.nodes.get(id);
+  if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
+  if (node.draining !== draining) {
+    node.draining = draining;
+    if (node.state !== 'lost') node.state = draining ? 'draining' : 'ready';
+    markChanged(turn, node);
+    if (!draining) turn.placeable = true;
+  }
+  return { code: 'ok', revision: turn.index };
+}
+
+/** Marks a node as lost, unless it has registered again since the leader decided it. */
+export function loseNode(turn: Turn, id: NodeId, ofSession: Session, reason: string): Outcome {
+  const node = turn.state.nodes.get(id);
+  if (node === undefined) return { code: 'nodeNotFound', nodeId: id };
+  if (node.session !== ofSession)
+    return {
+      code: 'stale',
+      reason: `node ${id} registered again: session ${node.session}, not ${ofSession}`,
+    };
+  if (node.state === 'lost') return { code: 'stale', reason: `node ${id} is lost already` };
+  node.state = 'lost';
+  loseTasks(turn, [...node.assigned.values()], 'silent', `node ${id} was lost: ${reason}`);
+  markChanged(turn, node);
+  return { code: 'ok', revision: turn.index };
+}
+
+/**
+ * Removes a node. If `lostUnder` is not null, only if the node is still lost under that session;
+ * its name then keeps its owner.
+ */
+export function removeNode(turn: Turn, id: NodeId, lostUnder: Session | null): Outcome {
+  const { state } = turn;
+  const node = state.nodes.get(id);
+  const wasReleased = lostUnder === null && releaseName(state, id);
+  if (node === undefined)
+    return wasReleased
+      ? { code: 'ok', revision: turn.index }
+      : { code: 'nodeNotFound', nodeId: id };
+  if (lostUnder !== null && (node.session !== lostUnder || node.state !== 'lost'))
+    return { code: 'stale', reason: `node ${id} is not lost under session ${lostUnder} any more` };
+  for (const task of [...node.assigned.values()])
+    endAttempt(turn, task, 'lost', `node ${id} was removed`, null);
+  removeLabels(state.labels, node);
+  state.nodes.delete(id);
+  state.usage.nodeBytes -= nodeBytes(node);
+  markNodeRemoved(state, node);
+  turn.events.push({ type: 'nodeRemoved', nodeId: id });
+  return { code: 'ok', revision: turn.index };
+}
+
+function markChanged({ state, index, events }: Turn, node: NodeEntry): void {
+  node.changedAtMs = state.nowMs;
+  node.revision = index;
+  markNode(state, node);
+  events.push({ type: 'nodeChanged', nodeId: node.id, session: node.session });
+}

@@ -1,0 +1,108 @@
+import { markTask } from '../state/dirty-set.js';
+import type { Outcome, ReportItem, ReportVerdict } from '../../model/command.js';
+import { findFinished } from '../state/finished.js';
+import type { NodeId, Session } from '../../model/ids.js';
+import { unreachable } from '../../model/invariant.js';
+import type { AttemptResult, Progress, Task } from '../../model/model.js';
+import { ATTEMPTS_KEPT, type NodeEntry, type TaskEntry, type Turn } from '../state/state.js';
+import { endAttempt, lastAttempt } from './tasks.js';
+
+/**
+ * Applies a worker's reports on its attempts. Reports under an old session or from a lost node are
+ * refused: the worker must register again.
+ */
+export function report(
+  turn: Turn,
+  nodeId: NodeId,
+  session: Session,
+  items: readonly ReportItem[],
+): Outcome {
+  const node = turn.state.nodes.get(nodeId);
+  if (node === undefined) return { code: 'nodeNotFound', nodeId };
+  if (node.session !== session || node.state === 'lost')
+    return { code: 'sessionSuperseded', nodeId };
+  const verdicts: ReportVerdict[] = [];
+  for (const item of items) verdicts.push(reportItem(turn, node, item));
+  return { code: 'reported', verdicts, revision: turn.index };
+}
+
+function reportItem(turn: Turn, node: NodeEntry, item: ReportItem): ReportVerdict {
+  const task = node.assigned.get(item.taskId);
+  if (task !== undefined && task.epoch === item.epoch) {
+    applyToCurrent(turn, task, item);
+    return 'accepted';
+  }
+  const known =
+    turn.state.tasks.get(item.taskId) ??
+    findFinished(turn.state.finished, item.taskId, turn.lookup);
+  return known === null ? 'unknown' : verdictOnEnded(known, node.id, item);
+}
+
+function applyToCurrent(turn: Turn, task: TaskEntry, item: ReportItem): void {
+  switch (item.state) {
+    case 'running':
+      markRunning(turn, task, item.progress);
+      break;
+    case 'succeeded':
+      endAttempt(turn, task, 'succeeded', null, item.result);
+      break;
+    case 'failed':
+    case 'timedOut':
+    case 'cancelled':
+    case 'returned':
+      endAttempt(turn, task, item.state, reasonOf(item.result), item.result, item.result.final);
+      break;
+    default:
+      unreachable(item);
+  }
+}
+
+function markRunning(turn: Turn, task: TaskEntry, progress: Progress | null): void {
+  const { state, index, events } = turn;
+  if (task.state === 'assigned') {
+    task.state = 'running';
+    state.counts.assigned--;
+    state.counts.running++;
+    lastAttempt(task).startedAtMs = state.nowMs;
+    events.push({
+      type: 'started',
+      taskId: task.spec.id,
+      epoch: task.epoch,
+      timeoutMs: task.spec.timeoutMs,
+      graceMs: task.spec.graceMs,
+    });
+  } else if (
+    progress === null ||
+    (task.progress !== null &&
+      progress.fraction === task.progress.fraction &&
+      progress.message === task.progress.message)
+  ) {
+    return;
+  }
+  if (progress !== null) task.progress = { fraction: progress.fraction, message: progress.message };
+  task.revision = index;
+  markTask(state, task);
+}
+
+function reasonOf({ error, exitCode, signal }: AttemptResult): string | null {
+  if (error !== null) return error;
+  if (signal !== null) return `signal ${signal}`;
+  return exitCode === null ? null : `exit code ${exitCode}`;
+}
+
+/**
+ * The verdict on a report about an attempt that has ended. A worker repeats a report if it did not
+ * get the answer, so a report that was accepted is accepted again, without effect. A task keeps
+ * only its last attempts; older ones have a smaller epoch than those.
+ */
+function verdictOnEnded(task: Task, nodeId: NodeId, item: ReportItem): ReportVerdict {
+  for (const attempt of task.attempts) {
+    if (attempt.epoch !== item.epoch) continue;
+    if (attempt.nodeId !== nodeId) return 'unknown';
+    return attempt.end === item.state ? 'accepted' : 'superseded';
+  }
+  const oldest = task.attempts[0];
+  return oldest !== undefined && task.attempts.length === ATTEMPTS_KEPT && item.epoch < oldest.epoch
+    ? 'superseded'
+    : 'unknown';
+}

@@ -1,0 +1,63 @@
+import { markTask } from '../state/dirty-set.js';
+import { isOverdue, nextDeadline } from '../state/deadlines.js';
+import { findFinished } from '../state/finished.js';
+import { dequeue, enqueue } from '../state/queue.js';
+import type { TaskEntry, Turn } from '../state/state.js';
+import type { Deadline, Outcome } from '../../model/command.js';
+import type { TaskId } from '../../model/ids.js';
+import type { Task } from '../../model/model.js';
+import { addTask } from './tasks.js';
+import { taskBytes } from '../state/sizes.js';
+import { checkSpace } from '../state/usage.js';
+
+/**
+ * Retries a task on request. A task in backoff may start at once. A task that failed or was
+ * cancelled goes to the end of the queue with all its attempts available again. It keeps its id,
+ * its last attempts and the time of its submit. Its finished record stays until it is forgotten;
+ * the newer task counts (state/finished.ts).
+ */
+export function retryTask(turn: Turn, id: TaskId): Outcome {
+  const { state, index } = turn;
+  if (state.tasks.get(id) !== undefined) {
+    endBackoff(turn, state.tasks.getForUpdate(id) as TaskEntry);
+    return { code: 'ok', revision: index };
+  }
+  const finished = findFinished(state.finished, id, turn.lookup);
+  if (finished === null) return { code: 'taskNotFound', taskId: id };
+  if (finished.state === 'succeeded')
+    return { code: 'taskFinished', taskId: id, state: finished.state };
+  const { submittedAtMs, submittedRevision, epoch, attempts } = finished;
+  const again: Task = { ...finished, state: 'pending', finishedAtMs: null, result: null };
+  if (isOverdue(again, state.nowMs))
+    return {
+      code: 'deadlinePassed',
+      taskId: id,
+      deadline: nextDeadline(again)?.deadline as Deadline,
+    };
+  const { unique } = finished.spec;
+  const holder = unique === null ? null : state.uniques.holderOf(unique.key, state.nowMs);
+  if (unique !== null && holder !== null && holder.taskId !== id)
+    return { code: 'uniqueTaken', taskId: id, key: unique.key, holder: holder.taskId };
+  const full = checkSpace(state, taskBytes(finished));
+  if (full !== null) return full;
+  state.counts[finished.state]--;
+  addTask(turn, finished.spec, {
+    submittedAtMs,
+    submittedRevision,
+    epoch,
+    attempts,
+    retriedAtMs: state.nowMs,
+    noted: finished.state,
+  });
+  return { code: 'ok', revision: index };
+}
+
+function endBackoff(turn: Turn, task: TaskEntry): void {
+  const { state, index } = turn;
+  if (task.state !== 'pending' || task.backoffUntilMs <= state.nowMs) return;
+  dequeue(state.queues, task);
+  task.backoffUntilMs = 0;
+  task.revision = index;
+  markTask(state, task);
+  if (enqueue(state.queues, task, state.nowMs)) turn.placeable = true;
+}

@@ -1,0 +1,146 @@
+import type { TaskId } from '../../model/ids.js';
+import { CodecError } from '../codec/bytes.js';
+import { assignFields, fieldsOf, nonDefaultFields, sameFields } from '../codec/fields.js';
+import {
+  jsonProblem,
+  NO_STRINGS,
+  sameJson,
+  sameStrings,
+  sortedKeys,
+  sortedStrings,
+} from '../codec/json.js';
+import {
+  BLANK_SPEC,
+  type Constraint,
+  CONTAINER_OPTIONS,
+  type ContainerOptions,
+  type Json,
+  type Mount,
+  NO_DEVICES,
+  NO_SECRETS,
+  PROGRAM_OPTIONS,
+  type ProgramOptions,
+  type Resources,
+  type StoredRun,
+  TASK_OPTIONS,
+  type TaskOptions,
+  type TaskSpec,
+} from '../../model/model.js';
+
+/**
+ * A submit as the client sent it. The same shape as TaskRequest in src/protocol, which this folder
+ * may not import.
+ */
+export interface SpecRequest
+  extends Partial<Omit<TaskOptions, 'resources' | 'constraints' | 'submittedBy'>> {
+  readonly run:
+    | (Partial<ProgramOptions> & {
+        readonly type: 'exec';
+        readonly argv: readonly string[];
+        readonly env?: { readonly [name: string]: string };
+        readonly cwd?: string;
+      })
+    | (Partial<Omit<ContainerOptions, 'mounts'>> & {
+        readonly type: 'container';
+        readonly image: string;
+        readonly mounts?: readonly (Omit<Mount, 'readOnly'> & Partial<Mount>)[];
+      })
+    | { readonly type: 'handler'; readonly name: string; readonly input?: unknown };
+  readonly resources?: { readonly [Name in keyof Resources]?: number };
+  readonly constraints?: readonly {
+    readonly label: string;
+    readonly operator: Constraint['operator'];
+    readonly values?: readonly string[];
+  }[];
+}
+
+/**
+ * Fills in the defaults of a request that has passed the schema. Throws CodecError `unwritable` for
+ * an input that JSON cannot hold.
+ */
+export function specFromRequest(request: SpecRequest, id: TaskId, submittedBy = ''): TaskSpec {
+  const { resources, constraints, devices, secrets } = request;
+  const blank: Mutable<TaskSpec> = { ...BLANK_SPEC, id, run: runFromRequest(request.run) };
+  const spec = assignFields<TaskOptions, Mutable<TaskSpec>>(
+    blank,
+    TASK_OPTIONS,
+    request as Partial<TaskOptions>,
+  );
+  if (submittedBy !== '') spec.submittedBy = submittedBy;
+  if (resources !== undefined) spec.resources = fieldsOf(TASK_OPTIONS.resources, resources);
+  if (constraints !== undefined)
+    spec.constraints = constraints.map(({ label, operator, values }) => ({
+      label,
+      operator,
+      values: values ?? [],
+    }));
+  if (devices !== undefined)
+    spec.devices = Object.keys(devices).length === 0 ? NO_DEVICES : sortedKeys(devices);
+  if (secrets !== undefined)
+    spec.secrets = secrets.length === 0 ? NO_SECRETS : [...new Set(secrets)].sort();
+  return spec;
+}
+
+type Mutable<T> = { -readonly [Name in keyof T]: T[Name] };
+
+function runFromRequest(run: SpecRequest['run']): StoredRun {
+  if (run.type === 'handler')
+    return { type: 'handler', name: run.name, inputText: inputTextOf(run.input) };
+  if (run.type === 'container') {
+    const { env = CONTAINER_OPTIONS.env, mounts = CONTAINER_OPTIONS.mounts } = run;
+    const given = {
+      ...run,
+      env: sortedStrings(env),
+      mounts: mounts.map(({ source, target, readOnly = false }) => ({ source, target, readOnly })),
+    };
+    return {
+      type: 'container',
+      image: run.image,
+      ...nonDefaultFields<ContainerOptions>(CONTAINER_OPTIONS, given),
+    };
+  }
+  return {
+    type: 'exec',
+    argv: run.argv,
+    env: run.env === undefined ? NO_STRINGS : sortedStrings(run.env),
+    cwd: run.cwd ?? null,
+    ...nonDefaultFields<ProgramOptions>(PROGRAM_OPTIONS, run),
+  };
+}
+
+function inputTextOf(input: unknown): string {
+  if (input === undefined) return 'null';
+  const problem = jsonProblem(input);
+  if (problem !== null)
+    throw new CodecError('unwritable', `An input cannot be written to the log: ${problem}`);
+  return JSON.stringify(input);
+}
+
+/** Compares JSON by value: the order of keys does not matter. */
+const sameInput = (a: string, b: string): boolean =>
+  a === b || sameJson(JSON.parse(a) as Json, JSON.parse(b) as Json);
+
+/** Whether two submits are the same task. The sender does not matter. */
+export function sameSpec(a: TaskSpec, given: TaskSpec): boolean {
+  const b = given.submittedBy === a.submittedBy ? given : { ...given, submittedBy: a.submittedBy };
+  return a.id === b.id && sameFields<TaskOptions>(TASK_OPTIONS, a, b) && sameRun(a.run, b.run);
+}
+
+function sameRun(a: StoredRun, b: StoredRun): boolean {
+  if (a.type === 'handler')
+    return b.type === 'handler' && a.name === b.name && sameInput(a.inputText, b.inputText);
+  if (a.type === 'container')
+    return (
+      b.type === 'container' &&
+      a.image === b.image &&
+      sameFields<Partial<ContainerOptions>>(CONTAINER_OPTIONS, a, b)
+    );
+  if (
+    b.type !== 'exec' ||
+    a.cwd !== b.cwd ||
+    !sameStrings(a.argv, b.argv) ||
+    !sameJson(a.env, b.env)
+  )
+    return false;
+  return sameFields<Partial<ProgramOptions>>(PROGRAM_OPTIONS, a, b);
+}

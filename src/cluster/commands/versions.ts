@@ -1,0 +1,101 @@
+import { sameJson } from '../codec/json.js';
+import type { Turn } from '../state/state.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { Command, Outcome } from '../../model/command.js';
+import { type Json, TASK_OPTIONS, type TaskOptions } from '../../model/model.js';
+import type { ClusterVersion, Versions } from '../../model/versions.js';
+
+/** Sets or cancels the next version. */
+export function planVersion({ state, index }: Turn, next: ClusterVersion['next']): Outcome {
+  if (next === null || next.number > state.version.number)
+    state.version = { ...state.version, next };
+  return { code: 'ok', revision: index };
+}
+
+/** Raises the version, starting with the next command. */
+export function setVersion({ state, index }: Turn, number: number, release: string): Outcome {
+  if (number > state.version.number) {
+    state.history.other('version', String(number), null, null);
+    state.version = { number, release, next: null };
+  }
+  return { code: 'ok', revision: index };
+}
+
+/** What the leader knows about one manager. */
+export interface Known {
+  /** The newest version that its build knows, or null before the first handshake. */
+  readonly version: number | null;
+  readonly isHere: boolean;
+}
+
+/**
+ * Returns the command that is due for the cluster version, or null. A newer version takes effect
+ * `afterMs` after all managers know it, if all are connected: a disconnected one could return with
+ * the previous release. `nowMs` is the cluster time.
+ */
+export function versionDue(
+  version: ClusterVersion,
+  managers: readonly Known[],
+  versions: Versions,
+  nowMs: ClusterTime,
+  afterMs: number,
+): Command | null {
+  if (managers.some((manager) => manager.version === null)) return null;
+  const common = Math.min(...managers.map((manager) => manager.version as number));
+  const { number, next } = version;
+  if (next === null)
+    return common > number
+      ? { type: 'planVersion', next: { number: common, atMs: nowMs + afterMs } }
+      : null;
+  if (common < next.number) return { type: 'planVersion', next: null };
+  return nowMs >= next.atMs && managers.every(({ isHere }) => isHere)
+    ? raise(next.number, versions)
+    : null;
+}
+
+export const raise = (number: number, { releases }: Versions): Command => ({
+  type: 'setVersion',
+  number,
+  release: releases[number - 1] as string,
+});
+
+/** An option that the current cluster version does not allow yet, and the version that it needs. */
+export interface TooEarly {
+  readonly option: string;
+  readonly version: number;
+}
+
+/** Returns null if the task may be written. */
+export function tooEarly(
+  task: { readonly [Name in keyof TaskOptions]?: unknown },
+  number: number,
+  { options }: Versions,
+): TooEarly | null {
+  for (const option in options) {
+    const name = option as keyof TaskOptions;
+    const version = options[name] as number;
+    if (
+      version > number &&
+      task[name] !== undefined &&
+      !sameJson(task[name] as Json, TASK_OPTIONS[name] as Json)
+    )
+      return { option, version };
+  }
+  return null;
+}
+
+/**
+ * Resets the fields of a newer worker's message that the cluster version does not allow yet.
+ * `since` has the version of each newer field.
+ */
+export function allowed<Table extends object>(
+  table: Table,
+  value: Table,
+  since: { readonly [Name in keyof Table]?: number },
+  number: number,
+): Table {
+  let result = value;
+  for (const name in since)
+    if ((since[name] as number) > number) result = { ...result, [name]: table[name] };
+  return result;
+}

@@ -1,0 +1,155 @@
+import {
+  handlerMark,
+  holdsMark,
+  holdsState,
+  keyMark,
+  labelMark,
+  type PackHead,
+} from '../state/pack-header.js';
+import type { TaskId } from '../../model/ids.js';
+import type { ClusterTime } from '../../model/time.js';
+import { FINISHED, type Task, type TaskState } from '../../model/model.js';
+import type { ClusterState } from '../state/state.js';
+
+/** Selects the tasks of a list. A null field matches everything. */
+export interface TaskFilter {
+  readonly state: TaskState | null;
+  readonly nodeId: string | null;
+  readonly handler: string | null;
+  /** A unique key. */
+  readonly key: string | null;
+  readonly label: { readonly name: string; readonly value: string } | null;
+  /** Bounds, inclusive, of the time at which a task finished or, if it is alive, was submitted. */
+  readonly sinceMs: ClusterTime;
+  readonly untilMs: ClusterTime;
+  /** A substring of its id, key, labels, run or result. */
+  readonly text: string | null;
+}
+export const ANY_TASK: TaskFilter = {
+  state: null,
+  nodeId: null,
+  handler: null,
+  key: null,
+  label: null,
+  sinceMs: 0,
+  untilMs: Number.POSITIVE_INFINITY,
+  text: null,
+};
+
+export const timeOfTask = ({ finishedAtMs, submittedAtMs }: Task): ClusterTime =>
+  finishedAtMs ?? submittedAtMs;
+
+export function matches(filter: TaskFilter, task: Task): boolean {
+  const { state, nodeId, handler, key, label, text } = filter;
+  const { run, unique, labels } = task.spec;
+  if (state !== null && task.state !== state) return false;
+  if (nodeId !== null && task.nodeId !== nodeId) return false;
+  if (handler !== null && (run.type !== 'handler' || run.name !== handler)) return false;
+  if (key !== null && unique?.key !== key) return false;
+  if (label !== null && !(Object.hasOwn(labels, label.name) && labels[label.name] === label.value))
+    return false;
+  const timeMs = timeOfTask(task);
+  if (timeMs < filter.sinceMs || timeMs > filter.untilMs) return false;
+  return text === null || mentions(task, text);
+}
+
+/** Does not search the environment, which may hold secrets that the caller may not read. */
+function mentions({ spec, attempts, result }: Task, text: string): boolean {
+  const { id, run, unique, labels } = spec;
+  const has = (part: string | null | undefined): boolean => part?.includes(text) === true;
+  if (has(id) || has(unique?.key) || Object.values(labels).some(has)) return true;
+  if (
+    run.type === 'handler'
+      ? has(run.name) || has(run.inputText)
+      : has((run.type === 'exec' ? run.argv : run.command)?.join(' ')) || has(run.cwd)
+  )
+    return true;
+  if (run.type === 'container' && has(run.image)) return true;
+  if (attempts.some(({ reason }) => has(reason))) return true;
+  return (
+    result !== null &&
+    (has(result.error) ||
+      has(result.output) ||
+      (result.value !== null && has(JSON.stringify(result.value))))
+  );
+}
+
+/** Whether a pack of finished tasks may have one that matches. `marks` is marksOf(filter). */
+export function packMayMatch(
+  head: PackHead,
+  { state, sinceMs, untilMs }: TaskFilter,
+  marks: readonly number[],
+): boolean {
+  if (
+    head.untilMs < sinceMs ||
+    head.fromMs > untilMs ||
+    (state !== null && !holdsState(head, state))
+  )
+    return false;
+  return marks.every((mark) => holdsMark(head, mark));
+}
+
+export function marksOf({ handler, key, label }: TaskFilter): number[] {
+  const marks: number[] = [];
+  if (handler !== null) marks.push(handlerMark(handler));
+  if (key !== null) marks.push(keyMark(key));
+  if (label !== null) marks.push(labelMark(label.name, label.value));
+  return marks;
+}
+
+/**
+ * Lists alive tasks, if the filter allows to find them without a scan of the backlog: by unique
+ * key, or on nodes. Returns at most `limit` tasks after queuedSeq `from`, in order of submission
+ * or, with `newestFirst`, in reverse. Returns null if the filter matches other tasks, too. Those
+ * are listed from the records (src/manager/api/handlers/list-tasks.ts).
+ */
+export function pageOfKnown(
+  state: ClusterState,
+  filter: TaskFilter,
+  from: number,
+  limit: number,
+  newestFirst = false,
+): Task[] | null {
+  const sign = newestFirst ? -1 : 1;
+  const page: Task[] = [];
+  if (limit <= 0 || (filter.state !== null && FINISHED.has(filter.state))) return page;
+  const add = (task: Task): void => {
+    if ((task.queuedSeq - from) * sign <= 0) return;
+    const last = page[limit - 1];
+    if (
+      (last !== undefined && (task.queuedSeq - last.queuedSeq) * sign >= 0) ||
+      !matches(filter, task)
+    )
+      return;
+    insert(page, task, sign);
+    if (page.length > limit) page.pop();
+  };
+  if (filter.key !== null) {
+    for (const id of state.uniques.aliveOf(filter.key)) add(state.tasks.get(id as TaskId) as Task);
+    return page;
+  }
+  if (filter.handler !== null && !hasHandler(state, filter.handler)) return page;
+  if (filter.nodeId === null && filter.state !== 'assigned' && filter.state !== 'running')
+    return null;
+  for (const node of state.nodes.values())
+    if (filter.nodeId === null || node.id === filter.nodeId)
+      for (const task of node.assigned.values()) add(task);
+  return page;
+}
+
+function hasHandler({ queues }: ClusterState, name: string): boolean {
+  for (const { run } of queues.requirements.values())
+    if (run.type === 'handler' && run.name === name) return true;
+  return false;
+}
+
+function insert(page: Task[], task: Task, sign: 1 | -1): void {
+  let low = 0;
+  let high = page.length;
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    if (((page[middle] as Task).queuedSeq - task.queuedSeq) * sign < 0) low = middle + 1;
+    else high = middle;
+  }
+  page.splice(low, 0, task);
+}

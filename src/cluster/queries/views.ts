@@ -1,0 +1,181 @@
+import { findFinished } from '../state/finished.js';
+import { fieldsOf } from '../codec/fields.js';
+import type { ClusterTime } from '../../model/time.js';
+import type { TaskId } from '../../model/ids.js';
+import {
+  type DeviceCounts,
+  type Json,
+  NEW_TASK,
+  NO_DEVICES,
+  NO_SECRETS,
+  type Node,
+  NODE_OFFER,
+  omitTimeOptions,
+  type Resources,
+  type Run,
+  RUN_OPTIONS,
+  type RunOptions,
+  type StoredRun,
+  type Task,
+  TASK_OPTIONS,
+  type TaskLife,
+  type TaskOptions,
+  type TaskSpec,
+  type TimeOption,
+} from '../../model/model.js';
+import type { ClusterState, FinishedLookup, NodeEntry } from '../state/state.js';
+import { isLargeRun } from '../codec/json.js';
+
+export { specFromRequest } from '../commands/spec.js';
+
+/**
+ * Copies of tasks and nodes for the API, which do not change with the state. They have the shapes
+ * of TaskView, NodeView and Assignment in src/protocol, which this folder may not import; a test
+ * compares them.
+ */
+
+/** The alive or finished task with this id, or null. Possibly a copy. */
+export function findTask(state: ClusterState, id: TaskId, lookup: FinishedLookup): Task | null {
+  return state.tasks.get(id) ?? findFinished(state.finished, id, lookup);
+}
+
+/**
+ * A large input is parsed only while it is read. Parsed, it can take twenty times its size, and one
+ * commit can release hundreds of responses.
+ */
+function runView(run: StoredRun): Run {
+  if (run.type !== 'handler') return run;
+  const { type, name, inputText } = run;
+  if (!isLargeRun(run)) return { type, name, input: JSON.parse(inputText) as Json };
+  return {
+    type,
+    name,
+    get input() {
+      return JSON.parse(inputText) as Json;
+    },
+  };
+}
+
+/**
+ * A handler's run that parses its input only when it is read. Code that forwards the input uses the
+ * text.
+ */
+export class LazyHandlerRun {
+  readonly type = 'handler';
+  readonly name: string;
+  readonly inputText: string;
+
+  constructor(name: string, inputText: string) {
+    this.name = name;
+    this.inputText = inputText;
+  }
+
+  get input(): Json {
+    return JSON.parse(this.inputText) as Json;
+  }
+
+  toJSON(): Run {
+    return { type: 'handler', name: this.name, input: this.input };
+  }
+}
+
+type LifeView = Omit<TaskLife, 'finishedSeq'>;
+export interface TaskView extends TaskOptions, LifeView {
+  id: string;
+  run: Run;
+  submittedAtMs: ClusterTime;
+  revision: number;
+  submittedRevision: number;
+}
+
+const { finishedSeq: _, ...SHOWN } = NEW_TASK;
+
+export function taskView(task: Task): TaskView {
+  const { spec, submittedAtMs, revision, submittedRevision } = task;
+  return {
+    id: spec.id,
+    run: runView(spec.run),
+    ...fieldsOf<TaskOptions>(TASK_OPTIONS, spec),
+    ...fieldsOf<LifeView>(SHOWN, task),
+    attempts: task.attempts.map((attempt) => ({ ...attempt })),
+    submittedAtMs,
+    revision,
+    submittedRevision,
+  };
+}
+
+/** The task of a schedule, without id and dates. */
+export function scheduledTaskView(spec: TaskSpec): { run: Run } & Omit<TaskOptions, TimeOption> {
+  return { run: runView(spec.run), ...omitTimeOptions(fieldsOf<TaskOptions>(TASK_OPTIONS, spec)) };
+}
+
+export interface NodeView extends Omit<Node, 'draining'> {
+  used: Resources;
+  usedDevices: DeviceCounts;
+  tasks: number;
+}
+
+export function nodeView(node: NodeEntry): NodeView {
+  const {
+    id,
+    state,
+    used,
+    usedDevices,
+    assigned,
+    incarnation,
+    session,
+    registeredAtMs,
+    changedAtMs,
+    revision,
+  } = node;
+  const offer = fieldsOf(NODE_OFFER, node);
+  return {
+    id,
+    state,
+    ...offer,
+    used: { ...used },
+    usedDevices: Object.fromEntries(usedDevices),
+    tasks: assigned.size,
+    incarnation,
+    session,
+    registeredAtMs,
+    changedAtMs,
+    revision,
+  };
+}
+
+export interface AssignmentView extends RunOptions {
+  readonly taskId: TaskId;
+  readonly epoch: number;
+  readonly attempt: number;
+  readonly run: Run;
+  readonly resources?: Resources;
+  readonly devices?: DeviceCounts;
+  readonly secrets?: readonly string[];
+}
+
+/** What a worker needs to run the current attempt. The task must be assigned or running. */
+export function assignmentOf(task: Task): AssignmentView {
+  const { spec } = task;
+  const run =
+    spec.run.type === 'handler' ? new LazyHandlerRun(spec.run.name, spec.run.inputText) : spec.run;
+  const assignment = {
+    taskId: spec.id,
+    epoch: task.epoch,
+    attempt: task.attempt,
+    run,
+    ...fieldsOf<RunOptions>(RUN_OPTIONS, spec),
+  };
+  const { resources, devices, secrets } = spec;
+  // Handlers share one process, so they cannot be limited separately.
+  const limited =
+    spec.run.type !== 'handler' && (resources.cpuMillis > 0 || resources.memoryMiB > 0);
+  // PERF: most assignments have none of these fields.
+  if (!limited && devices === NO_DEVICES && secrets === NO_SECRETS) return assignment;
+  return {
+    ...assignment,
+    ...(limited ? { resources } : null),
+    ...(devices === NO_DEVICES ? null : { devices }),
+    ...(secrets === NO_SECRETS ? null : { secrets }),
+  };
+}

@@ -1,0 +1,83 @@
+import type { ComponentChildren } from 'preact';
+import { useEffect, useState } from 'preact/hooks';
+import { linkTo } from '../router.js';
+import { dateMs, duration, fullTime } from '../text.js';
+
+/** The state of a task, node or manager, as a word with a colour. */
+export const State = ({ of }: { readonly of: string }) => (
+  <span class={`state ${of}`}>
+    <i aria-hidden="true" />
+    {of}
+  </span>
+);
+
+export const Ago = ({ atMs }: { readonly atMs: number }) => (
+  <time dateTime={new Date(atMs).toISOString()} title={fullTime(atMs)}>
+    {duration(dateMs() - atMs)} ago
+  </time>
+);
+
+export const TaskLink = ({ id }: { readonly id: string }) => (
+  <a class="id" href={linkTo(['tasks', id])}>
+    {id}
+  </a>
+);
+
+/** A button for what cannot be undone: it must be clicked twice. */
+export function Twice({
+  text,
+  disabled = false,
+  act,
+}: {
+  readonly text: string;
+  readonly disabled?: boolean;
+  readonly act: () => void;
+}) {
+  const [asked, setAsked] = useState(false);
+  useEffect(() => {
+    if (!asked) return;
+    const timer = setTimeout(() => setAsked(false), 4000);
+    return () => clearTimeout(timer);
+  }, [asked]);
+  return (
+    <button
+      type="button"
+      disabled={disabled}
+      class={asked ? 'sure' : ''}
+      onClick={() => {
+        if (asked) act();
+        setAsked(!asked);
+      }}
+    >
+      {asked ? `${text}: are you sure?` : text}
+    </button>
+  );
+}
+
+export const Section = ({
+  title,
+  aside,
+  children,
+}: {
+  readonly title: string;
+  readonly aside?: ComponentChildren;
+  readonly children: ComponentChildren;
+}) => (
+  <section aria-label={title}>
+    <h2>
+      {title} {aside !== undefined && <small>{aside}</small>}
+    </h2>
+    {children}
+  </section>
+);
+
+export const Failed = ({
+  error,
+}: {
+  readonly error: { readonly message: string } | string | null;
+}) =>
+  error === null ? null : (
+    <p role="alert" class="error">
+      {typeof error === 'string' ? error : error.message}
+    </p>
+  );

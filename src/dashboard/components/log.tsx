@@ -1,0 +1,82 @@
+import { useEffect, useRef, useState } from 'preact/hooks';
+import type { LogPage, LogPlace } from '../../protocol/log-schemas.js';
+import { ask } from '../api.js';
+import { untilSeen } from '../hooks.js';
+import { count } from '../text.js';
+import { Section } from './common.js';
+
+const WAIT_MS = 10_000;
+const AGAIN_MS = 1000;
+/** Only the end of longer output is shown: `quorate logs` prints all of it. */
+const LETTERS_MAX = 200_000;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal colours begin with one
+const COLOURS = /\u001b\[[0-9;?]*[ -/]*[@-~]/g;
+
+/** Shows the output of all attempts of a task, live. */
+export function Log({ id }: { readonly id: string }) {
+  const [text, setText] = useState('');
+  const [missing, setMissing] = useState<string | null>(null);
+  const box = useRef<HTMLPreElement>(null);
+  const atEnd = useRef(true);
+  useEffect(() => {
+    const over = new AbortController();
+    const add = (more: string): void =>
+      setText((before) => (before + more.replace(COLOURS, '')).slice(-LETTERS_MAX));
+    void read(id, over.signal, add, setMissing);
+    return () => over.abort();
+  }, [id]);
+  useEffect(() => {
+    if (atEnd.current) box.current?.scrollTo(0, box.current.scrollHeight);
+  }, [text]);
+  if (text === '' && missing === null) return null;
+  return (
+    <Section title="Output">
+      {missing !== null && <p class="quiet">{missing}</p>}
+      {text !== '' && (
+        <pre
+          ref={box}
+          class="output"
+          // biome-ignore lint/a11y/noNoninteractiveTabindex: the arrow keys scroll it
+          tabIndex={0}
+          onScroll={({ currentTarget: { scrollTop, scrollHeight, clientHeight } }) => {
+            atEnd.current = scrollTop + clientHeight >= scrollHeight - 20;
+          }}
+        >
+          {text}
+        </pre>
+      )}
+    </Section>
+  );
+}
+
+async function read(
+  id: string,
+  signal: AbortSignal,
+  add: (text: string) => void,
+  miss: (why: string | null) => void,
+): Promise<void> {
+  let place: LogPlace = { epoch: 0, from: 0 };
+  let last = 0;
+  while (!signal.aborted) {
+    await untilSeen();
+    const page: LogPage | null = await ask('getLog', {
+      params: { id },
+      query: { ...place, waitMs: WAIT_MS },
+    }).catch(() => null);
+    if (signal.aborted) return;
+    if (page !== null) {
+      const { attempt, epoch, nodeId, from, output, missing, next } = page;
+      const gone = from - (epoch === place.epoch ? place.from : 0);
+      if (epoch !== last && last !== 0) add(`\n--- attempt ${attempt}, on ${nodeId}\n`);
+      if (gone > 0) add(`--- ${count(gone)} bytes before this are not available any more\n`);
+      if (output !== '') add(output);
+      if (output !== '' || epoch !== place.epoch) last = epoch;
+      miss(missing);
+      if (next === null) return;
+      const same = next.epoch === place.epoch && next.from === place.from;
+      place = next;
+      if (!same || missing === null) continue;
+    }
+    await new Promise((resolve) => setTimeout(resolve, AGAIN_MS));
+  }
+}

@@ -1,0 +1,164 @@
+import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
+import type { Overview } from '../../protocol/overview-schemas.js';
+import { linkTo } from '../router.js';
+import { counted } from '../text.js';
+
+interface Tile {
+  readonly id: string;
+  readonly state: 'ready' | 'draining' | 'lost';
+  readonly tasks: number;
+  readonly filled: number;
+}
+
+/** With more nodes there is no room for names. */
+const NAMED_MAX = 60;
+const STATES = { r: 'ready', d: 'draining', l: 'lost' } as const;
+const byName = new Intl.Collator('en', { numeric: true });
+
+const text = ({ id, state, tasks, filled }: Tile): string =>
+  `${id}: ${state === 'ready' ? '' : `${state}, `}${counted(tasks, 'task')}, ${filled}% full`;
+
+/** Shows each node as a tile, filled by its load. */
+export function NodeField({ nodes }: { readonly nodes: Overview['nodes'] }) {
+  const tiles = nodes.ids.map(
+    (id, at): Tile => ({
+      id,
+      state: STATES[nodes.states[at] as keyof typeof STATES],
+      tasks: nodes.tasks[at] ?? 0,
+      filled: nodes.filled[at] ?? 0,
+    }),
+  );
+  if (tiles.length > NAMED_MAX) return <Canvas tiles={tiles} />;
+  tiles.sort((a, b) => byName.compare(a.id, b.id));
+  return (
+    <ul class="nodes">
+      {tiles.map((tile) => (
+        <li key={tile.id} class={tile.state}>
+          <a href={linkTo(['tasks'], { nodeId: tile.id, state: 'running' })} title={text(tile)}>
+            <b>{tile.id}</b>
+            <span>{tile.state === 'ready' ? `${tile.filled}%` : tile.state}</span>
+            <i aria-hidden="true" style={{ '--filled': `${tile.filled}%` }} />
+            <small>{counted(tile.tasks, 'task')}</small>
+          </a>
+        </li>
+      ))}
+    </ul>
+  );
+}
+
+const GAP = 2;
+const TALL = 260;
+
+/** PERF: 5,000 elements take longer than a frame, 5,000 rectangles on a canvas two milliseconds. */
+function Canvas({ tiles }: { readonly tiles: readonly Tile[] }) {
+  const canvas = useRef<HTMLCanvasElement>(null);
+  const [width, setWidth] = useState(0);
+  const [chosen, setChosen] = useState<number | null>(null);
+  const { side, across } = useMemo(() => layout(tiles.length, width), [tiles.length, width]);
+  useEffect(() => {
+    const element = canvas.current?.parentElement;
+    if (element == null) return;
+    const observer = new ResizeObserver(([entry]) =>
+      setWidth(Math.floor(entry?.contentRect.width ?? 0)),
+    );
+    observer.observe(element);
+    return () => observer.disconnect();
+  }, []);
+  useEffect(() => {
+    if (canvas.current !== null && width > 0)
+      draw(canvas.current, tiles, side, across, width, chosen);
+  });
+  const tile = chosen === null ? undefined : tiles[chosen];
+  const move = (by: number): void =>
+    setChosen(Math.min(tiles.length - 1, Math.max(0, (chosen ?? -1) + by)));
+  const busy = tiles.filter(({ filled }) => filled >= 90).length;
+  return (
+    <div class="field">
+      <canvas
+        ref={canvas}
+        role="img"
+        tabIndex={0}
+        aria-label={`${counted(tiles.length, 'node')}, ${busy} of them at least 90% full. Use the arrow keys to select a node, and Enter to show its tasks.`}
+        onPointerMove={({ offsetX, offsetY }) => {
+          const at =
+            Math.floor(offsetY / (side + GAP)) * across +
+            Math.min(across - 1, Math.floor(offsetX / (side + GAP)));
+          setChosen(at < tiles.length ? at : null);
+        }}
+        onPointerLeave={() => setChosen(null)}
+        onClick={() =>
+          tile !== undefined &&
+          location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }))
+        }
+        onKeyDown={(event) => {
+          const by = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -across, ArrowDown: across }[
+            event.key
+          ];
+          if (by !== undefined) move(by);
+          else if (event.key === 'Enter' && tile !== undefined)
+            location.assign(linkTo(['tasks'], { nodeId: tile.id, state: 'running' }));
+          else return;
+          event.preventDefault();
+        }}
+      />
+      <p aria-live="polite">
+        {tile === undefined
+          ? `${busy} of ${counted(tiles.length, 'node')} are at least 90% full.`
+          : text(tile)}
+      </p>
+    </div>
+  );
+}
+
+/** Returns the largest tiles that fit into the height. */
+function layout(count: number, width: number): { readonly side: number; readonly across: number } {
+  for (let side = 24; side > 3; side--) {
+    const across = Math.max(1, Math.floor((width + GAP) / (side + GAP)));
+    if (Math.ceil(count / across) * (side + GAP) <= TALL) return { side, across };
+  }
+  return { side: 3, across: Math.max(1, Math.floor((width + GAP) / (3 + GAP))) };
+}
+
+function draw(
+  canvas: HTMLCanvasElement,
+  tiles: readonly Tile[],
+  side: number,
+  across: number,
+  width: number,
+  chosen: number | null,
+): void {
+  const context = canvas.getContext('2d');
+  if (context === null) return;
+  const scale = devicePixelRatio;
+  const height = Math.ceil(tiles.length / across) * (side + GAP);
+  if (canvas.width !== width * scale || canvas.height !== height * scale) {
+    canvas.width = width * scale;
+    canvas.height = height * scale;
+    canvas.style.width = `${width}px`;
+    canvas.style.height = `${height}px`;
+  }
+  const style = getComputedStyle(canvas);
+  const colour = (name: string): string => style.getPropertyValue(name);
+  const [empty, full, lost, draining, text] = [
+    colour('--empty'),
+    colour('--full'),
+    colour('--bad'),
+    colour('--warn'),
+    colour('--text'),
+  ];
+  context.setTransform(scale, 0, 0, scale, 0, 0);
+  context.clearRect(0, 0, width, height);
+  for (const [at, { state, filled }] of tiles.entries()) {
+    const x = (at % across) * (side + GAP);
+    const y = Math.floor(at / across) * (side + GAP);
+    const tall = Math.round((side * filled) / 100);
+    context.fillStyle = state === 'lost' ? lost : empty;
+    context.fillRect(x, y, side, side);
+    context.fillStyle = state === 'draining' ? draining : full;
+    if (state !== 'lost') context.fillRect(x, y + side - tall, side, tall);
+    if (at !== chosen) continue;
+    context.strokeStyle = text;
+    context.lineWidth = 2;
+    context.strokeRect(x, y, side, side);
+  }
+}

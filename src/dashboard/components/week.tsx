@@ -1,0 +1,77 @@
+import type { Calendar } from '../../protocol/schedule-schemas.js';
+import { useAnswer } from '../hooks.js';
+import { counted, dateMs, dayTime } from '../text.js';
+import { Failed, Section } from './common.js';
+
+const LEVELS = 5;
+const HOURS = Array.from({ length: 24 }, (_, hour) => hour);
+
+/** Shows how much will run in each hour of the next seven days. */
+export function Week() {
+  const { answer, error } = useAnswer('getCalendar', {}, 60_000);
+  if (answer === null) return <Failed error={error} />;
+  const { fromMs, stepMs, dues, counted: known, schedules } = answer;
+  const most = Math.max(1, ...dues);
+  const days = new Map<string, (number | undefined)[]>();
+  for (const [at, due] of dues.entries()) {
+    const date = new Date(fromMs + at * stepMs);
+    const day = date.toLocaleDateString('en-GB', { weekday: 'short', day: 'numeric' });
+    const hours = days.get(day) ?? HOURS.map(() => undefined);
+    hours[date.getHours()] = due;
+    days.set(day, hours);
+  }
+  return (
+    <Section
+      title="The next seven days"
+      aside={known < schedules ? `${known} of ${schedules} schedules` : 'runs in each hour'}
+    >
+      <p>{gapText(answer)}</p>
+      <table class="week">
+        <thead>
+          <tr>
+            <td />
+            {HOURS.map((hour) => (
+              <th key={hour} scope="col">
+                <span class={hour % 6 === 0 ? '' : 'hidden'}>{hour}</span>
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {[...days].map(([day, hours]) => (
+            <tr key={day}>
+              <th scope="row">{day}</th>
+              {hours.map((due, hour) => (
+                <td
+                  key={HOURS[hour]}
+                  class={
+                    due === undefined
+                      ? 'out'
+                      : `l${due === 0 ? 0 : Math.ceil((due / most) * LEVELS)}`
+                  }
+                  title={due === undefined ? '' : `${day}, ${hour}:00: ${counted(due, 'run')}`}
+                >
+                  <span class="hidden">{due}</span>
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </Section>
+  );
+}
+
+/** Names the longest time without a run, from now on. Only the rest of the current hour counts. */
+function gapText({ fromMs, stepMs, dues }: Calendar): string {
+  const nowMs = dateMs();
+  let best = { fromMs: 0, toMs: 0 };
+  let beganMs = nowMs;
+  for (const [at, due] of dues.entries()) {
+    const toMs = fromMs + (at + 1) * stepMs;
+    if (due > 0) beganMs = toMs;
+    else if (toMs - beganMs > best.toMs - best.fromMs) best = { fromMs: beganMs, toMs };
+  }
+  if (best.toMs - best.fromMs < stepMs) return 'There is a run in every hour.';
+  return `The longest time without a run is from ${dayTime(best.fromMs)} to ${dayTime(best.toMs)}.`;
+}

@@ -1,0 +1,248 @@
+import { X509Certificate } from 'node:crypto';
+import type { Socket } from 'node:net';
+import { TLSSocket } from 'node:tls';
+import { serverId } from '../../../../raft/ids.js';
+import { ownsNode } from '../../../cluster/commands/node-owners.js';
+import type { Authority } from '../../../model/access.js';
+import { nodeId } from '../../../model/ids.js';
+import type { Clock } from '../../../clock.js';
+import type { CallPort } from '../../../protocol/transport.js';
+import { certifiedAs } from '../../../protocol/certificate-subject.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import { timeErrorText } from '../../keys/certificate-time.js';
+import { keyFingerprint } from '../../keys/certificates.js';
+import type { Keyring } from '../../keys/keyring.js';
+import { wasRemoved } from '../../members/address-book.js';
+import type { Replica } from '../../replica/replica.js';
+import type { Caller } from './roles.js';
+
+/**
+ * PERF: parsed once per connection. Only facts that cannot change are kept, so a certificate can
+ * become invalid while its connection is open.
+ */
+interface PeerCertificate {
+  readonly x509: X509Certificate;
+  /** null if the certificate names no holder in this cluster. */
+  readonly caller: Caller | null;
+  readonly validFromMs: number;
+  readonly validToMs: number;
+  /** The certificate of the CA that signed it, or null until that is found. */
+  issuer: string | null;
+}
+
+interface VerifierOptions {
+  readonly replica: Replica;
+  readonly ring: Keyring | null;
+  readonly call: CallPort;
+  readonly clock: Clock;
+}
+
+/** How long a witness relies on the leader's confirmation of a worker. */
+const CONFIRMATION_MS = 3000;
+const LEADER_TIMEOUT_MS = 2000;
+
+/**
+ * Holds every rule for certificates on the API: one is valid while its CA is trusted, its dates
+ * fit, and its holder is a member.
+ */
+export class CertificateVerifier {
+  readonly #options: VerifierOptions;
+  readonly #certificates = new WeakMap<Socket, PeerCertificate | null>();
+  readonly #confirmedUntilMs = new WeakMap<Caller, number>();
+
+  constructor(options: VerifierOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Returns the holder of the connection's certificate, or the caller for which a manager forwards
+   * the request. Returns null if the request does not rely on a certificate. Throws or rejects with
+   * a QuorateError. Dates do not matter for a renewal, so that machines can return after a long
+   * time.
+   */
+  authenticate(
+    socket: Socket,
+    authorization: string | undefined,
+    isRenewal: boolean,
+  ): Caller | Promise<Caller> | null {
+    if (authorization?.startsWith(PASSED_ON) === false || !(socket instanceof TLSSocket))
+      return null;
+    const certificate = this.#certificateOn(socket);
+    if (certificate === null) return null;
+    const holder = certificate.caller;
+    if (holder === null || (!socket.authorized && !this.#isTrusted(certificate)))
+      throw this.#untrusted();
+    const caller =
+      authorization === undefined
+        ? holder
+        : holder.role === 'manager'
+          ? callerPassedOn(authorization)
+          : null;
+    if (caller === null) return null;
+    const { clock, replica } = this.#options;
+    const nowMs = clock.wallMs();
+    if (
+      !(isRenewal && caller === holder) &&
+      (nowMs < certificate.validFromMs || nowMs > certificate.validToMs)
+    )
+      throw new QuorateError(
+        'certificateTime',
+        timeErrorText(`the certificate of ${holder.name}`, certificate.x509, clock),
+      );
+
+    const check = (): QuorateError | null =>
+      this.#isTrusted(certificate)
+        ? (this.#checkMember(holder) ?? this.#checkMember(caller))
+        : this.#untrusted();
+    const error = check();
+    if (error === null)
+      return replica.isWitness && caller.role === 'worker' ? this.#confirm(caller) : caller;
+    if (replica.isWitness) throw error;
+    // The member or the CA may be newer than this manager's state.
+    return replica.read().then(() => {
+      const confirmed = check();
+      if (confirmed !== null) throw confirmed;
+      return caller;
+    });
+  }
+
+  #certificateOn(socket: TLSSocket): PeerCertificate | null {
+    let certificate = this.#certificates.get(socket);
+    if (certificate === undefined) {
+      const x509 = socket.getPeerX509Certificate();
+      certificate = x509 === undefined ? null : parse(x509, this.#options.replica.config.clusterId);
+      this.#certificates.set(socket, certificate);
+    }
+    return certificate;
+  }
+
+  /**
+   * Requires the CA's own signature. The verdict of the handshake may be out of date, and allows
+   * intermediates.
+   */
+  #isTrusted(peer: PeerCertificate): boolean {
+    const authorities = trustedAuthorities(this.#options.replica, this.#options.ring);
+    peer.issuer ??=
+      authorities.find(({ certificate }) =>
+        peer.x509.verify(new X509Certificate(certificate).publicKey),
+      )?.certificate ?? null;
+    return authorities.some(({ certificate }) => certificate === peer.issuer);
+  }
+
+  #untrusted(): QuorateError {
+    const { clusterId } = this.#options.replica.config;
+    return new QuorateError(
+      'certificateForeign',
+      `the certificate is not from an authority that cluster ${clusterId} trusts: connect with a token of this cluster`,
+    );
+  }
+
+  #checkMember({ name, role, boundTo, token, key = '' }: Caller): QuorateError | null {
+    if (boundTo === null) return null;
+    const { replica } = this.#options;
+    if (role === 'worker')
+      return replica.isWitness || ownsNode(replica.state, nodeId(boundTo), { tokenId: token, key })
+        ? null
+        : certificateRevoked(boundTo);
+    const id = serverId(Number(boundTo));
+    if (replica.members.entry(id) !== null) return null;
+    const status = wasRemoved(replica.members.book, id) ? 'was removed from' : 'is not a member of';
+    return new QuorateError(
+      'certificateForeign',
+      `${name} ${status} the cluster, so its certificate is not valid: run quorate join --again`,
+    );
+  }
+
+  /** A witness has no state, so it asks the leader whether the worker still owns its node. */
+  async #confirm(caller: Caller): Promise<Caller> {
+    const { replica, call, clock } = this.#options;
+    if (clock.nowMs() < (this.#confirmedUntilMs.get(caller) ?? 0)) return caller;
+    const { leader } = replica;
+    if (leader === null || leader.id === replica.config.serverId) throw replica.noLeader();
+    const options = {
+      timeoutMs: LEADER_TIMEOUT_MS,
+      forwarded: true,
+      authorization: caller.authorization,
+    };
+    const result = await call.call(
+      leader.api,
+      'getCaller',
+      { params: {}, query: {}, body: null },
+      options,
+    );
+    if (result.kind === 'refused' && result.problem.code === 'certificateRevoked')
+      throw new QuorateError(result.problem.code, result.problem.detail);
+    if (result.kind !== 'ok')
+      throw new QuorateError(
+        'noLeader',
+        `manager ${leader.name} leads, but did not confirm the certificate of ${caller.name}`,
+        200,
+      );
+    this.#confirmedUntilMs.set(caller, clock.nowMs() + CONFIRMATION_MS);
+    return caller;
+  }
+}
+
+function parse(x509: X509Certificate, clusterId: string): PeerCertificate {
+  const facts = {
+    x509,
+    validFromMs: Date.parse(x509.validFrom),
+    validToMs: Date.parse(x509.validTo),
+    issuer: null,
+  };
+  const holder = certifiedAs(x509.subjectAltName);
+  if (holder?.clusterId !== clusterId) return { ...facts, caller: null };
+  const { kind, name, token } = holder;
+  const caller: Caller = {
+    name: `${kind} ${name}`,
+    role: kind,
+    boundTo: name,
+    token,
+    key: keyFingerprint(x509.publicKey),
+    authorization: null,
+  };
+  // Needed even for a renewal, so that the leader does not take the forwarding manager for the
+  // caller.
+  return { ...facts, caller: { ...caller, authorization: passedOn(caller) } };
+}
+
+export const certificateRevoked = (node: string): QuorateError =>
+  new QuorateError(
+    'certificateRevoked',
+    `the certificate of node ${node} is no longer valid: its join token was revoked, or the node was removed or has a new worker. Join again with a valid token`,
+  );
+
+/**
+ * The authorities in the cluster's state. A witness and a new cluster have none there, so they use
+ * those in the files of the manager.
+ */
+export const trustedAuthorities = (
+  replica: Replica,
+  ring: Keyring | null | undefined,
+): readonly Authority[] =>
+  replica.state.access.authorities.length > 0
+    ? replica.state.access.authorities
+    : (ring?.authorities ?? []);
+
+const PASSED_ON = 'Quorate ';
+
+/**
+ * Describes a caller without a token to the leader, when a manager forwards its call. Accepted only
+ * on a connection with a manager's certificate.
+ */
+export const passedOn = (caller: Caller): string =>
+  PASSED_ON + Buffer.from(JSON.stringify({ ...caller, authorization: null })).toString('base64url');
+
+/** Returns null if the header does not describe a caller. */
+function callerPassedOn(authorization: string): Caller | null {
+  try {
+    return {
+      ...(JSON.parse(
+        Buffer.from(authorization.slice(PASSED_ON.length), 'base64url').toString(),
+      ) as Caller),
+      authorization,
+    };
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,148 @@
+import { ChangeReader, headOfChanges } from '../../../cluster/codec/event-reader.js';
+import {
+  type ChangeFilter,
+  fits,
+  packMayMatch,
+  changePackAt,
+} from '../../../cluster/queries/events.js';
+import { type Change, isBefore, type ChangePosition, typeOf } from '../../../model/event.js';
+import { CHANGE_TYPES, CHANGE_VERBS, type ChangeType } from '../../../model/event-types.js';
+import type { ClusterState } from '../../../cluster/state/state.js';
+import { dateOf, timeOf } from '../../../model/dates.js';
+import type { ChangeView } from '../../../protocol/event-schemas.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { QueryOf } from '../../../protocol/http.js';
+import { nearest } from '../../../protocol/nearest.js';
+import type { Replica } from '../../replica/replica.js';
+import type { Caller } from '../access/roles.js';
+import type { Handlers } from '../api.js';
+import { cursorAt, madeUp, placeOf } from './cursors.js';
+import type { HandlersOptions } from './options.js';
+import { untilConsistent, PAGE_DEFAULT } from './reads.js';
+
+/**
+ * The limit for the work of one page: 1 for each pack, and 1 for a thousand changes. A filter with
+ * few matches gives short pages with a cursor, not slow ones.
+ */
+const COST_MAX = 64;
+
+/** The record of changes, newest first. */
+export function changeHandlers({ replica }: HandlersOptions): Pick<Handlers, 'listChanges'> {
+  return {
+    listChanges: async ({ query }, { caller }) => {
+      await untilConsistent(replica, query.consistency);
+      const place = placeOf(replica, query.cursor);
+      const { changes, next } = pageOfChanges(
+        replica,
+        query,
+        caller ?? null,
+        place === null ? END : positionOf(place),
+      );
+      return {
+        changes: changes.map((change) => changeView(replica.state, change)),
+        cursor: cursorAt(replica, next),
+        revision: replica.state.revision,
+      };
+    },
+  };
+}
+
+const END: ChangePosition = { revision: Number.MAX_SAFE_INTEGER, place: 0 };
+
+interface Page {
+  readonly changes: Change[];
+  /** The cursor of the next page, or null after the last one. */
+  readonly next: string | null;
+}
+
+/**
+ * Returns changes before a position. Changes by people are kept for longer. Where the complete
+ * record ends, the list continues with those.
+ */
+function pageOfChanges(
+  { state, finished }: Replica,
+  query: QueryOf<'listChanges'>,
+  caller: Caller | null,
+  before: ChangePosition,
+): Page {
+  const { all, people } = state.history;
+  const { limit = PAGE_DEFAULT, of } = query;
+  const sinceMs = timeOf(state.stretches, query.sinceMs ?? 0);
+  const filter = filterOf(query);
+  const changes: Change[] = [];
+  let position = before;
+  let cost = 0;
+  for (const log of of === 'people' ? [people] : [all, people]) {
+    // Skip changes that are in both records, because they were returned from the first.
+    if (log === people && of !== 'people' && isBefore(all.begin, position)) position = all.begin;
+    for (
+      let number = changePackAt(log, position.revision, finished);
+      number >= log.first;
+      number--
+    ) {
+      const pack = log.pack(number, finished);
+      if (pack === null) continue;
+      if (cost >= COST_MAX) return { changes, next: placeText(position) };
+      const found = packMayMatch(pack, filter) ? new ChangeReader().read(pack) : [];
+      cost += 1 + found.length / 1000;
+      for (let at = found.length - 1; at >= 0; at--) {
+        const change = found[at] as Change;
+        if (!isBefore(change, position)) continue;
+        if (change.atMs < sinceMs) return { changes, next: null };
+        if (!fits(change, filter) || !mayRead(caller, change)) continue;
+        changes.push(change);
+        if (changes.length >= limit) return { changes, next: placeText(change) };
+      }
+      const head = headOfChanges(pack);
+      if (head.atMs < sinceMs) return { changes, next: null };
+      if (isBefore({ revision: head.revision, place: 0 }, position))
+        position = { revision: head.revision, place: 0 };
+    }
+  }
+  return { changes, next: null };
+}
+
+type Asked = Pick<QueryOf<'listChanges'>, 'by' | 'verb' | 'task' | 'node' | 'handler' | 'type'>;
+
+/** Throws QuorateError invalidRequest for an unknown type or verb. */
+export function filterOf({ by, verb, task, node, handler, type }: Asked): ChangeFilter {
+  const types = type?.split(',');
+  for (const each of types ?? []) known('type', each, CHANGE_TYPES);
+  if (verb !== undefined) known('verb', verb, CHANGE_VERBS);
+  return { by, verb, task, node, handler, types };
+}
+
+function known(what: 'type' | 'verb', word: string, all: readonly string[]): void {
+  if (all.includes(word)) return;
+  const meant = nearest(word, all);
+  const remedy = meant === null ? `There are ${all.join(', ')}` : `Did you mean ${meant}?`;
+  throw new QuorateError(
+    'invalidRequest',
+    `${what}: ${JSON.stringify(word)} is unknown. ${remedy}`,
+  );
+}
+
+export const changeView = ({ stretches }: ClusterState, change: Change): ChangeView => ({
+  type: typeOf(change) as ChangeType,
+  ...change,
+  atMs: dateOf(stretches, change.atMs),
+});
+
+/** Only admins see changes of tokens and authorities, as in their lists. */
+export const mayRead = (caller: Caller | null, { kind }: Change): boolean =>
+  caller === null || caller.role === 'admin' || !SECRET.has(kind);
+const SECRET: ReadonlySet<string> = new Set([
+  'token',
+  'certificate',
+  'authority',
+  'authorities',
+  'recoveryKey',
+]);
+
+export const placeText = ({ revision, place }: ChangePosition): string => `${revision}.${place}`;
+
+export function positionOf(text: string): ChangePosition {
+  const [, revision, place] = /^(\d{1,16})\.(\d{1,10})$/.exec(text) ?? [];
+  if (revision === undefined) throw madeUp(text);
+  return { revision: Number(revision), place: Number(place) };
+}

@@ -1,0 +1,71 @@
+import type { Outcome } from '../../../model/command.js';
+import type { TaskId } from '../../../model/ids.js';
+import type { NodeEntry } from '../../../cluster/state/state.js';
+import { QuorateError } from '../../../protocol/errors.js';
+import type { TooEarly } from '../../../cluster/commands/versions.js';
+import type { ClusterVersion } from '../../../model/versions.js';
+import type { StateFull } from '../../../cluster/state/usage.js';
+import { formatMiB } from '../../shared/heap-capacity.js';
+
+export const taskNotFound = (id: string | TaskId): QuorateError =>
+  new QuorateError(
+    'taskNotFound',
+    `there is no task ${id}: it was never submitted, or was deleted after its retention`,
+  );
+export const scheduleNotFound = (id: string): QuorateError =>
+  new QuorateError('scheduleNotFound', `there is no schedule ${id}; quorate schedules lists them`);
+export const deadlinePassed = ({
+  taskId,
+  deadline,
+}: Extract<Outcome, { code: 'deadlinePassed' }>): QuorateError =>
+  new QuorateError(
+    'deadlinePassed',
+    `task ${taskId} cannot ${deadline === 'startBefore' ? 'start' : 'end'} before its deadline (${deadline}): submit it with a later one`,
+  );
+export const uniqueTaken = ({
+  taskId,
+  key,
+  holder,
+}: Extract<Outcome, { code: 'uniqueTaken' }>): QuorateError =>
+  new QuorateError(
+    'uniqueTaken',
+    `task ${taskId} was not accepted: task ${holder} has the unique key ${JSON.stringify(key)}`,
+  );
+export const nodeNotFound = (id: string): QuorateError =>
+  new QuorateError('nodeNotFound', `there is no node ${id}: it never registered, or was removed`);
+
+export const STATE_FULL_RETRY_MS = 5000;
+
+/** `what` names the rejected thing, such as `task a`. */
+export function stateFullText(
+  what: string,
+  { of, usedBytes, neededBytes, limitBytes }: StateFull,
+): string {
+  const [users, advice] =
+    of === 'nodes'
+      ? ['nodes', 'Remove lost nodes']
+      : [
+          'unfinished tasks, schedules and unique keys',
+          'Try again when tasks have finished, cancel some',
+        ];
+  return `${what} was rejected: it needs ${neededBytes} bytes, and ${users} take ${formatMiB(usedBytes)} of the ${formatMiB(limitBytes)} allowed. ${advice}, or raise the limit: see quorate settings`;
+}
+
+export const stateFullError = (what: string, outcome: StateFull): QuorateError =>
+  new QuorateError('stateFull', stateFullText(what, outcome), STATE_FULL_RETRY_MS);
+
+export function superseded(id: string, session: number, node: NodeEntry | undefined): QuorateError {
+  if (node?.session === session)
+    return new QuorateError(
+      'sessionSuperseded',
+      `node ${id} was lost during session ${session}, and its tasks run elsewhere: register again`,
+    );
+  return new QuorateError(
+    'sessionSuperseded',
+    `session ${session} of node ${id} was replaced by session ${node?.session ?? 0}: register again, or stop if another worker serves this node`,
+  );
+}
+
+/** Managers of the previous release could not read the option. */
+export const tooEarlyText = ({ option, version }: TooEarly, { number }: ClusterVersion): string =>
+  `${option} needs cluster version ${version}, and version ${number} is in effect until the upgrade is finished. quorate status shows when, quorate upgrade finish finishes it now`;

@@ -1,0 +1,137 @@
+import type { OwnSnapshot } from '../../../storage/storage.js';
+import type { Clock } from '../../clock.js';
+import {
+  ACCESS_KEY,
+  decodeAccess,
+  decodeMeta,
+  encodeAccess,
+  META_KEY,
+  type Meta,
+  RECORD_VERSION,
+} from '../../cluster/codec/records.js';
+import { newState } from '../../cluster/state/state.js';
+import { eraText } from '../../protocol/timeline.js';
+import { QuorateError } from '../../protocol/errors.js';
+import { sealFor } from '../keys/recovery-key.js';
+import { bookOf } from '../members/address-book.js';
+import type { Replica } from '../replica/replica.js';
+import { packBackup } from './file.js';
+import { BACKUP_FORMAT, type BackupHead } from './header.js';
+
+/**
+ * How long a backup may take. While it reads from a snapshot of the database, deleted records keep
+ * their space on the disk.
+ */
+export const HELD_MS_MAX = 600_000;
+
+export interface BackupSource {
+  readonly replica: Replica;
+  readonly clock: Clock;
+  readonly version: string;
+}
+
+/**
+ * Returns the bytes of a backup with everything that was acknowledged before the call. The cluster
+ * keeps working meanwhile. The caller must read to the end or stop the iterator. Rejects with a
+ * QuorateError.
+ */
+export async function makeBackup({
+  replica,
+  clock,
+  version,
+}: BackupSource): Promise<AsyncIterable<Uint8Array>> {
+  if (replica.isWitness)
+    throw new QuorateError(
+      'invalidRequest',
+      'this manager is a witness, which holds no tasks: ask another manager for the backup',
+    );
+  await replica.read();
+  await replica.flush();
+  const snapshot = await replica.storagePort.openSnapshot({ mapValue: withoutKeys });
+  try {
+    return packBackup(
+      headOf(snapshot, {
+        clusterId: replica.config.clusterId,
+        madeBy: replica.config.name,
+        madeAtMs: clock.wallMs(),
+        version,
+      }),
+      closeAfter(snapshot, clock),
+    );
+  } catch (error) {
+    await snapshot.close();
+    throw error;
+  }
+}
+
+function headOf(
+  snapshot: OwnSnapshot,
+  of: Pick<BackupHead, 'clusterId' | 'madeBy' | 'madeAtMs' | 'version'>,
+): BackupHead {
+  const { meta } = snapshot;
+  const counters = snapshot.get(META_KEY);
+  const record = snapshot.get(ACCESS_KEY);
+  const { counts, version }: Pick<Meta, 'counts' | 'version'> =
+    counters === undefined ? { counts: newState().counts } : decodeMeta(counters);
+  const { authorities, recoveryKey } =
+    record === undefined ? newState().access : decodeAccess(record);
+  return {
+    format: BACKUP_FORMAT,
+    recordVersion: RECORD_VERSION,
+    ...of,
+    era: eraText(bookOf(meta.configuration).era),
+    meta,
+    tasks: counts,
+    ...(version === undefined ? {} : { clusterVersion: version.number }),
+    tls: authorities.length > 0,
+    authorities:
+      authorities.length === 0 || recoveryKey === null
+        ? null
+        : sealFor(recoveryKey, JSON.stringify(authorities)),
+  };
+}
+
+/**
+ * Removes the authorities, whose private keys give full access to the cluster. The head has them
+ * sealed.
+ */
+const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
+  key === ACCESS_KEY ? encodeAccess({ ...decodeAccess(value), authorities: [] }) : value;
+
+/**
+ * Yields the chunks of a snapshot, and closes it after the last one or after HELD_MS_MAX, even if
+ * nobody reads them.
+ */
+function closeAfter(snapshot: OwnSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
+  const chunks = snapshot.chunks()[Symbol.asyncIterator]();
+  let reading = false;
+  let late = false;
+  const close = async (): Promise<void> => {
+    // Before the snapshot, which its reader keeps open.
+    await chunks.return?.();
+    await snapshot.close();
+  };
+  const timer = clock.after(HELD_MS_MAX, () => {
+    late = true;
+    if (!reading) close().catch(() => undefined);
+  });
+  return (async function* () {
+    try {
+      for (;;) {
+        if (late)
+          throw new QuorateError(
+            'overloaded',
+            `the backup was stopped after ${HELD_MS_MAX / 60_000} minutes: write it to a faster disk or network`,
+          );
+        reading = true;
+        const { done, value } = await chunks.next();
+        reading = false;
+        if (done === true) return;
+        yield value;
+      }
+    } finally {
+      timer.cancel();
+      await close();
+    }
+  })();
+}

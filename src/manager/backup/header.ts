@@ -1,0 +1,44 @@
+import type { SnapshotMeta } from '../../../raft/entry.js';
+import type { WallTime } from '../../model/time.js';
+import type { TaskState } from '../../model/model.js';
+import type { Sealed } from '../keys/recovery-key.js';
+
+/** Must be raised with every change of the format. */
+export const BACKUP_FORMAT = 1;
+
+/** The first line of a backup. */
+export interface BackupHead {
+  readonly format: number;
+  readonly clusterId: string;
+  /** The text of `eraText`. */
+  readonly era: string;
+  /** Milliseconds since 1970, by the clock of the manager that made it. */
+  readonly madeAtMs: WallTime;
+  /** The name of that manager, and its version of Quorate. */
+  readonly madeBy: string;
+  readonly version: string;
+  /** The version of the records in the state. A manager reads only its own. */
+  readonly recordVersion: number;
+  /** The version of the cluster. Absent for version 1. */
+  readonly clusterVersion?: number;
+  /** `meta.index` is the revision of the state. */
+  readonly meta: SnapshotMeta;
+  readonly tasks: { readonly [State in TaskState]: number };
+  /** Whether the cluster has its own certificate authority. */
+  readonly tls: boolean;
+  /**
+   * The certificate authorities, sealed for the recovery key. Null if there are none, or if the
+   * cluster has no recovery key.
+   */
+  readonly authorities: Sealed | null;
+}
+
+/** A backup cannot be used. The text says why, and what to do. */
+export class BackupError extends Error {
+  readonly code: 'backupDamaged' | 'backupFormat' | 'recoveryKeyWrong';
+  constructor(code: BackupError['code'], message: string) {
+    super(message);
+    this.name = 'BackupError';
+    this.code = code;
+  }
+}

@@ -1,0 +1,42 @@
+import fastify, { type FastifyReply } from 'fastify';
+import { LINE_PATH } from '../../protocol/worker-messages.js';
+import { routes } from '../../protocol/routes.js';
+import { sendProblem } from '../api/http/errors.js';
+import type { Endpoint } from '../shared/config.js';
+import type { Bootstrapper } from './bootstrapper.js';
+
+/**
+ * Serves the API port while this manager belongs to no cluster. It reports the manager's identity
+ * and what it is waiting for, and refuses everything else. Rejects with the socket's error. The
+ * returned function closes the port.
+ */
+export async function serveBootstrap(
+  bootstrapper: Bootstrapper,
+  listen: Endpoint,
+): Promise<() => Promise<void>> {
+  const reject = (reply: FastifyReply): void =>
+    sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.refusal);
+  const app = fastify({
+    requestTimeout: 10_000,
+    http: { headersTimeout: 5000 },
+    forceCloseConnections: true,
+    return503OnClosing: false,
+    frameworkErrors: (_error, _request, reply) => reject(reply),
+  });
+  // A hook runs before the body is parsed, so every body gets the same error.
+  app.addHook('onRequest', (request, reply, done) => {
+    const [path, query] = request.url.split('?');
+    // Clients and workers that know a cluster name it when they look for its leader.
+    const clusterId = new URLSearchParams(query).get('cluster');
+    if ((path === routes.getLeader.path || path === LINE_PATH) && clusterId)
+      bootstrapper.clusterRequested(clusterId.slice(0, 128));
+    // The real server takes over this port soon.
+    reply.header('connection', 'close');
+    if (request.is404) reject(reply);
+    else done();
+  });
+  app.get(routes.getManager.path, async () => bootstrapper.identity);
+  app.get('/healthz', async () => ({ status: 'ok' }));
+  await app.listen({ host: listen.host, port: listen.port });
+  return () => app.close();
+}

@@ -1,0 +1,236 @@
+import { rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { JOINING, createDirectory, openFailed } from '../../../storage/directory.js';
+import { readIdentity } from '../../../storage/peek.js';
+import { PeerBook } from '../../../storage/peer-book.js';
+import { readSealed, writeSealed } from '../../../storage/checksummed-file.js';
+import { StorageError } from '../../../storage/storage.js';
+import { createHttpCall } from '../../client/http-call.js';
+import { sleep, systemClock } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import { systemRandom } from '../../random.js';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
+import { requireKeyring } from './keyring.js';
+import { bookOf, entryOf } from '../members/address-book.js';
+import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
+import { listenError } from '../shared/listen-error.js';
+import { Bootstrapper, type BootstrapperOptions, type Intent, type Place } from './bootstrapper.js';
+import type { CallPort } from '../../protocol/transport.js';
+import { isLasting, QuorateError } from '../../protocol/errors.js';
+import { intentToJoin } from './join-intent.js';
+import { serveBootstrap } from './bootstrap-server.js';
+
+export interface Entered {
+  readonly config: ManagerConfig;
+  /** Null unless the disk has just got its place. */
+  readonly first: Place | null;
+}
+
+type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
+  readonly token: () => string | undefined;
+};
+
+/**
+ * Reads from the data directory whether it has its place in a cluster: then `config` is complete,
+ * else `intent` says which cluster it is meant for. Changes nothing and uses no network. Rejects
+ * with ConfigError or StorageError if the manager could not start.
+ */
+export async function inspectDirectory(
+  settings: ManagerSettings,
+  { expected, token }: DiskOptions,
+): Promise<
+  | { readonly config: ManagerConfig }
+  | { readonly config: null; readonly intent: Intent | null; readonly token: string | undefined }
+> {
+  const { directory, tls } = settings;
+  const identity = await readIdentity(directory);
+  if (identity !== null) {
+    const config = configWithPlace(settings, { ...identity, known: new PeerBook(directory).book });
+    if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
+    return { config };
+  }
+  const intent = readIntent(directory);
+  refuseDowngrade(settings, intent?.joins?.addresses[0]);
+  if (intent === null && expected.length === 0) throw new ConfigError(unprepared(directory));
+  const given = intent?.founds == null ? (token() ?? readJoinToken(directory)) : undefined;
+  if (tls === true && namesNoCluster(intent) && given === undefined)
+    throw new ConfigError(tokenRequired(directory));
+  if (tls === true) requireKeyring(directory, () => given);
+  return { config: null, intent, token: given };
+}
+
+const namesNoCluster = (intent: Intent | null): boolean =>
+  intent === null || (intent.founds === null && intent.joins === null);
+
+/**
+ * Returns the manager's configuration with its place in a cluster. A blank disk first gets a place,
+ * which can take as long as the other managers need to start. Resolves with null if `stop` settles
+ * before. Rejects with ConfigError, StorageError, or the error of the listening socket.
+ */
+export async function enterCluster(
+  settings: ManagerSettings,
+  options: DiskOptions &
+    Pick<BootstrapperOptions, 'version'> & {
+      readonly logger: Logger;
+      readonly stop: Promise<unknown>;
+      readonly onWait?: () => void;
+    },
+): Promise<Entered | null> {
+  const found = await inspectDirectory(settings, options);
+  if (found.config !== null) {
+    const { config } = found;
+    if (config.name !== settings.name)
+      options.logger.log(
+        'warn',
+        `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
+        { name: settings.name },
+      );
+    return { config, first: null };
+  }
+
+  const { token } = found;
+  let { intent } = found;
+  await createDirectory(settings.directory).catch((error: unknown) => {
+    throw openFailed(settings.directory, error);
+  });
+  options.onWait?.();
+  const call = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
+  // With TLS, blank managers cannot authenticate each other, so they do not found a cluster
+  // together: they join one.
+  if (namesNoCluster(intent) && settings.tls === true) {
+    intent = await findCluster(call, settings, options);
+    if (intent === null) return null;
+  }
+  const bootstrapper = new Bootstrapper({
+    settings,
+    expected: options.expected,
+    version: options.version,
+    intent,
+    save: (next) => writeIntent(settings.directory, next),
+    call,
+    clock: systemClock,
+    random: systemRandom,
+    logger: options.logger,
+  });
+  // With TLS it has no certificate to serve with yet.
+  const closeServer =
+    settings.tls === true
+      ? () => Promise.resolve()
+      : await serveBootstrap(bootstrapper, settings.listen.api).catch((error: unknown) => {
+          throw listenError(error, 'the API', settings.listen.api, '--listen');
+        });
+  void options.stop.then(() => bootstrapper.close());
+  try {
+    const place = await bootstrapper.findPlace();
+    return place === null ? null : { config: configWithPlace(settings, place), first: place };
+  } finally {
+    await closeServer();
+    await call.close();
+  }
+}
+
+/** A forgotten flag must not open a cluster that uses TLS to everybody. Throws ConfigError. */
+function refuseDowngrade(
+  { tls, insecure, directory, listen }: ManagerSettings,
+  api: string | undefined,
+): void {
+  if (tls === true || insecure === true || api?.startsWith('https:') !== true) return;
+  throw new ConfigError(
+    `${directory} belongs to a cluster that requires TLS and tokens (${api}), but on ${listen.api.host}:${listen.api.port} this manager would require neither. ` +
+      'Give --listen with the address at which the others reach it, or --tls to stay on loopback; --insecure gives everybody who reaches it access to the cluster',
+  );
+}
+
+/** The name and the role of a witness come from the address book, not from the flags. */
+function configWithPlace(
+  settings: ManagerSettings,
+  { clusterId, serverId, known }: Pick<Place, 'clusterId' | 'serverId' | 'known'>,
+): ManagerConfig {
+  const own = entryOf(bookOf({ book: known.text }), serverId);
+  refuseDowngrade(settings, own?.api);
+  return {
+    ...settings,
+    name: own?.name ?? settings.name,
+    witness: own?.witness ?? settings.witness,
+    clusterId,
+    serverId,
+  };
+}
+
+/**
+ * Asks the managers in --expect until one answers with its cluster. Resolves with null if it is
+ * stopped before.
+ */
+async function findCluster(
+  call: CallPort,
+  { name, directory, witness }: ManagerSettings,
+  {
+    expected,
+    logger,
+    stop,
+  }: Pick<BootstrapperOptions, 'expected'> & {
+    readonly logger: Logger;
+    readonly stop: Promise<unknown>;
+  },
+): Promise<Intent | null> {
+  let stopped = false;
+  void stop.then(() => {
+    stopped = true;
+  });
+  while (!stopped) {
+    let reason = '';
+    let lasting: QuorateError | null = null;
+    for (const { api } of expected.filter((each) => each.name !== name)) {
+      try {
+        const intent = await intentToJoin(call, api, witness, systemRandom);
+        writeIntent(directory, intent);
+        return intent;
+      } catch (error) {
+        if (error instanceof QuorateError && isLasting(error.code)) lasting = error;
+        reason = (error as Error).message;
+      }
+    }
+    if (lasting !== null) throw lasting;
+    logger.log('info', `no manager in --expect could be asked for the cluster yet: ${reason}`);
+    await sleep(systemClock, RETRY_MS);
+  }
+  return null;
+}
+
+const RETRY_MS = 1000;
+const tokenRequired = (directory: string): string =>
+  `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Found a cluster with \`quorate init --data ${directory}\`, or join one with a ` +
+  'token of the role manager (--token-file). In a network that you trust, give --insecure on all managers instead';
+
+const unprepared = (directory: string): string =>
+  `${directory} belongs to no cluster yet. Found one with \`quorate init --data ${directory}\`, join one with \`quorate join ADDRESS --data ${directory}\`, ` +
+  'or start all managers with the same --expect. If its disk is not mounted, mount it';
+
+/** Removes the intent and the join token once the disk has its place. */
+export function removeIntent(directory: string): void {
+  rmSync(join(directory, JOINING), { force: true });
+  removeSecret(directory, JOIN_TOKEN);
+}
+
+const JOIN_TOKEN = 'join-token';
+/** Keeps the token of `quorate join` for the manager's first start. */
+export const writeJoinToken = (directory: string, token: string): void =>
+  writeSecret(directory, JOIN_TOKEN, token);
+export const readJoinToken = (directory: string): string | undefined =>
+  (readSecret(directory, JOIN_TOKEN) as string | null | undefined) ?? undefined;
+
+/** Returns null if there is none. */
+export function readIntent(directory: string): Intent | null {
+  const path = join(directory, JOINING);
+  const found = readSealed(path);
+  if (found === null)
+    throw new StorageError(
+      'storageDamaged',
+      `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`,
+    );
+  return (found as Intent | undefined) ?? null;
+}
+
+export function writeIntent(directory: string, intent: Intent): void {
+  writeSealed(join(directory, JOINING), intent);
+}

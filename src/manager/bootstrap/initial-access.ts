@@ -1,0 +1,80 @@
+import type { Token } from '../../model/access.js';
+import type { Command } from '../../model/command.js';
+import type { Clock, Timer } from '../../clock.js';
+import type { WallTime } from '../../model/time.js';
+import type { Random } from '../../random.js';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
+import { newToken } from '../keys/token.js';
+import type { Replica } from '../replica/replica.js';
+
+const FIRST_TOKEN = 'first-token';
+const FIRST_RECOVERY_KEY = 'first-recovery-key';
+const RETRY_MS = 100;
+/** An upper bound on the size of the commands. */
+const COMMAND_BYTES = 512;
+
+/**
+ * Makes the first admin token of a cluster that is not founded yet. Returns its text; the directory
+ * keeps only its hash.
+ */
+export function makeFirstToken(
+  random: Random,
+  directory: string,
+  cluster: { readonly clusterId: string; readonly authority: string | null },
+  nowMs: WallTime,
+): string {
+  const { text, token } = newToken(random, cluster, {
+    role: 'admin',
+    name: 'first',
+    madeAtMs: nowMs,
+    endsAtMs: null,
+  });
+  writeSecret(directory, FIRST_TOKEN, token);
+  return text;
+}
+
+/**
+ * Keeps the public recovery key for the cluster that this directory founds: backups seal the
+ * certificate authority for it.
+ */
+export const keepFirstRecoveryKey = (directory: string, publicKey: string): void =>
+  writeSecret(directory, FIRST_RECOVERY_KEY, publicKey);
+
+export interface InitialAccess {
+  /** Whether the token with this id is the first token, and not committed yet. */
+  isPending(id: string): boolean;
+  /** Stops trying. The next start tries again. */
+  close(): void;
+}
+
+/**
+ * Commits the first token and the recovery key that `quorate init` left in the directory, as soon
+ * as this manager leads.
+ */
+export function commitInitialAccess(
+  replica: Replica,
+  directory: string,
+  clock: Clock,
+): InitialAccess {
+  let timer: Timer | null = null;
+  let token = (readSecret(directory, FIRST_TOKEN) as Token | null | undefined) ?? null;
+  const publicKey =
+    (readSecret(directory, FIRST_RECOVERY_KEY) as string | null | undefined) ?? null;
+  const commands: Command[] = [];
+  if (token !== null) commands.push({ type: 'putToken', token });
+  if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });
+  const look = async (): Promise<void> => {
+    if (replica.leadership !== null) {
+      const outcomes = await replica.propose(commands, COMMAND_BYTES).catch(() => []);
+      if (outcomes.length > 0) {
+        removeSecret(directory, FIRST_TOKEN);
+        removeSecret(directory, FIRST_RECOVERY_KEY);
+        token = null;
+        return;
+      }
+    }
+    if (!replica.isStopping) timer = clock.after(RETRY_MS, () => void look());
+  };
+  if (commands.length > 0) void look();
+  return { isPending: (id) => token?.id === id, close: () => timer?.cancel() };
+}

@@ -1,0 +1,72 @@
+import type { CallPort } from '../../protocol/transport.js';
+import { isLasting, QuorateError } from '../../protocol/errors.js';
+import { type Random, wordOf } from '../../random.js';
+import type { Intent } from './bootstrapper.js';
+
+const ASK_MS = 5000;
+
+/**
+ * The intent of a disk to join the cluster of the manager at `address`. Rejects with a
+ * QuorateError.
+ */
+export async function intentToJoin(
+  call: CallPort,
+  address: string,
+  witness: boolean,
+  random: Random,
+): Promise<Intent> {
+  const input = { params: {}, query: {}, body: null };
+  const result = await call.call(address, 'getManager', input, { timeoutMs: ASK_MS });
+  if (result.kind === 'refused') throw new QuorateError(result.problem.code, result.problem.detail);
+  if (result.kind === 'unreachable')
+    throw new QuorateError(
+      result.lasting?.code ?? 'noLeader',
+      result.lasting?.detail ?? `no manager answers at ${address} (${result.reason})`,
+    );
+  const { clusterId, name } = result.answer;
+  if (clusterId === null)
+    throw new QuorateError(
+      'notFounded',
+      `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
+    );
+  await checkToken(call, address);
+  // This manager may be down when the new one starts.
+  const all = await call.call(address, 'listManagers', input, { timeoutMs: ASK_MS });
+  const others = all.kind === 'ok' ? all.answer.managers.map(({ api }) => api) : [];
+  return {
+    key: wordOf(random, 24),
+    founds: null,
+    joins: { clusterId, addresses: [...new Set([address, ...others])] },
+    follows: null,
+    witness,
+  };
+}
+
+/**
+ * Rejects now if the token does not allow joining, rather than in the log of the new manager.
+ * Without a leader this cannot be checked.
+ */
+async function checkToken(call: CallPort, address: string): Promise<void> {
+  const result = await call.call(
+    address,
+    'getCaller',
+    { params: {}, query: {}, body: null },
+    { timeoutMs: ASK_MS },
+  );
+  if (result.kind === 'refused' && isLasting(result.problem.code)) {
+    const { code, detail } = result.problem;
+    throw new QuorateError(
+      code,
+      code === 'tokenMissing'
+        ? `the cluster at ${address} asks for a token of the role manager: --token-file FILE`
+        : detail,
+    );
+  }
+  if (result.kind !== 'ok') return;
+  const { name, role } = result.answer;
+  if (role !== null && role !== 'manager' && role !== 'admin')
+    throw new QuorateError(
+      'roleMissing',
+      `token ${name} has the role ${role}; to join it needs the role manager: quorate tokens make NAME --role manager`,
+    );
+}

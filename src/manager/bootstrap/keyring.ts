@@ -1,0 +1,233 @@
+import { chmodSync } from 'node:fs';
+import { fingerprintOf } from '../../client/fetch-ca.js';
+import { createHttpCall } from '../../client/http-call.js';
+import { trustOf } from '../../client/trust.js';
+import { type Clock, sleep, type Timer } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import type { CallPort, Unreachable } from '../../protocol/transport.js';
+import { isLasting, type Problem, QuorateError } from '../../protocol/errors.js';
+import { parseToken } from '../../protocol/token.js';
+import type { Random } from '../../random.js';
+import { makeAuthority } from '../keys/certificates.js';
+import { writeKeyring, readKeyring, Keyring, withoutKey } from '../keys/keyring.js';
+import type { Replica } from '../replica/replica.js';
+import { ConfigError, type ManagerConfig } from '../shared/config.js';
+import type { WallTime } from '../../model/time.js';
+
+const ASK_MS = 5000;
+const RETRY_MS = 1000;
+const SYNC_MS = 500;
+
+/**
+ * Makes the certificate authority of a cluster that is not founded yet. Returns its fingerprint,
+ * which the cluster's tokens contain.
+ */
+export function makeFirstAuthority(
+  random: Random,
+  directory: string,
+  clusterId: string,
+  nowMs: WallTime,
+): string {
+  const authority = makeAuthority(random, clusterId, nowMs, null);
+  writeKeyring(directory, { authorities: [authority], own: null });
+  return fingerprintOf(authority.certificate);
+}
+
+export interface KeyringSource {
+  /**
+   * The token with which a manager gets its first certificate. Not called once it has one, because
+   * the token's file may be gone.
+   */
+  readonly token: () => string | undefined;
+  /** Proves that this disk has joined as its server. Undefined after the first start. */
+  readonly joinSecret: () => string | undefined;
+  /** API addresses of the other managers. */
+  readonly addresses: () => readonly string[];
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly stop: Promise<unknown>;
+}
+
+/**
+ * The stored keyring of a manager with TLS, or null if it has a token to get its first certificate
+ * with. Throws ConfigError if it has neither.
+ */
+export function requireKeyring(
+  directory: string,
+  token: KeyringSource['token'],
+): ReturnType<typeof readKeyring> {
+  const kept = readKeyring(directory);
+  if (kept === null && parseToken(token() ?? '')?.authority == null)
+    throw new ConfigError(keysMissing(directory));
+  return kept;
+}
+
+/** A certificate request has at most 16 hosts, and the manager's own addresses take six. */
+const MAX_ALIASES = 10;
+const HOST_NAME = /^[a-z0-9-]+(\.[a-z0-9-]+)*$/i;
+
+/**
+ * Opens the keyring, or returns null without TLS. A manager that cannot sign its own certificate
+ * waits until another manager has signed it.
+ */
+export async function openKeyring(
+  config: ManagerConfig,
+  { token, joinSecret, addresses, clock, random, logger, stop }: KeyringSource,
+): Promise<Keyring | null> {
+  if (config.tls !== true) return null;
+  const { directory, clusterId, serverId, listen, at } = config;
+  // The log, the state and the snapshots contain the authority's private key.
+  chmodSync(directory, 0o700);
+  const kept = requireKeyring(directory, token);
+  const aliases = (config.allowHosts ?? [])
+    .filter((host) => HOST_NAME.test(host))
+    .slice(0, MAX_ALIASES);
+  const hosts = [
+    ...new Set([
+      listen.api.host,
+      listen.peer.host,
+      new URL(at.api).hostname,
+      at.peer.replace(/:\d+$/, ''),
+      'localhost',
+      '127.0.0.1',
+      ...aliases,
+    ]),
+  ]
+    .map((host) => host.replace(/^\[|\]$/g, ''))
+    .filter((host) => host !== '0.0.0.0' && host !== '::');
+  let stopped = false;
+  void stop.then(() => {
+    stopped = true;
+  });
+  const options = {
+    directory,
+    holder: { clusterId, kind: 'manager', name: String(serverId), token: '' },
+    hosts,
+    clock,
+    random,
+    logger,
+  } as const;
+  const ring = new Keyring(
+    {
+      ...options,
+      requestCertificate: async (own, publicKey) => {
+        const given = own.isCertified ? undefined : token();
+        const secret = own.isCertified ? undefined : joinSecret();
+        const call = createHttpCall({
+          clock,
+          trust: own.isCertified ? own.trust : trustOf(given),
+          ...(given === undefined ? {} : { token: given }),
+        });
+        try {
+          for (;;) {
+            let said = 'no other manager is known';
+            let lasting: Problem | null = null;
+            for (const address of addresses()) {
+              const body = {
+                kind: 'manager',
+                name: String(serverId),
+                publicKey,
+                hosts,
+                ...(secret === undefined ? {} : { joinSecret: secret }),
+              } as const;
+              const result = await call.call(
+                address,
+                'certify',
+                { params: {}, query: {}, body },
+                { timeoutMs: ASK_MS },
+              );
+              if (result.kind === 'ok') return result.answer;
+              const refusal = result.kind === 'refused' ? result.problem : result.lasting;
+              if (refusal !== undefined && isLasting(refusal.code)) lasting = refusal;
+              said = `${address}: ${refusal?.detail ?? (result as Unreachable).reason}`;
+            }
+            if (lasting !== null) throw new QuorateError(lasting.code, lasting.detail);
+            if (stopped || own.isCertified) throw new Error(said);
+            logger.log('info', `no manager has signed this manager's certificate yet: ${said}`);
+            await sleep(clock, RETRY_MS);
+          }
+        } finally {
+          await call.close();
+        }
+      },
+    },
+    kept ?? { authorities: [], own: null },
+  );
+  await ring.start();
+  return ring;
+}
+
+const keysMissing = (directory: string): string =>
+  `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Found a cluster with \`quorate init\`, or join one with a ` +
+  'token of the role manager (--token-file). In a network that you trust, give --insecure instead';
+
+export interface KeyringSyncOptions {
+  readonly replica: Replica;
+  readonly call: CallPort;
+  /** Writes a certificate of this manager to the audit log. */
+  readonly record: (serial: string) => Promise<unknown>;
+  readonly clock: Clock;
+  readonly logger: Logger;
+}
+
+/**
+ * Copies the cluster's CAs into the keyring, puts the first CA into the state, and audits
+ * self-issued certificates. The returned function stops it.
+ */
+export function syncAuthorities(
+  ring: Keyring,
+  { replica, call, record, clock, logger }: KeyringSyncOptions,
+): () => void {
+  let timer: Timer | null = null;
+  let closed = false;
+  const sync = async (): Promise<void> => {
+    const authorities = replica.isWitness
+      ? await fetchAuthorities(replica, call)
+      : replica.state.access.authorities;
+    if (closed) return;
+    const [first] = ring.authorities;
+    if (authorities.length > 0) await ring.learnAuthorities(authorities);
+    else if (replica.leadership !== null && first !== undefined && first.key !== '')
+      await replica.propose([{ type: 'putAuthority', authority: first, after: null }], 4096);
+    // This fails during every election, and the next pass tries again.
+    await ring
+      .audit(record)
+      .catch((error: Error) =>
+        logger.log('debug', `a certificate is not in the audit log yet: ${error.message}`),
+      );
+  };
+  const next = (): void => {
+    if (closed) return;
+    timer = clock.after(SYNC_MS, () => {
+      sync()
+        .catch((error: Error) =>
+          logger.log(
+            'warn',
+            `the cluster's certificate authorities could not be taken over, and will be tried again: ${error.message}`,
+          ),
+        )
+        .finally(next);
+    });
+  };
+  next();
+  return () => {
+    closed = true;
+    timer?.cancel();
+  };
+}
+
+/** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
+async function fetchAuthorities(
+  { leader }: Replica,
+  call: CallPort,
+): Promise<Keyring['authorities']> {
+  if (leader === null) return [];
+  const result = await call.call(
+    leader.api,
+    'getAuthority',
+    { params: {}, query: {}, body: null },
+    { timeoutMs: ASK_MS },
+  );
+  return result.kind === 'ok' ? result.answer.certificates.map(withoutKey) : [];
+}

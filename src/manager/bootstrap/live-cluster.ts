@@ -1,0 +1,158 @@
+/** Keeps copies of a cluster away from the live one: decision 0029. */
+import { readdir } from 'node:fs/promises';
+import { createServer } from 'node:net';
+import { join } from 'node:path';
+import type { Configuration } from '../../../raft/entry.js';
+import { majority } from '../../../raft/quorum.js';
+import { callUnverified } from '../../client/fetch-ca.js';
+import { parseEndpoint } from '../../endpoint.js';
+import type { Logger } from '../../logger.js';
+import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
+import { bookOf } from '../members/address-book.js';
+import {
+  ConfigError,
+  type Endpoint,
+  endpointText,
+  isAnyHost,
+  type ManagerSettings,
+} from '../shared/config.js';
+import { ListenError } from '../shared/listen-error.js';
+
+const QUORUM_TIMEOUT_MS = 5000;
+const ADVERTISE_TIMEOUT_MS = 1000;
+const ORIGIN_FILE = 'restored-from';
+
+/** The cluster that was to be replaced still works. */
+export class ClusterRunningError extends Error {
+  override readonly name = 'ClusterRunningError';
+  readonly code = 'clusterRunning';
+}
+
+/**
+ * Returns null if no manager responds there. It is not authenticated, so its response may only be a
+ * reason to do nothing.
+ */
+async function probe(
+  address: string,
+  timeoutMs: number,
+): Promise<{ readonly clusterId: string; readonly hasLeader: boolean } | null> {
+  const result = await callUnverified(address, 'getLeader', { timeoutMs });
+  if (result.kind !== 'ok' || typeof result.answer?.cluster?.id !== 'string') return null;
+  return { clusterId: result.answer.cluster.id, hasLeader: result.answer.leader != null };
+}
+
+/**
+ * Rejects with ClusterRunningError if one of these managers knows a leader, or if enough of them
+ * respond to elect one.
+ */
+export async function requireNoQuorum(
+  clusterId: string,
+  configuration: Configuration,
+): Promise<void> {
+  const { voters } = configuration;
+  const all = await Promise.all(
+    bookOf(configuration).managers.map(async (entry) => ({
+      ...entry,
+      ...(await probe(entry.api, QUORUM_TIMEOUT_MS)),
+    })),
+  );
+  const running = all.filter((manager) => manager.clusterId === clusterId);
+  if (
+    !running.some(({ hasLeader }) => hasLeader) &&
+    running.filter(({ id }) => voters.includes(id)).length < majority(voters.length)
+  )
+    return;
+  throw new ClusterRunningError(
+    `cluster ${clusterId} still has a quorum, and responds at ${running.map(({ name, api }) => `${name} (${api})`).join(', ')}. Nothing was changed. ` +
+      'To replace it, stop its managers first. For a drill, use quorate restore without --take-over',
+  );
+}
+
+/** The cluster from whose backup an independent one was restored. */
+export interface Origin {
+  readonly clusterId: string;
+  readonly restoredClusterId: string;
+  /** The API and peer addresses of its managers. */
+  readonly addresses: readonly string[];
+}
+
+export function writeOrigin(directory: string, origin: Origin | null): void {
+  if (origin === null) removeSecret(directory, ORIGIN_FILE);
+  else writeSecret(directory, ORIGIN_FILE, origin);
+}
+
+/**
+ * Adapts the flags of a live manager to the directory of an independent restore: replaces live
+ * addresses by those it listens on, removes them from `hints`, and moves its backups out of the
+ * live series. Changes nothing for other directories. Rejects with ConfigError if no address is
+ * left to advertise.
+ */
+export async function isolateFromOrigin(
+  settings: ManagerSettings,
+  hints: readonly string[],
+  logger: Logger,
+): Promise<{ readonly settings: ManagerSettings; readonly hints: readonly string[] }> {
+  const origin = readSecret(settings.directory, ORIGIN_FILE) as Origin | null | undefined;
+  if (origin == null) return { settings, hints };
+  const isLive = (address: string): boolean =>
+    origin.addresses.map(withoutScheme).includes(withoutScheme(address));
+  const ownAddress = async (port: 'api' | 'peer', flag: string): Promise<string> => {
+    const [address, listen] = [settings.at[port], settings.listen[port]];
+    if (!isLive(address) || (await listensOn(address, listen))) return address;
+    const reason = `${address} belongs to cluster ${origin.clusterId}, from whose backup this one was restored`;
+    if (isAnyHost(listen))
+      throw new ConfigError(`${reason}: give ${flag} with an address of this manager`);
+    logger.log('warn', `${reason}: this manager advertises ${endpointText(listen)} instead`);
+    return address.replace(withoutScheme(address), endpointText(listen));
+  };
+  let isolated: ManagerSettings = {
+    ...settings,
+    at: {
+      api: await ownAddress('api', '--advertise'),
+      peer: await ownAddress('peer', '--advertise-peer'),
+    },
+  };
+  const { backups } = settings;
+  if (
+    backups !== undefined &&
+    (await readdir(backups.directory).catch(() => [])).some((name) =>
+      name.startsWith(`${origin.clusterId}-`),
+    )
+  ) {
+    const directory = join(backups.directory, origin.restoredClusterId);
+    logger.log(
+      'warn',
+      `${backups.directory} holds the backups of cluster ${origin.clusterId}: this manager writes to ${directory} instead`,
+    );
+    isolated = { ...isolated, backups: { ...backups, directory } };
+  }
+  return { settings: isolated, hints: hints.filter((address) => !isLive(address)) };
+}
+
+/**
+ * Must be called before this manager listens. Rejects with ListenError if it would send its callers
+ * to another manager.
+ */
+export async function requireOwnAddress({ at, listen }: ManagerSettings): Promise<void> {
+  if (await listensOn(at.api, listen.api)) return;
+  const other = await probe(at.api, ADVERTISE_TIMEOUT_MS);
+  if (other === null) return;
+  throw new ListenError(
+    'addressInUse',
+    `this manager would advertise ${at.api}, where another manager of cluster ${other.clusterId} is running: give --advertise with an address of its own`,
+  );
+}
+
+const withoutScheme = (address: string): string => address.replace(/^https?:\/\//, '');
+
+/** Whether `address` is known to lead to a socket that listens on `listen`. */
+async function listensOn(address: string, listen: Endpoint): Promise<boolean> {
+  const endpoint = parseEndpoint(withoutScheme(address));
+  if (endpoint?.port !== listen.port) return false;
+  if (!isAnyHost(listen)) return endpoint.host === listen.host;
+  // Only an address of this machine can be bound.
+  return new Promise((resolve) => {
+    const server = createServer().once('error', () => resolve(false));
+    server.listen(0, endpoint.host, () => server.close(() => resolve(true)));
+  });
+}

@@ -1,0 +1,107 @@
+import type { LogIndex } from '../../../raft/ids.js';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
+import { DEFAULT_OPTIONS } from '../../../raft/raft-types.js';
+import { openLevelStorage } from '../../../storage/level-storage.js';
+import { readIdentity } from '../../../storage/peek.js';
+import { PeerBook } from '../../../storage/peer-book.js';
+import type { Storage } from '../../../storage/storage.js';
+import { newState } from '../../cluster/state/state.js';
+import { eraText } from '../../protocol/timeline.js';
+import type { Random } from '../../random.js';
+import { hasJoined, type ManagerEntry } from '../members/address-book.js';
+import { restoreState } from '../replica/snapshots.js';
+import { ConfigError } from '../shared/config.js';
+import { beginEra, recoverableFrom } from './timeline.js';
+import { requireNoQuorum } from './live-cluster.js';
+
+/**
+ * What a surviving manager's disk holds, for the person who decides whether to recover the cluster
+ * from it.
+ */
+export interface Survivor {
+  readonly clusterId: string;
+  readonly name: string;
+  /** Base URL of its API. */
+  readonly api: string;
+  readonly era: string;
+  /** The last entry in its log. Later ones are lost. */
+  readonly lastIndex: LogIndex;
+  /** Counts in the applied state: unfinished tasks, finished tasks, nodes. */
+  readonly tasks: number;
+  readonly finished: number;
+  readonly nodes: number;
+  /**
+   * The other managers, which must not be started on their old disks: together they could still be
+   * a quorum of the old era.
+   */
+  readonly others: readonly ManagerEntry[];
+}
+
+/** A survivor's data directory, open for `quorate recover`. The caller must close it. */
+export class Recovery {
+  readonly survivor: Survivor;
+  readonly #directory: string;
+  readonly #storage: Storage;
+
+  private constructor(directory: string, storage: Storage, survivor: Survivor) {
+    this.#directory = directory;
+    this.#storage = storage;
+    this.survivor = survivor;
+  }
+
+  /**
+   * Rejects with ClusterRunningError, ConfigError or StorageError (storageLocked while its manager
+   * runs). Changes nothing.
+   */
+  static async open(directory: string): Promise<Recovery> {
+    const identity = await readIdentity(directory);
+    if (identity === null)
+      throw new ConfigError(
+        `${directory} belongs to no cluster: give the data directory of a surviving manager`,
+      );
+    const { clusterId, serverId } = identity;
+    const storage = await openLevelStorage({
+      directory,
+      clusterId,
+      serverId,
+      bootstrap: UNKNOWN_CLUSTER,
+      tailBytesMax: DEFAULT_OPTIONS.tailBytesMax,
+      randomIncarnation: () => 'none',
+    });
+    try {
+      const found = recoverableFrom(storage);
+      if ('unfit' in found)
+        throw new ConfigError(
+          `${directory} ${found.unfit}: recover from another manager if there is one`,
+        );
+      const { configuration, book, self } = found;
+      await requireNoQuorum(clusterId, configuration);
+      const { tasks, nodes, counts } = await restoreState(storage, newState());
+      return new Recovery(directory, storage, {
+        clusterId,
+        name: self.name,
+        api: self.api,
+        era: eraText(book.era),
+        lastIndex: storage.recovered.lastIndex,
+        tasks: tasks.size,
+        finished: counts.succeeded + counts.failed + counts.cancelled,
+        nodes: nodes.size,
+        others: book.managers.filter((entry) => entry !== self && hasJoined(entry)),
+      });
+    } catch (error) {
+      await storage.close();
+      throw error;
+    }
+  }
+
+  /** Begins a new era, in which this manager is the only one. Returns the era. */
+  async begin(random: Random): Promise<string> {
+    const { era, known } = await beginEra(this.#storage, random);
+    new PeerBook(this.#directory).reset(known);
+    return eraText(era);
+  }
+
+  close(): Promise<void> {
+    return this.#storage.close();
+  }
+}

@@ -1,0 +1,181 @@
+import { v4 } from 'uuid';
+import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
+import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
+import { fillDirectory } from '../../../storage/fill.js';
+import { PeerBook } from '../../../storage/peer-book.js';
+import {
+  ACCESS_KEY,
+  decodeNode,
+  NODE_OWNER_RANGE,
+  NODE_RANGE,
+  RECORD_VERSION,
+} from '../../cluster/codec/records.js';
+import type { Authority } from '../../model/access.js';
+import type { Command } from '../../model/command.js';
+import { newestOf, VERSIONS } from '../../model/versions.js';
+import type { WallTime } from '../../model/time.js';
+import { eraText } from '../../protocol/timeline.js';
+import { type Random, uuidBytes, wordOf } from '../../random.js';
+import type { Backup } from '../backup/file.js';
+import { BackupError, type BackupHead } from '../backup/header.js';
+import { unseal } from '../keys/recovery-key.js';
+import { writeKeyring } from '../keys/keyring.js';
+import { bookOf, bookText, type ManagerEntry } from '../members/address-book.js';
+import { firstEntriesOfEra } from './timeline.js';
+import { makeFirstAuthority } from './keyring.js';
+import { requireNoQuorum, writeOrigin } from './live-cluster.js';
+import { emptyDirectory } from './prepare.js';
+
+/**
+ * Server ids to skip: the cluster may have assigned some after the backup, and an id must never be
+ * used again.
+ */
+const ID_STEP = 1000;
+const WHY_LOST = 'the cluster was restored from a backup';
+
+/**
+ * Unseals the certificate authorities in a backup. Returns null if it has none. Throws a
+ * BackupError if the recovery key is wrong.
+ */
+export function authoritiesOf(
+  { authorities }: BackupHead,
+  recoveryKey: string,
+): readonly Authority[] | null {
+  if (authorities === null) return null;
+  const text = unseal(recoveryKey, authorities);
+  if (text === null)
+    throw new BackupError(
+      'recoveryKeyWrong',
+      'this is not the recovery key of the cluster in this backup. Nothing was changed',
+    );
+  return JSON.parse(text) as Authority[];
+}
+
+export interface RestoreOptions {
+  /** Must be empty or missing. */
+  readonly directory: string;
+  /** The name of the restored cluster's only manager. */
+  readonly name: string;
+  /**
+   * Continues the cluster of the backup, with its id, tokens and nodes. If `authorities` is null,
+   * it gets a new CA. By default the result is an independent cluster with a new id, a new CA, and
+   * no tokens or nodes.
+   */
+  readonly takeOver?: { readonly authorities: readonly Authority[] | null };
+  readonly random: Random;
+  /** Milliseconds since 1970. */
+  readonly wallMs: WallTime;
+}
+
+/**
+ * Restores the cluster of a backup into an empty directory: a new era with one manager, paused.
+ * Attempts that ran at the time of the backup are lost, and their tasks are pending again. Rejects
+ * with ClusterRunningError, ConfigError, StorageError or BackupError, leaving the directory empty.
+ */
+export async function restore(
+  backup: Backup,
+  { directory: given, name, takeOver, random, wallMs }: RestoreOptions,
+): Promise<{ directory: string; clusterId: string; era: string }> {
+  const {
+    clusterId: originId,
+    meta,
+    tls,
+    version,
+    recordVersion,
+    clusterVersion = 1,
+  } = backup.head;
+  if (recordVersion !== RECORD_VERSION || clusterVersion > newestOf(VERSIONS))
+    throw new BackupError(
+      'backupFormat',
+      `this version cannot read the backup's records: restore it with Quorate ${version}, which made it. Nothing was changed`,
+    );
+  const isIndependent = takeOver === undefined;
+  if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
+  const clusterId = isIndependent ? wordOf(random, 20) : originId;
+  const authorities = takeOver?.authorities ?? null;
+  const directory = await emptyDirectory(given);
+  const before = bookOf(meta.configuration);
+  const self = serverId(before.nextId + ID_STEP);
+  // The old cluster may have begun more eras since, and others may have restored this backup too.
+  // The time makes the latest restore the newest era.
+  const era = {
+    number: Math.max(before.era.number + 1, Math.floor(wallMs / 1000)),
+    word: wordOf(random, 8),
+  };
+  const book = bookText({
+    era,
+    nextId: serverId(self + 1),
+    votersWanted: 0,
+    managers: [entryOf(self, name, tls, random)],
+  });
+  const newTerm = term(meta.term + 1);
+
+  const first: Command[] = [{ type: 'pause', handler: null }];
+  let signed: string | null = null;
+  for (const authority of authorities ?? []) {
+    first.push({ type: 'putAuthority', authority, after: signed });
+    signed = authority.certificate;
+  }
+  /** Also collects the commands for each node. */
+  const filter = (key: string, value: Uint8Array): boolean => {
+    if (key === ACCESS_KEY || (key >= NODE_OWNER_RANGE.gte && key < NODE_OWNER_RANGE.lt))
+      return !isIndependent;
+    if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
+    const { id, session, state } = decodeNode(value);
+    // Its attempts belong to the old era. A worker that comes back registers again.
+    if (state !== 'lost') first.push({ type: 'loseNode', nodeId: id, session, reason: WHY_LOST });
+    if (isIndependent) first.push({ type: 'removeNode', nodeId: id });
+    return true;
+  };
+
+  const addresses = before.managers.flatMap(({ api, peer }) => [api, peer]);
+  writeOrigin(
+    directory,
+    isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
+  );
+  if (authorities === null) makeFirstAuthority(random, directory, clusterId, wallMs);
+  else writeKeyring(directory, { authorities, own: null });
+  const entries = () => firstEntriesOfEra({ after: meta.index, term: newTerm, self, book }, first);
+  new PeerBook(directory).saveBook({ index: plus(meta.index, 1), text: book });
+  await fillDirectory(
+    {
+      directory,
+      clusterId,
+      serverId: self,
+      bootstrap: UNKNOWN_CLUSTER,
+      randomIncarnation: () => v4({ random: uuidBytes(random) }),
+    },
+    {
+      meta,
+      source: { clusterId: originId, filter },
+      chunks: backup.chunks(),
+      order: () => ({
+        seq: 1 as WriteSeq,
+        hardState: { term: newTerm, vote: self, commit: meta.index },
+        truncateFrom: null,
+        snapshot: meta,
+        entries: entries(),
+      }),
+    },
+  );
+  return { directory, clusterId, era: eraText(era) };
+}
+
+/**
+ * The addresses are placeholders at which no live manager listens: the manager reports its own at
+ * its first start.
+ */
+function entryOf(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
+  const api = `${tls ? 'https' : 'http'}://127.0.0.1:1`;
+  return {
+    id,
+    name,
+    peer: '127.0.0.1:2',
+    api,
+    labels: {},
+    witness: false,
+    votes: true,
+    key: wordOf(random, 24),
+    replaces: 0,
+  };
+}

@@ -1,0 +1,44 @@
+import type { Schedule } from '../../model/schedule.js';
+import { nextDue } from './trigger.js';
+
+export const HOUR_MS = 3_600_000;
+
+/**
+ * The number of runs of a schedule in each hour from `fromMs` on, which must be the begin of an
+ * hour. Throws TimetableError. PERF: a cron pattern runs equally often in each hour in which it
+ * runs at all, so only the first is counted. The hour of a clock change may be wrong by that.
+ */
+export function duesByHour(
+  { timetable, dueAtMs }: Pick<Schedule, 'timetable' | 'dueAtMs'>,
+  fromMs: number,
+  hours: number,
+): number[] {
+  const counts = Array.from({ length: hours }, () => 0);
+  const untilMs = fromMs + hours * HOUR_MS;
+  const first =
+    dueAtMs === null ? null : dueAtMs >= fromMs ? dueAtMs : nextDue(timetable, fromMs - 1, dueAtMs);
+  let anHour: number | null = null;
+  for (let next = first; next !== null && next < untilMs; ) {
+    const hour = Math.floor((next - fromMs) / HOUR_MS);
+    const beginMs = fromMs + hour * HOUR_MS;
+    const endMs = beginMs + HOUR_MS;
+    if (timetable.type === 'every') {
+      counts[hour] = Math.ceil((endMs - next) / timetable.everyMs);
+      next += (counts[hour] as number) * timetable.everyMs;
+      continue;
+    }
+    if (anHour === null || hour === 0) {
+      let runs = 0;
+      for (
+        let each: number | null = next;
+        each !== null && each < endMs;
+        each = nextDue(timetable, each, each)
+      )
+        runs++;
+      counts[hour] = runs;
+      if (hour > 0) anHour = runs;
+    } else counts[hour] = anHour;
+    next = nextDue(timetable, endMs - 1, next);
+  }
+  return counts;
+}

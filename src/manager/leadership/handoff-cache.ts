@@ -1,0 +1,36 @@
+import type { Session } from '../../model/ids.js';
+import type { ClusterTime, MonotonicTime } from '../../model/time.js';
+import type { Briefing } from '../peers/transport.js';
+
+const NONE: ReadonlySet<Session> = new Set();
+
+/**
+ * The last leader's briefing, which may be this manager's own, for when this manager leads next.
+ * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
+ */
+export class Inheritance {
+  private last: Briefing | null = null;
+  private receivedMs: MonotonicTime = 0;
+
+  /** A briefing of an older term than the last one is ignored. */
+  receive(briefing: Briefing, nowMs: MonotonicTime): void {
+    if (this.last !== null && briefing.term < this.last.term) return;
+    this.last = briefing;
+    this.receivedMs = nowMs;
+  }
+
+  /**
+   * The cluster's time now, in milliseconds since 1970; null if this manager has got no briefing
+   * since it started.
+   */
+  clusterMs(nowMs: MonotonicTime): ClusterTime | null {
+    return this.last === null ? null : this.last.atMs + (nowMs - this.receivedMs);
+  }
+
+  /** The sessions that were silent in the last briefing; none if it is older than `withinMs`. */
+  silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
+    return this.last === null || nowMs - this.receivedMs > withinMs
+      ? NONE
+      : new Set(this.last.silent);
+  }
+}

@@ -1,0 +1,76 @@
+import type { Configuration } from '../../../raft/entry.js';
+import { type ServerId, serverId } from '../../../raft/ids.js';
+import type { Era } from '../../protocol/timeline.js';
+
+/**
+ * The address book of the managers. It is part of the Raft configuration, so it changes through the
+ * log, and every manager (witnesses too) and every snapshot has it
+ * (docs/decisions/0011-manager-identity.md).
+ */
+export interface AddressBook {
+  readonly era: Era;
+  /**
+   * The next server id to assign. Ids are never reused: a server with a smaller id that is not in
+   * `managers` was removed for good.
+   */
+  readonly nextId: ServerId;
+  /** Writes are refused until this many managers vote. 0 once the cluster is founded. */
+  readonly votersWanted: number;
+  /** In order of their ids. */
+  readonly managers: readonly ManagerEntry[];
+}
+
+/** One life of one manager's disk. */
+export interface ManagerEntry {
+  readonly id: ServerId;
+  readonly name: string;
+  /** host:port of its peer port. */
+  readonly peer: string;
+  /** Base URL of its API, such as http://10.0.0.1:7101 */
+  readonly api: string;
+  readonly labels: { readonly [label: string]: string };
+  /** A witness votes and acknowledges, but holds no tasks. */
+  readonly witness: boolean;
+  /** False if an operator wants it to stay a learner. */
+  readonly votes: boolean;
+  /**
+   * A random key of its disk, which identifies repeated requests to join. Empty if the manager is
+   * expected, but has not joined yet.
+   */
+  readonly key: string;
+  /** The server whose name and vote it takes over, until that server is removed; else 0. */
+  readonly replaces: ServerId | 0;
+}
+
+export const NO_ERA: Era = { number: 0, word: '' };
+export const EMPTY_BOOK: AddressBook = {
+  era: NO_ERA,
+  nextId: serverId(1),
+  votersWanted: 0,
+  managers: [],
+};
+
+let latest: { readonly text: string; readonly book: AddressBook } = { text: '', book: EMPTY_BOOK };
+
+/** PERF: caches the last book, because most calls have the same text. */
+export function bookOf({ book: text }: Pick<Configuration, 'book'>): AddressBook {
+  if (latest.text !== text)
+    latest = { text, book: text === '' ? EMPTY_BOOK : (JSON.parse(text) as AddressBook) };
+  return latest.book;
+}
+
+export const bookText = (book: AddressBook): string =>
+  JSON.stringify({ ...book, managers: [...book.managers].sort((a, b) => a.id - b.id) });
+
+export const hasJoined = ({ key }: ManagerEntry): boolean => key !== '';
+
+export const entryOf = ({ managers }: AddressBook, id: ServerId | 0): ManagerEntry | null =>
+  managers.find((entry) => entry.id === id) ?? null;
+
+/** The newest entry with this name: while a disk is being replaced, two entries have it. */
+export const entryNamed = ({ managers }: AddressBook, name: string): ManagerEntry | null =>
+  managers.findLast((entry) => entry.name === name) ?? null;
+
+/** Whether this server was once in the cluster and is not any more. */
+export const wasRemoved = (book: AddressBook, id: ServerId): boolean =>
+  id < book.nextId && entryOf(book, id) === null;

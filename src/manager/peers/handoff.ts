@@ -1,0 +1,44 @@
+import type { Term } from '../../../raft/ids.js';
+import type { Session } from '../../model/ids.js';
+import type { DiskRoom } from '../shared/disk-space.js';
+import { decodeJson, encodeJson } from './handshake.js';
+import type { Briefing, MachineStatus } from './transport.js';
+
+export const encodeBriefing = (briefing: Briefing): Uint8Array => encodeJson(briefing);
+export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encodeJson(status);
+
+const isCount = (value: unknown): value is number =>
+  Number.isSafeInteger(value) && (value as number) >= 0;
+
+/** Returns null if the bytes are invalid. */
+export function decodeBriefing(payload: Uint8Array): Briefing | null {
+  const raw = decodeJson(payload);
+  if (
+    raw === null ||
+    !isCount(raw.term) ||
+    !isCount(raw.atMs) ||
+    !Array.isArray(raw.silent) ||
+    !raw.silent.every(isCount)
+  )
+    return null;
+  return { term: raw.term as Term, atMs: raw.atMs, silent: raw.silent as Session[] };
+}
+
+/** Returns null if the bytes are invalid. */
+export function decodeMachineStatus(payload: Uint8Array): MachineStatus | null {
+  const raw = decodeJson(payload);
+  if (raw === null || !isCount(raw.wallMs) || !isCount(raw.readyIndex)) return null;
+  const disk = raw.disk as Partial<DiskRoom> | null;
+  const heap = isCount(raw.heapCapacityBytes) ? { heapCapacityBytes: raw.heapCapacityBytes } : null;
+  if (disk === null) return { wallMs: raw.wallMs, readyIndex: raw.readyIndex, disk, ...heap };
+  if (typeof disk !== 'object' || !isCount(disk.freeBytes) || !isCount(disk.sizeBytes)) return null;
+  const { backlogBytes, compactionBytes } = disk;
+  const needed =
+    isCount(backlogBytes) && isCount(compactionBytes) ? { backlogBytes, compactionBytes } : null;
+  return {
+    wallMs: raw.wallMs,
+    readyIndex: raw.readyIndex,
+    disk: { freeBytes: disk.freeBytes, sizeBytes: disk.sizeBytes, ...needed },
+    ...heap,
+  };
+}

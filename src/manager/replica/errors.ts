@@ -1,0 +1,34 @@
+import { QuorateError } from '../../protocol/errors.js';
+import type { ManagerEntry } from '../members/address-book.js';
+
+/** Errors of requests that had no effect. */
+
+export function noLeaderError(leader: ManagerEntry | null): QuorateError {
+  const where =
+    leader === null
+      ? 'no leader is known yet, and an election takes about a second'
+      : `the leader is ${leader.name} at ${leader.api}`;
+  return new QuorateError(
+    'noLeader',
+    `this manager does not lead: ${where}. The request had no effect: send it again`,
+    200,
+  );
+}
+
+/** While the cluster is being founded, tasks would be on one or two disks only. */
+export const foundingError = (votersWanted: number): QuorateError =>
+  new QuorateError(
+    'notFounded',
+    `the cluster is being founded, and accepts no work until ${votersWanted} managers vote. The request had no effect: send it again`,
+    500,
+  );
+
+export const stoppingError = (): QuorateError =>
+  new QuorateError('shuttingDown', 'this manager is shutting down: ask another one');
+
+export const nearlyFullError = (): QuorateError =>
+  new QuorateError(
+    'storageNearlyFull',
+    'the disks of most managers are nearly full, so the cluster accepts no tasks. The request had no effect. Free space with quorate forget --older 2d (cancel a backlog first, and use --older 0), or give the managers larger disks',
+    10_000,
+  );

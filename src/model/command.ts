@@ -1,0 +1,251 @@
+import type { Authority, Login, Token, WorkerCredential } from './access.js';
+import type { Epoch, NodeId, Revision, ScheduleId, Session, TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
+import type { AttemptResult, NodeOffer, Progress, TaskSpec, TaskState } from './model.js';
+import type { ScheduledRun, ScheduleSpec } from './schedule.js';
+import type { ClusterVersion } from './versions.js';
+import type { ClusterSettings } from './settings.js';
+
+/**
+ * A change of the cluster in the log. One log entry has a Block of commands. `apply` checks each
+ * command against the current state: one that does not fit any more gets an outcome, never an
+ * error.
+ *
+ * `by` is the caller, for the record of changes (event.ts), or absent if the managers decided
+ * it. A submit has the caller in its task, and a report comes from the worker of its node.
+ *
+ * `handlersOnly` marks a caller that may not change programs, containers or their schedules.
+ */
+export type Command = Order & { readonly by?: string; readonly handlersOnly?: true };
+
+type Order =
+  | { readonly type: 'submit'; readonly task: TaskSpec }
+  | { readonly type: 'cancel'; readonly taskId: TaskId; readonly reason: string }
+  /** Retries a task that failed or was cancelled, or ends the backoff of a pending one. */
+  | { readonly type: 'retry'; readonly taskId: TaskId }
+  /** Stops or allows new starts of this handler; null means all tasks. Running tasks continue. */
+  | { readonly type: 'pause' | 'resume'; readonly handler: string | null }
+  | (Readonly<NodeOffer> & {
+      readonly type: 'registerNode';
+      readonly nodeId: NodeId;
+      readonly incarnation: string;
+      readonly held: readonly HeldAttempt[];
+      /**
+       * The session of this worker's last registration; absent when it starts. With it, the worker
+       * does not take the node from a newer one.
+       */
+      readonly session?: Session;
+      /** Must own the node. Absent if the caller may act for any node. */
+      readonly credential?: WorkerCredential;
+    })
+  | {
+      readonly type: 'report';
+      readonly nodeId: NodeId;
+      readonly session: Session;
+      readonly items: readonly ReportItem[];
+    }
+  /** Assigns tasks to nodes. Each pair may fail on its own. */
+  | {
+      readonly type: 'assign';
+      readonly pairs: readonly { readonly taskId: TaskId; readonly nodeId: NodeId }[];
+    }
+  | { readonly type: 'setDraining'; readonly nodeId: NodeId; readonly draining: boolean }
+  | {
+      readonly type: 'loseNode';
+      readonly nodeId: NodeId;
+      readonly session: Session;
+      readonly reason: string;
+    }
+  /**
+   * With a session, only if the node is still lost under it. Without one, also frees its name and
+   * revokes its certificates.
+   */
+  | { readonly type: 'removeNode'; readonly nodeId: NodeId; readonly session?: Session }
+  | { readonly type: 'timeoutAttempt'; readonly taskId: TaskId; readonly epoch: Epoch }
+  /** Forgets tasks that finished up to this finishedSeq. */
+  | { readonly type: 'forget'; readonly upTo: number }
+  /** `dueAtMs` is the first due time, or null if the schedule already has this timetable. */
+  | {
+      readonly type: 'putSchedule';
+      readonly schedule: ScheduleSpec;
+      readonly dueAtMs: number | null;
+    }
+  /** With a revision, only if the schedule has not changed since. */
+  | { readonly type: 'removeSchedule'; readonly id: ScheduleId; readonly revision?: Revision }
+  | { readonly type: 'pauseSchedule'; readonly id: ScheduleId }
+  /** The due time was computed from the schedule at this revision. */
+  | {
+      readonly type: 'resumeSchedule';
+      readonly id: ScheduleId;
+      readonly revision: Revision;
+      readonly dueAtMs: number | null;
+    }
+  /**
+   * Submits the tasks of a due schedule. The leader computes `nextMs`, the next due time, because
+   * managers may differ in their time zone data.
+   */
+  | {
+      readonly type: 'runSchedule';
+      readonly id: ScheduleId;
+      readonly revision: Revision;
+      readonly runs: readonly ScheduledRun[];
+      readonly leftOut: number;
+      readonly nextMs: number | null;
+    }
+  | { readonly type: 'putToken'; readonly token: Token }
+  | { readonly type: 'removeToken'; readonly id: string }
+  | { readonly type: 'login'; readonly tokenId: string; readonly login: Login }
+  | { readonly type: 'logout'; readonly tokenId: string; readonly hash: string }
+  /**
+   * `id` is KIND/NAME/SERIAL. `renewsKey` is the key with which the worker asked, or null if it
+   * asked with a token.
+   */
+  | {
+      readonly type: 'issueCertificate';
+      readonly id: string;
+      readonly worker?: WorkerCredential & {
+        readonly nodeId: NodeId;
+        readonly renewsKey: string | null;
+      };
+    }
+  /**
+   * Adds an authority, which signs from now on. `after` is the certificate of the current one, or
+   * null for the first.
+   */
+  | { readonly type: 'putAuthority'; readonly authority: Authority; readonly after: string | null }
+  /** Removes all authorities but the newest. */
+  | { readonly type: 'dropAuthorities' }
+  /** Sets the public key with which backups encrypt the authorities. */
+  | { readonly type: 'setRecoveryKey'; readonly publicKey: string }
+  /** Records a change of something that is not in this state, such as a manager. */
+  | { readonly type: 'note'; readonly verb: string; readonly kind: string; readonly id: string }
+  /**
+   * The cluster continues from an older state: epochs and sessions used since then must not be used
+   * again.
+   */
+  | { readonly type: 'beginEra' }
+  /** Corrects the date (dates.ts). */
+  | { readonly type: 'setClock'; readonly offMs: number; readonly aheadMs: number }
+  /**
+   * Plans a newer version of the cluster, which all managers support, or with null cancels the
+   * plan.
+   */
+  | { readonly type: 'planVersion'; readonly next: ClusterVersion['next'] }
+  /** Makes a version take effect. A build that does not support it stops here. */
+  | { readonly type: 'setVersion'; readonly number: number; readonly release: string }
+  | { readonly type: 'updateSettings'; readonly settings: Partial<ClusterSettings> }
+  /** Advances the cluster's time, so that backoffs and deadlines end. */
+  | { readonly type: 'tick' };
+
+/** The option that sets the deadline. */
+export type Deadline = 'startBefore' | 'endBefore';
+
+/** An attempt that a worker holds. */
+export interface HeldAttempt {
+  readonly taskId: TaskId;
+  readonly epoch: Epoch;
+}
+
+/** A worker's report on one attempt. */
+export type ReportItem =
+  | {
+      readonly taskId: TaskId;
+      readonly epoch: Epoch;
+      readonly state: 'running';
+      readonly progress: Progress | null;
+    }
+  | {
+      readonly taskId: TaskId;
+      readonly epoch: Epoch;
+      readonly state: 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned';
+      readonly result: AttemptResult;
+    };
+
+/**
+ * superseded: the attempt no longer counts, and the worker must stop it. unknown: the node never
+ * had this attempt.
+ */
+export type ReportVerdict = 'accepted' | 'superseded' | 'unknown';
+
+/** The answer to a command. Outcomes with a revision mean success. */
+export type Outcome =
+  | {
+      readonly code: 'submitted';
+      readonly taskId: TaskId;
+      readonly state: TaskState;
+      readonly revision: Revision;
+    }
+  /**
+   * The task exists already. If `taskId` is another id, that task has the unique key, and this
+   * submit was ignored.
+   */
+  | {
+      readonly code: 'existing';
+      readonly taskId: TaskId;
+      readonly state: TaskState;
+      readonly revision: Revision;
+    }
+  | { readonly code: 'taskConflict'; readonly taskId: TaskId }
+  /** Task `holder` has the unique key. */
+  | {
+      readonly code: 'uniqueTaken';
+      readonly taskId: TaskId;
+      readonly key: string;
+      readonly holder: TaskId;
+    }
+  /** The task could not begin or end in time. */
+  | { readonly code: 'deadlinePassed'; readonly taskId: TaskId; readonly deadline: Deadline }
+  | {
+      readonly code: 'registered';
+      readonly session: Session;
+      readonly keep: readonly HeldAttempt[];
+      readonly revision: Revision;
+    }
+  | {
+      readonly code: 'reported';
+      readonly verdicts: readonly ReportVerdict[];
+      readonly revision: Revision;
+    }
+  | { readonly code: 'sessionSuperseded'; readonly nodeId: NodeId }
+  /** The epoch of each pair, or 0 if the task could not be assigned. */
+  | { readonly code: 'assigned'; readonly epochs: readonly Epoch[] }
+  | { readonly code: 'ok'; readonly revision: Revision }
+  | { readonly code: 'taskNotFound'; readonly taskId: TaskId }
+  | { readonly code: 'taskFinished'; readonly taskId: TaskId; readonly state: TaskState }
+  | { readonly code: 'tooManyPauses' }
+  /**
+   * The command is marked `handlersOnly`, and this task or schedule runs a program or a container.
+   */
+  | { readonly code: 'permissionDenied'; readonly kind: 'task' | 'schedule'; readonly id: string }
+  /** The state would exceed its limit (state/usage.ts). */
+  | {
+      readonly code: 'stateFull';
+      readonly of: 'tasks' | 'nodes';
+      readonly usedBytes: number;
+      readonly neededBytes: number;
+      readonly limitBytes: number;
+    }
+  | { readonly code: 'nodeNotFound'; readonly nodeId: NodeId }
+  | { readonly code: 'nodeOwned'; readonly nodeId: NodeId; readonly reason: 'otherToken' | 'inUse' }
+  | { readonly code: 'credentialRevoked'; readonly nodeId: NodeId }
+  | { readonly code: 'scheduleNotFound'; readonly id: ScheduleId }
+  | {
+      readonly code: 'scheduleRun';
+      readonly submitted: readonly TaskSpec[];
+      readonly revision: Revision;
+    }
+  | { readonly code: 'tokenNotFound'; readonly id: string }
+  /** No other admin token would be left that is valid for a day. */
+  | { readonly code: 'lastAdmin'; readonly name: string }
+  | { readonly code: 'tokenNameTaken'; readonly name: string }
+  | { readonly code: 'tooManyTokens' }
+  | { readonly code: 'stale'; readonly reason: string };
+
+/**
+ * The data of one log entry. `atMs` comes from the proposer's clock and never decreases in the log.
+ * `apply` knows no other time.
+ */
+export interface Block {
+  readonly atMs: ClusterTime;
+  readonly commands: readonly Command[];
+}

@@ -1,0 +1,405 @@
+import type { Epoch, NodeId, Revision, Session, TaskId } from './ids.js';
+import type { ClusterTime } from './time.js';
+
+export type Json =
+  | null
+  | boolean
+  | number
+  | string
+  | readonly Json[]
+  | { readonly [key: string]: Json };
+
+/** The deepest nesting of a task's input or result. */
+export const JSON_DEPTH_MAX = 64;
+
+/** cpu in millicores (1000 = one core), memory in MiB, slots in whole tasks. */
+export interface Resources {
+  readonly cpuMillis: number;
+  readonly memoryMiB: number;
+  readonly slots: number;
+}
+
+/**
+ * What a task runs, as clients and workers see it: a program (without a shell), a container, or a
+ * function that the worker has under this name.
+ */
+export type Run =
+  | ExecRun
+  | ContainerRun
+  | { readonly type: 'handler'; readonly name: string; readonly input: Json };
+/**
+ * What a task runs, as the cluster stores it. The input stays JSON text, because no manager reads
+ * it.
+ */
+export type StoredRun =
+  | ExecRun
+  | ContainerRun
+  | { readonly type: 'handler'; readonly name: string; readonly inputText: string };
+/**
+ * Defaults for programs. A stored run omits values that equal the default, so a released default
+ * must never change.
+ */
+export const PROGRAM_OPTIONS = {
+  /** The signal that asks its processes to end. */
+  stopSignal: 'SIGTERM',
+  /** Sends stderr to stdout's pipe, which keeps the exact order. */
+  mergeOutput: false,
+  /** How many milliseconds processes that the program started may run after its own end. */
+  finishMs: 5000,
+};
+export type ProgramOptions = Readonly<typeof PROGRAM_OPTIONS>;
+export type ExecRun = Partial<ProgramOptions> & {
+  readonly type: 'exec';
+  readonly argv: readonly string[];
+  readonly env: { readonly [name: string]: string };
+  readonly cwd: string | null;
+};
+
+/** A file or folder of the worker's machine, as a container sees it. Both paths are absolute. */
+export interface Mount {
+  readonly source: string;
+  readonly target: string;
+  readonly readOnly: boolean;
+}
+/**
+ * Defaults for containers. A stored run omits values that equal the default, so a released default
+ * must never change.
+ */
+export const CONTAINER_OPTIONS = {
+  /** Replaces the image's command, but not its entry point, unless it is empty. */
+  command: [] as readonly string[],
+  env: {} as { readonly [name: string]: string },
+  /** Here and below, null leaves it to the image. */
+  cwd: null as string | null,
+  mounts: [] as readonly Mount[],
+  /** `user`, `uid`, `user:group` or `uid:gid`. */
+  user: null as string | null,
+  /** `none`, `host`, or a network of the engine; null for the engine's default. */
+  network: null as string | null,
+  /** When the image is pulled. missing: if the engine does not have it. */
+  pull: 'missing' as 'missing' | 'always' | 'never',
+  /** The signal that asks it to end. */
+  stopSignal: null as string | null,
+};
+export type ContainerOptions = Readonly<typeof CONTAINER_OPTIONS>;
+export type ContainerRun = Partial<ContainerOptions> & {
+  readonly type: 'container';
+  readonly image: string;
+};
+
+/** `values` is for `in` and `notIn`. A missing label is in no set. */
+export interface Constraint {
+  readonly label: string;
+  readonly operator: 'in' | 'notIn' | 'exists' | 'notExists';
+  readonly values: readonly string[];
+}
+
+/*
+ * The fields of a task, an attempt and a node, with their defaults. Types, equality, the log,
+ * records on disk and views follow from these tables; src/cluster/README.md says how to add a
+ * field. Records omit values that equal the default, so a released default must never change.
+ * PERF: a new task is a copy of BLANK_TASK with other values. Adding a field to a copy, as in
+ * `{ ...NEW_TASK, spec }`, takes V8 three microseconds.
+ */
+
+/** At most one alive task in the cluster may have this key, whatever it runs. */
+export interface Unique {
+  readonly key: string;
+  /**
+   * The key stays taken until the task ends, and for at least this many milliseconds after the
+   * submit.
+   */
+  readonly for: number;
+  /**
+   * What happens to a submit while the key is taken. reject: it is refused. ignore:
+   * the answer names the task that has the key. replace: that task is cancelled.
+   */
+  readonly onConflict: 'reject' | 'ignore' | 'replace';
+}
+
+/** How many devices of each kind: `{ gpu: 2 }`. */
+export type DeviceCounts = { readonly [kind: string]: number };
+/** Shared by all tasks without devices, so that it can be compared by identity (commands/spec.ts). */
+export const NO_DEVICES: DeviceCounts = Object.freeze({});
+/** Shared by all tasks without secrets, so that it can be compared by identity. */
+export const NO_SECRETS: readonly string[] = Object.freeze([]);
+
+/** Options that the worker needs too, so they are part of each assignment. */
+export const RUN_OPTIONS = {
+  /** The most milliseconds that one attempt may run; 0 for no limit. */
+  timeoutMs: 0,
+  /** Milliseconds between SIGTERM (or abort) and SIGKILL. */
+  graceMs: 5000,
+  /** 1 .. 1000 attempts in all. */
+  attemptsMax: 3,
+  /**
+   * How many milliseconds the node keeps the whole output after an attempt has ended. With 0 only
+   * the last 64 KiB stay, in the result.
+   */
+  keepLog: 0,
+};
+
+/** Options that decide which nodes can run a task. Tasks that agree in them share a queue. */
+export const PLACEMENT_OPTIONS = {
+  resources: { cpuMillis: 0, memoryMiB: 0, slots: 1 } as Resources,
+  /** All must hold. */
+  constraints: [] as readonly Constraint[],
+  /**
+   * Devices of the node that only this task may use. The worker picks them (docs/decisions/0023).
+   */
+  devices: NO_DEVICES,
+  /**
+   * Names of secrets that the worker gives to the task, sorted and unique. Managers never see the
+   * values.
+   */
+  secrets: NO_SECRETS,
+};
+export type PlacementOptions = Readonly<typeof PLACEMENT_OPTIONS>;
+
+/** Options that are points in time; 0 means none. The API takes and shows them as dates. */
+export const TIME_OPTIONS = {
+  /** The task does not start before this time. */
+  notBefore: 0 as ClusterTime,
+  /** The task fails if it has not begun by this time. Later attempts may begin after it. */
+  startBefore: 0 as ClusterTime,
+  /** The task fails, and is stopped, if it has not ended by this time. */
+  endBefore: 0 as ClusterTime,
+};
+export type TimeOption = keyof typeof TIME_OPTIONS;
+export const TIME_OPTION_NAMES = Object.keys(TIME_OPTIONS) as readonly TimeOption[];
+export const omitTimeOptions = <Options extends object>(options: Options) =>
+  Object.fromEntries(Object.entries(options).filter(([name]) => !(name in TIME_OPTIONS))) as Omit<
+    Options,
+    TimeOption
+  >;
+
+/** Options of a task. They never change after the submit. */
+export const TASK_OPTIONS = {
+  /** -1000 .. 1000, higher first. Equal priorities run in order of submission. */
+  priority: 0,
+  ...PLACEMENT_OPTIONS,
+  /**
+   * The delay before attempt n + 1 is backoffMs x 2^(n-1), limited to backoffMaxMs but never less
+   * than backoffMs.
+   */
+  backoffMs: 1000,
+  backoffMaxMs: 60_000,
+  /** A program that ends with one of these codes is not retried. */
+  finalExitCodes: [] as readonly number[],
+  /** 0 .. 1, the random part of each delay. 0.5 gives between half of the delay and all of it. */
+  backoffJitter: 0,
+  ...TIME_OPTIONS,
+  /** The task does not start for this many milliseconds after the submit. */
+  delay: 0,
+  unique: null as Unique | null,
+  /** For people: lists can be filtered by them. */
+  labels: {} as { readonly [label: string]: string },
+  /** The name of the caller's token, set by the manager. Empty in a cluster without tokens. */
+  submittedBy: '',
+  ...RUN_OPTIONS,
+};
+export type RunOptions = Readonly<typeof RUN_OPTIONS>;
+export type TaskOptions = Readonly<typeof TASK_OPTIONS>;
+
+/** A submit with all defaults filled in. */
+export interface TaskSpec extends TaskOptions {
+  readonly id: TaskId;
+  readonly run: StoredRun;
+}
+export const BLANK_SPEC: TaskSpec = {
+  id: '' as TaskId,
+  run: { type: 'handler', name: '', inputText: 'null' },
+  ...TASK_OPTIONS,
+};
+
+export type TaskState = 'pending' | 'assigned' | 'running' | 'succeeded' | 'failed' | 'cancelled';
+export const FINISHED: ReadonlySet<TaskState> = new Set(['succeeded', 'failed', 'cancelled']);
+
+/**
+ * How an attempt ended. lost: its node was lost or removed, or came back without it. returned: its
+ * worker was shut down and returned it.
+ */
+export type AttemptEnd = 'succeeded' | 'failed' | 'timedOut' | 'cancelled' | 'returned' | 'lost';
+
+/** An error as programs see it. */
+export interface Thrown {
+  readonly name: string;
+  readonly message: string;
+  readonly code: string | number | null;
+}
+
+/** The fields of a result, with the values that a report omits. */
+export const NO_RESULT = {
+  exitCode: null as number | null,
+  signal: null as string | null,
+  /** The last 64 KiB of stdout and stderr together, as UTF-8 with replacement. */
+  output: '',
+  outputTruncated: false,
+  /** How many bytes were written before those of `output`, and were dropped. */
+  outputFrom: 0,
+  /**
+   * Lengths of the alternating parts of the output, in bytes: stdout, stderr, stdout ... Empty if
+   * all of it is stdout.
+   */
+  outputTurns: [] as readonly number[],
+  /** The exact bytes of the output in base64, if they are not UTF-8. */
+  outputBase64: null as string | null,
+  /** What a handler returned. */
+  value: null as Json,
+  /**
+   * What went wrong, for people, with the stack if there is one. Always set if the task failed or
+   * was cancelled.
+   */
+  error: null as string | null,
+  /** The error that a handler threw, followed by its chain of causes. */
+  thrown: [] as readonly Thrown[],
+  /** The task must not be retried, because it would fail again. */
+  final: false,
+};
+export type AttemptResult = Readonly<typeof NO_RESULT>;
+
+/** The fields of an attempt that are points in time. */
+export const ATTEMPT_TIMES = {
+  assignedAtMs: 0 as ClusterTime,
+  startedAtMs: null as ClusterTime | null,
+  endedAtMs: null as ClusterTime | null,
+};
+
+/**
+ * One attempt of a task. `attempt` is its number; an attempt after a `returned` one has the same
+ * number. Times are the cluster's.
+ */
+export const NEW_ATTEMPT = {
+  attempt: 1,
+  epoch: 0 as Epoch,
+  nodeId: '' as NodeId,
+  ...ATTEMPT_TIMES,
+  end: null as AttemptEnd | null,
+  reason: null as string | null,
+};
+
+export type Attempt = typeof NEW_ATTEMPT;
+
+export interface Progress {
+  readonly fraction: number | null;
+  readonly message: string | null;
+}
+
+/** Shared by all tasks without attempts. Must not be modified. */
+export const NO_ATTEMPTS: Attempt[] = [];
+
+/** The changing fields of a task that are points in time. */
+export const TASK_TIMES = {
+  /** When the backoff of a pending task ends; 0 if it is in none. */
+  backoffUntilMs: 0 as ClusterTime,
+  /**
+   * Until this time it runs only on a node without other tasks, because it may have killed its
+   * worker (commands/quarantine.ts). 0 if it is no suspect.
+   */
+  aloneUntilMs: 0 as ClusterTime,
+  /**
+   * When it was last retried on request after it had failed or was cancelled; 0 if never. Attempts
+   * are counted from then on.
+   */
+  retriedAtMs: 0 as ClusterTime,
+  finishedAtMs: null as ClusterTime | null,
+};
+
+/** The fields of a task that change, as they are after the submit. Only apply changes them. */
+export const NEW_TASK = {
+  state: 'pending' as TaskState,
+  /** The number of attempts so far, with the current one and without returned ones. */
+  attempt: 0,
+  /** The epoch of the current or last attempt. */
+  epoch: 0 as Epoch,
+  nodeId: null as NodeId | null,
+  cancelRequested: false,
+  ...TASK_TIMES,
+  /** Its number among finished tasks; 0 while it is alive. */
+  finishedSeq: 0,
+  /** The last 10 attempts. */
+  attempts: NO_ATTEMPTS,
+  progress: null as Progress | null,
+  /** The result of the attempt that finished the task. */
+  result: null as AttemptResult | null,
+};
+export type TaskLife = typeof NEW_TASK;
+
+/** A task in the state. */
+export interface Task extends TaskLife {
+  readonly spec: TaskSpec;
+  readonly submittedAtMs: ClusterTime;
+  readonly submittedRevision: Revision;
+  revision: Revision;
+  /**
+   * Its number in the order of submission. Tasks of equal priority are placed in this order, also
+   * after a failed attempt.
+   */
+  readonly queuedSeq: number;
+}
+export const BLANK_TASK: Task = {
+  ...NEW_TASK,
+  spec: BLANK_SPEC,
+  submittedAtMs: 0,
+  submittedRevision: 0 as Revision,
+  revision: 0 as Revision,
+  queuedSeq: 0,
+};
+
+/** A unique key that stays taken after its task has ended. */
+export interface KeptKey {
+  readonly key: string;
+  readonly untilMs: ClusterTime;
+  readonly taskId: TaskId;
+  readonly queuedSeq: number;
+  readonly state: TaskState;
+  readonly submittedRevision: Revision;
+}
+
+/** lost: the leader did not hear from the worker for a lease. */
+export type NodeState = 'ready' | 'draining' | 'lost';
+
+/**
+ * How many alive tasks share a record. PERF: 16 take about 5 KiB, which a single change has to
+ * write.
+ */
+export const ALIVE_PACK_TASKS = 16;
+
+/** What a worker can run. */
+export interface Abilities {
+  /** Programs of the machine. */
+  readonly programs: boolean;
+  /** Containers, if its engine answers. Absent means false. */
+  readonly containers?: boolean;
+  /** Names of handlers, sorted. */
+  readonly handlers: string[];
+}
+
+/** What a worker declares about its node when it registers. */
+export const NODE_OFFER = {
+  /** null if the worker did not declare it; then it gets tasks of all kinds. */
+  runs: null as Abilities | null,
+  labels: {} as { readonly [label: string]: string },
+  capacity: { cpuMillis: 0, memoryMiB: 0, slots: 0 } as Resources,
+  /** The ids of its devices, by kind: `{ gpu: ['0', '1'] }`. */
+  devices: {} as { readonly [kind: string]: readonly string[] },
+  /** Names of its secrets, sorted. */
+  secrets: [] as readonly string[],
+  /** Whether the node enforces the memory and processor time of programs. */
+  limits: false,
+  /** HOST:PORT of its metrics, or null. */
+  metrics: null as string | null,
+};
+export type NodeOffer = typeof NODE_OFFER;
+
+export interface Node extends NodeOffer {
+  readonly id: NodeId;
+  state: NodeState;
+  /** Set by an operator. Stays set if the node is lost and returns. */
+  draining: boolean;
+  incarnation: string;
+  session: Session;
+  readonly registeredAtMs: ClusterTime;
+  changedAtMs: ClusterTime;
+  revision: Revision;
+}

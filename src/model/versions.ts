@@ -1,0 +1,40 @@
+import type { AttemptResult, NodeOffer, TaskOptions } from './model.js';
+import type { ClusterTime } from './time.js';
+
+/**
+ * The cluster version limits what may be written to the log and the records. It is part of the
+ * replicated state, so all managers switch at the same entry. It never decreases. A build reads all
+ * versions that it knows, and writes only what the current version allows (commands/versions.ts,
+ * docs/decisions/0026).
+ */
+export interface Versions {
+  /**
+   * Version n came with the release releases[n - 1]. The last is the newest that this build knows.
+   */
+  readonly releases: readonly string[];
+  /** Fields of the tables in model.ts that came later than version 1, and with which version. */
+  readonly options: { readonly [Name in keyof TaskOptions]?: number };
+  readonly offers: { readonly [Name in keyof NodeOffer]?: number };
+  readonly results: { readonly [Name in keyof AttemptResult]?: number };
+}
+
+export const VERSIONS: Versions = { releases: ['0.1.0'], options: {}, offers: {}, results: {} };
+
+export const newestOf = ({ releases }: Versions): number => releases.length;
+
+/** The version in effect. */
+export interface ClusterVersion {
+  readonly number: number;
+  /** The oldest release that can read the log. */
+  readonly release: string;
+  /**
+   * The version that takes effect at `atMs` (cluster time) because all managers know it, or null.
+   */
+  readonly next: { readonly number: number; readonly atMs: ClusterTime } | null;
+}
+
+export const FIRST_VERSION: ClusterVersion = {
+  number: 1,
+  release: VERSIONS.releases[0] as string,
+  next: null,
+};

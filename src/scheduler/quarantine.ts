@@ -1,0 +1,103 @@
+import type { NodeEntry, Requirement } from '../cluster/state/entries.js';
+import { aloneOn, mayRun } from '../cluster/state/fit.js';
+import { isPaused } from '../cluster/state/paused.js';
+import { byAge } from '../cluster/state/walk.js';
+import type { ClusterTime } from '../model/time.js';
+import type { NodeId } from '../model/ids.js';
+import type { Task } from '../model/model.js';
+import type { ClusterState } from '../cluster/state/state.js';
+import type { InFlight } from './in-flight.js';
+
+/** A plan for the tasks that must run alone (src/cluster/commands/quarantine.ts). */
+export interface AlonePlan {
+  readonly pairs: readonly { readonly task: Task; readonly node: NodeEntry }[];
+  /**
+   * A node that gets no other tasks until it is empty, because this task finds no empty one; or
+   * null. At most one in the cluster.
+   */
+  readonly reserved: { readonly task: Task; readonly node: NodeEntry } | null;
+}
+
+const NOTHING: AlonePlan = { pairs: [], reserved: null };
+
+/** Called before all other tasks are placed, because those would fill the nodes. */
+export function planAlone(
+  state: ClusterState,
+  pairsMax: number,
+  inFlight: InFlight,
+  reaches: (node: NodeId) => boolean,
+  nowMs: ClusterTime,
+): AlonePlan {
+  const { alone } = state.queues;
+  if (alone.first === undefined) return NOTHING;
+  const nodes = [...state.nodes.values()].filter(
+    (node) => node.state === 'ready' && reaches(node.id),
+  );
+  const free = new Set(
+    nodes.filter((node) => node.assigned.size === 0 && inFlight.usedBy(node) === null),
+  );
+  const pairs: AlonePlan['pairs'][number][] = [];
+  const nowhere = new Set<Requirement>();
+  let reserved: AlonePlan['reserved'] = null;
+  for (const task of byAge(alone.items)) {
+    const { requirement } = task;
+    if (pairs.length >= pairsMax || (free.size === 0 && reserved !== null)) break;
+    if (
+      inFlight.assigns(task.queuedSeq) ||
+      nowhere.has(requirement) ||
+      isPaused(state.paused, requirement.run)
+    )
+      continue;
+    const node = fewestTasks(free, (each) => mayRun(each, requirement));
+    if (node !== null) {
+      pairs.push({ task, node });
+      free.delete(node);
+      continue;
+    }
+    nowhere.add(requirement);
+    const next: NodeEntry | null =
+      reserved === null ? soonestFree(nodes, requirement, pairs, nowMs) : null;
+    if (next !== null) reserved = { task, node: next };
+  }
+  return { pairs, reserved };
+}
+
+/**
+ * The node with the fewest tasks among those that could run the task if they were empty. As it gets
+ * no more tasks, the next plan chooses it again.
+ */
+function soonestFree(
+  nodes: readonly NodeEntry[],
+  requirement: Requirement,
+  pairs: AlonePlan['pairs'],
+  nowMs: ClusterTime,
+): NodeEntry | null {
+  const able = nodes.filter((node) =>
+    mayRun({ ...node, used: NO_USE, usedDevices: new Map() }, requirement),
+  );
+  // Prefers a node where another suspect runs alone, or will.
+  return (
+    able.find(
+      (node) => aloneOn(node, nowMs) !== null || pairs.some((pair) => pair.node === node),
+    ) ?? fewestTasks(able, () => true)
+  );
+}
+const NO_USE = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+
+/**
+ * Among equals the node that registered first, so that the plan does not depend on the order of a
+ * Map.
+ */
+function fewestTasks(
+  nodes: Iterable<NodeEntry>,
+  fits: (node: NodeEntry) => boolean,
+): NodeEntry | null {
+  let best: NodeEntry | null = null;
+  for (const node of nodes) {
+    if (!fits(node)) continue;
+    const less =
+      best === null ? -1 : node.assigned.size - best.assigned.size || node.session - best.session;
+    if (less < 0) best = node;
+  }
+  return best;
+}

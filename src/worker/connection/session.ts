@@ -1,0 +1,515 @@
+import { pause } from '../../client/retry.js';
+import type { Clock } from '../../clock.js';
+import type { Abilities, Resources } from '../../model/model.js';
+import type { Logger } from '../../logger.js';
+import { QuorateError } from '../../protocol/errors.js';
+import type { ClusterMark } from '../../protocol/timeline.js';
+import type { BodyOf } from '../../protocol/http.js';
+import type { AssignmentLine, RegisterAnswer } from '../../protocol/worker-schemas.js';
+import { jitter, type Random } from '../../random.js';
+import type { Attempts } from '../task/attempts.js';
+import { lastReport } from '../task/last-report.js';
+import type { LinePort } from './port.js';
+import {
+  EndedEpochs,
+  isOlder,
+  reconcile,
+  type StateVersion,
+  type ViewLine,
+} from '../task/reconcile.js';
+import { type ReportStats, ReportSender, type ReportsEnd } from '../task/report-sender.js';
+import type { Outbox } from '../task/reports.js';
+
+/** Fields that change while the worker runs are getters: the session reads them at each use. */
+export interface SessionOptions {
+  readonly nodeId: string;
+  readonly labels: { readonly [label: string]: string };
+  readonly capacity: Resources;
+  readonly devices: { readonly [kind: string]: readonly string[] };
+  /** Programs are held to the memory and processor time that they asked for. */
+  readonly limits: boolean;
+  /** The names, never the values. */
+  readonly secrets: readonly string[];
+  readonly runs: Abilities;
+  readonly incarnation: string;
+  /** HOST:PORT of this worker's metrics, or null. */
+  readonly metrics: string | null;
+  readonly line: LinePort;
+  readonly attempts: Attempts;
+  readonly outbox: Outbox;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly logger: Logger;
+  readonly onRegistered: () => void;
+  /** Another worker serves this node. The callee must choose another `nodeId`. */
+  readonly onTaken: (reason: string) => void;
+  /** The worker cannot continue. Called at most once. */
+  readonly onFatal: (error: Error) => void;
+}
+
+export interface SessionStats extends ReportStats {
+  registrations: number;
+  lines: number;
+}
+
+/**
+ * Why the worker has to register again. removed: an operator removed the node. changed: the worker
+ * offers something else than it registered.
+ */
+type SessionEnd = ReportsEnd | 'removed' | 'changed';
+
+const REGISTER_MS = 5000;
+const GET_NODE_MS = 3000;
+const RETRY_MS = 100;
+const REMOVED_PAUSE_MS = 1000;
+/**
+ * The first warning that no leader is found comes after this long, and the next ones at the longer
+ * interval.
+ */
+const NO_LEADER_MS = 5000;
+const NO_LEADER_AGAIN_MS = 30_000;
+const NO_CAPACITY: Resources = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
+
+/**
+ * Registers one worker with the leader, reads its assignments and sends its reports. After a
+ * failover it does the same with the next leader. Tasks keep running while no manager can be
+ * reached.
+ */
+export class Session {
+  readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, lines: 0 };
+  private readonly options: SessionOptions;
+  private readonly attempts: Attempts;
+  private readonly outbox: Outbox;
+  private readonly clock: Clock;
+  private readonly logger: Logger;
+  private readonly closing = new AbortController();
+  private readonly endedEpochs = new EndedEpochs();
+  private readonly sender: ReportSender;
+  /** The newest state that an assignment line of this session has shown. */
+  private seen: StateVersion = { term: 0, revision: 0 };
+  private endServing: ((why: SessionEnd) => void) | null = null;
+  /** The manager that the worker is registered with now, or null. */
+  private registeredAt: string | null = null;
+  /** The number of the last registration, or null before the first. */
+  private session: number | null = null;
+  /**
+   * The cluster that the worker has registered with, in its newest era. It never registers with
+   * another.
+   */
+  private cluster: ClusterMark | null = null;
+  /** The worker wants no more assignments. */
+  private leaving = false;
+  /** The worker offers something else than it has registered. */
+  private offerChanged = false;
+  /** The current registration has no capacity. */
+  private withoutCapacity = false;
+  /**
+   * Called when the cluster has taken a registration without capacity, and every earlier assignment
+   * is known here.
+   */
+  private onLastAssignments: (() => void) | null = null;
+
+  constructor(options: SessionOptions) {
+    this.options = options;
+    this.attempts = options.attempts;
+    this.outbox = options.outbox;
+    this.clock = options.clock;
+    this.logger = options.logger;
+    this.sender = new ReportSender(options, this.endedEpochs, this.stats);
+  }
+
+  /** Whether the worker is registered with a manager that leads, as far as it knows. */
+  get isRegistered(): boolean {
+    return this.registeredAt !== null;
+  }
+
+  /** The cluster that the worker belongs to, or null before the first registration. */
+  get clusterMark(): ClusterMark | null {
+    return this.cluster;
+  }
+
+  private get line(): LinePort {
+    return this.options.line;
+  }
+
+  /** Resolves after close(), or when the worker cannot continue. Never rejects. */
+  async run(): Promise<void> {
+    try {
+      while (!this.closing.signal.aborted) {
+        const leader = await this.findLeader();
+        if (leader === null) break;
+        const registered = await this.register(leader);
+        if (registered === null) continue;
+        const why = await this.serve(leader, registered);
+        if (why === 'superseded') await this.checkTakeover();
+        else if (why === 'removed') {
+          this.logger.log(
+            'warn',
+            'the node was removed from the registry while its worker runs: registering again',
+          );
+          await this.pause(REMOVED_PAUSE_MS);
+        }
+      }
+    } catch (error) {
+      this.fatal(error instanceof Error ? error : new Error(String(error)));
+    }
+  }
+
+  /**
+   * Registers again without capacity, so that nothing more is assigned here. Reports continue.
+   * Resolves when every earlier assignment is known here, or after `timeoutMs`.
+   */
+  async stopAssignments(timeoutMs: number): Promise<void> {
+    this.leaving = true;
+    if (this.stats.registrations === 0 || this.closing.signal.aborted) return;
+    const timeout = new AbortController();
+    const last = new Promise<void>((resolve) => {
+      this.onLastAssignments = resolve;
+    });
+    this.endServing?.('changed');
+    await Promise.race([last, pause(this.clock, timeoutMs, timeout.signal)]);
+    timeout.abort();
+  }
+
+  /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
+  reportNow(timeoutMs: number): void {
+    if (this.registeredAt === null) return;
+    this.outbox.putBack();
+    lastReport(this.line, this.registeredAt, this.registration(), this.outbox, timeoutMs);
+  }
+
+  /** Registers again, because the worker offers something else now. Attempts keep running. */
+  registerAgain(): void {
+    this.offerChanged = true;
+    this.endServing?.('changed');
+  }
+
+  close(): void {
+    this.closing.abort();
+    this.endServing?.('lost');
+  }
+
+  /**
+   * Removes the node from the registry. Call it when everything is reported. Gives up after
+   * `timeoutMs`.
+   */
+  async removeNode(timeoutMs: number): Promise<void> {
+    const { registeredAt, session } = this;
+    if (registeredAt === null || session === null) return;
+    const { nodeId } = this.options;
+    const result = await this.line.call(
+      registeredAt,
+      'leaveNode',
+      { params: { id: nodeId }, query: {}, body: { session } },
+      { timeoutMs },
+    );
+    if (result.kind !== 'ok')
+      this.logger.log(
+        'info',
+        'the node could not be removed from the registry: it is listed as lost until the cluster forgets it',
+      );
+  }
+
+  private fatal(error: Error): void {
+    this.close();
+    this.options.onFatal(error);
+  }
+
+  /**
+   * Waits for a leader as long as it takes, and logs warnings meanwhile, because the addresses may
+   * be wrong. Returns null when the session is closed.
+   */
+  private async findLeader(): Promise<string | null> {
+    for (let waitMs = NO_LEADER_MS; !this.closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
+      const leader = await this.line.find(waitMs);
+      if (leader !== null || this.closing.signal.aborted) return leader;
+      const refusal = this.line.refusal();
+      if (refusal?.code === 'nodeTaken' && this.session === null) {
+        this.#rename(refusal.detail);
+        continue;
+      }
+      if (refusal !== null)
+        throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
+      this.logger.log(
+        'warn',
+        'no leader is found: running tasks continue, and no new ones arrive',
+        { managers: this.line.summary() },
+      );
+    }
+    return null;
+  }
+
+  /** Throws if the worker has no other name left. */
+  #rename(reason: string): void {
+    const { nodeId } = this.options;
+    this.options.onTaken(reason);
+    if (this.options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
+  }
+
+  private pause(ms: number): Promise<void> {
+    return pause(this.clock, jitter(this.options.random, ms), this.closing.signal);
+  }
+
+  private registration(): BodyOf<'registerNode'> {
+    const { nodeId, labels, capacity, devices, secrets, limits, runs, incarnation, metrics } =
+      this.options;
+    // The epoch of an ended attempt must stay valid until its report is answered, so it is held
+    // like one that runs.
+    const held = new Map(
+      [...this.attempts.held(), ...this.outbox.unanswered()].map((each) => [each.epoch, each]),
+    );
+    return {
+      ...(this.cluster === null ? {} : { cluster: this.cluster }),
+      id: nodeId,
+      labels,
+      runs,
+      capacity: this.withoutCapacity ? NO_CAPACITY : capacity,
+      devices,
+      secrets,
+      limits,
+      incarnation,
+      ...(metrics === null ? {} : { metrics }),
+      held: [...held.values()],
+      ...(this.session === null ? {} : { session: this.session }),
+    };
+  }
+
+  private async register(leader: string): Promise<RegisterAnswer | null> {
+    const { nodeId } = this.options;
+    this.withoutCapacity = this.leaving;
+    this.offerChanged = false;
+    const body = this.registration();
+    const result = await this.line.call(
+      leader,
+      'registerNode',
+      { params: {}, query: {}, body },
+      { timeoutMs: REGISTER_MS, signal: this.closing.signal },
+    );
+    if (this.closing.signal.aborted) return null;
+    if (result.kind === 'ok') {
+      this.onRegistered(leader, result.answer, body.held);
+      return result.answer;
+    }
+    if (result.kind === 'unreachable') this.line.failed(leader, `not reached (${result.reason})`);
+    else {
+      const { code, detail, retryAfterMs } = result.problem;
+      this.logger.log(
+        code === 'stateFull' ? 'warn' : 'info',
+        'a manager refused the registration',
+        { leader, code, detail },
+      );
+      if (code === 'invalidRequest' || code === 'bodyTooLarge')
+        this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
+      else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
+      else if (code === 'sessionSuperseded') await this.checkTakeover();
+      else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull')
+        await this.pause(2 * (retryAfterMs ?? RETRY_MS));
+      else {
+        this.line.failed(leader, `${code} (${detail})`);
+        if (code === 'internal') await this.pause(5 * RETRY_MS);
+      }
+    }
+    return null;
+  }
+
+  private onRegistered(
+    leader: string,
+    answer: RegisterAnswer,
+    held: readonly { readonly taskId: string; readonly epoch: number }[],
+  ): void {
+    this.stats.registrations++;
+    this.session = answer.session;
+    this.cluster = answer.cluster;
+    this.line.learn(answer.managers, answer.cluster);
+    const kept = new Set(answer.keep.map((attempt) => attempt.epoch));
+    let stopped = 0;
+    for (const { epoch } of held) {
+      if (kept.has(epoch)) continue;
+      stopped++;
+      this.attempts.stop(epoch, 'superseded');
+      this.outbox.drop(epoch);
+    }
+    // Only a leader with a quorum can register a node, and lines of earlier sessions are not read
+    // any more. So any version may follow.
+    this.seen = { term: 0, revision: 0 };
+    const what = this.withoutCapacity
+      ? 'registered without capacity, to stop: no more tasks arrive'
+      : 'registered';
+    this.logger.log('info', what, {
+      leader,
+      session: answer.session,
+      held: held.length,
+      kept: kept.size,
+      stopped,
+    });
+    this.options.onRegistered();
+  }
+
+  /** Reads assignments and sends reports until one of them finds that the session is over. */
+  private async serve(leader: string, registered: RegisterAnswer): Promise<SessionEnd> {
+    const over = new AbortController();
+    let why: SessionEnd | null = null;
+    let crash: unknown = null;
+    const end = (reason: SessionEnd): void => {
+      if (why !== null) return;
+      why = reason;
+      // PERF: without a reason, abort() builds an exception with a stack.
+      over.abort(reason);
+    };
+    const crashed = (error: unknown): void => {
+      crash ??= error;
+      end('lost');
+    };
+    this.endServing = end;
+    if (this.closing.signal.aborted) end('lost');
+    // The offer changed after this registration was sent.
+    else if (this.offerChanged || (this.leaving && !this.withoutCapacity)) end('changed');
+    const { session, heartbeatMs, leaseMs } = registered;
+    this.registeredAt = leader;
+    this.line.beat({
+      address: leader,
+      nodeId: this.options.nodeId,
+      session,
+      everyMs: heartbeatMs,
+      silenceMs: leaseMs,
+    });
+    await Promise.all([
+      this.readAssignments(leader, registered, over.signal).then(end, crashed),
+      this.sender.run(leader, registered, over.signal).then(end, crashed),
+    ]);
+    this.line.beat(null);
+    this.registeredAt = null;
+    this.endServing = null;
+    this.outbox.putBack();
+    if (crash !== null) throw crash;
+    return why ?? 'lost';
+  }
+
+  private async readAssignments(
+    leader: string,
+    { session, leaseMs }: RegisterAnswer,
+    over: AbortSignal,
+  ): Promise<SessionEnd> {
+    const { nodeId } = this.options;
+    for (;;) {
+      const opened = await this.line.watch(
+        leader,
+        { params: { id: nodeId }, query: { session }, body: null },
+        { silenceMs: leaseMs, signal: over },
+      );
+      if (over.aborted) return 'lost';
+      if (opened.kind === 'ok') {
+        for await (const line of opened.lines) {
+          if (over.aborted) return 'lost';
+          const why = this.onLine(leader, line);
+          if (why !== null) return why;
+        }
+        if (over.aborted) return 'lost';
+        this.line.failed(leader, STREAM_BROKEN);
+        this.logger.log('info', STREAM_BROKEN, { leader, session });
+        return 'lost';
+      }
+      if (opened.kind === 'unreachable') {
+        this.line.failed(leader, `not reached (${opened.reason})`);
+        return 'lost';
+      }
+      const { code, detail, retryAfterMs } = opened.problem;
+      if (code === 'sessionSuperseded') return 'superseded';
+      if (code === 'nodeNotFound') return 'unregistered';
+      if (code !== 'overloaded') {
+        this.line.failed(leader, `${code} (${detail})`);
+        return 'lost';
+      }
+      await pause(this.clock, jitter(this.options.random, 2 * (retryAfterMs ?? RETRY_MS)), over);
+      if (over.aborted) return 'lost';
+    }
+  }
+
+  /** Returns why the session is over, or null if it continues. */
+  private onLine(leader: string, line: AssignmentLine): SessionEnd | null {
+    this.stats.lines++;
+    switch (line.type) {
+      case 'beat':
+        return line.term < this.seen.term ? this.leaveDeposed(leader) : null;
+      case 'end':
+        if (line.reason === 'sessionSuperseded') return 'superseded';
+        if (line.reason === 'nodeRemoved') return 'removed';
+        this.line.failed(leader, line.reason, line.leader);
+        return 'lost';
+      case 'set':
+      case 'change':
+        if (line.term < this.seen.term) return this.leaveDeposed(leader);
+        if (!isOlder(line, this.seen)) this.apply(line);
+        return null;
+    }
+  }
+
+  /**
+   * A leader whose term is older than the newest one seen was deposed, even if it does not know
+   * that yet.
+   */
+  private leaveDeposed(leader: string): SessionEnd {
+    this.line.failed(leader, 'its term is older than one already seen');
+    return 'lost';
+  }
+
+  private apply(line: ViewLine): void {
+    const { attempts, outbox, endedEpochs } = this;
+    this.seen = { term: line.term, revision: line.revision };
+    const orders = reconcile(line, {
+      running: attempts.epochs(),
+      isKnown: (epoch) => attempts.has(epoch) || outbox.hasEnd(epoch) || endedEpochs.has(epoch),
+    });
+    for (const { epoch, reason } of orders.stop) attempts.stop(epoch, reason);
+    for (const { taskId, epoch } of orders.neverStarted) attempts.neverStarted(taskId, epoch);
+    for (const assignment of orders.start) attempts.start(assignment);
+    endedEpochs.forgetUntil(line.revision);
+    if (this.withoutCapacity && line.type === 'set') this.onLastAssignments?.();
+  }
+
+  /**
+   * The node has a newer session. If an earlier try of this worker made it, the worker registers
+   * again. If another worker made it, the node belongs to that one, and this worker must stop. It
+   * has to know before it registers: each registration takes the attempts from the other worker,
+   * and costs their tasks a try.
+   */
+  private async checkTakeover(): Promise<void> {
+    const { nodeId, incarnation } = this.options;
+    const { signal } = this.closing;
+    while (!signal.aborted) {
+      const leader = await this.findLeader();
+      if (leader === null) return;
+      const result = await this.line.call(
+        leader,
+        'getNode',
+        { params: { id: nodeId }, query: {}, body: null },
+        { timeoutMs: GET_NODE_MS, signal },
+      );
+      if (signal.aborted) return;
+      if (result.kind === 'ok') {
+        if (result.answer.incarnation !== incarnation)
+          this.stopTakenOver(result.answer.incarnation);
+        return;
+      }
+      if (result.kind === 'refused' && result.problem.code === 'nodeNotFound') return;
+      this.line.failed(
+        leader,
+        result.kind === 'unreachable'
+          ? `not reached (${result.reason})`
+          : `${result.problem.code} (${result.problem.detail})`,
+      );
+      await this.pause(RETRY_MS);
+    }
+  }
+
+  private stopTakenOver(by: string): void {
+    const { nodeId } = this.options;
+    this.fatal(
+      new QuorateError(
+        'sessionSuperseded',
+        `node ${nodeId} was taken over by another worker (incarnation ${by}): two workers use the same node id, or this one was started again elsewhere. This worker stops. Give each worker an id of its own`,
+      ),
+    );
+  }
+}

@@ -1,0 +1,168 @@
+import { availableParallelism } from 'node:os';
+import { isLoopback } from '../../client/loopback.js';
+import type { Clock } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import type { Executors } from '../task/attempts.js';
+import { engineSocket } from './docker/client.js';
+import { ContainerExecutor, type ContainerOptions } from './docker/executor.js';
+import { ANYTHING } from './docker/policy.js';
+import { DEFAULT_MAX_PROCESSES, maxTaskMemoryMiB } from '../resources/cgroups.js';
+import type { Devices } from '../resources/devices.js';
+import { createExecExecutor } from './exec/exec.js';
+import { chooseExecUser, type ExecUser, warnIfReadable } from './exec/exec-user.js';
+import type { Executor } from './executor.js';
+import { createHandlerExecutor } from './handler/handler.js';
+import type { Containment } from './exec/launcher.js';
+import { openLimits } from './exec/limits.js';
+import { SharedMemoryLimit } from './exec/shared-memory-limit.js';
+import { createHandlerThreads } from './handler/threads.js';
+import type { WorkerOptions } from '../options.js';
+
+const MAX_BLOCK_MS = 300_000;
+
+/** The executors of a worker, and what they can do. */
+export interface Equipment {
+  readonly executors: Executors;
+  readonly containment: Promise<Containment | null>;
+  /** Programs are held to the memory and processor time that they asked for. */
+  readonly limits: boolean;
+  /** The memory limit of all programs together, or null if there is none. */
+  readonly maxMemoryMiB: number | null;
+  readonly execUser: ExecUser | null;
+  readonly handlers: Promise<readonly string[]>;
+  readonly close: () => void;
+}
+
+/**
+ * With managers on this machine only, a client that can submit tasks can run programs here anyway.
+ */
+const runsProgramsByDefault = ({ handlers, managers }: WorkerOptions): boolean =>
+  handlers === undefined && managers.every(isLoopback);
+
+export function executorsOf(
+  options: WorkerOptions,
+  devices: Devices,
+  nodeId: () => string,
+  clock: Clock,
+  logger: Logger,
+): Equipment {
+  const { maxProcesses } = options;
+  if (maxProcesses !== undefined && !(Number.isInteger(maxProcesses) && maxProcesses >= 1))
+    throw new RangeError(`maxProcesses: expected a whole number from 1, got ${maxProcesses}`);
+  const runsPrograms =
+    options.executors === undefined && (options.exec ?? runsProgramsByDefault(options));
+  const execUser = runsPrograms ? execUserOf(options, logger) : null;
+  const { handler, handlers, close } = handlersOf(options, clock, logger);
+  const noPrograms = {
+    containment: Promise.resolve(null),
+    limits: false,
+    maxMemoryMiB: null,
+    execUser,
+    handlers,
+    close,
+  };
+  if (options.executors !== undefined) return { executors: options.executors, ...noPrograms };
+  if (!runsPrograms) return { executors: { handler }, ...noPrograms };
+  // Before the executor starts processes: they inherit the control group that this may change.
+  const limits = openLimits(clock, logger, {
+    maxMemoryMiB: options.capacity?.memoryMiB,
+    maxProcesses,
+  });
+  const exec = createExecExecutor({
+    get nodeId() {
+      return nodeId();
+    },
+    clock,
+    logger,
+    containment: options.containment ?? null,
+    limits: limits ?? SharedMemoryLimit.open(),
+    user: execUser,
+    hasGpus: () => devices.has('gpu'),
+  });
+  const closeBoth = (): void => {
+    exec.close();
+    limits?.close();
+    close();
+  };
+  return {
+    executors: { exec, handler },
+    limits: limits !== null,
+    maxMemoryMiB: limits?.maxMemoryMiB ?? null,
+    execUser,
+    containment: exec.containment,
+    handlers,
+    close: closeBoth,
+  };
+}
+
+function execUserOf(
+  { execUser, token, managers, secrets }: WorkerOptions,
+  logger: Logger,
+): ExecUser | null {
+  const development = token === undefined && managers.every(isLoopback);
+  const user = chooseExecUser(execUser, development);
+  if (user !== null) {
+    logger.log('info', `programs run as the user ${user.name}`);
+    if (secrets !== undefined) warnIfReadable(user, secrets, logger);
+  } else if (!development || secrets !== undefined) {
+    logger.log(
+      // An operator who names the worker's own user has accepted this.
+      execUser === undefined ? 'warn' : 'info',
+      "programs run as the worker's own user, so they can read its key, its token and its secrets: to prevent that, start the worker as root with --exec-user USER",
+    );
+  }
+  return user;
+}
+
+function handlersOf(
+  options: WorkerOptions,
+  clock: Clock,
+  logger: Logger,
+): { readonly handler: Executor } & Pick<Equipment, 'handlers' | 'close'> {
+  const { handlers = {}, maxBlockMs = MAX_BLOCK_MS } = options;
+  if (handlers instanceof URL) {
+    const threads = createHandlerThreads({
+      module: handlers,
+      threads: threadsOf(options),
+      clock,
+      logger,
+    });
+    return { handler: threads, handlers: threads.handlers, close: () => threads.close() };
+  }
+  if (options.threads !== undefined)
+    throw new TypeError(
+      'threads: functions cannot be sent to other threads. Give handlers as the URL of their module: new URL("./handlers.js", import.meta.url)',
+    );
+  return {
+    handler: createHandlerExecutor({ handlers, clock, logger, maxBlockMs }),
+    handlers: Promise.resolve(Object.keys(handlers)),
+    close: () => {},
+  };
+}
+
+export function threadsOf({ threads = availableParallelism() }: WorkerOptions): number {
+  if (!Number.isInteger(threads) || threads < 1)
+    throw new RangeError(`threads: expected a whole number from 1, got ${threads}`);
+  return threads;
+}
+
+/** Returns null if tasks may not run containers here. */
+export function containersOf(
+  options: WorkerOptions,
+  rest: Omit<ContainerOptions, 'socket' | 'rules' | 'limits'>,
+): ContainerExecutor | null {
+  const { containers = options.exec !== false && runsProgramsByDefault(options), executors } =
+    options;
+  const socket = options.engine ?? engineSocket();
+  if (containers === false || executors !== undefined || socket === null) return null;
+  const limits = {
+    maxMemoryMiB: maxTaskMemoryMiB(options.capacity?.memoryMiB),
+    maxProcesses: options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
+  };
+  return new ContainerExecutor({
+    ...rest,
+    socket,
+    limits,
+    rules: containers === true ? ANYTHING : containers,
+  });
+}

@@ -1,0 +1,44 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { fileURLToPath } from 'node:url';
+import type { Logger } from '../../../logger.js';
+
+/**
+ * How long containers wait for a restart of their worker. After that its node is lost, and their
+ * tasks run elsewhere.
+ */
+const RESTART_S = 10;
+/** The time between the stop signal and SIGKILL, as for the programs of a killed worker. */
+const GRACE_S = 5;
+
+const SCRIPT = fileURLToPath(new URL('./reaper.pl', import.meta.url));
+
+/** Removes the containers of a worker that was killed and does not restart. */
+export class Guard {
+  private readonly child: ChildProcess;
+
+  constructor(socket: string, start: string, logger: Logger) {
+    // In its own session: Ctrl-C in the worker's terminal must not end it.
+    this.child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], {
+      detached: true,
+      stdio: ['pipe', 'ignore', 'ignore'],
+    });
+    this.child.on('error', ({ message }) =>
+      logger.log(
+        'warn',
+        'perl cannot be started to guard containers: if this worker is killed and does not restart, its containers keep running',
+        {
+          reason: message,
+        },
+      ),
+    );
+    const { stdin } = this.child;
+    stdin?.on('error', () => {});
+    this.child.unref();
+    (stdin as { unref?(): void } | null)?.unref?.();
+  }
+
+  /** Ends the guard. Call it when no container is left. */
+  dismiss(): void {
+    this.child.stdin?.end('bye\n');
+  }
+}

@@ -1,0 +1,311 @@
+import {
+  accessSync,
+  constants,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  rmdirSync,
+  writeFileSync,
+} from 'node:fs';
+import { dirname, join } from 'node:path';
+import type { Clock } from '../../../clock.js';
+import type { Logger } from '../../../logger.js';
+import {
+  type Controller,
+  countOomKills,
+  DEFAULT_MAX_PROCESSES,
+  limitAt,
+  maxTaskMemoryMiB,
+  ownPlace,
+  type Place,
+  textOf,
+} from '../../resources/cgroups.js';
+import { isAlive, OWN_MARK } from './processes.js';
+
+/** What a task asked for. 0 means no limit. */
+export interface Wanted {
+  readonly cpuMillis: number;
+  readonly memoryMiB: number;
+}
+
+/** The control groups of one attempt. */
+export interface Group {
+  /** The program joins each of these before it starts. */
+  readonly directories: readonly string[];
+  /**
+   * Whose memory ran out, if the kernel has killed a process of the attempt for that reason, else
+   * null. `killed` says whether the program ended by SIGKILL. Must be called before `remove`.
+   */
+  outOfMemory(killed: boolean): 'task' | 'node' | null;
+  /** Call it when the last process is gone, or soon will be. */
+  remove(): void;
+}
+
+const CPU_PERIOD_US = 100_000;
+/** The smallest quota that the kernel accepts. */
+const CPU_QUOTA_US_MIN = 1000;
+const PREFIX = 'quorate-';
+/**
+ * A group with processes cannot be removed. Programs of a killed worker have some seconds to end.
+ */
+const REMOVE_MS = 200;
+const REMOVE_TRIES = 100;
+
+export interface LimitsOptions {
+  /** Lowers the memory limit of all programs together. */
+  readonly maxMemoryMiB?: number | undefined;
+  /** The most processes and threads of one attempt. */
+  readonly maxProcesses?: number | undefined;
+  /** Default: the control groups of this process. */
+  readonly cgroups?: Readonly<Record<Controller, Place | null>>;
+}
+
+/** Makes group names unique, also among several workers in one process. */
+let sequence = 0;
+
+/**
+ * Limits programs with two levels of control groups. The pool holds all programs, and keeps memory
+ * and process ids free for the rest of the machine. In it, each attempt has a group with the limits
+ * of its task.
+ */
+export class Limits {
+  /** The memory limit of all programs together. */
+  readonly maxMemoryMiB: number;
+  readonly #maxPoolProcesses: number;
+  readonly #maxProcesses: number;
+  readonly #version: 1 | 2;
+  /**
+   * The pool's directory for each controller. With version 2 they are the same. `pids` is null if
+   * that controller is unavailable.
+   */
+  readonly #pool: { readonly memory: string; readonly cpu: string; readonly pids: string | null };
+  readonly #clock: Clock;
+  #closed = false;
+
+  /** Throws an Error with the reason if limits do not work here. */
+  constructor(clock: Clock, options: LimitsOptions = {}) {
+    const { memory, cpu, pids } = options.cgroups ?? {
+      memory: ownPlace('memory'),
+      cpu: ownPlace('cpu'),
+      pids: ownPlace('pids'),
+    };
+    if (memory === null || cpu === null)
+      throw new Error('this system has no control groups for memory and processor time');
+    if (memory.version !== cpu.version)
+      throw new Error('the control groups for memory and processor time have different versions');
+    for (const { directory } of [memory, cpu]) accessSync(directory, constants.W_OK);
+    const hasPids =
+      pids?.version === memory.version &&
+      (pids.version === 1 ||
+        /\bpids\b/.test(textOf(join(pids.directory, 'cgroup.controllers')) ?? ''));
+    const name = `${PREFIX}${OWN_MARK}-${++sequence}`;
+    this.#pool = {
+      memory: join(memory.directory, name),
+      cpu: join(cpu.directory, name),
+      pids: hasPids ? join(pids.directory, name) : null,
+    };
+    this.#version = memory.version;
+    this.#clock = clock;
+    this.maxMemoryMiB = maxTaskMemoryMiB(options.maxMemoryMiB);
+    const kernelLimits = ['pid_max', 'threads-max'].map((file) =>
+      Number(textOf(`/proc/sys/kernel/${file}`) ?? 32_768),
+    );
+    this.#maxPoolProcesses = Math.ceil(
+      Math.min(...kernelLimits, hasPids ? limitAt('pids', pids) : Number.POSITIVE_INFINITY) / 2,
+    );
+    this.#maxProcesses = Math.min(
+      options.maxProcesses ?? DEFAULT_MAX_PROCESSES,
+      Math.ceil(this.#maxPoolProcesses / 2),
+    );
+    if (memory.version === 2) enableChildLimits(memory.directory, this.#controllers);
+    this.#removeOrphans();
+    // Every program needs a group, so find out now whether that works.
+    try {
+      this.make(0, { cpuMillis: 0, memoryMiB: 0 }).remove();
+    } finally {
+      this.#remove(this.#poolDirectories, 1);
+    }
+  }
+
+  /** Throws the error of the system if a group cannot be made. */
+  make(epoch: number, { cpuMillis, memoryMiB }: Wanted): Group {
+    const name = `attempt-${epoch}-${++sequence}`;
+    const memory = join(this.#pool.memory, name);
+    const cpu = cpuMillis > 0 ? join(this.#pool.cpu, name) : null;
+    const pids = this.#pool.pids === null ? null : join(this.#pool.pids, name);
+    const directories = distinct([memory, cpu, pids]);
+    const group: Group = {
+      directories,
+      outOfMemory: () => {
+        if (countOomKills(this.#version, memory) === 0) return null;
+        return memoryMiB > 0 && this.#reachedLimit(memory, memoryMiB * 2 ** 20) ? 'task' : 'node';
+      },
+      remove: () => this.#remove(directories),
+    };
+    try {
+      this.#ensurePool();
+      for (const directory of directories) mkdirSync(directory);
+      // Kill the whole attempt, not one of its processes. Linux has this file since 4.19.
+      if (this.#version === 2 && existsSync(join(memory, 'memory.oom.group')))
+        writeFileSync(join(memory, 'memory.oom.group'), '1');
+      if (memoryMiB > 0) this.#limitMemory(memory, memoryMiB * 2 ** 20);
+      if (cpu !== null)
+        this.#limitCpu(cpu, Math.max(CPU_QUOTA_US_MIN, (cpuMillis * CPU_PERIOD_US) / 1000));
+      if (pids !== null) writeFileSync(join(pids, 'pids.max'), String(this.#maxProcesses));
+    } catch (error) {
+      this.#remove([...directories, ...this.#poolDirectories], 1);
+      throw error;
+    }
+    return group;
+  }
+
+  /** Removes the pool as soon as its last group is gone. */
+  close(): void {
+    this.#closed = true;
+    this.#remove([]);
+  }
+
+  get #poolDirectories(): string[] {
+    return distinct(Object.values(this.#pool));
+  }
+
+  get #controllers(): string {
+    return this.#pool.pids === null ? '+memory +cpu' : '+memory +cpu +pids';
+  }
+
+  /**
+   * Checked for each attempt, because a worker in another PID namespace takes an empty pool for an
+   * orphan.
+   */
+  #ensurePool(): void {
+    const { memory, pids } = this.#pool;
+    for (const directory of this.#poolDirectories) {
+      if (existsSync(directory)) continue;
+      mkdirSync(directory);
+      if (directory === pids) writeFileSync(join(pids, 'pids.max'), String(this.#maxPoolProcesses));
+      if (directory !== memory) continue;
+      this.#limitMemory(memory, this.maxMemoryMiB * 2 ** 20);
+      if (this.#version === 2)
+        writeFileSync(join(memory, 'cgroup.subtree_control'), this.#controllers);
+      else writeFileSync(join(memory, 'memory.use_hierarchy'), '1');
+    }
+  }
+
+  /** Version 1 does not record whose limit caused a kill, so the peak usage decides. */
+  #reachedLimit(group: string, bytes: number): boolean {
+    if (this.#version === 2) return /^oom [1-9]/m.test(textOf(join(group, 'memory.events')) ?? '');
+    return Number(textOf(join(group, 'memory.max_usage_in_bytes'))) >= bytes * 0.99;
+  }
+
+  /** Limits the swap space, too. A system without swap accounting has no such file. */
+  #limitMemory(group: string, bytes: number): void {
+    writeFileSync(
+      join(group, this.#version === 1 ? 'memory.limit_in_bytes' : 'memory.max'),
+      String(bytes),
+    );
+    try {
+      writeFileSync(
+        join(group, this.#version === 1 ? 'memory.memsw.limit_in_bytes' : 'memory.swap.max'),
+        this.#version === 1 ? String(bytes) : '0',
+        {
+          flag: 'r+',
+        },
+      );
+    } catch {}
+  }
+
+  #limitCpu(group: string, quotaUs: number): void {
+    if (this.#version === 2) {
+      writeFileSync(join(group, 'cpu.max'), `${quotaUs} ${CPU_PERIOD_US}`);
+      return;
+    }
+    writeFileSync(join(group, 'cpu.cfs_period_us'), String(CPU_PERIOD_US));
+    try {
+      writeFileSync(join(group, 'cpu.cfs_quota_us'), String(quotaUs));
+    } catch (error) {
+      // A parent group has a smaller quota, and that one counts.
+      if ((error as NodeJS.ErrnoException).code !== 'EINVAL') throw error;
+    }
+  }
+
+  /** Removes the groups of workers that were killed. */
+  #removeOrphans(): void {
+    for (const parent of this.#poolDirectories.map((pool) => dirname(pool))) {
+      const left = readdirSync(parent).filter((name) => {
+        const [, mark] = /^quorate-(\d+\.\d+)-\d+$/.exec(name) ?? [];
+        return mark !== undefined && !isAlive(mark);
+      });
+      if (left.length > 0) this.#remove(left.flatMap((name) => withChildren(join(parent, name))));
+    }
+  }
+
+  /** The kernel refuses to remove a group that has processes, so this tries again. */
+  #remove(directories: readonly string[], tries = REMOVE_TRIES): void {
+    const left = directories.filter((directory) => !removeGroup(directory));
+    if (this.#closed) for (const pool of this.#poolDirectories) removeGroup(pool);
+    if (left.length > 0 && tries > 1)
+      this.#clock.after(REMOVE_MS, () => this.#remove(left, tries - 1));
+  }
+}
+
+/**
+ * With version 2, a group can limit its children only if it has no processes itself. So this
+ * process moves into a child group. If the group has other processes, the kernel refuses, and this
+ * process moves back.
+ */
+function enableChildLimits(directory: string, controllers: string): void {
+  const own = join(directory, `${PREFIX}worker`);
+  mkdirSync(own, { recursive: true });
+  writeFileSync(join(own, 'cgroup.procs'), String(process.pid));
+  try {
+    writeFileSync(join(directory, 'cgroup.subtree_control'), controllers);
+  } catch (error) {
+    writeFileSync(join(directory, 'cgroup.procs'), String(process.pid));
+    rmdirSync(own);
+    throw new Error(
+      `${directory} cannot have limited child groups (${(error as Error).message}): run the worker in its own control group, with Delegate=yes in systemd`,
+    );
+  }
+}
+
+const distinct = (paths: readonly (string | null)[]): string[] =>
+  [...new Set(paths)].filter((path) => path !== null);
+
+/** Returns false if the group is still in use. */
+function removeGroup(directory: string): boolean {
+  try {
+    rmdirSync(directory);
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== 'EBUSY';
+  }
+}
+
+/** The groups of a pool, and then the pool itself. Empty if another worker has just removed it. */
+function withChildren(pool: string): string[] {
+  try {
+    return [
+      ...readdirSync(pool).flatMap((name) =>
+        name.startsWith('attempt-') ? [join(pool, name)] : [],
+      ),
+      pool,
+    ];
+  } catch {
+    return [];
+  }
+}
+
+/** Returns null if limits do not work here, and logs the reason. */
+export function openLimits(clock: Clock, logger: Logger, options: LimitsOptions): Limits | null {
+  try {
+    return new Limits(clock, options);
+  } catch (error) {
+    const { message } = error as Error;
+    logger.log(
+      'info',
+      'programs have no limits of their own on memory, processor time and processes: control groups do not work here',
+      { reason: message },
+    );
+    return null;
+  }
+}

@@ -1,0 +1,108 @@
+import { execFile } from 'node:child_process';
+import { closeSync, constants, mkdtempSync, openSync, readSync, rmSync } from 'node:fs';
+import { Socket } from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { promisify } from 'node:util';
+import type { OutputStream } from './launcher.js';
+
+const run = promisify(execFile);
+/** The buffer of drain(). A listener must copy the chunk at once. */
+const scratch = Buffer.allocUnsafe(1 << 16);
+/**
+ * Enough to empty any pipe. There is a limit because a process that escaped its attempt could write
+ * for ever.
+ */
+const DRAIN_READS_MAX = 64;
+
+/** The file descriptors for stdout and stderr of a child process. */
+export interface WriteEnds {
+  readonly stdout: number;
+  readonly stderr: number;
+}
+
+/**
+ * Pipes for the output of a program. A pipe of Node.js is a socket, and a program that opens
+ * /dev/stdout or /dev/stderr by name (tee, curl -o) gets ENXIO from a socket. So these are FIFOs.
+ * Their names are deleted before the program starts.
+ */
+export class OutputPipes {
+  /** The chunk is valid only during the call. */
+  onChunk: (stream: OutputStream, chunk: Uint8Array) => void = () => {};
+  private readonly streams: readonly {
+    readonly name: OutputStream;
+    readonly fd: number;
+    readonly socket: Socket;
+  }[];
+
+  /** The caller must close the write ends as soon as the child process has them. */
+  static async make(): Promise<{ readonly pipes: OutputPipes; readonly ends: WriteEnds }> {
+    const folder = mkdtempSync(join(tmpdir(), 'quorate-output-'));
+    const opened: number[] = [];
+    const open = (path: string, flags: number): number => {
+      const fd = openSync(path, flags);
+      opened.push(fd);
+      return fd;
+    };
+    try {
+      const [out, err] = [join(folder, 'stdout'), join(folder, 'stderr')];
+      // A program that runs as another user can open them by name, too.
+      await run('mkfifo', ['-m', '666', out, err]);
+      const reading = [out, err].map((path) =>
+        open(path, constants.O_RDONLY | constants.O_NONBLOCK),
+      ) as [number, number];
+      const [stdout, stderr] = [out, err].map((path) => open(path, constants.O_WRONLY)) as [
+        number,
+        number,
+      ];
+      return { pipes: new OutputPipes(reading), ends: { stdout, stderr } };
+    } catch (error) {
+      for (const fd of opened) closeSync(fd);
+      throw error;
+    } finally {
+      rmSync(folder, { recursive: true, force: true });
+    }
+  }
+
+  private constructor([stdout, stderr]: readonly [number, number]) {
+    const read = (name: OutputStream, fd: number) => {
+      const socket = new Socket({ fd, readable: true, writable: false });
+      socket.on('data', (chunk: Buffer) => this.onChunk(name, chunk));
+      socket.on('error', () => {});
+      return { name, fd, socket };
+    };
+    this.streams = [read('stdout', stdout), read('stderr', stderr)];
+  }
+
+  /**
+   * Reads what is in the pipes now. When the last writer has ended, that is the rest of the output,
+   * and no event has to be awaited.
+   */
+  drain(): void {
+    for (const { name, fd, socket } of this.streams) {
+      if (socket.destroyed) continue;
+      for (let reads = 0; reads < DRAIN_READS_MAX; reads++) {
+        let length = 0;
+        try {
+          length = readSync(fd, scratch);
+        } catch {
+          // EAGAIN: the pipe is empty.
+        }
+        if (length === 0) break;
+        this.onChunk(name, scratch.subarray(0, length));
+      }
+    }
+  }
+
+  /** Sets whether the pipes keep this process alive. */
+  hold(held: boolean): void {
+    for (const { socket } of this.streams) {
+      if (held) socket.ref();
+      else socket.unref();
+    }
+  }
+
+  close(): void {
+    for (const { socket } of this.streams) socket.destroy();
+  }
+}

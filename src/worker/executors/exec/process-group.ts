@@ -1,0 +1,174 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { closeSync, writeFileSync } from 'node:fs';
+import { constants } from 'node:os';
+import type { Clock, Timer } from '../../../clock.js';
+import type { Guard } from './reaper.js';
+import type { Program, ProgramEvents, ProgramHost } from './launcher.js';
+import { OutputPipes, type WriteEnds } from './output-pipes.js';
+
+/** How often to check whether the group has processes left after its program has ended. */
+const CHECK_MS = 20;
+/**
+ * How long to check after SIGKILL. In a container without an init, killed processes can stay as
+ * zombies.
+ */
+const KILL_WAIT_MS = 1000;
+
+/**
+ * Waits until the worker has moved the shell into its control groups, which the program's user may
+ * not do.
+ */
+const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
+
+/**
+ * Runs one program in its own process group, for machines where the supervisor does not work. Does
+ * not find processes that leave the group. Serves one attempt.
+ */
+export class ProcessGroup implements ProgramHost {
+  readonly reusable = false;
+  private readonly guard: Guard;
+  private readonly clock: Clock;
+  private readonly pipes: OutputPipes;
+  private ends: WriteEnds | null;
+  private child: ChildProcess | null = null;
+  private timer: Timer | null = null;
+  private killed = false;
+
+  static async start(guard: Guard, clock: Clock): Promise<ProcessGroup> {
+    const { pipes, ends } = await OutputPipes.make();
+    return new ProcessGroup(guard, clock, pipes, ends);
+  }
+
+  private constructor(guard: Guard, clock: Clock, pipes: OutputPipes, ends: WriteEnds) {
+    this.guard = guard;
+    this.clock = clock;
+    this.pipes = pipes;
+    this.ends = ends;
+  }
+
+  run(program: Program, events: ProgramEvents): void {
+    const { environment, cwd, user, mergeOutput, groups } = program;
+    // With control groups, a shell runs first. If the program does not start, the error is that of
+    // the shell.
+    const argv =
+      groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
+    const ends = this.ends as WriteEnds;
+    this.pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
+    const failed = (error: NodeJS.ErrnoException): void => {
+      const errno = constants.errno[error.code as keyof typeof constants.errno] ?? 0;
+      this.close();
+      events.notStarted('exec', errno);
+      events.empty();
+    };
+    try {
+      const child = spawn(argv[0] as string, argv.slice(1), {
+        env: environment,
+        ...(cwd === null ? {} : { cwd }),
+        detached: true,
+        uid: user?.uid,
+        gid: user?.gid,
+        stdio: [
+          groups.length === 0 ? 'ignore' : 'pipe',
+          ends.stdout,
+          mergeOutput ? ends.stdout : ends.stderr,
+        ],
+      });
+      this.child = child;
+      child.on('error', (error) => {
+        // A failed kill raises it, too. Only a program without a pid was not started.
+        if (child.pid === undefined) failed(error);
+      });
+      if (child.pid === undefined) return;
+      this.guard.add(child.pid);
+      confine(child, program, events);
+      child.on('exit', (code, signal) => {
+        events.exited({
+          code: signal === null ? code : null,
+          signal: signal === null ? null : constants.signals[signal],
+        });
+        this.checkGroup(events);
+      });
+    } catch (error) {
+      failed(error as NodeJS.ErrnoException);
+    } finally {
+      this.closeEnds();
+    }
+  }
+
+  stop(signal: number): void {
+    const pid = this.child?.pid;
+    if (pid === undefined) return;
+    try {
+      process.kill(-pid, signal);
+      process.kill(-pid, 'SIGCONT');
+    } catch {
+      // ESRCH: no process is left in the group.
+    }
+  }
+
+  /** stop() has signalled the whole group already. */
+  hurry(): void {}
+
+  kill(): void {
+    this.killed = true;
+    this.stop(constants.signals.SIGKILL);
+  }
+
+  close(): void {
+    this.kill();
+    this.timer?.cancel();
+    this.closeEnds();
+    this.pipes.close();
+  }
+
+  /** Repeats until no process is left in the group. */
+  private checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
+    const pid = this.child?.pid as number;
+    let left = sinceKillMs < KILL_WAIT_MS;
+    try {
+      process.kill(-pid, 0);
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'ESRCH') left = false;
+    }
+    if (left) {
+      this.timer = this.clock.after(CHECK_MS, () =>
+        this.checkGroup(events, this.killed ? sinceKillMs + CHECK_MS : 0),
+      );
+      return;
+    }
+    this.guard.remove(pid);
+    // From now on the system can use the number for another group.
+    this.child = null;
+    this.pipes.drain();
+    this.pipes.close();
+    events.empty();
+  }
+
+  private closeEnds(): void {
+    if (this.ends === null) return;
+    closeSync(this.ends.stdout);
+    closeSync(this.ends.stderr);
+    this.ends = null;
+  }
+}
+
+/** Applies the limits to a new process, and lets it continue. */
+function confine(
+  { pid, stdin }: ChildProcess,
+  { oomScoreAdj, groups }: Program,
+  events: ProgramEvents,
+): void {
+  try {
+    writeFileSync(`/proc/${pid}/oom_score_adj`, String(oomScoreAdj));
+  } catch {
+    // This is not Linux, or the program has already exited.
+  }
+  stdin?.on('error', () => {});
+  try {
+    for (const group of groups) writeFileSync(`${group}/cgroup.procs`, String(pid));
+    stdin?.end('\n');
+  } catch (error) {
+    events.notStarted('group', -((error as NodeJS.ErrnoException).errno ?? 0));
+    stdin?.end();
+  }
+}

@@ -1,0 +1,114 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import type { Logger } from '../../../logger.js';
+
+/**
+ * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
+ * their tasks are not known here.
+ */
+const GRACE_S = 5;
+
+/**
+ * Reads `+ group` and `- group` lines. At the end of its input it ends the groups that are left.
+ */
+const SCRIPT = `
+groups=' '
+while read -r change group; do
+  case "$change$groups" in
+    +*) groups="$groups$group " ;;
+    -*" $group "*) groups="\${groups%%" $group "*} \${groups#*" $group "}" ;;
+  esac
+done
+for group in $groups; do kill -s TERM -- "-$group" 2>/dev/null; done
+left=${GRACE_S}
+while [ "$left" -gt 0 ]; do
+  alive=
+  for group in $groups; do kill -s 0 -- "-$group" 2>/dev/null && alive=1; done
+  [ -n "$alive" ] || exit 0
+  sleep 1
+  left=$((left - 1))
+done
+for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
+`;
+
+/**
+ * Ends the programs of a worker that crashed or was killed with SIGKILL. The guard is a shell in
+ * its own session that knows the process groups of the programs. Its input ends with the worker. It
+ * is started with the first program.
+ */
+export class Guard {
+  private readonly logger: Logger;
+  private readonly groups = new Set<number>();
+  private shell: ChildProcess | null = null;
+  private missing = false;
+  private warned = false;
+
+  constructor(logger: Logger) {
+    this.logger = logger;
+  }
+
+  add(group: number): void {
+    this.groups.add(group);
+    if (this.shell === null) this.open();
+    else this.send('+', group);
+  }
+
+  /** Call it when the group has ended, because the system can use its number again. */
+  remove(group: number): void {
+    if (this.groups.delete(group)) this.send('-', group);
+  }
+
+  close(): void {
+    this.shell?.stdin?.end();
+    this.shell = null;
+  }
+
+  private open(): void {
+    if (this.missing) return;
+    let shell: ChildProcess;
+    try {
+      shell = spawn('/bin/sh', ['-c', SCRIPT], {
+        detached: true,
+        stdio: ['pipe', 'ignore', 'ignore'],
+        cwd: '/',
+        env: { PATH: process.env.PATH ?? '' },
+      });
+    } catch (error) {
+      // ENOMEM and similar errors. A throw would fail an attempt whose program runs already.
+      this.failed(error as NodeJS.ErrnoException);
+      return;
+    }
+    shell.on('error', (error) => {
+      if (this.shell === shell) this.shell = null;
+      this.failed(error);
+    });
+    // If the guard was killed, the next program starts another one, which gets all groups.
+    shell.on('exit', () => {
+      if (this.shell === shell) this.shell = null;
+    });
+    shell.on('spawn', () => {
+      this.warned = false;
+    });
+    shell.stdin?.on('error', () => {});
+    shell.unref();
+    // Without a free file descriptor (EMFILE) there is no pipe.
+    (shell.stdin as unknown as { unref(): void } | undefined)?.unref();
+    this.shell = shell;
+    for (const group of this.groups) this.send('+', group);
+  }
+
+  /** The next program tries again, unless there is no usable shell. */
+  private failed(error: NodeJS.ErrnoException): void {
+    this.missing = error.code === 'ENOENT' || error.code === 'EACCES';
+    if (this.warned) return;
+    this.warned = true;
+    this.logger.log(
+      'warn',
+      '/bin/sh cannot be started to guard programs: if this worker is killed, its programs keep running',
+      { error: error.message },
+    );
+  }
+
+  private send(change: '+' | '-', group: number): void {
+    this.shell?.stdin?.write(`${change} ${group}\n`);
+  }
+}

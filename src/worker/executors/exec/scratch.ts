@@ -1,0 +1,96 @@
+import { execFile } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { lchownSync, mkdtempSync, rmdirSync } from 'node:fs';
+import { lstat, readdir } from 'node:fs/promises';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
+import { promisify } from 'node:util';
+import type { Logger } from '../../../logger.js';
+import type { ExecUser } from './exec-user.js';
+import { isAlive, OWN_MARK } from './processes.js';
+
+/**
+ * A shell script that removes the directory $0, including read-only subdirectories, unless
+ * something is mounted in it. It must run as the directory's owner: another program could swap a
+ * subdirectory for a link meanwhile, and so make root delete other files.
+ */
+export const REMOVE_SCRATCH = `grep -qsF "/\${0##*/}" /proc/self/mountinfo && exit 1
+find "$0" -xdev -type d ! -perm -700 -exec chmod u+rwx {} ';'
+find "$0" -xdev -depth -delete`;
+
+/**
+ * Creates a temporary directory for each attempt, and removes those that a killed worker of the
+ * same name left behind.
+ */
+export class ScratchDirectories {
+  readonly #parent = resolve(tmpdir());
+  readonly #prefix: string;
+  readonly #user: ExecUser | null;
+  readonly #logger: Logger;
+
+  constructor(nodeId: string, user: ExecUser | null, logger: Logger) {
+    // Workers in different PID namespaces may share /tmp, and look dead to each other. The name is
+    // short because socket paths are limited to 107 bytes.
+    this.#prefix = `quorate-${createHash('sha256').update(nodeId).digest('hex').slice(0, 6)}-`;
+    this.#user = user;
+    this.#logger = logger;
+    void this.#removeOrphans();
+  }
+
+  /** Returns the path of a new directory with mode 0700. Throws the system's error. */
+  create(): string {
+    const path = mkdtempSync(join(this.#parent, `${this.#prefix}${OWN_MARK}-`));
+    try {
+      if (this.#user !== null) lchownSync(path, this.#user.uid, this.#user.gid);
+    } catch (error) {
+      removeEmpty(path);
+      throw error;
+    }
+    return path;
+  }
+
+  /** Never rejects: a failure is logged. */
+  async remove(path: string): Promise<void> {
+    if (removeEmpty(path)) return;
+    try {
+      const { uid, gid } = await lstat(path);
+      // The owner of an orphan differs from the current user if that setting has changed.
+      const owner = uid === process.getuid?.() ? this.#user : { uid, gid };
+      await promisify(execFile)('/bin/sh', ['-c', REMOVE_SCRATCH, path], {
+        uid: owner?.uid,
+        gid: owner?.gid,
+        cwd: '/',
+        env: { PATH: process.env['PATH'] },
+      });
+    } catch (error) {
+      if (removeEmpty(path)) return;
+      const { stderr, message } = error as Error & { stderr?: string };
+      const reason =
+        stderr === '' ? 'something is mounted in it' : (stderr ?? message).slice(0, 500);
+      this.#logger.log(
+        'warn',
+        `the scratch directory ${path} could not be removed: remove it by hand`,
+        { reason },
+      );
+    }
+  }
+
+  async #removeOrphans(): Promise<void> {
+    for (const name of await readdir(this.#parent).catch(() => [])) {
+      const mark = name.startsWith(this.#prefix)
+        ? /^(\d+\.\d+)-\w{6}$/.exec(name.slice(this.#prefix.length))?.[1]
+        : undefined;
+      if (mark !== undefined && !isAlive(mark)) await this.remove(join(this.#parent, name));
+    }
+  }
+}
+
+/** Returns whether the directory is gone. */
+function removeEmpty(path: string): boolean {
+  try {
+    rmdirSync(path);
+    return true;
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code === 'ENOENT';
+  }
+}

@@ -1,0 +1,264 @@
+import { type ChildProcess, spawn } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import type { Writable } from 'node:stream';
+import type { Clock } from '../../../clock.js';
+import type { OutputStream, Program, ProgramEvents, ProgramHost, StartStep } from './launcher.js';
+import { OWN_MARK, SUPERVISOR } from './processes.js';
+import { REMOVE_SCRATCH } from './scratch.js';
+
+/**
+ * The time between SIGTERM and SIGKILL for programs whose worker is gone, in seconds. The graces of
+ * their tasks are not known there.
+ */
+const ORPHANS_GRACE_S = 5;
+/** How long to wait for `ready` from a new supervisor. */
+const READY_MS = 10_000;
+
+/**
+ * The number of the system call prctl(2) on Linux. With it an unprivileged process becomes the
+ * parent of its orphaned descendants.
+ */
+const PRCTL: { readonly [arch: string]: number } = {
+  x64: 157,
+  arm64: 167,
+  arm: 172,
+  ia32: 172,
+  ppc64: 171,
+  s390x: 172,
+  riscv64: 167,
+  loong64: 167,
+};
+
+/**
+ * All mounts but /proc are shared with the host, so that a task can mount and unmount, and the
+ * namespace does not keep a disk busy.
+ */
+const NAMESPACE = [
+  'unshare',
+  '--pid',
+  '--fork',
+  '--kill-child',
+  '--mount-proc',
+  '--propagation',
+  'unchanged',
+];
+/** For workers without root. setuid programs such as sudo do not work in a user namespace. */
+const USER_NAMESPACE = [...NAMESPACE, '--user', '--map-current-user'];
+
+export interface SupervisorOptions {
+  /**
+   * Runs the supervisor as process 1 of a process namespace. Otherwise it adopts processes that
+   * lose their parent.
+   */
+  readonly namespace: boolean;
+  /** The soft limit on open files for programs, or null for that of this process. */
+  readonly filesMax: number | null;
+  readonly clock: Clock;
+}
+
+const NEWLINE = 0x0a;
+
+/**
+ * The source of supervisor.pl. It is read once, because an upgrade replaces the file under a
+ * running worker. It is passed in the environment, which `ps` does not show, and whose memory Perl
+ * reuses for a long process name.
+ */
+let script: string | undefined;
+
+/** Starts a supervisor process and speaks its protocol, which supervisor.pl describes. */
+export class Supervisor implements ProgramHost {
+  private readonly child: ChildProcess;
+  private readonly orders: Writable;
+  private events: ProgramEvents | null = null;
+  /** The received part of an incomplete line. */
+  private line = '';
+  /** The output that the last line has announced, and that is still missing. */
+  private expected: { readonly stream: OutputStream; bytes: number } | null = null;
+  private over = false;
+  private notStarted = false;
+  private onReady: () => void = () => {};
+
+  /** Rejects with a readable reason if this kind of supervisor does not work here. */
+  static start(options: SupervisorOptions): Promise<Supervisor> {
+    return new Promise((resolve, reject) => {
+      new Supervisor(options, resolve, reject);
+    });
+  }
+
+  private constructor(
+    options: SupervisorOptions,
+    resolve: (supervisor: Supervisor) => void,
+    reject: (error: Error) => void,
+  ) {
+    const [command, ...args] = commandOf(options) as [string, ...string[]];
+    script ??= readFileSync(new URL('./supervisor.pl', import.meta.url), 'utf8');
+    // In its own session: Ctrl-C in the worker's terminal must not reach programs.
+    const child = spawn(command, args, {
+      detached: true,
+      stdio: ['pipe', 'pipe', 'pipe'],
+      env: {
+        PATH: process.env['PATH'] ?? '/usr/bin:/bin',
+        LC_ALL: 'C',
+        SUPERVISOR: script,
+        REMOVE_SCRATCH,
+      },
+    });
+    const fail = (reason: string): void => {
+      timer.cancel();
+      this.over = true;
+      child.kill('SIGKILL');
+      reject(new Error(reason));
+    };
+    const timer = options.clock.after(READY_MS, () => fail(`no answer within ${READY_MS} ms`));
+    child.on('error', (error) => fail(error.message));
+    this.child = child;
+    this.orders = child.stdin;
+    // Without a free file descriptor (EMFILE) there are no pipes, and 'error' follows.
+    if (this.orders == null) return;
+    this.orders.on('error', () => {});
+    let words = '';
+    child.stderr.setEncoding('utf8').on('data', (text: string) => {
+      words = (words + text).slice(0, 1000);
+    });
+    child.stdout.on('data', (chunk: Buffer) => this.onAnswers(chunk));
+    // 'close' comes after all output was read.
+    child.on('close', (code, signal) => {
+      const how = signal ?? `exit code ${code}`;
+      fail(words.trim().replaceAll('\n', '; ') || how);
+      this.onClose(how);
+    });
+    this.onReady = () => {
+      timer.cancel();
+      this.hold(false);
+      resolve(this);
+    };
+  }
+
+  get reusable(): boolean {
+    return !this.over;
+  }
+
+  run(program: Program, events: ProgramEvents): void {
+    if (this.over) {
+      events.lost('it had ended before');
+      return;
+    }
+    this.events = events;
+    this.notStarted = false;
+    this.hold(true);
+    const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
+    const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
+    const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
+    const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
+    this.orders.write(`run ${Buffer.byteLength(body)}\n${body}`);
+  }
+
+  stop(signal: number): void {
+    this.orders.write(`stop ${signal}\n`);
+  }
+
+  hurry(): void {
+    this.orders.write('hurry\n');
+  }
+
+  kill(): void {
+    this.orders.write('kill\n');
+  }
+
+  close(): void {
+    if (this.over) return;
+    this.kill();
+    this.orders.end();
+  }
+
+  private onAnswers(chunk: Buffer): void {
+    for (let at = 0; at < chunk.length; ) {
+      if (this.expected !== null) {
+        const part = chunk.subarray(at, at + this.expected.bytes);
+        this.events?.output(this.expected.stream, part);
+        this.expected.bytes -= part.length;
+        at += part.length;
+        if (this.expected.bytes === 0) this.expected = null;
+        continue;
+      }
+      const end = chunk.indexOf(NEWLINE, at);
+      this.line += chunk.toString('latin1', at, end < 0 ? chunk.length : end);
+      if (end < 0) return;
+      at = end + 1;
+      const words = this.line.split(' ');
+      this.line = '';
+      this.onAnswer(words);
+    }
+  }
+
+  private onAnswer([answer, first, second]: string[]): void {
+    switch (answer) {
+      case 'ready':
+        this.onReady();
+        break;
+      case 'stdout':
+      case 'stderr':
+        this.expected = { stream: answer, bytes: Number(first) };
+        break;
+      case 'failed':
+        this.notStarted = true;
+        this.events?.notStarted(first as StartStep, Number(second));
+        break;
+      case 'exit': {
+        // The program was not started: this is the status of the forked supervisor.
+        if (this.notStarted) break;
+        const status = Number(first);
+        const signal = status & 0x7f;
+        this.events?.exited(
+          signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal },
+        );
+        break;
+      }
+      case 'empty': {
+        const { events } = this;
+        this.events = null;
+        this.hold(false);
+        events?.empty();
+        break;
+      }
+    }
+  }
+
+  private onClose(how: string): void {
+    const { events } = this;
+    this.events = null;
+    events?.lost(how);
+  }
+
+  /** An idle supervisor does not keep the worker's process alive. */
+  private hold(held: boolean): void {
+    const { child } = this;
+    for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as {
+      ref(): void;
+      unref(): void;
+    }[]) {
+      if (held) handle.ref();
+      else handle.unref();
+    }
+  }
+}
+
+function commandOf({ namespace, filesMax }: SupervisorOptions): string[] {
+  const linux = process.platform === 'linux';
+  const prctl = namespace || !linux ? 0 : PRCTL[process.arch];
+  if (prctl === undefined)
+    throw new Error(`the number of prctl(2) is not known on ${process.arch}`);
+  const around = !namespace ? [] : process.getuid?.() === 0 ? NAMESPACE : USER_NAMESPACE;
+  const command = [
+    ...around,
+    'perl',
+    '-e',
+    'eval $ENV{SUPERVISOR}; die $@',
+    String(prctl),
+    String(ORPHANS_GRACE_S),
+    `${SUPERVISOR} ${OWN_MARK}`,
+  ];
+  return filesMax === null
+    ? command
+    : ['/bin/sh', '-c', 'ulimit -S -n "$0" && exec "$@"', String(filesMax), ...command];
+}

@@ -1,0 +1,393 @@
+import { fileURLToPath } from 'node:url';
+import { type Json, JSON_DEPTH_MAX } from '../../../model/model.js';
+import type { Clock, Timer } from '../../../clock.js';
+import type { Logger } from '../../../logger.js';
+import {
+  type AnySchema,
+  type CheckedHandler,
+  type Handler,
+  type HandlerContext,
+  type Handlers,
+  type OutputOf,
+  withInput,
+} from '../../../protocol/handlers.js';
+import type { Assignment } from '../../../protocol/worker-schemas.js';
+import {
+  type AttemptEnding,
+  ending,
+  type Executor,
+  type ExecutorHooks,
+  failure,
+  type RunningAttempt,
+  type StopReason,
+  stoppedState,
+  stoppedText,
+  thrownText,
+  withOutput,
+} from '../executor.js';
+import { type Given, NOTHING_GIVEN } from '../../resources/attempt-resources.js';
+import { Mask } from '../../task/mask.js';
+import { type CodeOwner, runFor } from './code-owner.js';
+import { describeThrown, threw } from '../errors.js';
+
+/**
+ * Defines the handlers of a worker, by name. Each is a function, or `{ input, run }` with a schema
+ * that checks the input first. It returns a JSON value or a promise of one. `undefined` counts as
+ * null.
+ */
+export function defineHandlers<Schemas, H>(
+  handlers: H & { readonly [Name in keyof Schemas]: Handler | Checked<Schemas[Name]> },
+): H {
+  return handlers;
+}
+/** The compiler infers the schema from `input`, and from that the type of the input of `run`. */
+interface Checked<Schema> {
+  readonly input: Schema & AnySchema;
+  readonly run: (input: OutputOf<Schema>, context: HandlerContext) => unknown;
+}
+
+const isHandler = (value: unknown): boolean =>
+  typeof value === 'function' ||
+  (typeof value === 'object' &&
+    value !== null &&
+    typeof (value as Partial<CheckedHandler>).run === 'function');
+
+/** Returns the handler as a function that checks its input. */
+function functionOf(name: string, handler: Handlers[string]): Handler {
+  if (typeof handler === 'function') return handler;
+  const { input: schema, run } = handler;
+  return (given, context) => withInput(name, schema, given, (input) => run(input, context));
+}
+
+/**
+ * Loads the handlers of a module. The message of an error continues a sentence that begins with the
+ * module.
+ */
+export async function loadHandlers(module: URL): Promise<Handlers> {
+  let loaded: { readonly default?: unknown };
+  try {
+    loaded = (await import(module.href)) as typeof loaded;
+  } catch (error) {
+    throw new Error(
+      `could not be loaded: ${thrownText(error instanceof Error ? error.message : error)}${remedy(error, module)}`,
+      { cause: error },
+    );
+  }
+  const handlers = loaded.default;
+  if (
+    typeof handlers !== 'object' ||
+    handlers === null ||
+    !Object.values(handlers).every(isHandler)
+  )
+    throw new Error('its default export is not defineHandlers({...}) of quorate/worker');
+  return handlers as Handlers;
+}
+
+/** Adds what to do to an error of Node.js that does not say it. */
+function remedy(error: unknown, module: URL): string {
+  const { code, message } = error as { readonly code?: string; readonly message?: string };
+  if (code === 'ERR_UNKNOWN_FILE_EXTENSION' && /\.[mc]?tsx?$/.test(module.pathname))
+    return `. Node.js ${process.versions.node} runs no TypeScript: compile the file and name the .js, or use Node.js 22.18 or newer`;
+  if (code === 'ERR_MODULE_NOT_FOUND' && message?.includes("package 'quorate'") === true)
+    return `. Run npm install quorate in ${fileURLToPath(new URL('.', module))}, or leave the import out: a plain object of functions will do, too`;
+  return '';
+}
+
+/** The reason of a handler's aborted signal. */
+export class StoppedError extends Error {
+  readonly reason: StopReason;
+  constructor(reason: StopReason, text: string) {
+    super(text);
+    this.name = 'StoppedError';
+    this.reason = reason;
+  }
+}
+
+/** The longest result of a handler, as JSON. */
+const VALUE_BYTES_MAX = 1 << 20;
+const MESSAGE_CHARS_MAX = 1024;
+
+export function createHandlerExecutor(options: {
+  readonly handlers: Handlers;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  /** How long a handler without a timeout may block the main loop. */
+  readonly maxBlockMs: number;
+}): Executor {
+  const handlers = new Map(
+    Object.entries(options.handlers).map(([name, handler]) => [name, functionOf(name, handler)]),
+  );
+  return {
+    start(
+      assignment: Assignment,
+      hooks: ExecutorHooks,
+      given: Given = NOTHING_GIVEN,
+    ): RunningAttempt {
+      if (assignment.run.type !== 'handler')
+        return ended(failure(`handler executor: cannot run a task of type ${assignment.run.type}`));
+      const handler = handlers.get(assignment.run.name);
+      if (handler === undefined) {
+        const known = [...handlers.keys()].sort().join(', ');
+        return ended(
+          failure(
+            `handlerNotFound: this worker has no handler '${assignment.run.name}'; it has ${known === '' ? 'none' : known}`,
+          ),
+        );
+      }
+      return new HandlerAttempt(assignment, handler, assignment.run.input, hooks, given, options);
+    },
+  };
+}
+
+const ended = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise.resolve(end) });
+
+/**
+ * PERF: there are tens of thousands of these per second, so a timer and an AbortController are
+ * created only when they are needed.
+ */
+class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
+  readonly done: Promise<AttemptEnding>;
+  private readonly assignment: Assignment;
+  private readonly hooks: ExecutorHooks;
+  private readonly given: Given;
+  private readonly clock: Clock;
+  private readonly logger: Logger;
+  private readonly maxBlockMs: number;
+  private readonly startedMs: number;
+  private resolve!: (end: AttemptEnding) => void;
+  private over = false;
+  /** The function itself has returned or thrown. */
+  private settled = false;
+  private onSettled: (() => void) | null = null;
+  private stopped: StopReason | null = null;
+  private controller: AbortController | null = null;
+  private timer: Timer | null = null;
+
+  constructor(
+    assignment: Assignment,
+    handler: Handler,
+    input: unknown,
+    hooks: ExecutorHooks,
+    given: Given,
+    options: Parameters<typeof createHandlerExecutor>[0],
+  ) {
+    this.assignment = assignment;
+    this.hooks = hooks;
+    this.given = given;
+    this.clock = options.clock;
+    this.logger = options.logger;
+    this.maxBlockMs = options.maxBlockMs;
+    this.startedMs = options.clock.nowMs();
+    this.done = new Promise((resolve) => {
+      this.resolve = resolve;
+    });
+    // Even the check whether the result is a promise can run code of the handler, and throw: a
+    // getter, a proxy or its own `then`.
+    try {
+      const returned = runFor(this, () => handler(input, this));
+      if (isThenable(returned))
+        returned.then(
+          (value) => this.returned(value),
+          (error) => this.threw(error),
+        );
+      else this.returned(returned);
+    } catch (error) {
+      this.threw(error);
+    }
+  }
+
+  get taskId(): string {
+    return this.assignment.taskId;
+  }
+
+  get epoch(): number {
+    return this.assignment.epoch;
+  }
+
+  get attempt(): number {
+    return this.assignment.attempt;
+  }
+
+  get timeoutMs(): number {
+    return this.assignment.timeoutMs;
+  }
+
+  get devices(): Given['devices'] {
+    return this.given.devices;
+  }
+
+  get secrets(): Given['secrets'] {
+    return this.given.secrets;
+  }
+
+  get signal(): AbortSignal {
+    if (this.controller === null) {
+      this.controller = new AbortController();
+      if (this.stopped !== null) this.controller.abort(this.stoppedError(this.stopped));
+    }
+    return this.controller.signal;
+  }
+
+  get progress(): HandlerContext['progress'] {
+    return (fraction, message) => {
+      if (this.over || this.stopped !== null) return;
+      const valid = typeof fraction === 'number' && Number.isFinite(fraction);
+      this.hooks.progress(
+        valid ? Math.min(1, Math.max(0, fraction)) : null,
+        message === undefined || message === null
+          ? null
+          : String(message).slice(0, MESSAGE_CHARS_MAX),
+      );
+    };
+  }
+
+  get log(): HandlerContext['log'] {
+    return (text) => {
+      if (!this.over) this.hooks.output.write('stdout', Buffer.from(`${thrownText(text)}\n`));
+    };
+  }
+
+  stop(reason: StopReason, graceMs: number): void {
+    if (this.over) return;
+    if (this.stopped === null) {
+      this.stopped = reason;
+      this.abort(this.stoppedError(reason));
+    } else if (this.timer === null) return;
+    this.timer?.cancel();
+    this.timer = this.clock.after(graceMs, () => {
+      this.logger.log(
+        'warn',
+        'a handler ignores its signal: its attempt counts as ended, but its code may still run',
+        {
+          taskId: this.taskId,
+          epoch: this.epoch,
+          reason: this.stopped,
+          graceMs,
+        },
+      );
+      this.end(this.stoppedEnding());
+    });
+  }
+
+  mayHoldMs(heldMs: number): number {
+    const { timeoutMs, graceMs } = this.assignment;
+    return timeoutMs === 0
+      ? this.maxBlockMs - heldMs
+      : this.startedMs + timeoutMs + graceMs - this.clock.nowMs();
+  }
+
+  /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
+  threwAside(error: unknown): void {
+    if (this.over) {
+      const { taskId, epoch } = this;
+      const text = new Mask(this.given.secrets).text(describeThrown(error));
+      this.logger.log(
+        'error',
+        'a handler threw after its attempt had ended: the result of the attempt does not change',
+        { taskId, epoch, error: text },
+      );
+      return;
+    }
+    this.threw(error);
+    this.abort(new StoppedError('superseded', 'the attempt has failed'));
+  }
+
+  /**
+   * Listeners of the signal are code of the handler, so the handler is responsible for what they
+   * throw.
+   */
+  private abort(why: StoppedError): void {
+    const { controller } = this;
+    if (controller !== null) runFor(this, () => controller.abort(why));
+  }
+
+  leftover(): Promise<void> | null {
+    if (this.settled) return null;
+    return new Promise((resolve) => {
+      this.onSettled = resolve;
+    });
+  }
+
+  private returned(value: unknown): void {
+    this.settled = true;
+    this.onSettled?.();
+    if (this.over) return;
+    this.checkTimeout();
+    if (this.stopped !== null) this.end(this.stoppedEnding());
+    else this.end(succeeded(value));
+  }
+
+  private threw(error: unknown): void {
+    this.settled = true;
+    this.onSettled?.();
+    if (this.over) return;
+    this.checkTimeout();
+    if (this.stopped !== null) this.end(this.stoppedEnding());
+    else this.end(threw(error));
+  }
+
+  /** The timer of the timeout cannot run while a handler blocks the main loop. */
+  private checkTimeout(): void {
+    const { timeoutMs } = this.assignment;
+    // PERF: most tasks have no timeout.
+    if (timeoutMs > 0 && this.clock.nowMs() - this.startedMs >= timeoutMs)
+      this.stopped ??= 'timeout';
+  }
+
+  private end(end: AttemptEnding): void {
+    this.over = true;
+    this.timer?.cancel();
+    this.timer = null;
+    this.resolve(withOutput(end, this.hooks.output));
+  }
+
+  private stoppedEnding(): AttemptEnding {
+    const reason = this.stopped as StopReason;
+    return ending(stoppedState(reason), { error: stoppedText(reason, this.assignment.timeoutMs) });
+  }
+
+  private stoppedError(reason: StopReason): StoppedError {
+    return new StoppedError(reason, stoppedText(reason, this.assignment.timeoutMs));
+  }
+}
+
+function succeeded(value: unknown): AttemptEnding {
+  // PERF: these are JSON values already.
+  if (value === undefined || value === null) return ending('succeeded', {});
+  if (typeof value === 'boolean') return ending('succeeded', { value });
+  if (typeof value === 'number' && Number.isFinite(value)) return ending('succeeded', { value });
+  let text: string | undefined;
+  try {
+    text = JSON.stringify(value);
+  } catch (error) {
+    return failure(`the handler's result cannot be written as JSON: ${thrownText(error)}`);
+  }
+  if (text === undefined)
+    return failure(`the handler's result cannot be written as JSON: it is a ${typeof value}`);
+  const bytes = text.length > VALUE_BYTES_MAX ? text.length : Buffer.byteLength(text);
+  if (bytes > VALUE_BYTES_MAX)
+    return failure(
+      `the handler's result is ${bytes} bytes of JSON; at most ${VALUE_BYTES_MAX} are allowed: store it elsewhere and return where`,
+    );
+  // A copy, because the handler can still change its object.
+  const read = JSON.parse(text) as Json;
+  if (nestsDeeper(read, JSON_DEPTH_MAX))
+    return failure(
+      `the handler's result nests deeper than ${JSON_DEPTH_MAX} levels: flatten it, or return it as a string`,
+    );
+  return ending('succeeded', { value: read }, bytes);
+}
+
+/** `value` must be parsed JSON. */
+function nestsDeeper(value: unknown, levels: number): boolean {
+  if (typeof value !== 'object' || value === null) return false;
+  if (levels === 0) return true;
+  for (const part of Array.isArray(value) ? value : Object.values(value))
+    if (nestsDeeper(part, levels - 1)) return true;
+  return false;
+}
+
+const isThenable = (value: unknown): value is PromiseLike<unknown> =>
+  value !== null &&
+  typeof value === 'object' &&
+  typeof (value as { readonly then?: unknown }).then === 'function';

@@ -1,0 +1,106 @@
+import { createServer, type Server } from 'node:net';
+import type { Clock, Timer } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+import type { DeviceIds, Devices } from './devices.js';
+import { orphanedDevices } from '../executors/exec/processes.js';
+import { deviceVariable } from './attempt-resources.js';
+
+const RETRY_MS = 500;
+
+/**
+ * Two workers on one machine find the same GPUs, but each device must belong to one of them. A
+ * worker claims a device with a socket of its name, which the kernel frees with the process (the
+ * abstract names of Linux, unix(7)). Programs of a killed worker may use a device for some more
+ * seconds. So a worker offers only the devices that it has claimed, and keeps trying to claim the
+ * others.
+ */
+export class Claims {
+  readonly #devices: Devices;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #onOffer: () => void;
+  readonly #sockets: Server[] = [];
+  #timer: Timer | null = null;
+  #closed = false;
+
+  constructor(options: {
+    readonly devices: Devices;
+    readonly clock: Clock;
+    readonly logger: Logger;
+    readonly onOffer: () => void;
+  }) {
+    this.#devices = options.devices;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#onOffer = options.onOffer;
+  }
+
+  /** Resolves after the first try to claim the devices. */
+  async begin(): Promise<void> {
+    const wanted = this.#devices.offer;
+    if (isEmpty(wanted)) return;
+    this.#devices.mark(wanted, 'stuck');
+    const unclaimed = await this.#claim(wanted);
+    if (isEmpty(unclaimed)) return;
+    this.#logger.log(
+      'info',
+      'some devices are in use by another worker on this machine, or by programs of a killed one: they are offered as soon as they are free',
+      unclaimed,
+    );
+    this.#retry(unclaimed);
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#timer?.cancel();
+    for (const socket of this.#sockets) socket.close();
+  }
+
+  #retry(unclaimed: DeviceIds): void {
+    if (this.#closed || isEmpty(unclaimed)) return;
+    this.#timer = this.#clock.after(RETRY_MS, async () => {
+      const left = await this.#claim(unclaimed);
+      if (JSON.stringify(left) !== JSON.stringify(unclaimed)) this.#onOffer();
+      this.#retry(left);
+    });
+  }
+
+  /** Returns the devices that could not be claimed. */
+  async #claim(wanted: DeviceIds): Promise<DeviceIds> {
+    const inUse = orphanedDevices();
+    const left: Record<string, string[]> = {};
+    for (const [kind, ids] of Object.entries(wanted)) {
+      const variable = `${deviceVariable(kind)}=`;
+      const used = new Set(
+        inUse
+          .filter((each) => each.startsWith(variable))
+          .flatMap((each) => each.slice(variable.length).split(',')),
+      );
+      for (const id of ids) {
+        if (!used.has(id) && (await this.#hold(`quorate ${kind} ${id}`)))
+          this.#devices.mark({ [kind]: [id] }, 'free');
+        else left[kind] = [...(left[kind] ?? []), id];
+      }
+    }
+    return left;
+  }
+
+  #hold(name: string): Promise<boolean> {
+    if (process.platform !== 'linux') return Promise.resolve(true);
+    return new Promise((resolve) => {
+      const socket = createServer((connection) => connection.destroy());
+      socket.once('error', (error: NodeJS.ErrnoException) => resolve(error.code !== 'EADDRINUSE'));
+      // Some releases of Node.js pad the name to 107 characters, others do not. The end of an id
+      // differs more than its beginning.
+      socket.listen({ path: `\0${name.slice(-107).padEnd(107, '\0')}` }, () => {
+        socket.unref();
+        this.#sockets.push(socket);
+        if (this.#closed) socket.close();
+        resolve(true);
+      });
+    });
+  }
+}
+
+const isEmpty = (devices: DeviceIds): boolean =>
+  Object.values(devices).every((ids) => ids.length === 0);

@@ -1,0 +1,66 @@
+import { spawn } from 'node:child_process';
+import type { Clock } from '../../clock.js';
+import type { Logger } from '../../logger.js';
+
+/**
+ * A healthy driver without persistence mode may need seconds. One that hangs never answers, and its
+ * nvidia-smi cannot be killed.
+ */
+const ANSWER_MS = 20_000;
+
+/**
+ * Returns the UUIDs of the GPUs that nvidia-smi lists, because CUDA may number them in another
+ * order. A GPU that is divided into instances (MIG) is replaced by its instances. Returns none
+ * without nvidia-smi, or if it does not answer.
+ */
+export function findGpus(clock: Clock, logger: Logger): Promise<readonly string[]> {
+  return new Promise((resolve) => {
+    const child = spawn('nvidia-smi', ['-L'], { stdio: ['ignore', 'pipe', 'ignore'] });
+    let over = false;
+    const end = (gpus: readonly string[], flaw: string | null = null): void => {
+      if (over) return;
+      over = true;
+      timer.cancel();
+      if (flaw !== null)
+        logger.log(
+          'warn',
+          'nvidia-smi could not list the GPUs: this worker offers none. Name them with --device gpu=0,1',
+          { reason: flaw },
+        );
+      resolve(gpus);
+    };
+    const timer = clock.after(ANSWER_MS, () => {
+      child.kill('SIGKILL');
+      child.unref();
+      child.stdout.destroy();
+      end([], `no answer within ${ANSWER_MS / 1000} s`);
+    });
+    let text = '';
+    child.stdout?.setEncoding('utf8').on('data', (chunk: string) => {
+      text += chunk;
+    });
+    // 'close' follows. EACCES: this user may not read a folder in PATH, and the other folders have
+    // no nvidia-smi.
+    child.on('error', (error: NodeJS.ErrnoException) =>
+      end([], error.code === 'ENOENT' || error.code === 'EACCES' ? null : error.message),
+    );
+    child.on('close', (code, signal) =>
+      code === 0 ? end(gpusIn(text)) : end([], `it ended with ${signal ?? `exit code ${code}`}`),
+    );
+  });
+}
+
+/**
+ * Reads lines like `GPU 0: NVIDIA A100 (UUID: GPU-5c89852c-...)`, with its instances below:
+ * `  MIG 1g.5gb Device 0: (UUID: MIG-...)`.
+ */
+export function gpusIn(text: string): string[] {
+  const found: string[] = [];
+  let whole: string | null = null;
+  for (const [, id, kind] of text.matchAll(/\(UUID: ((GPU|MIG)-[^)\s]+)\)/g)) {
+    if (kind === 'MIG' && whole !== null) found.pop();
+    whole = kind === 'GPU' ? (id as string) : null;
+    found.push(id as string);
+  }
+  return found;
+}

@@ -1,0 +1,131 @@
+import { isUtf8 } from 'node:buffer';
+import { readFileSync } from 'node:fs';
+import { readdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Clock, Timer } from '../../clock.js';
+import { SECRET_NAME_PATTERN } from '../../model/ids.js';
+import type { Logger } from '../../logger.js';
+import type { Given } from './attempt-resources.js';
+
+/** Linux limits an environment variable to 128 KiB. */
+const BYTES_MAX = 65_536;
+/** How often the directory is read. */
+const SCAN_MS = 2000;
+/** The permission bits of other users: enter a directory, read a file. */
+const OTHERS_ENTER = 0o001;
+const OTHERS_READ = 0o004;
+
+const NAME = new RegExp(SECRET_NAME_PATTERN);
+
+/**
+ * The secrets of this worker. Each is a file in one directory, and the file name is the name of the
+ * secret. Names that begin with a dot are ignored, so a secret volume of Kubernetes works, with its
+ * links into `..data`. A file is read for each attempt that needs it, so a new value counts from
+ * the next attempt on.
+ */
+export class Secrets {
+  /** Sorted. */
+  names: readonly string[] = [];
+  readonly #directory: string;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  #timer: Timer | null = null;
+  #closed = false;
+
+  private constructor(directory: string, clock: Clock, logger: Logger) {
+    this.#directory = directory;
+    this.#clock = clock;
+    this.#logger = logger;
+  }
+
+  /** Calls `onChange` when the names change. Rejects if the directory cannot be read. */
+  static async open(
+    directory: string,
+    options: { readonly clock: Clock; readonly logger: Logger; readonly onChange: () => void },
+  ): Promise<Secrets> {
+    const secrets = new Secrets(directory, options.clock, options.logger);
+    await secrets.#scan();
+    secrets.#watch(options.onChange);
+    return secrets;
+  }
+
+  /**
+   * Throws an Error that names the secret that cannot be read, and the reason. The error never has
+   * a value.
+   */
+  read(names: readonly string[]): Given['secrets'] {
+    return Object.fromEntries(names.map((name) => [name, this.#value(name)]));
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#timer?.cancel();
+  }
+
+  #value(name: string): string {
+    const refuse = (why: string): never => {
+      throw new Error(`the secret ${name} cannot be read: ${why}`);
+    };
+    // The name comes from a manager, and must not lead to another directory.
+    if (!NAME.test(name)) refuse('this is not a valid name of a secret');
+    let bytes: Buffer;
+    try {
+      bytes = readFileSync(join(this.#directory, name));
+    } catch (error) {
+      return refuse(
+        (error as NodeJS.ErrnoException).code === 'ENOENT'
+          ? 'its file is gone'
+          : `its file cannot be read (${(error as NodeJS.ErrnoException).code})`,
+      );
+    }
+    if (bytes.length > BYTES_MAX)
+      refuse(`it has ${bytes.length} bytes, and at most ${BYTES_MAX} are allowed`);
+    if (!isUtf8(bytes) || bytes.includes(0)) refuse('it is not text: store it as base64');
+    // Editors and `echo` end the last line.
+    return bytes.toString().replace(/\r?\n$/, '');
+  }
+
+  async #scan(): Promise<void> {
+    const found: string[] = [];
+    let open = false;
+    for (const name of await readdir(this.#directory)) {
+      // stat fails for a file that is gone, and for a broken link.
+      const file = NAME.test(name)
+        ? await stat(join(this.#directory, name)).catch(() => null)
+        : null;
+      if (file?.isFile() !== true) continue;
+      found.push(name);
+      if ((file.mode & OTHERS_READ) !== 0) open = true;
+    }
+    const names = found.sort();
+    if (names.join() === this.names.join()) return;
+    this.names = names;
+    if (open && ((await stat(this.#directory)).mode & OTHERS_ENTER) !== 0)
+      this.#logger.log(
+        'warn',
+        `every user of this machine can read secrets in ${this.#directory}: chmod -R o= ${this.#directory}`,
+      );
+  }
+
+  #watch(onChange: () => void): void {
+    if (this.#closed) return;
+    this.#timer = this.#clock.after(SCAN_MS, () => {
+      const before = this.names;
+      void this.#scan()
+        .catch((error: Error) => {
+          if (this.names.length > 0)
+            this.#logger.log(
+              'error',
+              'the directory of secrets cannot be read any more: this worker offers no secrets until it can',
+              { error: error.message },
+            );
+          this.names = [];
+        })
+        .then(() => {
+          if (!this.#closed && this.names !== before && this.names.join() !== before.join())
+            onChange();
+          this.#watch(onChange);
+        });
+    });
+  }
+}

@@ -1,0 +1,39 @@
+import type { BodyOf, CallInput } from '../../protocol/http.js';
+import type { LinePort } from '../connection/port.js';
+import type { Outbox } from './reports.js';
+
+/** The limits of one report. */
+export const ITEMS_MAX = 1000;
+export const BYTES_MAX = 4 << 20;
+
+/**
+ * For a process that ends now: registers the node again without capacity, and then sends all
+ * reports. In the other order the leader would assign the returned tasks to this same node. Blocks
+ * until both calls are answered, for at most `timeoutMs` each.
+ */
+export function lastReport(
+  line: LinePort,
+  leader: string,
+  registration: BodyOf<'registerNode'>,
+  outbox: Outbox,
+  timeoutMs: number,
+): void {
+  if (line.callNow === undefined || outbox.size === 0) return;
+  const capacity = { cpuMillis: 0, memoryMiB: 0, slots: 0 };
+  const [registered] = line.callNow(
+    leader,
+    'registerNode',
+    [{ params: {}, query: {}, body: { ...registration, capacity } }],
+    timeoutMs,
+  );
+  const session = registered?.session ?? registration.session;
+  if (session === undefined) return;
+  const reports: CallInput<'reportNode'>[] = [];
+  while (outbox.size > 0)
+    reports.push({
+      params: { id: registration.id },
+      query: {},
+      body: { session, items: outbox.take(ITEMS_MAX, BYTES_MAX) },
+    });
+  line.callNow(leader, 'reportNode', reports, timeoutMs);
+}

@@ -1,0 +1,155 @@
+import { closeSync, constants, openSync, writeSync } from 'node:fs';
+import { type FileHandle, open } from 'node:fs/promises';
+import type { OutputStream } from '../executors/exec/launcher.js';
+import { type Output, type OutputStore, PAGE_BYTES } from '../executors/output.js';
+
+/** The most switches between the streams in one piece that is read. */
+const SWITCHES_MAX = 4096;
+const POSITION_BYTES = 8;
+
+/** The output as it was written, so that people can read the file. */
+export const dataPath = (path: string): string => `${path}.log`;
+/**
+ * The positions at which the output switches to the other stream, 8 bytes each, big-endian. It
+ * begins with stdout.
+ */
+export const turnsPath = (path: string): string => `${path}.turns`;
+
+/**
+ * Stores the log of one attempt in two files. Writes are synchronous, so that no data piles up in
+ * memory if the disk is slow.
+ */
+export class StoredLog implements OutputStore {
+  total = 0;
+  private readonly path: string;
+  private readonly mayGrow: (bytes: number) => boolean;
+  private readonly onError: (error: Error) => void;
+  private files: { readonly data: number; readonly turns: number } | null = null;
+  private stream: OutputStream = 'stdout';
+  private full = false;
+
+  /**
+   * `mayGrow` reserves space for more bytes, or returns false. `onError` is called once if a write
+   * fails.
+   */
+  constructor(path: string, mayGrow: (bytes: number) => boolean, onError: (error: Error) => void) {
+    this.path = path;
+    this.mayGrow = mayGrow;
+    this.onError = onError;
+  }
+
+  append(stream: OutputStream, chunk: Uint8Array): void {
+    if (chunk.length === 0 || this.full) return;
+    if (!this.mayGrow(chunk.length + POSITION_BYTES)) {
+      this.full = true;
+      return;
+    }
+    try {
+      this.files ??= { data: create(dataPath(this.path)), turns: create(turnsPath(this.path)) };
+      if (stream !== this.stream) {
+        const position = Buffer.alloc(POSITION_BYTES);
+        position.writeBigUInt64BE(BigInt(this.total));
+        writeAll(this.files.turns, position);
+        this.stream = stream;
+      }
+      writeAll(this.files.data, chunk);
+      this.total += chunk.length;
+    } catch (error) {
+      this.full = true;
+      this.onError(error as Error);
+    }
+  }
+
+  read(from: number): Promise<Output> {
+    return readStored(this.path, from);
+  }
+
+  end(): void {
+    const { files } = this;
+    this.files = null;
+    this.full = true;
+    if (files !== null) for (const file of [files.data, files.turns]) closeSync(file);
+  }
+}
+
+/** Only the user of the worker may read the output of programs. */
+const create = (path: string): number =>
+  openSync(path, constants.O_WRONLY | constants.O_CREAT | constants.O_TRUNC, 0o600);
+
+function writeAll(file: number, bytes: Uint8Array): void {
+  for (let at = 0; at < bytes.length; ) at += writeSync(file, bytes, at);
+}
+
+/**
+ * Reads at most PAGE_BYTES from this position, which counts from the end if it is negative. Works
+ * while the log grows, and for logs of earlier processes. `size` is the length of the whole log.
+ */
+export async function readStored(
+  path: string,
+  from: number,
+): Promise<Output & { readonly size: number }> {
+  const data = await open(dataPath(path));
+  try {
+    const turns = await open(turnsPath(path));
+    try {
+      const size = (await data.stat()).size;
+      const begin = from < 0 ? Math.max(0, size + from) : Math.min(from, size);
+      const switches = await switchesFrom(turns, begin);
+      const cut = switches.next[SWITCHES_MAX - 1] ?? Number.POSITIVE_INFINITY;
+      const bytes = Buffer.alloc(Math.min(size, begin + PAGE_BYTES, cut) - begin);
+      const { bytesRead } = await data.read(bytes, 0, bytes.length, begin);
+      return {
+        from: begin,
+        bytes: bytes.subarray(0, bytesRead),
+        turns: turnsIn(begin, begin + bytesRead, switches),
+        size,
+      };
+    } finally {
+      await turns.close();
+    }
+  } finally {
+    await data.close();
+  }
+}
+
+interface Switches {
+  /**
+   * How many switches there are up to and including the position. If the number is odd, stderr
+   * follows.
+   */
+  readonly before: number;
+  /** The positions of the next switches. */
+  readonly next: readonly number[];
+}
+
+async function switchesFrom(file: FileHandle, position: number): Promise<Switches> {
+  let [low, high] = [0, Math.floor((await file.stat()).size / POSITION_BYTES)];
+  while (low < high) {
+    const middle = (low + high) >> 1;
+    const [at = 0] = await positionsAt(file, middle, 1);
+    if (at <= position) low = middle + 1;
+    else high = middle;
+  }
+  return { before: low, next: await positionsAt(file, low, SWITCHES_MAX) };
+}
+
+async function positionsAt(file: FileHandle, index: number, count: number): Promise<number[]> {
+  const buffer = Buffer.alloc(count * POSITION_BYTES);
+  const { bytesRead } = await file.read(buffer, 0, buffer.length, index * POSITION_BYTES);
+  return Array.from({ length: Math.floor(bytesRead / POSITION_BYTES) }, (_, at) =>
+    Number(buffer.readBigUInt64BE(at * POSITION_BYTES)),
+  );
+}
+
+function turnsIn(from: number, to: number, { before, next }: Switches): number[] {
+  if (from === to) return [];
+  const turns = before % 2 === 0 ? [] : [0];
+  let at = from;
+  for (const position of next) {
+    if (position >= to) break;
+    turns.push(position - at);
+    at = position;
+  }
+  turns.push(to - at);
+  return turns;
+}

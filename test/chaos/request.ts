@@ -1,0 +1,138 @@
+import type { CallPort, CallResult } from '../../src/protocol/transport.js';
+import type { ClusterView } from '../../src/protocol/schemas.js';
+import type { Operation } from '../history/history.js';
+import type { Pipeline } from './pipeline.js';
+
+/**
+ * Sends one request to one manager and records the outcome. There are no retries, which would
+ * distort the history.
+ */
+
+export type Name = Operation['op'];
+export type Observed =
+  | { readonly ok: true; readonly output: NonNullable<Operation['output']> }
+  | { readonly ok: false | null };
+
+export async function ask(
+  call: CallPort,
+  address: string,
+  name: Name,
+  id: string,
+  payload: string,
+  timeoutMs: number,
+): Promise<Observed> {
+  const limits = { timeoutMs };
+  switch (name) {
+    case 'submit': {
+      const body = { id, run: { type: 'handler', name: 'history', input: payload } } as const;
+      const result = await call.call(
+        address,
+        'submitTasks',
+        { params: {}, query: {}, body },
+        limits,
+      );
+      // The same task exists and has finished. There are no workers here, so it was cancelled.
+      if (result.kind === 'refused' && result.problem.code === 'taskFinished')
+        return { ok: true, output: { result: 'existing', cancelled: true } };
+      if (result.kind !== 'ok') return refused(result, 'taskConflict', { result: 'conflict' });
+      const [one] = 'results' in result.answer ? result.answer.results : [result.answer];
+      if (one?.error?.code === 'taskConflict') return { ok: true, output: { result: 'conflict' } };
+      if (one === undefined || one.error !== null)
+        throw new Error(`a submit was answered with ${JSON.stringify(result.answer)}`);
+      return {
+        ok: true,
+        output: one.existing
+          ? { result: 'existing', cancelled: one.state === 'cancelled' }
+          : { result: 'created' },
+      };
+    }
+    case 'get': {
+      const result = await call.call(
+        address,
+        'getTask',
+        { params: { id }, query: {}, body: null },
+        limits,
+      );
+      if (result.kind !== 'ok') return onlyRead(refused(result, 'taskNotFound', { found: false }));
+      return seen(result.answer);
+    }
+    case 'cancel': {
+      const result = await call.call(
+        address,
+        'cancelTask',
+        { params: { id }, query: {}, body: {} },
+        limits,
+      );
+      return result.kind === 'ok'
+        ? { ok: true, output: { found: true } }
+        : refused(result, 'taskNotFound', { found: false });
+    }
+    case 'revision': {
+      const result = await call.call(
+        address,
+        'listNodes',
+        { params: {}, query: { limit: 1 }, body: null },
+        limits,
+      );
+      return result.kind === 'ok'
+        ? { ok: true, output: { revision: result.answer.revision } }
+        : { ok: false };
+    }
+  }
+}
+
+/** A read that is pipelined with others on one connection. */
+export async function read(pipeline: Pipeline, id: string, timeoutMs: number): Promise<Observed> {
+  const answer = await pipeline.get(`/v1/tasks/${id}`, timeoutMs);
+  if (answer === null) return { ok: false };
+  if (answer.status === 200) return seen(answer.body);
+  return (answer.body as { readonly code?: string }).code === 'taskNotFound'
+    ? { ok: true, output: { found: false } }
+    : { ok: false };
+}
+
+/** A manager's own view of the cluster, or null if it does not respond. */
+export async function viewOf(
+  call: CallPort,
+  address: string,
+  timeoutMs: number,
+): Promise<ClusterView | null> {
+  const result = await call.call(
+    address,
+    'getCluster',
+    { params: {}, query: {}, body: null },
+    { timeoutMs },
+  );
+  return result.kind === 'ok' ? result.answer : null;
+}
+
+function seen(task: unknown): Observed {
+  const { run, state } = task as {
+    readonly run: { readonly input: string };
+    readonly state: string;
+  };
+  return {
+    ok: true,
+    output: { found: true, payload: run.input, cancelled: state === 'cancelled' },
+  };
+}
+
+/**
+ * The `expected` code is a valid result. The listed codes guarantee that nothing happened.
+ * Otherwise the outcome is unknown.
+ */
+function refused(
+  result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok' }>,
+  expected: string,
+  output: NonNullable<Operation['output']>,
+): Observed {
+  if (result.kind === 'unreachable') return { ok: result.sent ? null : false };
+  const { code, detail } = result.problem;
+  if (code === expected) return { ok: true, output };
+  // notFounded: right after the founding, a new leader may not know yet that the cluster is open.
+  if (['noLeader', 'notFounded', 'overloaded', 'shuttingDown'].includes(code)) return { ok: false };
+  if (code === 'outcomeUnknown') return { ok: null };
+  throw new Error(`an operation was refused: ${code}: ${detail}`);
+}
+
+const onlyRead = (told: Observed): Observed => (told.ok === null ? { ok: false } : told);

@@ -1,0 +1,44 @@
+import { mkdirSync, readdirSync, writeFileSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { PROCESSES } from './e2e-files.js';
+
+/**
+ * Prints the files that `make test` runs. Loading tap costs more CPU than most unit tests, so the
+ * files of one folder of test/unit share a process: for each such folder this writes a file that
+ * imports them all.
+ */
+
+const COMPILED = join(import.meta.dirname, '..');
+/**
+ * These get a process of their own: tests that start programs or wait for signals, and those that
+ * change tables or timers which others use.
+ */
+const APART = [
+  'test/unit/worker/',
+  'test/unit/cluster/fields.test.js',
+  'test/unit/shell/clock.test.js',
+];
+
+const tests = readdirSync(join(COMPILED, 'test'), { recursive: true, encoding: 'utf8' })
+  .filter((name) => name.endsWith('.test.js'))
+  .map((name) => `test/${name}`)
+  .filter((name) => !PROCESSES.includes(name))
+  .sort();
+const roomOf = (name: string): string | undefined =>
+  APART.some((path) => name.startsWith(path)) ? undefined : /^test\/unit\/(\w+)\//.exec(name)?.[1];
+const run = tests.filter((name) => roomOf(name) === undefined);
+mkdirSync(join(COMPILED, 'rooms'), { recursive: true });
+for (const room of new Set(tests.map(roomOf))) {
+  if (room === undefined) continue;
+  const imports = tests
+    .filter((name) => roomOf(name) === room)
+    .map((name) => `import '../${name}';\n`);
+  // The runner kills a hung process. Without setTimeout(0), the shortest timeout of any file would
+  // apply to all of them.
+  writeFileSync(
+    join(COMPILED, 'rooms', `${room}.test.js`),
+    `import t from 'tap';\n${imports.join('')}t.setTimeout(0);\n`,
+  );
+  run.push(`rooms/${room}.test.js`);
+}
+for (const name of run) process.stdout.write(`${relative('.', join(COMPILED, name))}\n`);

@@ -1,0 +1,198 @@
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { PROCESSES } from '../e2e-files.js';
+import type { Part } from './run.js';
+
+/** The timeout only catches hangs. */
+const TEST = ['--test', '--test-reporter=./dist/test/reporter.js', '--test-timeout=900000'];
+
+const LONG = process.env['LONG'] === '1';
+/** Picks the smallest size that still finds bugs, or the full size before a release. */
+const size = (usual: number, long: number): string => String(LONG ? long : usual);
+
+const MUTANTS: Part = {
+  name: 'mutants',
+  what: 'known bugs are reintroduced one at a time; a test or checker must detect each',
+  args: ['dist/test/mutants/main.js'],
+};
+
+/** This part checks timing, so it needs an idle machine. */
+const TIMED: Part = {
+  name: 'delayed',
+  what: 'a million delayed tasks cost almost no CPU; 10,000 that are due at once start within two seconds',
+  args: ['dist/bench/delayed.js'],
+};
+
+/** These parts need a Docker engine, and build a Debian image for it. */
+const CONTAINERS: readonly Part[] = [
+  {
+    name: 'containers',
+    what: "an image is built, and all managers of the compose file's cluster are stopped, killed and started at once",
+    args: ['dist/test/deploy/containers.js'],
+  },
+  {
+    name: 'pods',
+    what: 'the pods for Kubernetes run as containers: a cluster is founded as docs/deploy.md says, killed, and started at once',
+    args: ['dist/test/deploy/containers.js', 'kubernetes'],
+  },
+];
+
+/**
+ * The parts of `make campaign`, in order. To add one, list a program or a test with larger
+ * parameters. Node runs it from the package folder. It must print its seeds and exit with 0 on
+ * success. If this machine cannot run it, it must exit with CANNOT_RUN (run.ts) and give the reason
+ * as its last line on stderr.
+ */
+export const PARTS: readonly Part[] = [
+  ...(LONG ? [TIMED, MUTANTS] : []),
+  {
+    name: 'sim-short',
+    what: `${size(120, 2000)} short seeds of simulated clusters`,
+    args: ['dist/test/sim/main.js', '--seeds', `1..${size(120, 2000)}`, '--faults-ms', '500'],
+  },
+  {
+    name: 'sim-long',
+    what: `${size(6, 40)} seeds with longer faults`,
+    args: ['dist/test/sim/main.js', '--seeds', `1..${size(6, 40)}`],
+  },
+  {
+    name: 'sim-disks',
+    what: `${size(50, 500)} short seeds in which clusters are founded, disks are lost, copied and put back, and managers come and go`,
+    args: [
+      'dist/test/sim/main.js',
+      '--seeds',
+      `1..${size(50, 500)}`,
+      '--profile',
+      'disks',
+      '--faults-ms',
+      '500',
+    ],
+  },
+  {
+    name: 'sim-upgrades',
+    what: `${size(50, 500)} short seeds in which managers switch back and forth between two builds`,
+    args: [
+      'dist/test/sim/main.js',
+      '--seeds',
+      `1..${size(50, 500)}`,
+      '--profile',
+      'upgrades',
+      '--faults-ms',
+      '1500',
+    ],
+  },
+  {
+    name: 'storage-kill',
+    what: `a writing process is killed ${size(40, 100)} times and its storage reopened`,
+    args: ['dist/test/chaos/storage-kill.js', size(40, 100)],
+  },
+  {
+    name: 'processes',
+    what: 'the tests that start many real processes, which `make test` leaves out',
+    args: [...TEST, '--test-concurrency=2', ...PROCESSES.map((name) => `dist/${name}`)],
+    env: { TAP_TIMEOUT: '400' },
+  },
+  {
+    name: 'leader-kills',
+    what: `${size(6, 20)} leaders are killed under load`,
+    args: [...TEST, 'dist/test/e2e/leader-kills.test.js'],
+    env: { KILLS: size(6, 20) },
+  },
+  {
+    name: 'programs',
+    what: `${size(80, 500)} random programs are ended in random ways; no process is left, and their results are reported correctly`,
+    args: ['dist/test/chaos/programs.js', size(80, 500)],
+  },
+  {
+    name: 'task-containers',
+    what: `${size(200, 1000)} tasks run in containers while their worker and their engine are killed and started again: none is left, and none runs twice under one epoch`,
+    args: ['dist/test/chaos/containers.js', size(200, 1000)],
+  },
+  {
+    name: 'worker-kills',
+    what: 'workers are killed, and the leader at different times after them: their tasks run elsewhere within 12 s',
+    args: [...TEST, 'dist/test/e2e/worker-kills.test.js'],
+    env: { LEADER_DIES_MS: LONG ? '0,1500,3000,4500,5500' : '5500' },
+  },
+  {
+    name: 'replaced-disks',
+    what: 'disks of managers are replaced by empty ones in turn, under load, while leaders are killed',
+    args: ['dist/test/chaos/replace.js', size(3, 6)],
+  },
+  {
+    name: 'backups',
+    what: `${size(8, 50)} backups of a cluster under load, from any manager, while leaders are killed; each is restored and compared with what was acknowledged`,
+    args: ['dist/test/chaos/backups.js', size(8, 50)],
+  },
+  {
+    name: 'footprint',
+    what: `${size(100_000, 10_000_000)} tasks pass through a cluster that keeps a few: its directories stay within three times what they hold`,
+    args: [
+      'dist/bench/footprint.js',
+      '--tasks',
+      size(100_000, 10_000_000),
+      '--kept',
+      size(10_000, 100_000),
+      '--stops',
+      size(2, 5),
+      '--changes-kept',
+      '16MiB',
+    ],
+  },
+  {
+    name: 'old-disks',
+    what: 'the cluster is recovered from each survivor in turn, and the two old disks start out of its reach: nothing runs for the old era',
+    args: [...TEST, 'dist/test/e2e/old-disks.test.js'],
+    env: { ROUNDS: size(2, 6) },
+  },
+  {
+    name: 'hostile',
+    what: `${size(5000, 100_000)} connections with random requests and as many with random peer frames: no crash, no 500, no growth`,
+    args: ['dist/test/chaos/hostile.js', size(5000, 100_000)],
+  },
+  {
+    name: 'peer-garbage',
+    what: `a known peer sends garbage ${size(4000, 20_000)} times`,
+    args: [...TEST, 'dist/test/unit/manager/peers.test.js'],
+    env: { GARBAGE: size(4000, 20_000) },
+  },
+  {
+    name: 'long-tests',
+    what: 'every test file whose name ends in .long.ts',
+    args: [...TEST, ...longTests()],
+    env: { ROUNDS: size(1, 12) },
+  },
+  {
+    name: 'history',
+    what: `managers are killed, partitioned and paused for ${size(20, 45)} s; the client history must be linearizable`,
+    args: ['dist/test/chaos/history.js', '--seconds', size(20, 45)],
+  },
+  {
+    name: 'upgrade',
+    what: 'managers are upgraded to a build with a newer cluster version, rolled back and upgraded again under load; the client history must be linearizable',
+    args: ['dist/test/chaos/upgrade.js'],
+  },
+  {
+    name: 'quick-start',
+    what: 'the commands of docs/deploy.md are typed on three machines: a cluster over TLS, two workers and Prometheus in under five minutes',
+    args: ['dist/test/deploy/quick-start.js'],
+  },
+  {
+    name: 'manifests',
+    what: 'a real Kubernetes control plane creates all five pods under Pod Security `restricted` and a quota',
+    args: ['dist/test/deploy/kubernetes.js'],
+  },
+  ...(LONG ? CONTAINERS : []),
+  {
+    name: 'install',
+    what: 'the packed file is installed and used on each supported release of Node.js',
+    args: ['dist/test/install/main.js'],
+  },
+];
+
+function longTests(): string[] {
+  const folder = join(import.meta.dirname, '..');
+  return readdirSync(folder, { recursive: true, encoding: 'utf8' })
+    .filter((name) => name.endsWith('.long.js'))
+    .map((name) => join(folder, name));
+}

@@ -1,0 +1,78 @@
+import { type Mutant, mutant, sim, unit } from './mutant.js';
+
+/** Bugs in task options, one for each rule in test/sim/checkers/asked.ts. */
+export const ASKED: readonly Mutant[] = [
+  mutant(
+    'delay-forgotten',
+    'a task that asks for a delay does not wait',
+    'src/cluster/state/queue.ts',
+    'spec.delay === 0 ? 0 : submittedAtMs + spec.delay',
+    '0',
+    sim('quiet', 10, 'delays'),
+  ),
+  mutant(
+    'begins-too-late',
+    'a task starts although its startBefore has passed',
+    'src/cluster/state/deadlines.ts',
+    'const mustBegin = startBefore !== 0 && ',
+    'const mustBegin = startBefore < 0 && ',
+    sim('storm', 20, 'deadlines'),
+  ),
+  mutant(
+    'begun-only-if-it-said-so',
+    'a task counts as not started if its first attempt ended before it was reported as running',
+    'src/cluster/state/deadlines.ts',
+    "startedAtMs !== null || (end !== null && end !== 'lost' && end !== 'returned')",
+    'startedAtMs !== null',
+    unit('a task that started in time is retried'),
+  ),
+  {
+    id: 'paused-and-started',
+    why: 'tasks are placed as if nothing was paused',
+    edits: [
+      {
+        file: 'src/scheduler/plan.ts',
+        find: ' || isPaused(state.paused, needs.run)) return;',
+        replace: ') return;',
+      },
+      {
+        file: 'src/scheduler/plan.ts',
+        find: ` ||
+    state.paused.has(EVERYTHING)
+  )
+    return [];`,
+        replace: ') return [];',
+      },
+      {
+        file: 'src/cluster/commands/tasks.ts',
+        find: ' &&\n      !isPaused(state.paused, task.requirement.run);',
+        replace: ';',
+      },
+    ],
+    checkers: [sim('workers', 20, 'pauses')],
+  },
+  mutant(
+    'key-free-too-early',
+    'a unique key with a hold time is freed as soon as its task finishes',
+    'src/cluster/state/unique-keys.ts',
+    '(holder.kept !== null && holder.kept.untilMs <= nowMs)',
+    'holder.kept !== null',
+    sim('quiet', 20, 'unique'),
+  ),
+  mutant(
+    'retry-does-nothing',
+    'a retry of a failed task is acknowledged but has no effect',
+    'src/cluster/commands/retry.ts',
+    '  state.counts[finished.state]--;\n',
+    "  if (finished.state === 'failed') return { code: 'ok', revision: index };\n  state.counts[finished.state]--;\n",
+    sim('storm', 20, 'retries'),
+  ),
+  mutant(
+    'list-misses-what-is-tried-again',
+    'a task that is retried while a list reads the unfinished tasks is missing from the list',
+    'src/manager/api/handlers/list-tasks.ts',
+    'queuedSeq: position.queuedSeq,\n      finishedSeq',
+    'queuedSeq: source.live().queuedSeq, finishedSeq',
+    unit('a task retried after the alive tasks were read is listed exactly once'),
+  ),
+];

@@ -1,0 +1,261 @@
+import type { Block, Command, Outcome } from '../../../src/model/command.js';
+import { FINISHED, type Task, type TaskSpec } from '../../../src/model/model.js';
+import { fail } from '../failure.js';
+import type { Ledger } from './ledger.js';
+
+/** A task's options and its progress so far. */
+interface Asked {
+  readonly spec: TaskSpec;
+  readonly submittedAtMs: number;
+  /** A worker has reported it as running or finished. */
+  begun: boolean;
+  alive: boolean;
+  cancelRequested: boolean;
+  /** The finishedSeq of its latest completion, or 0. */
+  finishedSeq: number;
+}
+
+/**
+ * Checks delays, deadlines, unique keys, retries of finished tasks, and pauses. Tracks them
+ * independently of the cluster state, from the committed blocks and the records they changed.
+ */
+export class AskedChecker {
+  readonly stats = {
+    waited: 0,
+    startMissed: 0,
+    endMissed: 0,
+    keysTaken: 0,
+    replaced: 0,
+    retried: 0,
+    pauses: 0,
+  };
+  readonly #ledger: Ledger;
+  readonly #tasks = new Map<string, Asked>();
+  /** The unfinished tasks for each unique key. */
+  readonly #alive = new Map<string, Set<Asked>>();
+  /** For each key, the task that finished last and the time until which it holds the key. */
+  readonly #heldKeys = new Map<string, { readonly id: string; readonly untilMs: number }>();
+  /** The paused handlers. A null member means that all tasks are paused. */
+  readonly #paused = new Set<string | null>();
+  /** The finished tasks that this block retries. */
+  #retried: { readonly id: string; readonly finishedSeq: number }[] = [];
+  #atMs = 0;
+
+  constructor(ledger: Ledger) {
+    this.#ledger = ledger;
+  }
+
+  block(block: Block, outcomes: readonly Outcome[], index: number): void {
+    this.#atMs = Math.max(this.#atMs, block.atMs);
+    for (let at = 0; at < outcomes.length; at++)
+      this.#command(block.commands[at] as Command, outcomes[at] as Outcome, index);
+  }
+
+  #command(command: Command, outcome: Outcome, index: number): void {
+    switch (command.type) {
+      case 'submit':
+        this.#submit(command.task, outcome, index);
+        return;
+      case 'runSchedule':
+        if (outcome.code === 'scheduleRun')
+          for (const task of outcome.submitted) this.#submitted(task, index);
+        return;
+      case 'assign':
+        if (outcome.code === 'assigned')
+          command.pairs.forEach(({ taskId }, at) => {
+            if ((outcome.epochs[at] as number) > 0) this.#assigned(taskId, index);
+          });
+        return;
+      case 'report':
+        if (outcome.code !== 'reported') return;
+        command.items.forEach(({ taskId, state }, at) => {
+          const task = this.#tasks.get(taskId);
+          if (task !== undefined && outcome.verdicts[at] === 'accepted' && state !== 'returned')
+            task.begun = true;
+        });
+        return;
+      case 'pause':
+      case 'resume':
+        if (outcome.code !== 'ok') return;
+        if (command.type === 'resume') this.#paused.delete(command.handler);
+        else {
+          this.#paused.add(command.handler);
+          this.stats.pauses++;
+        }
+        return;
+      case 'retry': {
+        const task = this.#tasks.get(command.taskId);
+        if (outcome.code === 'uniqueTaken')
+          this.#checkKeyHolder(outcome.holder, outcome.key, command.taskId, index);
+        if (outcome.code === 'ok' && task !== undefined && !task.alive)
+          this.#retried.push({ id: command.taskId, finishedSeq: task.finishedSeq });
+        return;
+      }
+      default:
+    }
+  }
+
+  #submit(spec: TaskSpec, outcome: Outcome, index: number): void {
+    const { id, unique } = spec;
+    if (outcome.code === 'uniqueTaken')
+      this.#checkKeyHolder(outcome.holder, outcome.key, id, index);
+    if (outcome.code === 'existing' && outcome.taskId !== id)
+      this.#checkKeyHolder(outcome.taskId, unique?.key ?? '', id, index);
+    if (outcome.code === 'deadlinePassed') {
+      const soonestMs = Math.max(this.#atMs, spec.notBefore, this.#atMs + spec.delay);
+      if (spec[outcome.deadline] === 0 || spec[outcome.deadline] > soonestMs)
+        fail(
+          'deadlines',
+          `block ${index} refuses ${id}, which can still meet its ${outcome.deadline}`,
+        );
+      return;
+    }
+    if (outcome.code === 'submitted') this.#submitted(spec, index);
+  }
+
+  #submitted(spec: TaskSpec, index: number): void {
+    const { id, unique } = spec;
+    const task: Asked = {
+      spec,
+      submittedAtMs: this.#atMs,
+      begun: false,
+      alive: true,
+      cancelRequested: false,
+      finishedSeq: 0,
+    };
+    this.#tasks.set(id, task);
+    if (unique === null) return;
+    const kept = this.#heldKeys.get(unique.key);
+    if (kept !== undefined && kept.untilMs > this.#atMs && unique.onConflict !== 'replace')
+      fail(
+        'unique',
+        `block ${index} accepts ${id}, although ${kept.id} holds the unique key ${unique.key} until ${kept.untilMs}`,
+      );
+    this.#join(task, unique.key);
+  }
+
+  #join(task: Asked, key: string): void {
+    const alive = this.#alive.get(key) ?? new Set();
+    this.#alive.set(key, alive.add(task));
+    this.#heldKeys.delete(key);
+  }
+
+  /**
+   * Checks that `holder` really holds `key`, after `id` was refused or deduplicated for that
+   * reason.
+   */
+  #checkKeyHolder(holder: string, key: string, id: string, index: number): void {
+    const task = this.#tasks.get(holder);
+    const kept = this.#heldKeys.get(key);
+    if (
+      task?.spec.unique?.key !== key ||
+      !(task.alive || (kept?.id === holder && kept.untilMs > this.#atMs))
+    )
+      fail(
+        'unique',
+        `block ${index} rejects ${id} because of ${holder}, which does not hold the unique key ${key}`,
+      );
+    this.stats.keysTaken++;
+  }
+
+  #assigned(id: string, index: number): void {
+    const task = this.#tasks.get(id);
+    if (task === undefined) return;
+    const { spec, submittedAtMs, begun } = task;
+    const { notBefore, delay, startBefore, endBefore, run, unique } = spec;
+    const soonestMs = Math.max(notBefore, delay === 0 ? 0 : submittedAtMs + delay);
+    if (soonestMs > submittedAtMs) this.stats.waited++;
+    if (this.#atMs < soonestMs)
+      fail(
+        'delays',
+        `block ${index} assigns ${id} at ${this.#atMs}, but it is delayed until ${soonestMs}`,
+      );
+    if (startBefore !== 0 && !begun && this.#atMs >= startBefore)
+      fail(
+        'deadlines',
+        `block ${index} assigns ${id} at ${this.#atMs}, past its startBefore of ${startBefore}`,
+      );
+    if (endBefore !== 0 && this.#atMs >= endBefore)
+      fail(
+        'deadlines',
+        `block ${index} assigns ${id} at ${this.#atMs}, past its endBefore of ${endBefore}`,
+      );
+    if (this.#paused.has(null) || (run.type === 'handler' && this.#paused.has(run.name)))
+      fail('pauses', `block ${index} assigns ${id}, which is paused`);
+    for (const other of unique === null ? [] : (this.#alive.get(unique.key) ?? []))
+      if (other !== task && this.#ledger.accounts.get(other.spec.id)?.open === true)
+        fail(
+          'unique',
+          `block ${index} assigns ${id} while ${other.spec.id}, which has the same unique key, has an open attempt`,
+        );
+  }
+
+  /**
+   * Called for every task whose record changed in block `index`. `now` is null if the task was
+   * removed.
+   */
+  record(id: string, now: Task | null, index: number): void {
+    const task = this.#tasks.get(id);
+    if (task === undefined || now === null) return;
+    const { unique, startBefore, endBefore, attemptsMax } = task.spec;
+    task.cancelRequested = now.cancelRequested;
+    const alive = !FINISHED.has(now.state);
+    const ended = !alive && now.finishedSeq !== task.finishedSeq;
+    if (alive && !task.alive && unique !== null) this.#join(task, unique.key);
+    task.alive = alive;
+    if (!ended) return;
+    task.finishedSeq = now.finishedSeq;
+    if (unique !== null) {
+      this.#alive.get(unique.key)?.delete(task);
+      if (this.#alive.get(unique.key)?.size === 0)
+        this.#heldKeys.set(unique.key, { id, untilMs: task.submittedAtMs + unique.for });
+    }
+    const atMs = now.finishedAtMs as number;
+    if (now.state === 'succeeded' && endBefore !== 0 && atMs >= endBefore)
+      fail(
+        'deadlines',
+        `block ${index} accepts the success of ${id} at ${atMs}, past its endBefore of ${endBefore}`,
+      );
+    if (now.state !== 'failed') return;
+    const error = now.result?.error ?? '';
+    if (error.startsWith('startBefore: ')) {
+      this.stats.startMissed++;
+      if (task.begun || atMs < startBefore)
+        fail(
+          'deadlines',
+          `block ${index} fails ${id} at ${atMs} for missing its startBefore of ${startBefore}, although it ${task.begun ? 'had started' : 'still has time'}`,
+        );
+    } else if (error.startsWith('endBefore: ')) {
+      this.stats.endMissed++;
+      if (atMs < endBefore)
+        fail(
+          'deadlines',
+          `block ${index} fails ${id} at ${atMs} for missing its endBefore of ${endBefore}, although it still has time`,
+        );
+    } else if (!error.startsWith('poisonous: ') && now.attempt !== attemptsMax)
+      fail('retries', `block ${index} fails ${id} after ${now.attempt} of ${attemptsMax} attempts`);
+  }
+
+  /** Called after all changed records of the block. */
+  settled(index: number): void {
+    for (const { id, finishedSeq } of this.#retried) {
+      const task = this.#tasks.get(id) as Asked;
+      if (!task.alive && task.finishedSeq === finishedSeq)
+        fail('retries', `block ${index} accepts a retry of ${id}, but leaves the task finished`);
+      this.stats.retried++;
+    }
+    this.#retried = [];
+    for (const [key, alive] of this.#alive) {
+      if (alive.size < 2) continue;
+      const [first, second] = [...alive].sort(
+        (a, b) => Number(b.cancelRequested) - Number(a.cancelRequested),
+      ) as [Asked, Asked];
+      if (alive.size > 2 || !first.cancelRequested || second.spec.unique?.onConflict !== 'replace')
+        fail(
+          'unique',
+          `after block ${index}, the unique key ${key} is held by several tasks: ${[...alive].map(({ spec }) => spec.id).join(' and ')}`,
+        );
+      this.stats.replaced++;
+    }
+  }
+}

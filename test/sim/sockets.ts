@@ -1,0 +1,248 @@
+import type { Clock } from '../../src/clock.js';
+import type { Handlers } from '../../src/manager/api/api.js';
+import type { AcceptedLine } from '../../src/manager/api/workers/gateway.js';
+import { QuorateError } from '../../src/protocol/errors.js';
+import type { CallInput } from '../../src/protocol/http.js';
+import type { RouteName } from '../../src/protocol/routes.js';
+import type { Dial, Wire, WireEvents } from '../../src/protocol/worker-messages.js';
+import type { Random } from '../../src/random.js';
+import { LineClient } from '../../src/worker/connection/client.js';
+import type { LinePort } from '../../src/worker/connection/port.js';
+import { Lines } from '../../src/worker/connection/manager-connections.js';
+import type { CallHooks, Server, ServerTable } from './calls.js';
+import { SimFailure } from './failure.js';
+import type { Network } from './network.js';
+import type { Process } from './scheduler.js';
+import { responseViolation, requestViolation } from './validation.js';
+
+/**
+ * A worker's lines, with both halves in one simulated process. Each message between the halves
+ * takes a turn, as between two threads.
+ */
+export function simLines(
+  managers: readonly string[],
+  dial: Dial,
+  clock: Clock,
+  random: Random,
+): LinePort {
+  const client = new LineClient({
+    managers,
+    clock,
+    post: (order) => clock.soon(() => lines.take(order)),
+  });
+  const lines = new Lines({
+    dial,
+    clock,
+    random,
+    stillMs: () => 0,
+    tell: (word) => clock.soon(() => client.heard(word)),
+  });
+  return client;
+}
+
+/** Persistent connections from one machine to the managers, over the faulty network. */
+export const simDial =
+  (network: Network, process: Process, endpoint: string, servers: ServerTable): Dial =>
+  (address, events) =>
+    new SimWire(network, process, endpoint, servers.get(address) ?? null, events);
+
+class SimWire implements Wire {
+  readonly #network: Network;
+  readonly #worker: Process;
+  readonly #from: string;
+  readonly #server: Server | null;
+  /** The manager process at the other end. The line does not survive a restart. */
+  readonly #manager: Process | null;
+  readonly #events: WireEvents;
+  #accepted: AcceptedLine | null = null;
+  /** Delivery has stopped, and neither end has noticed. */
+  #stalled = false;
+  #closed = false;
+  /** The arrival time of the last message in each direction, used to preserve order. */
+  #upMs = 0;
+  #downMs = 0;
+  readonly #forget: (() => void)[] = [];
+
+  constructor(
+    network: Network,
+    worker: Process,
+    from: string,
+    server: Server | null,
+    events: WireEvents,
+  ) {
+    this.#network = network;
+    this.#worker = worker;
+    this.#from = from;
+    this.#server = server;
+    this.#manager = server?.process ?? null;
+    this.#events = events;
+    network.stats.lines++;
+    if (server === null || !server.process.alive || server.lines === null) {
+      worker.at(network.latencyMs(from, from), 'refused', () => this.#broken('connection refused'));
+      return;
+    }
+    const to = server.endpoint;
+    if (network.isCut(from, to) || network.isCut(to, from)) return;
+    this.#forget.push(worker.onEnd(() => this.#hangUp()));
+    this.#forget.push(
+      server.process.onEnd(() => {
+        if (!network.isCut(to, from))
+          worker.at(network.latencyMs(to, from), 'reset', () =>
+            this.#broken('connection reset by a dying manager'),
+          );
+      }),
+    );
+    this.#up(() => {
+      if (server.lines === null) {
+        worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection closed'));
+        return;
+      }
+      this.#accepted = server.lines.accept({
+        send: (text, written) => {
+          network.scheduler.note(text);
+          this.#down(() => events.onText(text));
+          written?.();
+        },
+        close: () => {
+          this.#accepted?.closed();
+          this.#accepted = null;
+          this.#down(() => this.#broken('closed by the manager'));
+        },
+      });
+      this.#down(() => events.onOpen());
+    });
+  }
+
+  send(text: string, written?: () => void): void {
+    written?.();
+    if (this.#closed) return;
+    this.#network.scheduler.note(text);
+    this.#up(() => this.#accepted?.heard(text));
+  }
+
+  close(): void {
+    this.#worker.at(0, 'close', () => this.#broken('closed'));
+  }
+
+  #up(arrived: () => void): void {
+    const { endpoint } = this.#server as Server;
+    const process = this.#manager as Process;
+    const now = this.#network.scheduler.nowMs;
+    if (!this.#passes(this.#from, endpoint)) return;
+    if (!process.alive) {
+      this.#worker.at(this.#network.latencyMs(endpoint, this.#from), 'reset', () =>
+        this.#broken('connection reset'),
+      );
+      return;
+    }
+    this.#upMs = Math.max(this.#upMs, now + this.#network.latencyMs(this.#from, endpoint));
+    process.at(this.#upMs - now, 'line', () => {
+      if (!this.#stalled) arrived();
+    });
+  }
+
+  #down(arrived: () => void): void {
+    const { endpoint } = this.#server as Server;
+    const now = this.#network.scheduler.nowMs;
+    if (this.#closed || !this.#worker.alive || !this.#passes(endpoint, this.#from)) return;
+    this.#downMs = Math.max(this.#downMs, now + this.#network.latencyMs(endpoint, this.#from));
+    this.#worker.at(this.#downMs - now, 'line', () => {
+      if (!this.#stalled && !this.#closed) arrived();
+    });
+  }
+
+  /**
+   * A partition or a lost message stalls the whole line. The manager's machine notices late, and
+   * the worker must detect it by itself.
+   */
+  #passes(from: string, to: string): boolean {
+    const network = this.#network;
+    if (this.#stalled) return false;
+    if (network.random.chance(network.faults.reset / RARER)) {
+      network.stats.resets++;
+      this.#worker.at(network.latencyMs(to, from), 'reset', () => this.#broken('connection reset'));
+      return false;
+    }
+    if (!network.isCut(from, to) && !network.random.chance(network.faults.drop / RARER))
+      return true;
+    this.#stalled = true;
+    this.#manager?.at(network.random.real(1000, 8000), 'stalled', () => this.#managerEnd());
+    return false;
+  }
+
+  #broken(reason: string): void {
+    if (this.#closed) return;
+    this.#hangUp();
+    this.#events.onClosed(reason);
+  }
+
+  /** The worker's side is gone. */
+  #hangUp(): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    for (const forget of this.#forget.splice(0)) forget();
+    const server = this.#server;
+    const process = this.#manager;
+    if (server === null || process === null || !process.alive) return;
+    const network = this.#network;
+    const delayMs =
+      this.#stalled || network.isCut(this.#from, server.endpoint)
+        ? network.random.real(2000, 20_000)
+        : network.latencyMs(this.#from, server.endpoint);
+    process.at(Math.max(delayMs, this.#upMs - network.scheduler.nowMs), 'hangup', () =>
+      this.#managerEnd(),
+    );
+  }
+
+  #managerEnd(): void {
+    this.#accepted?.closed();
+    this.#accepted = null;
+  }
+}
+
+/** Faults are given per call; a line carries many messages. */
+const RARER = 20;
+
+type AnyHandler = (input: unknown, context: unknown) => Promise<unknown>;
+
+/**
+ * Wraps handlers to validate every request and response and to report errors, as for HTTP calls.
+ */
+export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: CallHooks): Handlers {
+  const checked =
+    (name: RouteName, handle: AnyHandler): AnyHandler =>
+    async (input, context) => {
+      const complaint = requestViolation(name, input as CallInput<RouteName>);
+      if (complaint !== null)
+        throw hooks.broken(
+          new SimFailure(
+            'protocol',
+            `a request to ${endpoint} for ${name} violates the schema: ${complaint}`,
+          ),
+        );
+      try {
+        const answer = await handle(input, context);
+        if (name === 'watchAssignments') return answer;
+        const wrong = responseViolation(name, answer);
+        if (wrong !== null)
+          throw hooks.broken(
+            new SimFailure(
+              'protocol',
+              `the response of ${endpoint} to ${name} violates the schema: ${wrong}`,
+            ),
+          );
+        return hooks.answered(endpoint, name, answer);
+      } catch (error) {
+        if (error instanceof QuorateError) hooks.refused(endpoint, name, error.code);
+        if (!(error instanceof QuorateError) || error.code === 'internal')
+          hooks.unexpected(endpoint, name, error);
+        throw error;
+      }
+    };
+  return Object.fromEntries(
+    Object.entries(handlers).map(([name, handle]) => [
+      name,
+      checked(name as RouteName, handle as AnyHandler),
+    ]),
+  ) as unknown as Handlers;
+}

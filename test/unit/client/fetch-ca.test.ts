@@ -1,0 +1,57 @@
+import { generateKeyPairSync } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:https';
+import type { AddressInfo } from 'node:net';
+import t from 'tap';
+import { fingerprintOf } from '../../../src/client/fetch-ca.js';
+import { createHttpCall } from '../../../src/client/http-call.js';
+import { certify, makeAuthority } from '../../../src/manager/keys/certificates.js';
+import { newToken } from '../../../src/manager/keys/token.js';
+import { systemRandom } from '../../../src/random.js';
+
+t.test(
+  'only the CA that the token names is trusted, whatever else the first response contains',
+  async (t) => {
+    const clusterId = 'c'.repeat(20);
+    const real = makeAuthority(systemRandom, clusterId, Date.now(), null);
+    const other = makeAuthority(systemRandom, 'other', Date.now(), null);
+    const { publicKey, privateKey: key } = generateKeyPairSync('ec', {
+      namedCurve: 'P-256',
+      publicKeyEncoding: { type: 'spki', format: 'pem' },
+      privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
+    });
+    const cert = certify(systemRandom, other, {
+      holder: { clusterId: 'other', kind: 'manager', name: 'x', token: '' },
+      publicKey,
+      hosts: [],
+      nowMs: Date.now(),
+    });
+    const { text: token } = newToken(
+      systemRandom,
+      { clusterId, authority: fingerprintOf(real.certificate) },
+      { name: 'x', role: 'read', madeAtMs: 0, endsAtMs: null },
+    );
+    let body: unknown;
+    const server = createServer({ cert, key }, (request, response) => {
+      t.notOk(request.headers.authorization !== undefined, 'the token is not sent');
+      response.end(JSON.stringify(body));
+    }).listen(0, '127.0.0.1');
+    t.teardown(() => void server.close());
+    await once(server, 'listening');
+    for (body of [
+      null,
+      { certificates: [1, null, 'x', other.certificate] },
+      { certificates: [`${real.certificate}\n${other.certificate}`] },
+    ]) {
+      const call = createHttpCall({ token, connectTimeoutMs: 90_000 });
+      const result = await call.call(
+        `https://127.0.0.1:${(server.address() as AddressInfo).port}`,
+        'getLeader',
+        { params: {}, query: {}, body: null },
+        { timeoutMs: 90_000 },
+      );
+      await call.close();
+      t.match(result, { sent: false, lasting: { code: 'certificateForeign' } });
+    }
+  },
+);

@@ -1,0 +1,315 @@
+/** The record of changes: what it contains, what it never contains, and how much of it is kept. */
+import t from 'tap';
+import { ChangeReader } from '../../../src/cluster/codec/event-reader.js';
+import { changesKey, PEOPLE_PREFIX, RECORD_PREFIX } from '../../../src/cluster/codec/records.js';
+import { Restore } from '../../../src/cluster/state/restore.js';
+import { newState } from '../../../src/cluster/state/state.js';
+import { type Change, typeOf } from '../../../src/model/event.js';
+import type { Command } from '../../../src/model/command.js';
+import { nodeId, revision, taskId } from '../../../src/model/ids.js';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { ChangeTail } from '../../../src/cluster/queries/events.js';
+import { changesIn, Cluster, handler, Replica, submit } from './helpers.js';
+
+const lineOf = (change: Change): string =>
+  [
+    change.revision,
+    change.place,
+    change.by ?? '-',
+    change.verb,
+    typeOf(change),
+    change.id,
+    change.before ?? '-',
+    change.node ?? '-',
+  ].join(' ');
+const recordOf = ({ leader }: Cluster): string[] =>
+  changesIn(leader.state.history.all, leader.finished).map(lineOf);
+
+const token = {
+  id: 'k1',
+  role: 'submit',
+  name: 'ci',
+  hash: 'x',
+  madeAtMs: 1,
+  endsAtMs: null,
+} as const;
+
+t.test(
+  'each change records the actor, the action, the object and its previous state',
+  async (t) => {
+    const cluster = new Cluster();
+    cluster.submit('a', { attemptsMax: 2, backoffMs: 0 });
+    cluster.apply(submit('b'), {
+      ...submit('c'),
+      task: { ...(submit('c') as Extract<Command, { type: 'submit' }>).task, submittedBy: 'ci' },
+    } as Command);
+    cluster.register('n');
+    cluster.place(1);
+    cluster.report('a', 'running');
+    cluster.report('a', 'running');
+    cluster.report('a', 'failed', { error: 'no' });
+    cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: '', by: 'alice' });
+    cluster.place(1);
+    cluster.apply(
+      { type: 'cancel', taskId: taskId('a'), reason: '', by: 'alice' },
+      { type: 'setDraining', nodeId: nodeId('n'), draining: true, by: 'alice' },
+    );
+    cluster.apply({
+      type: 'loseNode',
+      nodeId: nodeId('n'),
+      session: cluster.node('n').session,
+      reason: 'silent',
+    });
+    cluster.apply(
+      { type: 'removeNode', nodeId: nodeId('n'), by: 'alice' },
+      { type: 'removeNode', nodeId: nodeId('n'), by: 'alice' },
+    );
+    cluster.apply(
+      { type: 'putToken', token, by: 'root' },
+      { type: 'removeToken', id: 'k1', by: 'root' },
+      { type: 'dropAuthorities', by: 'root' },
+    );
+    cluster.apply(
+      { type: 'note', verb: 'removeManager', kind: 'manager', id: 'm3', by: 'root' },
+      { type: 'tick' },
+    );
+    t.same(recordOf(cluster), [
+      '1 0 anybody submit task.pending a - -',
+      '2 0 anybody submit task.pending b - -',
+      '2 1 ci submit task.pending c - -',
+      '3 0 worker n registerNode node.ready n - -',
+      '4 0 - assign task.assigned a pending n',
+      '5 0 worker n report task.running a assigned n',
+      '7 0 worker n report task.pending a running n',
+      '8 0 alice cancel task.cancelled b pending -',
+      '9 0 - assign task.assigned a pending n',
+      '10 0 alice cancel task.changed a assigned n',
+      '10 1 alice setDraining node.draining n ready -',
+      '11 0 - loseNode task.cancelled a assigned n',
+      '11 1 - loseNode node.lost n draining -',
+      '12 0 alice removeNode node.removed n lost -',
+      '13 0 root putToken token.submit ci - -',
+      '13 1 root removeToken token.removed ci submit -',
+      '13 2 root dropAuthorities authorities.changed  - -',
+      '14 0 root removeManager manager.changed m3 - -',
+    ]);
+    const { history } = cluster.leader.state;
+    t.same(
+      changesIn(history.people, cluster.leader.finished).map(lineOf),
+      recordOf(cluster).filter((line) => /alice|root/.test(line)),
+      'changes by people are also in a separate record, at the same positions',
+    );
+  },
+);
+
+t.test(
+  'retries, pauses, replacements by key and deadlines are recorded under their own names',
+  async (t) => {
+    const cluster = new Cluster();
+    cluster.submit('a', { attemptsMax: 1 });
+    cluster.register('n');
+    cluster.place(1);
+    cluster.report('a', 'failed', { error: 'no' });
+    cluster.apply({ type: 'retry', taskId: taskId('a'), by: 'alice' }, submit('b'));
+    cluster.apply(
+      { type: 'pause', handler: 'noop', by: 'alice' },
+      { type: 'pause', handler: null, by: 'alice' },
+      { type: 'resume', handler: null, by: 'alice' },
+    );
+    const unique = { key: 'k', for: 0, onConflict: 'replace' } as const;
+    cluster.submit('c', { unique });
+    cluster.submit('d', { unique });
+    cluster.submit('e', { startBefore: cluster.atMs + 10 });
+    cluster.wait(20).one({ type: 'tick' }, 'ok');
+    t.same(recordOf(cluster).slice(4), [
+      '5 0 alice retry task.pending a failed -',
+      '5 1 anybody submit task.pending b - -',
+      '6 0 alice pause handler.paused noop active -',
+      '6 1 alice pause cluster.paused  active -',
+      '6 2 alice resume cluster.active  paused -',
+      '7 0 anybody submit task.pending c - -',
+      '8 0 anybody submit task.cancelled c pending -',
+      '8 1 anybody submit task.pending d - -',
+      '9 0 anybody submit task.pending e - -',
+      '10 0 - deadline task.failed e pending -',
+    ]);
+  },
+);
+
+t.test('the record contains no inputs, outputs or env values', async (t) => {
+  const cluster = new Cluster();
+  cluster.register('n');
+  cluster.submit('a', { run: { ...handler, input: { card: 'SECRET-1' } } });
+  cluster.submit('b', { run: { type: 'exec', argv: ['SECRET-2'], env: { KEY: 'SECRET-3' } } });
+  cluster.place();
+  cluster.report('a', 'succeeded', { value: 'SECRET-4', output: 'SECRET-5' });
+  cluster.report('b', 'failed', { error: 'SECRET-6' });
+  cluster.apply({ type: 'cancel', taskId: taskId('b'), reason: 'SECRET-7', by: 'alice' });
+  cluster.leader.take();
+  cluster.leader.durable();
+  const packs = [...cluster.leader.records].filter(
+    ([key]) => key.startsWith(RECORD_PREFIX) || key.startsWith(PEOPLE_PREFIX),
+  );
+  t.ok(packs.length > 0);
+  for (const [key, value] of packs)
+    t.notMatch(Buffer.from(value).toString('latin1'), /SECRET/, key);
+});
+
+/** Produces about 200 bytes of changes per call. PERF: it does not scan the alive tasks. */
+const busy = (replica: Replica, index: number, atMs: number): void => {
+  const commands: Command[] = Array.from({ length: 8 }, (_, at) => submit(`task-${index}-${at}`));
+  applyBlock(replica.state, { atMs, commands }, revision(index), replica.finished);
+};
+
+t.test(
+  'changes beyond the age or size limit are dropped pack by pack, but changes by people are kept',
+  async (t) => {
+    for (const kept of [
+      { ageMs: 1e12, bytesMax: 20_000 },
+      { ageMs: 500, bytesMax: 1e12 },
+    ]) {
+      const replica = new Replica();
+      replica.state = newState(undefined, kept);
+      replica.apply(
+        {
+          atMs: 1,
+          commands: [
+            { type: 'note', verb: 'promoteManager', kind: 'manager', id: 'm', by: 'alice' },
+          ],
+        },
+        1,
+      );
+      for (let index = 2; index < 1500; index++) {
+        busy(replica, index, index);
+        if (index % 10 === 0) {
+          replica.take();
+          replica.durable();
+        }
+      }
+      const { all, people } = replica.state.history;
+      const packs = [...replica.records.keys()].filter((key) => key.startsWith(RECORD_PREFIX));
+      t.ok(
+        packs.length > 3 && packs.length <= all.last - all.first + 1,
+        `dropped packs are deleted: ${packs.length} packs`,
+      );
+      t.ok(all.first > 10, `${all.first}`);
+      t.equal(
+        packs.reduce((sum, key) => sum + (replica.records.get(key) as Uint8Array).length, 0) <=
+          all.bytes,
+        true,
+      );
+      const changes = changesIn(all, replica.finished);
+      const first = changes[0] as Change;
+      t.ok(all.begin.revision < first.revision, 'the record begins after the dropped changes');
+      t.equal(changes.length, (1500 - first.revision) * 8, 'and has no gap');
+      if (kept.bytesMax < 1e12) t.ok(all.bytes < kept.bytesMax + 20_000, `${all.bytes}`);
+      else
+        t.ok(
+          first.atMs > 1500 - kept.ageMs - 400 && first.atMs <= 1500 - kept.ageMs,
+          `${first.atMs}`,
+        );
+      t.equal(changesIn(people, replica.finished)[0]?.verb, 'promoteManager');
+    }
+  },
+);
+
+t.test(
+  'a reader in the dropped part of the record is told so, and a reader after it continues',
+  async (t) => {
+    const replica = new Replica();
+    replica.state = newState(undefined, { ageMs: 1e12, bytesMax: 10_000 });
+    const { all } = replica.state.history;
+    busy(replica, 1, 1);
+    const lost = new ChangeTail(all, { revision: 1, place: 3 }, {}, replica.finished);
+    t.equal(lost.next(5).length, 2);
+    const early = new ChangeTail(all, { revision: 1, place: 0 }, {}, replica.finished);
+    t.equal(early.next(100).length, 8);
+    t.ok(early.atEnd);
+    let next = 2;
+    const go = (until: () => boolean): void => {
+      for (; !until(); next++) {
+        busy(replica, next, next);
+        if (next % 10 === 0) {
+          replica.take();
+          replica.durable();
+        }
+      }
+    };
+    go(() => all.first > 1);
+    t.ok(lost.isLost);
+    const edge = new ChangeTail(all, all.begin, {}, replica.finished);
+    t.notOk(edge.isLost, 'a reader at the new beginning has missed nothing');
+    const [change] = edge.next(1);
+    t.equal(change?.revision, all.begin.revision + 1);
+  },
+);
+
+t.test(
+  'readers at the end share the same objects, and one that stops inside a pack can resume there later',
+  async (t) => {
+    const replica = new Replica();
+    const { all } = replica.state.history;
+    const begin = { revision: 0, place: 0 };
+    const [one, other, slow] = [0, 1, 2].map(
+      () => new ChangeTail(all, begin, {}, replica.finished),
+    ) as [ChangeTail, ChangeTail, ChangeTail];
+    const read: Change[] = [];
+    const late: Change[] = [];
+    for (let index = 1; index <= 200; index++) {
+      busy(replica, index, index);
+      const found = one.next(100);
+      read.push(...found);
+      t.ok(other.next(100).every((change, at) => change === found[at]));
+      if (index <= 5) late.push(...slow.next(7));
+      if (index % 20 === 0) {
+        replica.take();
+        replica.durable();
+      }
+    }
+    t.ok(all.last > 3, `${all.last}`);
+    while (!slow.atEnd) late.push(...slow.next(7));
+    t.same(read, changesIn(all, replica.finished));
+    t.same(late, read);
+  },
+);
+
+t.test('a search skips packs that do not mention the search term', async (t) => {
+  const replica = new Replica();
+  for (let index = 1; index < 400; index++) {
+    busy(replica, index, index);
+    if (index % 20 === 0) {
+      replica.take();
+      replica.durable();
+    }
+  }
+  const { all } = replica.state.history;
+  const found = changesIn(all, replica.finished, { task: 'task-250-3' });
+  t.same(found.map(lineOf), ['250 3 anybody submit task.pending task-250-3 - -']);
+  t.same(changesIn(all, replica.finished, { task: 'task-999-3' }), []);
+  t.same(changesIn(all, replica.finished, { types: ['node'] }), []);
+  t.equal(changesIn(all, replica.finished, { types: ['node', 'task.pending'] }).length, 399 * 8);
+});
+
+t.test(
+  'a state from before the record of changes existed starts the record at its current revision',
+  async (t) => {
+    const replica = new Replica();
+    busy(replica, 7, 7);
+    replica.take();
+    replica.durable();
+    const restore = new Restore();
+    for (const key of ['m', ...[...replica.records.keys()].filter((each) => each.startsWith('t/'))])
+      restore.add(key, replica.records.get(key) as Uint8Array);
+    t.same(restore.finish().history.all.begin, { revision: 8, place: 0 });
+  },
+);
+
+t.test('reading a damaged pack throws', async (t) => {
+  const replica = new Replica();
+  busy(replica, 1, 1);
+  replica.take();
+  replica.durable();
+  const pack = replica.records.get(changesKey(RECORD_PREFIX, 1)) as Uint8Array;
+  t.throws(() => new ChangeReader().read(pack.subarray(0, pack.length - 1)), { code: 'damaged' });
+  t.throws(() => new ChangeReader().read(Uint8Array.from([9, 0, 0])), { code: 'unknownVersion' });
+});

@@ -1,0 +1,332 @@
+import assert from 'node:assert/strict';
+import { applyBlock } from '../../../src/cluster/commands/apply.js';
+import { changesDurable, liveRecords, takeChanges } from '../../../src/cluster/state/dirty-set.js';
+import { decodeBlock, encodeBlock } from '../../../src/cluster/codec/command-batch.js';
+import { FINISHED_RANGE, tasksInPack } from '../../../src/cluster/codec/records.js';
+import type {
+  Block,
+  Command,
+  HeldAttempt,
+  Outcome,
+  ReportItem,
+} from '../../../src/model/command.js';
+import { epoch, nodeId, revision, session, type TaskId, taskId } from '../../../src/model/ids.js';
+import { checkInvariants } from '../../invariants.js';
+import type {
+  Abilities,
+  AttemptResult,
+  NodeOffer,
+  Resources,
+  Task,
+} from '../../../src/model/model.js';
+import { Restore, RESTORE_RANGES } from '../../../src/cluster/state/restore.js';
+import type { ChangeLog } from '../../../src/cluster/state/event-log.js';
+import { type ChangeFilter, ChangeTail } from '../../../src/cluster/queries/events.js';
+import type { Change } from '../../../src/model/event.js';
+import type { SpecRequest } from '../../../src/cluster/commands/spec.js';
+import {
+  type Applied,
+  type ClusterEvent,
+  type ClusterState,
+  type FinishedLookup,
+  newState,
+} from '../../../src/cluster/state/state.js';
+import { findTask, specFromRequest } from '../../../src/cluster/queries/views.js';
+import { plan } from '../../../src/scheduler/plan.js';
+
+/** A cluster state and the records it has written: a manager without log, disk or network. */
+export class Replica {
+  readonly #hotTasks: number | undefined;
+  state: ClusterState;
+  readonly records = new Map<string, Uint8Array>();
+  #writes: {
+    readonly mark: number;
+    readonly changes: ReturnType<typeof takeChanges>['changes'];
+  }[] = [];
+
+  constructor(hotTasks?: number) {
+    this.#hotTasks = hotTasks;
+    this.state = newState(hotTasks);
+  }
+
+  readonly finished = (key: string): Uint8Array | undefined => this.records.get(key);
+
+  apply(block: Block, index: number): Applied {
+    const applied = applyBlock(this.state, block, revision(index), this.finished);
+    this.state.tasks.compact();
+    checkInvariants(this.state);
+    return applied;
+  }
+
+  /** Starts a write. Its records cannot be read yet. */
+  take(): void {
+    this.#writes.push(takeChanges(this.state));
+  }
+
+  /** Completes the oldest write. */
+  durable(): void {
+    const write = this.#writes.shift();
+    if (write === undefined) return;
+    for (const { key, value } of write.changes) {
+      if (value === null) this.records.delete(key);
+      else this.records.set(key, value);
+    }
+    changesDurable(this.state, write.mark);
+  }
+
+  /** Writes everything, then restores the state from the records. */
+  restart(): void {
+    this.take();
+    while (this.#writes.length > 0) this.durable();
+    const restore = new Restore(newState(this.#hotTasks));
+    const keys = [...this.records.keys()].sort();
+    for (const { gte, lt } of RESTORE_RANGES) {
+      for (const key of keys)
+        if (key >= gte && key < lt) restore.add(key, this.records.get(key) as Uint8Array);
+    }
+    this.state = restore.finish();
+    checkInvariants(this.state);
+  }
+
+  /** The whole state as text, including finished tasks. Has no side effects. */
+  dump(): string {
+    const text = liveRecords(this.state).map(
+      ({ key, value }) => `${key} ${Buffer.from(value as Uint8Array).toString('utf8', 1)}`,
+    );
+    const ids = new Set<TaskId>(
+      [...this.state.finished.unread.values()].flatMap((pack) => pack.ids),
+    );
+    for (const [key, value] of this.records)
+      if (key >= FINISHED_RANGE.gte && key < FINISHED_RANGE.lt)
+        for (const task of tasksInPack(value)) ids.add(task.spec.id);
+    for (const id of [...ids].sort()) {
+      if (this.state.tasks.has(id)) continue;
+      const task = findTask(this.state, id, this.finished);
+      if (task !== null) text.push(`finished ${JSON.stringify(task)}`);
+    }
+    return text.join('\n');
+  }
+}
+
+/** Reads a whole record of changes, in small steps. */
+export function changesIn(
+  log: ChangeLog,
+  lookup: FinishedLookup,
+  filter: ChangeFilter = {},
+): Change[] {
+  const tail = new ChangeTail(log, log.begin, filter, lookup);
+  const changes: Change[] = [];
+  for (let steps = 0; !tail.atEnd; steps++) {
+    assert.ok(steps < 100_000, 'a tail comes to the end');
+    changes.push(...tail.next(7));
+  }
+  return changes;
+}
+
+/** A single state, with records that only the caller fills. */
+export const bare = (hotTasks?: number) => {
+  const state = newState(hotTasks);
+  let index = 0;
+  const records = new Map<string, Uint8Array>();
+  const apply = (...commands: Command[]): Applied => {
+    const applied = applyBlock(state, { atMs: ++index, commands }, revision(index), (key) =>
+      records.get(key),
+    );
+    state.tasks.compact();
+    return applied;
+  };
+  return { state, records, apply };
+};
+
+/** A single state, for which the caller gives the time of each block. */
+export const bareAt = () => {
+  const state = newState();
+  let index = 0;
+  const apply = (atMs: number, ...commands: Command[]): Applied => {
+    const applied = applyBlock(state, { atMs, commands }, revision(++index), () => undefined);
+    state.tasks.compact();
+    return applied;
+  };
+  return { state, apply };
+};
+
+/**
+ * Applies commands to three replicas, which must agree after every step: a leader, a follower that
+ * decodes each block from bytes, and a replica that restarts after every block. The last two
+ * dehydrate waiting tasks (task-store.ts); the leader does not.
+ */
+export class Cluster {
+  static readonly codes = new Set<Outcome['code']>();
+  readonly leader = new Replica();
+  readonly follower = new Replica(0);
+  readonly restarted = new Replica(1);
+  index = 0;
+  atMs = 1_000_000;
+  events: ClusterEvent[] = [];
+
+  get state(): ClusterState {
+    return this.leader.state;
+  }
+
+  apply(...commands: Command[]): Outcome[] {
+    this.index++;
+    const block: Block = { atMs: this.atMs, commands };
+    const { outcomes, events } = this.leader.apply(block, this.index);
+    const bytes = encodeBlock(block);
+    for (const replica of [this.follower, this.restarted]) {
+      assert.deepEqual(
+        replica.apply(decodeBlock(bytes), this.index),
+        { outcomes, events },
+        'every replica comes to the same outcomes and events',
+      );
+    }
+    this.restarted.restart();
+    const dump = this.leader.dump();
+    assert.equal(this.follower.dump(), dump, 'a follower has the same state');
+    assert.equal(this.restarted.dump(), dump, 'a restarted replica has the same state');
+    this.events = events;
+    for (const { code } of outcomes) Cluster.codes.add(code);
+    return outcomes;
+  }
+
+  one<Code extends Outcome['code']>(
+    command: Command,
+    code: Code,
+  ): Extract<Outcome, { code: Code }> {
+    const [outcome] = this.apply(command);
+    assert.equal(outcome?.code, code, JSON.stringify(outcome));
+    return outcome as Extract<Outcome, { code: Code }>;
+  }
+
+  wait(ms: number): this {
+    this.atMs += ms;
+    return this;
+  }
+
+  submit(id: string, request: Partial<SpecRequest> = {}) {
+    return this.one(submit(id, request), 'submitted');
+  }
+
+  register(id: string, options: Parameters<typeof register>[1] = {}) {
+    return this.one(register(id, options), 'registered');
+  }
+
+  /** Makes a plan and applies it. Returns the node of each placed task. */
+  place(pairsMax = 1000): Record<string, string> {
+    const pairs = plan(this.state, pairsMax);
+    const { epochs } = this.one({ type: 'assign', pairs }, 'assigned');
+    assert.ok(
+      epochs.every((given) => given > 0),
+      'a new plan fits',
+    );
+    return Object.fromEntries(pairs.map((pair) => [pair.taskId, pair.nodeId]));
+  }
+
+  /** Reports as the node that holds the attempt, with the current session and epoch. */
+  report(id: string, state: ReportItem['state'], result: Partial<AttemptResult> = {}): string {
+    const task = this.task(id);
+    const node = this.state.nodes.get(task.nodeId ?? nodeId(''));
+    assert.ok(node !== undefined, `task ${id} is on a node`);
+    return this.reportAs(node.id, node.session, id, task.epoch, state, result);
+  }
+
+  reportAs(
+    node: string,
+    under: number,
+    id: string,
+    ofEpoch: number,
+    state: ReportItem['state'],
+    result: Partial<AttemptResult> = {},
+  ): string {
+    const outcome = this.one(
+      {
+        type: 'report',
+        nodeId: nodeId(node),
+        session: session(under),
+        items: [item(id, ofEpoch, state, result)],
+      },
+      'reported',
+    );
+    return outcome.verdicts[0] as string;
+  }
+
+  task(id: string): Task {
+    const task = findTask(this.state, taskId(id), this.leader.finished);
+    assert.ok(task !== null, `there is a task ${id}`);
+    return task;
+  }
+
+  node(id: string) {
+    const node = this.state.nodes.get(nodeId(id));
+    assert.ok(node !== undefined, `there is a node ${id}`);
+    return node;
+  }
+
+  /** The state of a task, such as 'pending'. */
+  stateOf(id: string): string {
+    return this.task(id).state;
+  }
+}
+
+export const handler = { type: 'handler', name: 'work', input: null } as const;
+export const submit = (id: string, request: Partial<SpecRequest> = {}): Command => ({
+  type: 'submit',
+  task: specFromRequest({ run: handler, ...request }, taskId(id)),
+});
+
+export function register(
+  id: string,
+  {
+    labels = {},
+    runs = null,
+    devices = {},
+    secrets = [],
+    capacity = {},
+    incarnation = 'first',
+    held = [],
+  }: Partial<Pick<NodeOffer, 'devices' | 'secrets'>> & {
+    labels?: Record<string, string>;
+    runs?: Abilities | null;
+    capacity?: Partial<Resources>;
+    incarnation?: string;
+    held?: readonly [string, number][];
+  },
+): Command {
+  return {
+    type: 'registerNode',
+    nodeId: nodeId(id),
+    labels,
+    runs,
+    capacity: { cpuMillis: 4000, memoryMiB: 8000, slots: 4, ...capacity },
+    devices,
+    secrets,
+    limits: false,
+    incarnation,
+    metrics: null,
+    held: held.map(([of, ofEpoch]): HeldAttempt => ({ taskId: taskId(of), epoch: epoch(ofEpoch) })),
+  };
+}
+
+export const NOTHING: AttemptResult = {
+  exitCode: null,
+  signal: null,
+  output: '',
+  outputTruncated: false,
+  outputFrom: 0,
+  outputTurns: [],
+  outputBase64: null,
+  value: null,
+  error: null,
+  thrown: [],
+  final: false,
+};
+
+export const item = (
+  id: string,
+  ofEpoch: number,
+  state: ReportItem['state'],
+  result: Partial<AttemptResult> = {},
+): ReportItem =>
+  state === 'running'
+    ? { taskId: taskId(id), epoch: epoch(ofEpoch), state, progress: null }
+    : { taskId: taskId(id), epoch: epoch(ofEpoch), state, result: { ...NOTHING, ...result } };

@@ -1,0 +1,211 @@
+/** Workers that crash, and the tasks suspected of causing it. */
+import t from 'tap';
+import { nodeId, session } from '../../../src/model/ids.js';
+import { explain } from '../../../src/scheduler/explain.js';
+import { nextDueMs } from '../../../src/scheduler/timers.js';
+import { Cluster } from './helpers.js';
+
+/** A node with four slots whose worker crashed while running these tasks, and has restarted. */
+function afterDeath(ids: readonly string[], ranMs = 1000): Cluster {
+  const c = new Cluster();
+  dies(c);
+  for (const id of ids) c.submit(id, { backoffMs: 0, attemptsMax: 4 });
+  c.place();
+  for (const id of ids) c.report(id, 'running');
+  c.wait(ranMs);
+  dies(c);
+  return c;
+}
+let starts = 0;
+const dies = (c: Cluster, id = 'n') =>
+  c.register(id, { capacity: { slots: 4 }, incarnation: `worker.${++starts}` });
+const goesSilent = (c: Cluster, id = 'n') =>
+  c.one(
+    {
+      type: 'loseNode',
+      nodeId: nodeId(id),
+      session: session(c.node(id).session),
+      reason: 'not heard for 6000 ms',
+    },
+    'ok',
+  );
+const why = (c: Cluster, id: string) => explain(c.state, c.task(id));
+
+t.test(
+  'after a worker crash its tasks are retried one at a time, and one that crashes the worker alone fails',
+  async (t) => {
+    const c = afterDeath(['a', 'poison', 'b']);
+    c.submit('new', { priority: 1000 });
+    t.match(c.task('a'), {
+      state: 'pending',
+      attempt: 1,
+      attempts: [{ end: 'lost', reason: 'the worker was restarted' }],
+    });
+
+    t.same(c.place(), { a: 'n' }, 'alone, and before any new task');
+    t.same(c.place(), {});
+    t.match(why(c, 'new').nodes, [
+      { fits: false, reasons: [{ code: 'keptForOne', detail: /^task a runs there alone/ }] },
+    ]);
+    t.match(why(c, 'b'), {
+      summary: /must now run alone.*when other tasks end/,
+      nodes: [{ reasons: [{ code: 'othersRunThere' }] }],
+    });
+    c.report('a', 'succeeded');
+
+    t.same(c.place(), { poison: 'n' });
+    dies(c);
+    t.match(c.task('poison'), {
+      state: 'failed',
+      attempt: 2,
+      result: { error: /^poisonous: / },
+      attempts: [{}, { end: 'lost', reason: /^poisonous: / }],
+    });
+    t.match(why(c, 'poison').summary, /poisonous/);
+
+    t.same(c.place(), { b: 'n' });
+    c.report('b', 'succeeded');
+    t.match(c.task('b'), { attempt: 2, aloneUntilMs: 0 });
+    t.same(c.place(), { new: 'n' });
+  },
+);
+
+t.test(
+  'one silent node raises no suspicion, but a task lost twice in a row is retried alone',
+  async (t) => {
+    const c = new Cluster();
+    dies(c);
+    for (const id of ['a', 'poison', 'b']) c.submit(id, { backoffMs: 0, attemptsMax: 4 });
+    c.place();
+    goesSilent(c);
+    dies(c);
+    t.match(c.task('a'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
+    c.submit('new', { backoffMs: 0 });
+    t.same(c.place(), { a: 'n', poison: 'n', b: 'n', new: 'n' }, 'they run together as usual');
+    goesSilent(c);
+    dies(c);
+    t.same(c.place(), { a: 'n' }, 'each alone');
+    c.report('a', 'succeeded');
+    t.same(c.place(), { poison: 'n' });
+    goesSilent(c);
+    t.match(
+      c.task('poison'),
+      { state: 'failed', attempt: 3, result: { error: /^poisonous: / } },
+      'it lost three nodes in a row, the last while running alone',
+    );
+    t.match(c.task('new'), { state: 'pending', attempt: 1, aloneUntilMs: 0 });
+
+    const alone = afterDeath(['a', 'b']);
+    alone.place();
+    goesSilent(alone);
+    dies(alone);
+    t.match(
+      alone.task('a'),
+      { state: 'pending', attempt: 2 },
+      'one silent node does not convict a task, even if it ran alone',
+    );
+    t.same(alone.place(), { a: 'n' }, 'but it is not cleared: still one at a time');
+  },
+);
+
+t.test('takeovers of its node by another worker fail a task only the third time', async (t) => {
+  const c = afterDeath(['a']);
+  t.same(c.place(), { a: 'n' });
+  c.register('n', { incarnation: 'other.1' });
+  t.match(c.task('a'), { state: 'pending', result: null });
+  t.same(c.place(), { a: 'n' });
+  c.register('n', { incarnation: 'without' });
+  t.match(c.task('a'), { state: 'failed', attempt: 3, result: { error: /^poisonous: / } });
+});
+
+t.test('suspicion expires', async (t) => {
+  const c = afterDeath(['a', 'b'], 10_000);
+  const untilMs = c.atMs + 60_000 + 2 * 20_000;
+  t.equal(c.task('a').aloneUntilMs, untilMs, 'a minute plus twice their running time');
+  c.submit('new');
+  t.same(c.place(), { a: 'n' });
+  c.wait(99_999).one({ type: 'tick' }, 'ok');
+  t.same(c.place(), {});
+  t.equal(nextDueMs(c.state), untilMs);
+  c.wait(1).one({ type: 'tick' }, 'ok');
+  t.same(c.events, [{ type: 'placeable' }]);
+  t.same(c.place(), { b: 'n', new: 'n' }, 'a keeps running, and others may join it');
+  dies(c);
+  t.match(
+    c.task('a'),
+    { state: 'pending', aloneUntilMs: c.atMs + 60_000 + 2 * 100_000 },
+    'it was not alone: nothing is proved',
+  );
+
+  const long = afterDeath(['a', 'b', 'c', 'd'], 86_400_000);
+  t.equal(long.task('a').aloneUntilMs, long.atMs + 600_000, 'ten minutes at most');
+});
+
+t.test('any result that the worker reports clears the suspicion', async (t) => {
+  for (const [end, left] of [
+    ['failed', false],
+    ['timedOut', false],
+    ['returned', true],
+  ] as const) {
+    const c = afterDeath(['a']);
+    c.place();
+    c.report('a', end);
+    t.equal(c.task('a').aloneUntilMs > 0, left, end);
+  }
+});
+
+t.test('if every node is busy, one is reserved for suspects', async (t) => {
+  const c = afterDeath(['a', 'b']);
+  c.one({ type: 'setDraining', nodeId: nodeId('n'), draining: true }, 'ok');
+  c.register('m', { capacity: { slots: 2 } });
+  c.register('l', { capacity: { slots: 2 }, labels: { large: 'yes' } });
+  const large = [{ label: 'large', operator: 'exists' as const }];
+  for (const id of ['l1', 'l2']) c.submit(id, { constraints: large });
+  c.one(
+    {
+      type: 'assign',
+      pairs: [
+        { taskId: c.task('l1').spec.id, nodeId: nodeId('l') },
+        { taskId: c.task('l2').spec.id, nodeId: nodeId('l') },
+      ],
+    },
+    'assigned',
+  );
+  c.submit('m1');
+  c.one(
+    { type: 'assign', pairs: [{ taskId: c.task('m1').spec.id, nodeId: nodeId('m') }] },
+    'assigned',
+  );
+  c.submit('new');
+  t.same(c.place(), {}, 'm has a free slot, and gets nothing');
+  t.match(
+    why(c, 'new').nodes.find((node) => node.nodeId === 'm'),
+    { reasons: [{ code: 'keptForOne', detail: /so that task a can run there alone/ }] },
+  );
+  c.report('l1', 'succeeded');
+  t.same(c.place(), { new: 'l' }, 'other nodes still get tasks');
+  c.report('m1', 'succeeded');
+  t.same(c.place(), { a: 'm' });
+  c.report('l2', 'succeeded');
+  c.report('new', 'succeeded');
+  t.same(c.place(), { b: 'l' }, 'two at once, each alone on its worker');
+});
+
+t.test('a stale plan never puts a suspect and another task on the same node', async (t) => {
+  const c = afterDeath(['a', 'b']);
+  c.submit('new');
+  const pair = (id: string) => ({ taskId: c.task(id).spec.id, nodeId: nodeId('n') });
+  t.same(
+    c
+      .one({ type: 'assign', pairs: [pair('a'), pair('b'), pair('new')] }, 'assigned')
+      .epochs.map(Boolean),
+    [true, false, false],
+  );
+  c.report('a', 'succeeded');
+  t.same(
+    c.one({ type: 'assign', pairs: [pair('new'), pair('b')] }, 'assigned').epochs.map(Boolean),
+    [true, false],
+  );
+  c.one({ type: 'cancel', taskId: c.task('b').spec.id, reason: '' }, 'ok');
+  t.equal(c.stateOf('b'), 'cancelled');
+});

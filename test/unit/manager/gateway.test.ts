@@ -1,0 +1,423 @@
+import t from 'tap';
+import type { Handlers } from '../../../src/manager/api/api.js';
+import {
+  ANYWAY,
+  INVITED_MAX,
+  LineServer,
+  type LinesOptions,
+} from '../../../src/manager/api/workers/gateway.js';
+import { Questions } from '../../../src/manager/api/workers/requests.js';
+import { ANYBODY, type Caller } from '../../../src/manager/api/access/roles.js';
+import { DEFAULT_LIMITS } from '../../../src/manager/shared/config.js';
+import { QuorateError } from '../../../src/protocol/errors.js';
+import type { LeaderWord } from '../../../src/protocol/worker-messages.js';
+import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
+import { ManualClock, settle } from '../../manual-clock.js';
+import { memoryLogger } from './process-helpers.js';
+
+const BEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
+
+function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
+  const clock = new ManualClock();
+  const leading = { word: { term: 0, address: null, ready: false } as LeaderWord };
+  const logger = memoryLogger();
+  const server = new LineServer({
+    handlers: handlers as Handlers,
+    meet: () => {},
+    leader: () => leading.word,
+    waits: () => {},
+    relay: async () => {
+      throw new QuorateError('noLeader', 'nobody');
+    },
+    questions: new Questions(clock),
+    limits: DEFAULT_LIMITS,
+    clock,
+    logger,
+    ...options,
+  });
+  t.teardown(() => server.close());
+  const connect = (visitor = ANYWAY) => {
+    const heard: Record<string, unknown>[] = [];
+    const state = { closed: false, flushes: 0 };
+    const line = server.accept(
+      {
+        send: (text, written) => {
+          heard.push(JSON.parse(text) as Record<string, unknown>);
+          written?.();
+        },
+        flush: () => {
+          state.flushes += 1;
+        },
+        close: () => {
+          state.closed = true;
+          line.closed();
+        },
+      },
+      visitor,
+    );
+    return { heard, state, say: (message: unknown) => line.heard(JSON.stringify(message)), line };
+  };
+  return { clock, server, leading, connect, logger };
+}
+
+const register = {
+  params: {},
+  query: {},
+  body: { id: 'n', capacity: { cpuMillis: 1, memoryMiB: 1, slots: 1 }, incarnation: 'i', held: [] },
+};
+
+const FLEET = 3 * INVITED_MAX;
+
+t.test('a new leader invites its workers a few at a time, over their open lines', async (t) => {
+  let most = 0;
+  const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+  const workers = Array.from({ length: FLEET }, connect);
+  await clock.advance(200);
+  t.ok(
+    workers.every(({ heard }) => heard.length === 0),
+    'nothing has changed',
+  );
+  leading.word = { term: 4, address: 'http://a:1', ready: true };
+  const invited = () => workers.filter(({ heard }) => heard.length > 0);
+  await clock.until(() => invited().length > 0, 'the first are invited', 100);
+  const registered = new Set<unknown>();
+  let rounds = 0;
+  while (registered.size < workers.length) {
+    const open = invited().filter((worker) => !registered.has(worker));
+    most = Math.max(most, open.length);
+    if (open.length === 0 || ++rounds > 1000) break;
+    for (const worker of open) {
+      registered.add(worker);
+      worker.say({ id: 1, call: 'registerNode', input: register });
+    }
+    await settle();
+  }
+  t.equal(registered.size, FLEET, 'all were invited without a pause');
+  t.ok(most <= INVITED_MAX, `${most} at once`);
+  t.match(workers.at(-1)?.heard, [
+    { leader: { term: 4, ready: true } },
+    { id: 1, answer: { session: 1 } },
+  ]);
+
+  // A busy worker does not delay the others.
+  leading.word = { term: 5, address: 'http://a:1', ready: true };
+  await clock.until(
+    () => invited().filter(({ heard }) => heard.length === 3).length === FLEET,
+    'all are invited though none registers',
+    30_000,
+  );
+});
+
+t.test(
+  'a worker that asks before its turn gets an answer, and keeps its line and its place in the queue',
+  async (t) => {
+    const { clock, leading, connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+    leading.word = { term: 4, address: 'http://a:1', ready: true };
+    await clock.advance(100);
+    const workers = Array.from({ length: INVITED_MAX + 36 }, () => connect());
+    for (const { say } of workers) say({ hello: true });
+    const told = (ready: boolean) =>
+      workers.filter(
+        ({ heard }) =>
+          heard.length === 1 &&
+          (heard[0] as { readonly leader: LeaderWord }).leader.ready === ready,
+      );
+    t.same([told(true).length, told(false).length], [INVITED_MAX, 36]);
+    const [waiting] = told(false);
+    for (const { say } of told(true)) say({ id: 1, call: 'registerNode', input: register });
+    await settle();
+    t.match(
+      waiting?.heard,
+      [{ leader: { ready: false } }, { leader: { ready: true } }],
+      'its turn has come',
+    );
+
+    // A worker that registers without an invitation is told that the leader is ready.
+    const late = connect();
+    for (const { say } of Array.from({ length: INVITED_MAX }, () => connect()))
+      say({ hello: true });
+    late.say({ hello: true });
+    late.say({ id: 1, call: 'registerNode', input: register });
+    await settle();
+    t.match(late.heard, [
+      { leader: { ready: false } },
+      { leader: { ready: true } },
+      { id: 1, answer: { session: 1 } },
+    ]);
+  },
+);
+
+t.test(
+  'slow registrations do not let more workers in, and workers waiting for their turn count as alive',
+  async (t) => {
+    const answers: (() => void)[] = [];
+    const waited: string[] = [];
+    const registerNode = () =>
+      new Promise((resolve) => answers.push(() => resolve({ session: 1 })));
+    const { clock, leading, connect } = setUp(
+      { registerNode },
+      { waits: (node) => waited.push(node) },
+    );
+    const workers = Array.from({ length: INVITED_MAX + 36 }, (_, at) => {
+      const worker = connect();
+      worker.say({ hello: true, node: `n${at}` });
+      worker.heard.length = 0;
+      return worker;
+    });
+    leading.word = { term: 4, address: 'http://a:1', ready: true };
+    const invited = () => workers.filter(({ heard }) => heard.length > 0);
+    await clock.until(() => invited().length > 0, 'the first are invited', 100);
+    for (const { say } of invited()) say({ id: 1, call: 'registerNode', input: register });
+    await clock.advance(5000);
+    t.equal(invited().length, INVITED_MAX);
+    t.same(
+      waited.slice(-36),
+      workers.flatMap((worker, at) => (worker.heard.length === 0 ? [`n${at}`] : [])),
+    );
+    for (const answer of answers) answer();
+    await settle();
+    t.equal(invited().length, INVITED_MAX + 36);
+    waited.length = 0;
+    await clock.advance(1000);
+    t.same(waited, []);
+  },
+);
+
+t.test(
+  'a line carries API calls; errors are answered, and only a malformed message closes the line',
+  async (t) => {
+    const seen: unknown[] = [];
+    const { connect, logger } = setUp({
+      getNode: async (input: unknown) => {
+        seen.push(input);
+        throw new QuorateError('nodeNotFound', 'there is no node n');
+      },
+      reportNode: async () => {
+        throw new Error('a bug');
+      },
+    });
+    const { heard, say, state, line } = connect();
+    say({ id: 1, call: 'getNode', input: { params: { id: 'n' } } });
+    say({ id: 2, call: 'submitTasks', input: {} });
+    say({ id: 3, call: 'registerNode', input: { params: {}, query: {}, body: { id: 'n' } } });
+    say({
+      id: 4,
+      call: 'reportNode',
+      input: { params: { id: 'n' }, body: { session: 1, items: [] } },
+    });
+    say({ hello: true });
+    await settle();
+    const problems = Object.fromEntries(
+      heard
+        .filter(({ id }) => id !== undefined)
+        .map(({ id, problem }) => [id, (problem as { code: string }).code]),
+    );
+    t.same(problems, {
+      1: 'nodeNotFound',
+      2: 'invalidRequest',
+      3: 'invalidRequest',
+      4: 'internal',
+    });
+    t.match(
+      heard.find(({ leader }) => leader !== undefined),
+      { leader: { term: 0, address: null, ready: false } },
+    );
+    t.match(logger.lines, [{ level: 'error', message: /reportNode failed: a bug/ }]);
+    t.notOk(state.closed);
+    line.heard('{not json');
+    t.ok(state.closed);
+    const other = connect();
+    other.say({ beat: { nodeId: 'n' } });
+    t.ok(other.state.closed);
+  },
+);
+
+t.test('a worker that is no longer authorized is told so, and its line is closed', async (t) => {
+  const { connect } = setUp({ registerNode: async () => ({ session: 1 }) });
+  let refusal: QuorateError | null = null;
+  const admit = (): Caller => {
+    if (refusal !== null) throw refusal;
+    return ANYBODY;
+  };
+  const { heard, say, state } = connect({ caller: ANYBODY, admit });
+  say({ id: 1, call: 'registerNode', input: register });
+  await settle();
+  refusal = new QuorateError('noLeader', 'nobody can tell');
+  say({ id: 2, call: 'registerNode', input: register });
+  await settle();
+  t.notOk(state.closed);
+  refusal = new QuorateError('certificateForeign', 'the authority was dropped');
+  say({ id: 3, call: 'registerNode', input: register });
+  await settle();
+  t.match(heard, [
+    { id: 1, answer: { session: 1 } },
+    { id: 2, problem: { code: 'noLeader' } },
+    { id: 3, problem: { code: 'certificateForeign' } },
+  ]);
+  t.ok(state.closed);
+});
+
+t.test(
+  'a worker of another cluster is not served, and the cluster that it names is passed on',
+  async (t) => {
+    const met: unknown[] = [];
+    const { connect } = setUp(
+      {},
+      {
+        meet: (cluster) => {
+          met.push(cluster);
+          if (cluster.id !== 'c') throw new QuorateError('wrongCluster', 'this is cluster c');
+        },
+      },
+    );
+    const [ours, other] = [connect(), connect()];
+    ours.say({ hello: true, cluster: { id: 'c', era: '2.x' } });
+    ours.say({ hello: true, cluster: 'c' });
+    other.say({ hello: true, cluster: { id: 'd', era: '1.y' } });
+    t.same(met, [
+      { id: 'c', era: '2.x' },
+      { id: 'd', era: '1.y' },
+    ]);
+    t.match(
+      [ours, other].map(({ state, heard }) => [state.closed, heard.length]),
+      [
+        [false, 2],
+        [true, 0],
+      ],
+    );
+  },
+);
+
+t.test(
+  'streams: the leader serves them, a follower relays them, and a worker ends one by no longer reading',
+  async (t) => {
+    let signal: AbortSignal | null = null;
+    async function* endless(): AsyncGenerator<AssignmentLine> {
+      for (let at = 0; at < 3; at += 1) yield BEAT;
+    }
+    const relayed: unknown[] = [];
+    const { connect, leading } = setUp(
+      {
+        watchAssignments: async (_input: unknown, context: { signal: AbortSignal }) => {
+          signal = context.signal;
+          return endless();
+        },
+      },
+      {
+        relay: async (input) => {
+          relayed.push(input);
+          return endless();
+        },
+      },
+    );
+    leading.word = { term: 1, address: 'http://a:1', ready: true };
+    const watch = {
+      id: 9,
+      call: 'watchAssignments',
+      input: { params: { id: 'n' }, query: { session: 3 }, body: null },
+    };
+    const first = connect();
+    first.say(watch);
+    await settle();
+    t.same(first.heard, [
+      { id: 9, answer: null },
+      { id: 9, line: BEAT },
+      { id: 9, line: BEAT },
+      { id: 9, line: BEAT },
+      { id: 9, end: true },
+    ]);
+    t.same(relayed, []);
+    first.say(watch);
+    first.say({ stop: 9 });
+    await settle();
+    t.ok((signal as AbortSignal | null)?.aborted);
+    leading.word = { term: 1, address: 'http://b:1', ready: false };
+    const second = connect();
+    second.say(watch);
+    await settle();
+    t.equal(relayed.length, 1);
+    t.same(second.heard.at(-1), { id: 9, end: true });
+  },
+);
+
+t.test(
+  'an assignment is sent at once, or with the answer to the report that caused it',
+  async (t) => {
+    let give: (line: AssignmentLine) => void = () => {};
+    let answer: (verdicts: object) => void = () => {};
+    async function* stream() {
+      for (;;)
+        yield await new Promise<AssignmentLine>((resolve) => {
+          give = resolve;
+        });
+    }
+    const reportNode = () =>
+      new Promise((resolve) => {
+        answer = resolve;
+      });
+    const { connect } = setUp({ watchAssignments: async () => stream(), reportNode });
+    const { heard, state, say } = connect();
+    say({ id: 1, call: 'watchAssignments', input: { params: { id: 'n' }, query: { session: 1 } } });
+    await settle();
+    give(BEAT);
+    await settle();
+    t.match([heard.length, state.flushes], [2, 1]);
+    say({
+      id: 2,
+      call: 'reportNode',
+      input: { params: { id: 'n' }, body: { session: 1, items: [] } },
+    });
+    await settle();
+    give(BEAT);
+    await settle();
+    t.match([heard.length, state.flushes], [3, 1], 'the answer is due');
+    answer({});
+    await settle();
+    give(BEAT);
+    await settle();
+    t.match([heard.length, state.flushes], [5, 2]);
+  },
+);
+
+t.test('a heartbeat confirms received messages, but never more than were sent', async (t) => {
+  let received = 0;
+  async function* three(): AsyncGenerator<AssignmentLine> {
+    for (let at = 0; at < 3; at += 1) yield BEAT;
+  }
+  const { connect, leading } = setUp({
+    watchAssignments: async () => Object.assign(three(), { received: () => (received += 1) }),
+    beatNodes: async () => ({ revision: 1 }),
+  });
+  leading.word = { term: 1, address: 'http://a:1', ready: true };
+  const { say } = connect();
+  say({
+    id: 1,
+    call: 'watchAssignments',
+    input: { params: { id: 'n' }, query: { session: 3 }, body: null },
+  });
+  await settle();
+  for (const [got, expected] of [
+    [0, 0],
+    [2, 2],
+    [2, 2],
+    [9, 3],
+  ]) {
+    say({ beat: { nodeId: 'n', session: 3, stillMs: 0 }, got });
+    t.equal(received, expected);
+  }
+});
+
+t.test('heartbeats from many lines are forwarded in one call', async (t) => {
+  const calls: { body: { beats: unknown[] } }[] = [];
+  const { clock, connect } = setUp({
+    beatNodes: async (input: (typeof calls)[number]) => {
+      calls.push(input);
+      throw new QuorateError('noLeader', 'nobody counts silence now');
+    },
+  });
+  for (let session = 1; session <= 50; session += 1)
+    connect().say({ beat: { nodeId: `n${session}`, session, stillMs: 0 } });
+  await clock.advance(1000);
+  t.equal(calls.length, 1);
+  t.equal(calls[0]?.body.beats.length, 50);
+});

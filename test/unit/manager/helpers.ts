@@ -1,0 +1,557 @@
+import { decodeMessage, encodeMessage } from '../../../raft/codec.js';
+import { type ServerId, serverId, type Term } from '../../../raft/ids.js';
+import type { Message } from '../../../raft/message.js';
+import type { Logger } from '../../../src/logger.js';
+import { newestOf } from '../../../src/model/versions.js';
+import { nodeId, session } from '../../../src/model/ids.js';
+import type { CallContext, Handlers } from '../../../src/manager/api/api.js';
+import type { Limits, ManagerConfig, Timing } from '../../../src/manager/shared/config.js';
+import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
+import { Questions } from '../../../src/manager/api/workers/requests.js';
+import { Replica } from '../../../src/manager/replica/replica.js';
+import type {
+  Briefing,
+  MachineStatus,
+  Transport,
+  TransportEvents,
+} from '../../../src/manager/peers/transport.js';
+import type { CallPort } from '../../../src/protocol/transport.js';
+import { problem, QuorateError } from '../../../src/protocol/errors.js';
+import type { CallInput } from '../../../src/protocol/http.js';
+import type { AnsweringRoute, RouteName } from '../../../src/protocol/routes.js';
+import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
+import type { AssignmentLine, RegisterAnswer } from '../../../src/protocol/worker-schemas.js';
+import type { RaftOptions } from '../../../raft/raft-types.js';
+import { checkInvariants } from '../../invariants.js';
+import type { SnapshotReader } from '../../../storage/storage.js';
+import { configOf, directoryOf, type Founded, founded } from '../../bootstrapped.js';
+import { SimDisk } from '../../sim/disk.js';
+import { SimRandom } from '../../sim/random.js';
+import { type Process, Scheduler } from '../../sim/scheduler.js';
+
+export interface VirtualManager {
+  readonly id: number;
+  readonly config: ManagerConfig;
+  readonly disk: SimDisk;
+  process: Process;
+  replica: Replica;
+  handlers: Handlers;
+  /** The manager's requests to workers. */
+  questions: Questions;
+  up: boolean;
+  fatal: Error | null;
+  /** The free space on a disk of 100 GB. */
+  freeBytes: number;
+}
+
+export interface VirtualClusterOptions {
+  readonly managers?: number;
+  readonly witnesses?: readonly number[];
+  readonly timing?: Partial<Timing>;
+  readonly limits?: Partial<Limits>;
+  readonly raft?: Partial<RaftOptions>;
+  readonly writeMs?: (id: number) => number;
+  readonly seed?: number;
+  /** The rate of each manager's monotonic clock. 1 is correct. */
+  readonly clockRates?: Readonly<Record<number, number>>;
+  /** The initial wall clock time, in milliseconds since 1970. */
+  readonly wallStartMs?: number;
+  /** Called when a manager learns that it must stop. */
+  readonly over?: (code: string) => void;
+  /**
+   * Called, in order, for each append or acknowledgement that a manager sends, each network flush,
+   * and each disk write.
+   */
+  readonly trace?: (id: number, step: Step) => void;
+}
+type Step = 'append' | 'acknowledge' | 'flush' | 'write';
+
+type Unary = AnsweringRoute;
+
+/**
+ * Managers without HTTP, on virtual time. The loop, Raft core, state machine and storage engine are
+ * real; the network and the disk are simulated.
+ */
+export class VirtualCluster {
+  readonly scheduler = new Scheduler();
+  readonly random: SimRandom;
+  readonly network: Network = new Network();
+  readonly managers: VirtualManager[] = [];
+  /** The calls between managers. */
+  readonly called: {
+    readonly address: string;
+    readonly route: RouteName;
+    readonly timeoutMs: number;
+    readonly signal: AbortSignal | undefined;
+  }[] = [];
+  readonly logged: {
+    readonly id: number;
+    readonly level: string;
+    readonly message: string;
+    readonly fields: Record<string, unknown> | undefined;
+  }[] = [];
+  private readonly options: VirtualClusterOptions;
+  private readonly founded: Founded;
+
+  constructor(options: VirtualClusterOptions = {}) {
+    this.options = options;
+    this.random = new SimRandom(options.seed ?? 1);
+    const { managers = 1, witnesses = [] } = options;
+    this.founded = founded(managers, { witnesses });
+    for (let id = 1; id <= managers; id += 1) this.managers.push(this.build(id));
+  }
+
+  /** Starts all managers, and waits for a leader. */
+  static async open(options: VirtualClusterOptions = {}): Promise<VirtualCluster> {
+    const sim = new VirtualCluster(options);
+    for (const manager of sim.managers) await sim.wait(sim.boot(manager));
+    await sim.until(() => sim.leading !== null, 'there is a leader');
+    return sim;
+  }
+
+  private build(id: number): VirtualManager {
+    const { timing = {}, limits = {} } = this.options;
+    const config = configOf(this.founded, id, { clusterId: 'virtual', timing, limits });
+    const process = this.newProcess(id);
+    const random = this.random.fork(`disk ${id}`);
+    const clock = {
+      nowMs: () => manager.process.clock.nowMs(),
+      wallMs: () => manager.process.clock.wallMs(),
+      after: (ms: number, call: () => void) => manager.process.clock.after(ms, call),
+      soon: (call: () => void) => manager.process.clock.soon(call),
+    };
+    const disk = new SimDisk({ clock, random, writeMs: () => this.options.writeMs?.(id) ?? 1 });
+    const manager: VirtualManager = {
+      id,
+      config,
+      disk,
+      process,
+      replica: null as never,
+      handlers: null as never,
+      questions: null as never,
+      up: false,
+      fatal: null,
+      freeBytes: 100e9,
+    };
+    return manager;
+  }
+
+  private newProcess(id: number): Process {
+    return this.scheduler.newProcess(`m${id}`, {
+      clockRate: this.options.clockRates?.[id] ?? 1,
+      clockStartMs: id * 1_000_003,
+      wallStartMs: this.options.wallStartMs ?? 1_700_000_000_000,
+    });
+  }
+
+  async boot(manager: VirtualManager): Promise<void> {
+    if (!manager.process.alive) manager.process = this.newProcess(manager.id);
+    const { process } = manager;
+    const random = this.random.fork(`m${manager.id}`);
+    const storage = await manager.disk.open({
+      clusterId: 'virtual',
+      serverId: serverId(manager.id),
+      bootstrap: this.founded.bootstrap,
+      tailBytesMax: 1 << 20,
+      randomIncarnation: () => `m${manager.id}`,
+    });
+    const trace = (what: Step): void => this.options.trace?.(manager.id, what);
+    const write = storage.write.bind(storage);
+    storage.write = (batch) => {
+      trace('write');
+      return write(batch);
+    };
+    const transport = new Link(this.network, process, `m${manager.id}`, trace);
+    const logger: Logger = {
+      log: (level, message, fields) => {
+        this.logged.push({ id: manager.id, level, message, fields });
+      },
+      child: () => logger,
+    };
+    const directory = directoryOf(this.founded);
+    // There is no handshake here, so record the versions directly.
+    for (const { config } of this.managers)
+      directory.versions.record(config.serverId, newestOf(directory.versions.own));
+    manager.fatal = null;
+    manager.replica = new Replica({
+      config: manager.config,
+      storage,
+      transport,
+      members: directory,
+      clock: process.clock,
+      random,
+      logger,
+      ...(this.options.raft === undefined ? {} : { raft: this.options.raft }),
+      disk: () => ({ freeBytes: manager.freeBytes, sizeBytes: 100e9 }),
+      onFatal: (error) => {
+        manager.fatal = error;
+      },
+    });
+    await manager.replica.start();
+    manager.questions = new Questions(process.clock);
+    manager.handlers = createHandlers({
+      replica: manager.replica,
+      config: manager.config,
+      call: this.callPort(),
+      questions: manager.questions,
+      clock: process.clock,
+      random,
+      logger,
+      version: 'test',
+      ...(this.options.over === undefined ? {} : { over: this.options.over }),
+    });
+    manager.up = true;
+  }
+
+  crash(manager: VirtualManager): void {
+    manager.disk.crash();
+    manager.process.end();
+    manager.up = false;
+  }
+
+  manager(id: number): VirtualManager {
+    return this.managers[id - 1] as VirtualManager;
+  }
+
+  /** The manager with the leadership of the highest term, or null. */
+  get leading(): VirtualManager | null {
+    let found: VirtualManager | null = null;
+    for (const manager of this.managers) {
+      const term = manager.up ? (manager.replica.leadership?.term ?? 0) : 0;
+      if (term > (found?.replica.leadership?.term ?? 0)) found = manager;
+    }
+    return found;
+  }
+
+  get leader(): VirtualManager {
+    const { leading } = this;
+    if (leading === null) throw new Error('nobody leads');
+    return leading;
+  }
+
+  get followers(): VirtualManager[] {
+    return this.managers.filter((manager) => manager.up && manager !== this.leading);
+  }
+
+  async elapse(ms: number): Promise<void> {
+    const untilMs = this.scheduler.nowMs + ms;
+    // Paused managers have no events that would advance time.
+    void this.scheduler.sleep(ms);
+    await this.scheduler.run(() => this.scheduler.nowMs >= untilMs);
+  }
+
+  async until(condition: () => boolean, what: string, withinMs = 10_000): Promise<void> {
+    const untilMs = this.scheduler.nowMs + withinMs;
+    await this.scheduler.run(() => condition() || this.scheduler.nowMs >= untilMs);
+    if (!condition()) throw new Error(`not within ${withinMs} ms: ${what}`);
+  }
+
+  /** Advances virtual time until the promise settles. */
+  async wait<Value>(promise: Promise<Value>, withinMs = 60_000): Promise<Value> {
+    let settled = false;
+    promise.then(
+      () => {
+        settled = true;
+      },
+      () => {
+        settled = true;
+      },
+    );
+    const untilMs = this.scheduler.nowMs + withinMs;
+    await this.scheduler.run(() => settled || this.scheduler.nowMs >= untilMs);
+    if (!settled) throw new Error(`a promise has not settled within ${withinMs} ms`);
+    return promise;
+  }
+
+  /** Returns the code of the QuorateError that the promise rejects with, or 'ok'. */
+  async codeOf(promise: Promise<unknown>): Promise<string> {
+    try {
+      await this.wait(promise);
+      return 'ok';
+    } catch (error) {
+      if (error instanceof QuorateError) return error.code;
+      throw error;
+    }
+  }
+
+  call<Name extends Unary>(
+    manager: VirtualManager,
+    name: Name,
+    input: { params?: unknown; query?: unknown; body?: unknown },
+    context: Partial<CallContext> = {},
+  ): ReturnType<Handlers[Name]> {
+    const full = { params: input.params ?? {}, query: input.query ?? {}, body: input.body ?? null };
+    const handler = manager.handlers[name] as (
+      input: unknown,
+      context: CallContext,
+    ) => ReturnType<Handlers[Name]>;
+    return handler(full, { forwarded: false, signal: new AbortController().signal, ...context });
+  }
+
+  submit(manager: VirtualManager, request: Partial<TaskRequest> = {}): Promise<SubmitResult> {
+    return this.call(manager, 'submitTasks', {
+      body: { run: { type: 'handler', name: 'work' }, ...request },
+    }) as Promise<SubmitResult>;
+  }
+
+  /**
+   * Registers a worker. Unless `reads` is false, its assignments are read and discarded until the
+   * test calls `watch`.
+   */
+  async register(
+    manager: VirtualManager,
+    id: string,
+    more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
+  ): Promise<RegisterAnswer> {
+    const answer = await this.call(manager, 'registerNode', {
+      body: {
+        id,
+        capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 },
+        incarnation: more.incarnation ?? 'i1',
+        held: more.held ?? [],
+      },
+    });
+    const leading = this.managers.find((each) => each.up && each.replica.leadership !== null);
+    if (more.reads !== false && leading !== undefined)
+      void drain(leading.replica.leadership?.watch(nodeId(id), session(answer.session)));
+    return answer;
+  }
+
+  report(
+    manager: VirtualManager,
+    id: string,
+    session: number,
+    items: unknown[] = [],
+  ): ReturnType<Handlers['reportNode']> {
+    return this.call(manager, 'reportNode', { params: { id }, body: { session, items } });
+  }
+
+  async watch(manager: VirtualManager, id: string, session: number): Promise<Reader> {
+    const abort = new AbortController();
+    const lines = await this.wait(
+      manager.handlers.watchAssignments(
+        { params: { id }, query: { session }, body: null },
+        { forwarded: false, signal: abort.signal },
+      ),
+    );
+    return new Reader(lines, abort);
+  }
+
+  checkAll(): void {
+    for (const manager of this.managers) if (manager.up) checkInvariants(manager.replica.state);
+  }
+
+  /** Calls another manager's handlers, with half a millisecond of latency. */
+  private callPort(): CallPort {
+    return {
+      call: async (address, route, input, options) => {
+        this.called.push({ address, route, timeoutMs: options.timeoutMs, signal: options.signal });
+        const target = this.managers.find((manager) => manager.config.at.api === address);
+        await new Promise<void>((resolve) => {
+          this.scheduler.at(0.5, null, 'call', resolve);
+        });
+        if (target === undefined || !target.up)
+          return { kind: 'unreachable', sent: false, reason: 'connection refused' };
+        try {
+          const handler = target.handlers[route as Unary] as (
+            input: CallInput<RouteName>,
+            context: CallContext,
+          ) => Promise<never>;
+          return {
+            kind: 'ok',
+            answer: await handler(input as never, {
+              forwarded: options.forwarded ?? false,
+              signal: new AbortController().signal,
+            }),
+          };
+        } catch (error) {
+          if (!(error instanceof QuorateError)) throw error;
+          return {
+            kind: 'refused',
+            problem: problem(error.code, error.message, error.retryAfterMs ?? undefined),
+          };
+        }
+      },
+      watch: async () => ({ kind: 'unreachable', sent: false, reason: 'not here' }),
+      close: async () => {},
+    };
+  }
+}
+
+/** The endpoints, named m1, m2, ..., and the links between them that are cut. */
+class Network {
+  readonly stats = { messages: 0, cut: 0 };
+  readonly links = new Map<string, Link>();
+  private readonly cuts = new Set<string>();
+
+  isCut(from: string, to: string): boolean {
+    return this.cuts.has(`${from}>${to}`);
+  }
+
+  cut(from: string, to: string): void {
+    this.cuts.add(`${from}>${to}`);
+  }
+
+  cutBoth(a: string, b: string): void {
+    this.cut(a, b);
+    this.cut(b, a);
+  }
+
+  heal(): void {
+    this.cuts.clear();
+  }
+}
+
+const LATENCY_MS = 0.5;
+
+/**
+ * One manager's transport. Messages pass through the real codec, and arrive in order half a
+ * millisecond later.
+ */
+class Link implements Transport {
+  private readonly network: Network;
+  private readonly process: Process;
+  private readonly name: string;
+  private readonly trace: (what: Step) => void;
+  private events: TransportEvents | null = null;
+
+  constructor(network: Network, process: Process, name: string, trace: (what: Step) => void) {
+    this.network = network;
+    this.process = process;
+    this.name = name;
+    this.trace = trace;
+  }
+
+  async start(events: TransportEvents): Promise<void> {
+    this.events = events;
+    this.network.links.set(this.name, this);
+  }
+
+  async close(): Promise<void> {
+    this.events = null;
+  }
+
+  /** Nothing is buffered, so this is only traced. */
+  flush(): void {
+    this.trace('flush');
+  }
+
+  silentMs(): number {
+    return 0;
+  }
+  connectedMs(): number {
+    return 0;
+  }
+
+  send(message: Message): void {
+    if (this.events === null) return;
+    this.network.stats.messages += 1;
+    if (message.type === 'appendRequest' && message.entries.length > 0) this.trace('append');
+    if (message.type === 'appendResponse') this.trace('acknowledge');
+    const to = `m${message.to}`;
+    const target = this.network.links.get(to);
+    if (this.network.isCut(this.name, to) || target === undefined || !target.process.alive) {
+      this.network.stats.cut += 1;
+      return;
+    }
+    const bytes = Buffer.concat(encodeMessage(message));
+    target.process.at(LATENCY_MS, 'message', () =>
+      target.events?.message(decodeMessage(new Uint8Array(bytes))),
+    );
+  }
+
+  sendBriefing(to: ServerId, briefing: Briefing): void {
+    const target = this.network.links.get(`m${to}`);
+    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return;
+    target.process.at(LATENCY_MS, 'briefing', () => target.events?.briefing(briefing));
+  }
+
+  sendMachineStatus(to: ServerId, condition: MachineStatus): void {
+    const target = this.network.links.get(`m${to}`);
+    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return;
+    target.process.at(LATENCY_MS, 'condition', () =>
+      target.events?.machineStatus(serverId(Number(this.name.slice(1))), condition),
+    );
+  }
+
+  async sendSnapshot(to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
+    const target = this.network.links.get(`m${to}`);
+    if (target?.events == null || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+      return false;
+    const chunks: Uint8Array[] = [];
+    for await (const chunk of reader.chunks()) chunks.push(chunk.slice());
+    const source = async function* (): AsyncGenerator<Uint8Array> {
+      yield* chunks;
+    };
+    return target.events.snapshot(
+      serverId(Number(this.name.slice(1))),
+      inTerm,
+      reader.meta,
+      Object.assign(source(), { resumeAt: () => {} }),
+    );
+  }
+}
+
+/** Reads an assignment stream: all of it with `drain`, or line by line with `step`. */
+export class Reader {
+  readonly lines: AssignmentLine[] = [];
+  done = false;
+  readonly abort: AbortController;
+  private readonly iterator: AsyncIterator<AssignmentLine>;
+
+  constructor(source: AsyncIterable<AssignmentLine>, abort: AbortController) {
+    this.iterator = source[Symbol.asyncIterator]();
+    this.abort = abort;
+  }
+
+  /** Waits for one line. */
+  async step(): Promise<void> {
+    const { done, value } = await this.iterator.next();
+    if (done === true) this.done = true;
+    else this.lines.push(value);
+  }
+
+  async drain(): Promise<void> {
+    while (!this.done) await this.step();
+  }
+
+  ofType<Type extends AssignmentLine['type']>(
+    type: Type,
+  ): Extract<AssignmentLine, { type: Type }>[] {
+    return this.lines.filter((line) => line.type === type) as Extract<
+      AssignmentLine,
+      { type: Type }
+    >[];
+  }
+}
+
+export const succeeded = (taskId: string, epoch: number, value: unknown = null): unknown => ({
+  taskId,
+  epoch,
+  state: 'succeeded',
+  result: {
+    exitCode: 0,
+    signal: null,
+    output: '',
+    outputTruncated: false,
+    outputFrom: 0,
+    outputTurns: [],
+    outputBase64: null,
+    value,
+    error: null,
+    thrown: [],
+    final: false,
+  },
+});
+export const running = (taskId: string, epoch: number): unknown => ({
+  taskId,
+  epoch,
+  state: 'running',
+  progress: null,
+});
+
+async function drain(lines: AsyncIterable<unknown> | undefined): Promise<void> {
+  if (lines !== undefined) for await (const _ of lines);
+}

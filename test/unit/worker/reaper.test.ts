@@ -1,0 +1,101 @@
+import { spawn } from 'node:child_process';
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t from 'tap';
+import { silentLogger } from '../../../src/logger.js';
+import { Guard } from '../../../src/worker/executors/exec/reaper.js';
+import { waitUntil, folder, isRunning } from './programs.js';
+
+/** The guard process, which stops the programs of a killed worker. */
+t.setTimeout(300_000);
+
+t.test(
+  'exec: a killed guard is replaced, and the new one knows the running programs',
+  async (t) => {
+    const directory = folder(t);
+    const guard = new Guard(silentLogger);
+    const first = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
+    t.teardown(() => first.kill('SIGKILL'));
+    const shells = (): number[] =>
+      readFileSync(`/proc/${process.pid}/task/${process.pid}/children`, 'utf8')
+        .trim()
+        .split(' ')
+        .map(Number)
+        .filter(
+          (pid) =>
+            pid > 0 &&
+            isRunning(pid) &&
+            readFileSync(`/proc/${pid}/cmdline`, 'utf8').includes('read -r change group'),
+        );
+    guard.add(first.pid as number);
+    await waitUntil('a guard', () => shells().length === 1);
+    const [before] = shells() as [number];
+    process.kill(before, 'SIGKILL');
+    // Wait until this process has reaped the guard, and so knows that it died.
+    await waitUntil('it is gone', () => !existsSync(`/proc/${before}`));
+    await new Promise((resolve) => setImmediate(resolve));
+    const second = spawn(
+      'sh',
+      [
+        '-c',
+        `trap 'echo asked > ${join(directory, 'asked')}; exit' TERM; echo > ${join(directory, 'up')}; while :; do sleep 0.1; done`,
+      ],
+      {
+        detached: true,
+        stdio: 'ignore',
+      },
+    );
+    t.teardown(() => second.kill('SIGKILL'));
+    await waitUntil('the second runs', () => existsSync(join(directory, 'up')));
+    guard.add(second.pid as number);
+    const third = spawn('sleep', ['600'], { detached: true, stdio: 'ignore' });
+    t.teardown(() => third.kill('SIGKILL'));
+    guard.add(third.pid as number);
+    guard.remove(third.pid as number);
+    await waitUntil('another guard', () => shells().length === 1 && shells()[0] !== before);
+    guard.close();
+    await waitUntil(
+      'both were ended',
+      () => !isRunning(first.pid as number) && !isRunning(second.pid as number),
+    );
+    t.ok(existsSync(join(directory, 'asked')));
+    await waitUntil('and the guard', () => shells().length === 0);
+    t.ok(isRunning(third.pid as number), 'a group that was taken off the list is left alone');
+  },
+);
+
+t.test(
+  'exec: a guard that fails to start throws nothing, and is retried with the next program',
+  async (t) => {
+    const host = spawn(
+      '/bin/sh',
+      [
+        '-c',
+        'ulimit -n 200; exec "$@"',
+        'sh',
+        process.execPath,
+        join(import.meta.dirname, 'reaper-host.js'),
+      ],
+      {
+        stdio: ['ignore', 'pipe', 'inherit'],
+      },
+    );
+    t.teardown(() => host.kill('SIGKILL'));
+    let text = '';
+    host.stdout.setEncoding('utf8').on('data', (chunk: string) => {
+      text += chunk;
+    });
+    await waitUntil('the host has spoken', () => text.endsWith('\n'), 60_000);
+    const said = JSON.parse(text) as { threw: boolean; warned: string[]; pids: number[] };
+    t.teardown(() => {
+      for (const pid of said.pids) if (isRunning(pid)) process.kill(pid, 'SIGKILL');
+    });
+    t.match(said, {
+      threw: false,
+      warned: [/^warn \/bin\/sh cannot be started to guard programs/],
+    });
+    t.ok(said.pids.every(isRunning));
+    host.kill('SIGKILL');
+    await waitUntil('both programs have ended', () => !said.pids.some(isRunning), 60_000);
+  },
+);

@@ -1,0 +1,312 @@
+/** The exclusive devices and the secrets that an attempt is given. */
+import { chmodSync, mkdirSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import fc from 'fast-check';
+import t from 'tap';
+import { systemClock } from '../../../src/clock.js';
+import type { Logger } from '../../../src/logger.js';
+import { Devices } from '../../../src/worker/resources/devices.js';
+import { variablesOf } from '../../../src/worker/resources/attempt-resources.js';
+import { findGpus, gpusIn } from '../../../src/worker/resources/gpus.js';
+import { Mask } from '../../../src/worker/task/mask.js';
+import { Secrets } from '../../../src/worker/resources/secrets.js';
+import { ManualClock, settle } from '../../manual-clock.js';
+import { folder } from './programs.js';
+import { handler, started } from './helpers.js';
+
+const GPUS = { gpu: ['0', '1', '2', '3'] };
+
+t.test(
+  'devices are allocated all or nothing, lowest first, and those of hung attempts are not offered',
+  async (t) => {
+    const devices = new Devices({ ...GPUS, fpga: ['x'] });
+    t.same(devices.take({ gpu: 2, fpga: 1 }), { gpu: ['0', '1'], fpga: ['x'] });
+    t.equal(devices.take({ gpu: 1, fpga: 1 }), null);
+    t.same(devices.take({ gpu: 2 }), { gpu: ['2', '3'] }, 'a failed allocation takes no device');
+    t.equal(devices.take({ gpu: 1 }), null);
+    t.equal(devices.take({ tpu: 1 }), null);
+    devices.mark({ gpu: ['1', '3'] }, 'free');
+    devices.mark({ gpu: ['2'] }, 'stuck');
+    t.same(devices.offer, { gpu: ['0', '1', '3'], fpga: ['x'] });
+    t.same(
+      [devices.offers({ gpu: 3 }), devices.offers({ gpu: 4 }), devices.offers({ tpu: 1 })],
+      [true, false, false],
+    );
+    t.same(devices.take({ gpu: 1 }), { gpu: ['1'] });
+  },
+);
+
+t.test('devices and secrets become environment variables of a program', async (t) => {
+  t.same(
+    variablesOf({
+      devices: { gpu: ['0', 'GPU-5c'], 'usb-stick': ['/dev/sdb'] },
+      secrets: { DB_PASSWORD: 'hunter2' },
+    }),
+    {
+      DB_PASSWORD: 'hunter2',
+      QUORATE_DEVICE_GPU: '0,GPU-5c',
+      QUORATE_DEVICE_USB_STICK: '/dev/sdb',
+      CUDA_VISIBLE_DEVICES: '0,GPU-5c',
+    },
+  );
+  t.same(variablesOf({ devices: {}, secrets: {} }), {});
+});
+
+t.test('GPUs are identified by UUID, and partitioned ones by their instances', async (t) => {
+  const text = [
+    'GPU 0: NVIDIA A100-SXM4-40GB (UUID: GPU-5c89852c-d268-c3f3-1b07-005d5ae1dc3f)',
+    '  MIG 1g.5gb      Device  0: (UUID: MIG-1a)',
+    '  MIG 1g.5gb      Device  1: (UUID: MIG-2b)',
+    'GPU 1: NVIDIA A100-SXM4-40GB (UUID: GPU-e1)',
+    'Unable to determine the device handle for gpu 0000:03:00.0: Unknown Error',
+  ].join('\n');
+  t.same(gpusIn(text), ['MIG-1a', 'MIG-2b', 'GPU-e1']);
+  t.same(gpusIn('No devices were found\n'), []);
+});
+
+t.test('GPU discovery handles a missing, a broken and a working nvidia-smi', async (t) => {
+  const logged: string[] = [];
+  const logger: Logger = {
+    log: (level, message, fields) => logged.push(`${level}: ${message} ${fields?.['reason']}`),
+    child: () => logger,
+  };
+  const path = process.env['PATH'];
+  t.teardown(() => {
+    process.env['PATH'] = path;
+  });
+  const directory = folder(t);
+  const find = async (script: string | null) => {
+    if (script !== null)
+      writeFileSync(join(directory, 'nvidia-smi'), `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    process.env['PATH'] = directory;
+    const found = await findGpus(systemClock, logger);
+    process.env['PATH'] = path;
+    return found;
+  };
+  t.same([await find(null), logged], [[], []], 'a missing nvidia-smi is normal, and is not logged');
+  t.same(await find('exit 9'), []);
+  t.match(logged, [/^warn: nvidia-smi could not list the GPUs.* it ended with exit code 9$/]);
+  t.same(await find('echo "GPU 0: A (UUID: GPU-1)"'), ['GPU-1']);
+});
+
+t.test(
+  'an attempt has exclusive devices, and waits while a stopping attempt still holds them',
+  async (t) => {
+    const { clock, cluster, gates, worker } = await started(t, { devices: GPUS });
+    t.match(cluster.calls.find(({ name }) => name === 'registerNode')?.input.body, {
+      devices: GPUS,
+      secrets: [],
+      limits: false,
+    });
+    const start = (id: string, gpu: number, name = 'hold') =>
+      cluster.assign('n1', id, handler(name), { devices: { gpu }, graceMs: 1000 });
+    const has = () =>
+      Object.fromEntries(gates.map(({ context }) => [context.taskId, context.devices['gpu']]));
+    start('a', 1);
+    const b = start('b', 2, 'deaf');
+    await settle();
+    t.same(has(), { a: ['0'], b: ['1', '2'] });
+    // The cluster has withdrawn b, and reassigns its devices while it is still stopping.
+    cluster.stop('n1', b, 'superseded');
+    start('c', 3);
+    start('d', 1);
+    cluster.assign('n1', 'e', handler('hold'));
+    await settle();
+    t.same(
+      has(),
+      { a: ['0'], b: ['1', '2'], e: undefined },
+      'd does not overtake c, and a task without devices does not wait',
+    );
+    gates.find(({ context }) => context.taskId === 'b')?.finish();
+    await settle();
+    t.same(has(), { a: ['0'], b: ['1', '2'], e: undefined, c: ['1', '2', '3'] });
+    gates[0]?.finish();
+    await settle();
+    t.same(has()['d'], ['0']);
+    t.equal(worker.stats.running, 3);
+
+    // An attempt that does not end keeps its devices, even if the cluster counts them as free.
+    const registrations = cluster.count('registerNode');
+    const stubborn = start('stubborn', 1, 'deaf');
+    gates.find(({ context }) => context.taskId === 'd')?.finish();
+    await settle();
+    t.same(has()['stubborn'], ['0']);
+    cluster.stop('n1', stubborn, 'cancelled');
+    await clock.until(() => cluster.ends('stubborn').length > 0, 'its grace is over');
+    await clock.until(
+      () => cluster.count('registerNode') > registrations,
+      'the worker says what it offers now',
+    );
+    const offered = () =>
+      cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body;
+    t.match(offered(), { devices: { gpu: ['1', '2', '3'] } });
+    start('four', 4);
+    await clock.until(() => cluster.ends('four').length > 0, 'there will not be four of them');
+    t.match(cluster.ends('four'), [{ state: 'returned', result: { error: /still used/ } }]);
+    gates.find(({ context }) => context.taskId === 'stubborn')?.finish();
+    await clock.until(
+      () => cluster.count('registerNode') > registrations + 1,
+      'it has ended after all',
+    );
+    t.match(offered(), { devices: GPUS });
+  },
+);
+
+t.test('an attempt that waits for devices can be stopped', async (t) => {
+  const { cluster, gates } = await started(t, { devices: { gpu: ['0'] } });
+  const want = { devices: { gpu: 1 } };
+  const first = cluster.assign('n1', 'first', handler('deaf'), want);
+  await settle();
+  cluster.stop('n1', first, 'superseded');
+  const second = cluster.assign('n1', 'second', handler('hold'), want);
+  cluster.assign('n1', 'third', handler('hold'), want);
+  await settle();
+  cluster.stop('n1', second, 'cancelled');
+  await settle();
+  t.match(cluster.ends('second'), [
+    { state: 'cancelled', result: { error: 'cancelled before it was started' } },
+  ]);
+  gates[0]?.finish();
+  await settle();
+  t.same(
+    gates.map(({ context }) => context.taskId),
+    ['first', 'third'],
+  );
+});
+
+t.test(
+  'secrets: each is a file that is read for every attempt; new names are registered, but never values',
+  async (t) => {
+    const directory = folder(t);
+    const put = (name: string, value: string | Uint8Array) =>
+      writeFileSync(join(directory, name), value, { mode: 0o600 });
+    put('DB_PASSWORD', 'hunter2\n');
+    put('.hidden', 'x');
+    put('BINARY', Uint8Array.of(0xff, 0xfe));
+    mkdirSync(join(directory, 'folder'));
+    const clock = new ManualClock();
+    const { cluster, gates, logged } = await started(t, { secrets: directory, clock });
+    const offered = () =>
+      cluster.calls.filter(({ name }) => name === 'registerNode').at(-1)?.input.body as {
+        secrets: string[];
+      };
+    t.same(offered().secrets, ['BINARY', 'DB_PASSWORD']);
+    const want = (id: string, ...secrets: string[]) =>
+      cluster.assign('n1', id, handler('hold'), { secrets });
+    want('a', 'DB_PASSWORD');
+    await settle();
+    t.same(gates[0]?.context.secrets, { DB_PASSWORD: 'hunter2' });
+    gates[0]?.context.progress(0.5, 'with hunter2');
+    gates[0]?.finish({ hunter2: ['say hunter2', 7], fine: true });
+    await settle();
+    t.match(cluster.ends('a'), [
+      { state: 'succeeded', result: { value: { '***': ['say ***', 7], fine: true } } },
+    ]);
+
+    put('DB_PASSWORD', 'changed');
+    put('NEW', 'n');
+    await clock.until(() => offered().secrets.includes('NEW'), 'the new name is registered');
+    want('b', 'DB_PASSWORD', 'NEW');
+    want('c', 'GONE');
+    want('d', 'BINARY');
+    await settle();
+    t.same(gates[1]?.context.secrets, { DB_PASSWORD: 'changed', NEW: 'n' });
+    t.match(cluster.ends('c'), [
+      {
+        state: 'failed',
+        result: {
+          error: 'secretMissing: the secret GONE cannot be read: its file is gone',
+          thrown: [{ code: 'secretMissing' }],
+        },
+      },
+    ]);
+    t.match(cluster.ends('d'), [
+      { state: 'failed', result: { error: /BINARY cannot be read: it is not text/ } },
+    ]);
+    t.notMatch(
+      JSON.stringify([cluster.calls, logged]),
+      /hunter2|changed/,
+      'no value leaves the worker',
+    );
+  },
+);
+
+t.test(
+  'secrets work in a Kubernetes volume, whose files are links into an atomically replaced ..data',
+  async (t) => {
+    const directory = folder(t);
+    const version = (name: string, value: string): void => {
+      mkdirSync(join(directory, name));
+      writeFileSync(join(directory, name, 'TOKEN'), value);
+      symlinkSync(name, join(directory, '..data_tmp'));
+      renameSync(join(directory, '..data_tmp'), join(directory, '..data'));
+    };
+    version('..2026_1', 'one');
+    symlinkSync('..data/TOKEN', join(directory, 'TOKEN'));
+    const logged: string[] = [];
+    const logger: Logger = {
+      log: (level, message) => logged.push(`${level}: ${message}`),
+      child: () => logger,
+    };
+    chmodSync(directory, 0o755);
+    const secrets = await Secrets.open(directory, {
+      clock: new ManualClock(),
+      logger,
+      onChange() {},
+    });
+    t.same([secrets.names, secrets.read(['TOKEN'])], [['TOKEN'], { TOKEN: 'one' }]);
+    t.match(logged, [/^warn: every user of this machine can read secrets in .*: chmod -R o= /]);
+    version('..2026_2', 'two');
+    t.same(secrets.read(['TOKEN']), { TOKEN: 'two' });
+    rmSync(join(directory, 'TOKEN'));
+    t.throws(() => secrets.read(['TOKEN']), {
+      message: 'the secret TOKEN cannot be read: its file is gone',
+    });
+    t.throws(() => secrets.read(['../passwd']), { message: /not a valid name of a secret/ });
+    secrets.close();
+  },
+);
+
+t.test('a secret is redacted however the output is chunked', async (t) => {
+  const secrets = { A: 'secret', B: 'secretive-word', C: 'ette-two\nlines of a key', D: 'no' };
+  const mask = new Mask(secrets);
+  t.equal(mask.text('secretive-word, secret, ette-two, no'), '***, ***, ***, no');
+  fc.assert(
+    fc.property(
+      fc.array(
+        fc.constantFrom(
+          'secret',
+          'secretive-word',
+          'ette-two',
+          '\n',
+          'lines of a key',
+          'sec',
+          'ette',
+          'ü',
+          'no',
+          's',
+        ),
+        { maxLength: 12 },
+      ),
+      fc.array(fc.integer({ min: 1, max: 9 })),
+      (words, cuts) => {
+        const bytes = Buffer.from(words.join(''));
+        const stream = mask.stream();
+        const parts: Uint8Array[] = [];
+        for (let at = 0, cut = 0; at < bytes.length; cut++) {
+          const length = cuts[cut % cuts.length] ?? bytes.length;
+          parts.push(stream.write(bytes.subarray(at, at + length)));
+          at += length;
+        }
+        parts.push(stream.end());
+        const text = Buffer.concat(parts).toString();
+        const whole = mask.stream();
+        return (
+          !/secret|ette-two|lines of a key/.test(text) &&
+          text === Buffer.concat([whole.write(bytes), whole.end()]).toString()
+        );
+      },
+    ),
+    { seed: 1, numRuns: 2000 },
+  );
+});

@@ -8,23 +8,23 @@ import type { Clock, Timer } from '../src/clock.js';
 export class ManualClock implements Clock {
   /** The difference between `wallMs` and `nowMs`. Change it to make the wall clock jump. */
   wallOffsetMs = 1_700_000_000_000;
-  private atMs = 1000;
-  private readonly timers = new Set<{ readonly dueMs: number; readonly call: () => void }>();
+  #atMs = 1000;
+  readonly #timers = new Set<{ readonly dueMs: number; readonly call: () => void }>();
 
   nowMs(): number {
-    return this.atMs;
+    return this.#atMs;
   }
 
   wallMs(): number {
-    return this.wallOffsetMs + this.atMs;
+    return this.wallOffsetMs + this.#atMs;
   }
 
   after(ms: number, call: () => void): Timer {
-    const timer = { dueMs: this.atMs + Math.max(0, ms), call };
-    this.timers.add(timer);
+    const timer = { dueMs: this.#atMs + Math.max(0, ms), call };
+    this.#timers.add(timer);
     return {
       cancel: () => {
-        this.timers.delete(timer);
+        this.#timers.delete(timer);
       },
     };
   }
@@ -34,19 +34,19 @@ export class ManualClock implements Clock {
   }
 
   get pending(): number {
-    return this.timers.size;
+    return this.#timers.size;
   }
 
   /** When the earliest timer is due, or Infinity if there is none. */
   get nextDueMs(): number {
     let dueMs = Number.POSITIVE_INFINITY;
-    for (const timer of this.timers) dueMs = Math.min(dueMs, timer.dueMs);
+    for (const timer of this.#timers) dueMs = Math.min(dueMs, timer.dueMs);
     return dueMs;
   }
 
   /** Sets the time, even backwards, without firing any timer. */
   set(nowMs: number): void {
-    this.atMs = nowMs;
+    this.#atMs = nowMs;
   }
 
   /**
@@ -55,9 +55,9 @@ export class ManualClock implements Clock {
    */
   fireNext(): void {
     const { nextDueMs } = this;
-    const next = [...this.timers].find(({ dueMs }) => dueMs === nextDueMs);
+    const next = [...this.#timers].find(({ dueMs }) => dueMs === nextDueMs);
     if (next === undefined) throw new Error('no timer is pending');
-    this.timers.delete(next);
+    this.#timers.delete(next);
     next.call();
   }
 
@@ -66,8 +66,8 @@ export class ManualClock implements Clock {
    * callback runs in between.
    */
   jump(ms: number): void {
-    this.atMs += ms;
-    while (this.nextDueMs <= this.atMs) this.fireNext();
+    this.#atMs += ms;
+    while (this.nextDueMs <= this.#atMs) this.fireNext();
   }
 
   /**
@@ -77,7 +77,7 @@ export class ManualClock implements Clock {
   async step(): Promise<boolean> {
     await nextTurn();
     if (this.pending === 0) return false;
-    this.atMs = Math.max(this.atMs, this.nextDueMs);
+    this.#atMs = Math.max(this.#atMs, this.nextDueMs);
     this.fireNext();
     await nextTurn();
     return true;
@@ -88,14 +88,14 @@ export class ManualClock implements Clock {
    * the next fires.
    */
   async advance(ms: number): Promise<void> {
-    const endMs = this.atMs + ms;
+    const endMs = this.#atMs + ms;
     await settle();
     while (this.nextDueMs <= endMs) {
-      this.atMs = Math.max(this.atMs, this.nextDueMs);
+      this.#atMs = Math.max(this.#atMs, this.nextDueMs);
       this.fireNext();
       await settle();
     }
-    this.atMs = endMs;
+    this.#atMs = endMs;
   }
 
   /**
@@ -108,14 +108,14 @@ export class ManualClock implements Clock {
     withinMs = 60_000,
     seen: () => unknown = () => '',
   ): Promise<number> {
-    const startMs = this.atMs;
+    const startMs = this.#atMs;
     await settle();
     while (!condition()) {
-      if (this.atMs - startMs > withinMs)
+      if (this.#atMs - startMs > withinMs)
         throw new Error(`${what}: not within ${withinMs} ms; seen: ${JSON.stringify(seen())}`);
       await this.advance(5);
     }
-    return this.atMs - startMs;
+    return this.#atMs - startMs;
   }
 }
 

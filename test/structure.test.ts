@@ -68,7 +68,7 @@ const ARROWS: Record<string, readonly string[]> = {
  * directly in the folder form the top layer.
  */
 const LAYERS: Record<string, readonly string[]> = {
-  'src/cluster': ['codec', 'state', 'commands', 'queries'],
+  'src/cluster': ['codec', 'state', 'queries', 'commands'],
   'src/cli': ['lib', 'commands'],
   'src/manager': [
     'shared',

@@ -39,30 +39,30 @@ const BEAT = JSON.stringify({ type: 'beat', session: 4711, stillMs: 3 });
 
 /** A worker over plain HTTP: one connection for calls and another for the stream. */
 class HttpWorker implements WorkerEnd {
-  private readonly id: string;
-  private pool: Pool | null = null;
-  private stream: Client | null = null;
+  readonly #id: string;
+  #pool: Pool | null = null;
+  #stream: Client | null = null;
 
   constructor(id: string) {
-    this.id = id;
+    this.#id = id;
   }
 
   beat(): void {
-    void this.post(`/v1/nodes/${this.id}/reports`, BEAT);
+    void this.#post(`/v1/nodes/${this.#id}/reports`, BEAT);
   }
 
   async move(port: number): Promise<void> {
-    void this.pool?.destroy();
-    void this.stream?.destroy();
-    this.pool = new Pool(`http://127.0.0.1:${port}`, { connections: 1, connectTimeout: 60_000 });
-    this.stream = new Client(`http://127.0.0.1:${port}`, {
+    void this.#pool?.destroy();
+    void this.#stream?.destroy();
+    this.#pool = new Pool(`http://127.0.0.1:${port}`, { connections: 1, connectTimeout: 60_000 });
+    this.#stream = new Client(`http://127.0.0.1:${port}`, {
       bodyTimeout: 0,
       connectTimeout: 60_000,
     });
-    await this.post('/v1/nodes', JSON.stringify(body(this.id)));
-    const answer = await this.stream.request({
+    await this.#post('/v1/nodes', JSON.stringify(body(this.#id)));
+    const answer = await this.#stream.request({
       method: 'GET',
-      path: `/v1/nodes/${this.id}/assignments`,
+      path: `/v1/nodes/${this.#id}/assignments`,
     });
     await new Promise<void>((resolve) => {
       answer.body.on('data', () => resolve());
@@ -70,8 +70,8 @@ class HttpWorker implements WorkerEnd {
     });
   }
 
-  private async post(path: string, text: string): Promise<void> {
-    const answer = await (this.pool as Pool).request({
+  async #post(path: string, text: string): Promise<void> {
+    const answer = await (this.#pool as Pool).request({
       method: 'POST',
       path,
       headers: { 'content-type': 'application/json' },

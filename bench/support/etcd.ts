@@ -13,7 +13,7 @@ export const installed = (program: string): boolean =>
 export class EtcdProcesses {
   readonly addresses: readonly string[];
   readonly directory: string;
-  private readonly processes: Started[] = [];
+  readonly #processes: Started[] = [];
 
   private constructor(directory: string, addresses: readonly string[]) {
     this.directory = directory;
@@ -29,7 +29,7 @@ export class EtcdProcesses {
     const all = Array.from({ length: members }, (_, at) => at);
     const cluster = new EtcdProcesses(directory, all.map(client));
     for (const at of all)
-      cluster.processes.push(
+      cluster.#processes.push(
         start('etcd', [
           ...[
             '--name',
@@ -89,24 +89,24 @@ export class EtcdProcesses {
         return null;
       },
       timeoutMs,
-      () => this.processes.map((each) => each.said()).join('\n'),
+      () => this.#processes.map((each) => each.said()).join('\n'),
     );
   }
 
   async kill(at: number): Promise<void> {
-    await end(this.processes[at] as Started, 'SIGKILL');
+    await end(this.#processes[at] as Started, 'SIGKILL');
   }
 
   restart(at: number): void {
-    const old = this.processes[at] as Started;
-    this.processes[at] = start(
+    const old = this.#processes[at] as Started;
+    this.#processes[at] = start(
       'etcd',
       old.child.spawnargs.slice(1).map((arg) => (arg === 'new' ? 'existing' : arg)),
     );
   }
 
   async stop(): Promise<void> {
-    await Promise.all(this.processes.map((each) => end(each)));
+    await Promise.all(this.#processes.map((each) => end(each)));
     remove(this.directory);
   }
 }

@@ -39,10 +39,10 @@ const LOOK_MS = 200;
 export class Fleet {
   readonly cluster: FleetCluster;
   workers = 0;
-  private readonly loads: Remote<FleetOrder, number>[] = [];
-  private readonly callers = new Map<string, Client>();
+  readonly #loads: Remote<FleetOrder, number>[] = [];
+  readonly #callers = new Map<string, Client>();
   /** The last numbers of each process, by its pid. */
-  private readonly counted = new Map<number, Counts>();
+  readonly #counted = new Map<number, Counts>();
 
   constructor(cluster: FleetCluster) {
     this.cluster = cluster;
@@ -58,7 +58,7 @@ export class Fleet {
       const load = new Remote<FleetOrder, number>(process.execPath, [
         `${import.meta.dirname}/fleet-load.js`,
       ]);
-      this.loads.push(load);
+      this.#loads.push(load);
       const share = Math.ceil(workers / processes);
       starts.push(
         load.ask({
@@ -80,7 +80,7 @@ export class Fleet {
   /** Kills the oldest process of workers, which must have a single worker. */
   async killFirstWorker(): Promise<void> {
     this.workers -= 1;
-    const { child, exited } = (this.loads.shift() as Remote<FleetOrder, number>).started;
+    const { child, exited } = (this.#loads.shift() as Remote<FleetOrder, number>).started;
     child.kill('SIGKILL');
     await exited;
   }
@@ -102,7 +102,7 @@ export class Fleet {
       await sleep(LOOK_MS);
       const connected = await Promise.all(
         others.map(
-          async (address) => (await this.metrics(address))?.get('quorate_nodes_connected') ?? 0,
+          async (address) => (await this.#metrics(address))?.get('quorate_nodes_connected') ?? 0,
         ),
       );
       const tookMs = performance.now() - killedMs;
@@ -139,16 +139,16 @@ export class Fleet {
   async count(): Promise<Counts> {
     await Promise.all(
       this.cluster.addresses.map(async (address, at) => {
-        const metrics = await this.metrics(address);
+        const metrics = await this.#metrics(address);
         if (metrics === null) return;
         const lost = metrics.get('quorate_nodes_lost_total') ?? 0;
-        this.counted.set(this.cluster.pid(at + 1), {
+        this.#counted.set(this.cluster.pid(at + 1), {
           lost,
           leaderships: metrics.get('quorate_raft_leaderships_total') ?? 0,
         });
       }),
     );
-    const all = [...this.counted.values()];
+    const all = [...this.#counted.values()];
     return {
       lost: all.reduce((sum, { lost }) => sum + lost, 0),
       leaderships: all.reduce((sum, { leaderships }) => sum + leaderships, 0),
@@ -167,17 +167,17 @@ export class Fleet {
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.callers.values()].map((caller) => caller.destroy()));
-    for (const { started } of this.loads) started.child.kill('SIGKILL');
-    await Promise.all(this.loads.map(({ started }) => started.exited));
+    await Promise.all([...this.#callers.values()].map((caller) => caller.destroy()));
+    for (const { started } of this.#loads) started.child.kill('SIGKILL');
+    await Promise.all(this.#loads.map(({ started }) => started.exited));
     await this.cluster.stop();
   }
 
   /** Returns null if the manager does not answer. */
-  private async metrics(address: string): Promise<ReadonlyMap<string, number> | null> {
+  async #metrics(address: string): Promise<ReadonlyMap<string, number> | null> {
     const { token } = this.cluster;
     try {
-      let caller = this.callers.get(address);
+      let caller = this.#callers.get(address);
       if (caller === undefined) {
         caller = new Client(
           address,
@@ -185,7 +185,7 @@ export class Fleet {
             ? {}
             : { connect: (await trustOf(token)(address)) as buildConnector.BuildOptions },
         );
-        this.callers.set(address, caller);
+        this.#callers.set(address, caller);
       }
       const { body } = await caller.request({
         method: 'GET',

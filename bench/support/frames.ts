@@ -8,21 +8,21 @@ export function frame(text: string): Buffer {
 }
 
 export class FrameReader {
-  private readonly take: (text: string) => void;
-  private rest: Buffer = Buffer.alloc(0);
+  readonly #take: (text: string) => void;
+  #rest: Buffer = Buffer.alloc(0);
 
   constructor(take: (text: string) => void) {
-    this.take = take;
+    this.#take = take;
   }
 
   push(chunk: Buffer): void {
-    let buffer = this.rest.length === 0 ? chunk : Buffer.concat([this.rest, chunk]);
+    let buffer = this.#rest.length === 0 ? chunk : Buffer.concat([this.#rest, chunk]);
     while (buffer.length >= 4) {
       const end = 4 + buffer.readUInt32BE(0);
       if (buffer.length < end) break;
-      this.take(buffer.toString('utf8', 4, end));
+      this.#take(buffer.toString('utf8', 4, end));
       buffer = buffer.subarray(end);
     }
-    this.rest = buffer;
+    this.#rest = buffer;
   }
 }

@@ -23,11 +23,11 @@ export const LARGE_HEAP = '--max-old-space-size=32768';
 export class QuorateProcesses {
   readonly addresses: readonly string[];
   readonly directory: string;
-  private readonly peerPorts: readonly number[];
-  private readonly flags: readonly string[];
-  private readonly nodeFlags: readonly string[];
-  private readonly main: string;
-  private readonly processes = new Map<number, Started>();
+  readonly #peerPorts: readonly number[];
+  readonly #flags: readonly string[];
+  readonly #nodeFlags: readonly string[];
+  readonly #main: string;
+  readonly #processes = new Map<number, Started>();
 
   private constructor(
     directory: string,
@@ -39,10 +39,10 @@ export class QuorateProcesses {
     this.directory = directory;
     const count = ports.length / 2;
     this.addresses = Array.from({ length: count }, (_, at) => `http://127.0.0.1:${ports[at]}`);
-    this.peerPorts = ports.slice(count);
-    this.flags = flags;
-    this.nodeFlags = nodeFlags;
-    this.main = main;
+    this.#peerPorts = ports.slice(count);
+    this.#flags = flags;
+    this.#nodeFlags = nodeFlags;
+    this.#main = main;
   }
 
   static async start(options: {
@@ -78,23 +78,23 @@ export class QuorateProcesses {
   }
 
   startManager(id: number): void {
-    const place = this.named(id);
-    this.processes.set(
+    const place = this.#named(id);
+    this.#processes.set(
       id,
       start(process.execPath, [
         LARGE_HEAP,
-        ...this.nodeFlags,
-        this.main,
+        ...this.#nodeFlags,
+        this.#main,
         'manager',
         '--data',
         join(this.directory, `m${id}`),
         ...place,
-        ...this.flags,
+        ...this.#flags,
       ]),
     );
   }
 
-  private named(id: number): string[] {
+  #named(id: number): string[] {
     const expect = this.addresses
       .map((address, at) => `m${at + 1}=${address.replace('http://', '')}`)
       .join(',');
@@ -104,7 +104,7 @@ export class QuorateProcesses {
       '--expect',
       expect,
       '--listen-peer',
-      `127.0.0.1:${this.peerPorts[id - 1]}`,
+      `127.0.0.1:${this.#peerPorts[id - 1]}`,
     ];
   }
 
@@ -128,22 +128,22 @@ export class QuorateProcesses {
       },
       timeoutMs,
       () =>
-        [...this.processes].map(([id, started]) => `manager ${id}: ${started.said()}`).join('\n'),
+        [...this.#processes].map(([id, started]) => `manager ${id}: ${started.said()}`).join('\n'),
     );
   }
 
   pid(id: number): number {
-    return this.processes.get(id)?.child.pid as number;
+    return this.#processes.get(id)?.child.pid as number;
   }
 
   async kill(id: number, signal: NodeJS.Signals = 'SIGKILL'): Promise<void> {
-    const started = this.processes.get(id);
+    const started = this.#processes.get(id);
     if (started !== undefined) await end(started, signal, 20_000);
-    this.processes.delete(id);
+    this.#processes.delete(id);
   }
 
   async stop(): Promise<void> {
-    await Promise.all([...this.processes.values()].map((started) => end(started)));
+    await Promise.all([...this.#processes.values()].map((started) => end(started)));
     remove(this.directory);
   }
 }

@@ -16,17 +16,17 @@ const READY_MS = 120_000;
 export class SecureQuorate implements BenchCluster {
   readonly addresses: readonly string[];
   readonly token: string;
-  private readonly directory: string;
-  private readonly processes: Started[] = [];
-  private readonly call;
-  private readonly client: Client;
+  readonly #directory: string;
+  readonly #processes: Started[] = [];
+  readonly #call;
+  readonly #client: Client;
 
   private constructor(directory: string, ports: readonly number[], token: string) {
-    this.directory = directory;
+    this.#directory = directory;
     this.addresses = ports.slice(0, MANAGERS).map((port) => `https://127.0.0.1:${port}`);
     this.token = token;
-    this.call = createHttpCall({ token });
-    this.client = new Client({ managers: this.addresses, call: this.call, timeoutMs: READY_MS });
+    this.#call = createHttpCall({ token });
+    this.#client = new Client({ managers: this.addresses, call: this.#call, timeoutMs: READY_MS });
   }
 
   static async start(nodeFlags: readonly string[] = []): Promise<SecureQuorate> {
@@ -48,7 +48,7 @@ export class SecureQuorate implements BenchCluster {
         `127.0.0.1:${ports[MANAGERS + at]}`,
       ];
       const joins = at === 0 ? [] : ['--expect', expect.join(','), '--token-file', file];
-      cluster.processes.push(
+      cluster.#processes.push(
         start(process.execPath, [
           LARGE_HEAP,
           ...nodeFlags,
@@ -64,40 +64,40 @@ export class SecureQuorate implements BenchCluster {
       if (at !== 1)
         await waitFor(
           `${at + 1} managers that vote`,
-          () => cluster.voters(at + 1),
+          () => cluster.#voters(at + 1),
           READY_MS,
-          () => cluster.processes[at]?.said() ?? '',
+          () => cluster.#processes[at]?.said() ?? '',
         );
     }
-    await cluster.client.updateSettings(LARGE_STATE);
+    await cluster.#client.updateSettings(LARGE_STATE);
     return cluster;
   }
 
-  private async voters(count: number): Promise<true | null> {
-    const { managers } = await this.client.listManagers();
+  async #voters(count: number): Promise<true | null> {
+    const { managers } = await this.#client.listManagers();
     return managers.filter(({ role }) => role === 'leader' || role === 'voter').length >= count
       ? true
       : null;
   }
 
   pid(id: number): number {
-    return this.processes[id - 1]?.child.pid as number;
+    return this.#processes[id - 1]?.child.pid as number;
   }
 
   async kill(id: number): Promise<void> {
-    await end(this.processes[id - 1] as Started, 'SIGKILL');
+    await end(this.#processes[id - 1] as Started, 'SIGKILL');
   }
 
   async leader(): Promise<{ readonly address: string }> {
-    const { leader } = await this.client.leader();
+    const { leader } = await this.#client.leader();
     if (leader === null) throw new Error('no manager leads');
     return leader;
   }
 
   async stop(): Promise<void> {
-    await this.client.close();
-    await this.call.close?.();
-    await Promise.all(this.processes.map((started) => end(started)));
-    remove(this.directory);
+    await this.#client.close();
+    await this.#call.close?.();
+    await Promise.all(this.#processes.map((started) => end(started)));
+    remove(this.#directory);
   }
 }

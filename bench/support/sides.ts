@@ -164,16 +164,16 @@ export const LOADS: {
 class Side {
   readonly name: string;
   readonly windows: readonly string[];
-  private readonly samples: { readonly [window: string]: Sample[] };
-  private readonly quorate: BenchCluster;
-  private readonly load: Load;
+  readonly #samples: { readonly [window: string]: Sample[] };
+  readonly #quorate: BenchCluster;
+  readonly #load: Load;
 
   private constructor(name: string, quorate: BenchCluster, load: Load) {
     this.name = name;
-    this.quorate = quorate;
-    this.load = load;
+    this.#quorate = quorate;
+    this.#load = load;
     this.windows = Object.keys(load.windows);
-    this.samples = Object.fromEntries(this.windows.map((window) => [window, []]));
+    this.#samples = Object.fromEntries(this.windows.map((window) => [window, []]));
   }
 
   static async start(
@@ -186,19 +186,19 @@ class Side {
   }
 
   async run(window: string, tag: string, counts: boolean): Promise<void> {
-    const managers = [1, 2, 3].map((id) => this.quorate.pid(id));
+    const managers = [1, 2, 3].map((id) => this.#quorate.pid(id));
     const used = (): readonly [number, number] => [
       managers.reduce((sum, pid) => sum + cpuMs(pid), 0),
-      cpuMs(this.load.pid),
+      cpuMs(this.#load.pid),
     ];
     await atRest();
     const before = used();
-    const measured = await this.load.windows[window]?.(tag);
+    const measured = await this.#load.windows[window]?.(tag);
     const after = used();
     if (!counts || measured === undefined) return;
     const usOf = (at: 0 | 1): number => ((after[at] - before[at]) * 1000) / measured.operations;
     const { p50Ms, p99Ms } = measured;
-    this.samples[window]?.push({
+    this.#samples[window]?.push({
       rate: measured.operations / measured.seconds,
       p50Ms,
       p99Ms,
@@ -208,12 +208,12 @@ class Side {
   }
 
   of(window: string, what: keyof Sample): Series {
-    return series((this.samples[window] ?? []).map((sample) => sample[what]));
+    return series((this.#samples[window] ?? []).map((sample) => sample[what]));
   }
 
   async stop(): Promise<void> {
-    await this.load.end();
-    await this.quorate.stop();
+    await this.#load.end();
+    await this.#quorate.stop();
   }
 }
 

@@ -58,41 +58,41 @@ export type NodeList = AnswerOf<'listNodes'>;
  * QuorateError with a stable `code`.
  */
 export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
-  private readonly call: Calls;
-  private readonly clock: Clock;
-  private readonly managers: Managers;
-  private readonly caller: Caller;
+  readonly #call: Calls;
+  readonly #clock: Clock;
+  readonly #managers: Managers;
+  readonly #caller: Caller;
   /** The limit for one operation with all its retries. */
   readonly timeoutMs: number;
-  private readonly attemptMs: number;
-  private readonly batcher: SubmitBatcher;
-  private readonly waiter: TaskWaiter;
-  private learned = false;
+  readonly #attemptMs: number;
+  readonly #batcher: SubmitBatcher;
+  readonly #waiter: TaskWaiter;
+  #learned = false;
 
   constructor(options: ClientOptions) {
-    this.call = options.call;
-    this.clock = options.clock ?? systemClock;
+    this.#call = options.call;
+    this.#clock = options.clock ?? systemClock;
     const random = options.random ?? systemRandom;
     this.timeoutMs = options.timeoutMs ?? 30_000;
-    this.attemptMs = options.attemptMs ?? 5000;
-    this.managers = new Managers({
+    this.#attemptMs = options.attemptMs ?? 5000;
+    this.#managers = new Managers({
       addresses: options.managers,
-      call: this.call,
-      clock: this.clock,
+      call: this.#call,
+      clock: this.#clock,
       random,
     });
-    this.waiter = new TaskWaiter({
-      clock: this.clock,
+    this.#waiter = new TaskWaiter({
+      clock: this.#clock,
       timeoutMs: this.timeoutMs,
-      attemptMs: this.attemptMs,
+      attemptMs: this.#attemptMs,
       poll: (id, waitMs, limits) =>
-        this.operate('getTask', { params: { id }, query: { waitMs }, body: null }, limits),
+        this.#operate('getTask', { params: { id }, query: { waitMs }, body: null }, limits),
     });
-    this.caller = { call: this.call, managers: this.managers, clock: this.clock, random };
-    this.batcher = new SubmitBatcher({
-      caller: this.caller,
+    this.#caller = { call: this.#call, managers: this.#managers, clock: this.#clock, random };
+    this.#batcher = new SubmitBatcher({
+      caller: this.#caller,
       timeoutMs: this.timeoutMs,
-      attemptMs: this.attemptMs,
+      attemptMs: this.#attemptMs,
     });
   }
 
@@ -102,7 +102,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   submit(task: NamedTask<Run>): Promise<SubmitResult> {
     return new Promise((resolve, reject) => {
-      this.enqueue(
+      this.#enqueue(
         task,
         (result) => {
           if (result.error === null) resolve(result);
@@ -131,7 +131,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       };
       if (left === 0) done();
       for (let at = 0; at < tasks.length; at++) {
-        this.enqueue(
+        this.#enqueue(
           tasks[at] as NamedTask<Run>,
           (result) => {
             results[at] = result;
@@ -144,11 +144,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   getTask(id: string, options: GetTaskOptions = {}): Promise<TaskView> {
-    return this.operate(
+    return this.#operate(
       'getTask',
       { params: { id }, query: { ...options }, body: null },
       {
-        attemptMs: this.attemptMs + (options.waitMs ?? 0),
+        attemptMs: this.#attemptMs + (options.waitMs ?? 0),
         timeoutMs: this.timeoutMs + (options.waitMs ?? 0),
       },
     );
@@ -161,11 +161,11 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * answers for the client's `timeoutMs`.
    */
   waitFor(id: string, options: WaitOptions = {}): Promise<TaskView> {
-    return this.waiter.waitFor(id, options);
+    return this.#waiter.waitFor(id, options);
   }
 
   listTasks(filter: TaskFilter<Name> = {}): Promise<TaskList> {
-    return this.operate('listTasks', { params: {}, query: filter, body: null });
+    return this.#operate('listTasks', { params: {}, query: filter, body: null });
   }
 
   /**
@@ -194,7 +194,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * oldest one that works.
    */
   events(options: ByHandler<EventOptions, Name> = {}): AsyncGenerator<EventView, void, undefined> {
-    return follow(this.caller, options, this.timeoutMs);
+    return follow(this.#caller, options, this.timeoutMs);
   }
 
   /**
@@ -206,13 +206,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const ask = (query: QueryOf<'getLog'>, signal: AbortSignal | undefined) => {
       const { waitMs = 0 } = query;
       const limits = {
-        attemptMs: this.attemptMs + waitMs,
+        attemptMs: this.#attemptMs + waitMs,
         timeoutMs: this.timeoutMs + waitMs,
         ...(signal === undefined ? {} : { signal }),
       };
-      return this.operate('getLog', { params: { id }, query, body: null }, limits);
+      return this.#operate('getLog', { params: { id }, query, body: null }, limits);
     };
-    return readLog(ask, options, this.clock);
+    return readLog(ask, options, this.#clock);
   }
 
   /** The record of changes and their callers, newest first, page by page. */
@@ -221,7 +221,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   ): AsyncIterable<ChangeView> {
     let cursor: string | null = null;
     do {
-      const page: AnswerOf<'listChanges'> = await this.operate('listChanges', {
+      const page: AnswerOf<'listChanges'> = await this.#operate('listChanges', {
         params: {},
         query: cursor === null ? filter : { ...filter, cursor },
         body: null,
@@ -233,9 +233,9 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   async cancel(id: string, reason?: string): Promise<TaskView> {
     const input = { params: { id }, query: {}, body: reason === undefined ? {} : { reason } };
-    const executed = await execute(this.caller, 'cancelTask', input, {
+    const executed = await execute(this.#caller, 'cancelTask', input, {
       timeoutMs: this.timeoutMs,
-      attemptMs: this.attemptMs,
+      attemptMs: this.#attemptMs,
     });
     if (executed.kind === 'ok') return executed.answer;
     if (executed.ambiguous && executed.problem.code === 'taskFinished') {
@@ -252,10 +252,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   async retry(id: string): Promise<TaskView> {
     const executed = await execute(
-      this.caller,
+      this.#caller,
       'retryTask',
       { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
     if (executed.kind === 'ok') return executed.answer;
     // The task may have succeeded after an earlier attempt of this call.
@@ -264,7 +264,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   explain(id: string): Promise<Explanation> {
-    return this.operate('explainTask', { params: { id }, query: {}, body: null });
+    return this.#operate('explainTask', { params: { id }, query: {}, body: null });
   }
 
   /**
@@ -272,7 +272,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * `more`, call it again.
    */
   forgetTasks(olderMs: number): Promise<AnswerOf<'forgetTasks'>> {
-    return this.operate('forgetTasks', { params: {}, query: {}, body: { olderMs } });
+    return this.#operate('forgetTasks', { params: {}, query: {}, body: { olderMs } });
   }
 
   /**
@@ -280,7 +280,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * size, all in bytes.
    */
   getSettings(): Promise<AnswerOf<'getSettings'>> {
-    return this.operate('getSettings', { params: {}, query: {}, body: null });
+    return this.#operate('getSettings', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -290,7 +290,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   updateSettings(settings: {
     readonly maxStateBytes: number;
   }): Promise<AnswerOf<'updateSettings'>> {
-    return this.operate('updateSettings', { params: {}, query: {}, body: settings });
+    return this.#operate('updateSettings', { params: {}, query: {}, body: settings });
   }
 
   /**
@@ -298,7 +298,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * cannot come back afterwards.
    */
   finishUpgrade(): Promise<AnswerOf<'finishUpgrade'>> {
-    return this.operate('finishUpgrade', { params: {}, query: {}, body: null });
+    return this.#operate('finishUpgrade', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -306,7 +306,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * with everything that is paused.
    */
   pause(handler?: Name): Promise<PausesAnswer> {
-    return this.operate('pause', {
+    return this.#operate('pause', {
       params: {},
       query: {},
       body: handler === undefined ? {} : { handler },
@@ -315,7 +315,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** Starts tasks again. A handler that was paused by name must be resumed by name. */
   resume(handler?: Name): Promise<PausesAnswer> {
-    return this.operate('resume', {
+    return this.#operate('resume', {
       params: {},
       query: {},
       body: handler === undefined ? {} : { handler },
@@ -327,7 +327,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const nodes: NodeView[] = [];
     let cursor: string | null = null;
     do {
-      const page: NodeList = await this.operate('listNodes', {
+      const page: NodeList = await this.#operate('listNodes', {
         params: {},
         query: cursor === null ? {} : { cursor },
         body: null,
@@ -343,7 +343,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     const schedules: ScheduleView[] = [];
     let cursor: string | null = null;
     do {
-      const page: AnswerOf<'listSchedules'> = await this.operate('listSchedules', {
+      const page: AnswerOf<'listSchedules'> = await this.#operate('listSchedules', {
         params: {},
         query: cursor === null ? { limit: 1000 } : { limit: 1000, cursor },
         body: null,
@@ -355,38 +355,38 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   getSchedule(id: string): Promise<ScheduleView> {
-    return this.operate('getSchedule', { params: { id }, query: {}, body: null });
+    return this.#operate('getSchedule', { params: { id }, query: {}, body: null });
   }
 
   /** Creates or changes the schedule with this id. Idempotent. */
   putSchedule(schedule: ScheduleOf<Run>): Promise<ScheduleView> {
-    return this.operate('putSchedule', { params: {}, query: {}, body: schedule });
+    return this.#operate('putSchedule', { params: {}, query: {}, body: schedule });
   }
 
   /** Removes the schedule. Its tasks continue. */
   removeSchedule(id: string): Promise<void> {
-    return this.remove('removeSchedule', id, 'scheduleNotFound');
+    return this.#remove('removeSchedule', id, 'scheduleNotFound');
   }
 
   pauseSchedule(id: string): Promise<ScheduleView> {
-    return this.operate('pauseSchedule', { params: { id }, query: {}, body: null });
+    return this.#operate('pauseSchedule', { params: { id }, query: {}, body: null });
   }
 
   /** The schedule continues with its next due time. */
   resumeSchedule(id: string): Promise<ScheduleView> {
-    return this.operate('resumeSchedule', { params: { id }, query: {}, body: null });
+    return this.#operate('resumeSchedule', { params: { id }, query: {}, body: null });
   }
 
   getNode(id: string): Promise<NodeView> {
-    return this.operate('getNode', { params: { id }, query: {}, body: null });
+    return this.#operate('getNode', { params: { id }, query: {}, body: null });
   }
 
   drain(id: string): Promise<NodeView> {
-    return this.operate('drainNode', { params: { id }, query: {}, body: null });
+    return this.#operate('drainNode', { params: { id }, query: {}, body: null });
   }
 
   undrain(id: string): Promise<NodeView> {
-    return this.operate('undrainNode', { params: { id }, query: {}, body: null });
+    return this.#operate('undrainNode', { params: { id }, query: {}, body: null });
   }
 
   /**
@@ -394,20 +394,20 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * worker has stopped.
    */
   removeNode(id: string): Promise<void> {
-    return this.remove('removeNode', id, 'nodeNotFound');
+    return this.#remove('removeNode', id, 'nodeNotFound');
   }
 
   /** If an earlier attempt had no answer, "not found" means that it has removed the thing. */
-  private async remove(
+  async #remove(
     route: 'removeNode' | 'removeSchedule',
     id: string,
     gone: ErrorCode,
   ): Promise<void> {
     const executed = await execute(
-      this.caller,
+      this.#caller,
       route,
       { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
     if (executed.kind === 'ok' || (executed.ambiguous && executed.problem.code === gone)) return;
     throw errorOf(executed.problem);
@@ -415,20 +415,20 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** The state of the cluster as the dashboard's first page shows it. */
   overview(): Promise<Overview> {
-    return this.operate('getOverview', { params: {}, query: {}, body: null });
+    return this.#operate('getOverview', { params: {}, query: {}, body: null });
   }
 
   /** The managers of the cluster, as its leader knows them. */
   listManagers(): Promise<ManagersAnswer> {
-    return this.operate('listManagers', { params: {}, query: {}, body: null });
+    return this.#operate('listManagers', { params: {}, query: {}, body: null });
   }
 
   /** Resolves when the removal is committed. The manager itself may run for a moment longer. */
   async removeManager(name: string): Promise<void> {
     const input = { params: { id: name }, query: {}, body: null };
-    const executed = await execute(this.caller, 'removeManager', input, {
+    const executed = await execute(this.#caller, 'removeManager', input, {
       timeoutMs: this.timeoutMs,
-      attemptMs: this.attemptMs,
+      attemptMs: this.#attemptMs,
     });
     // A leader that removes itself may not answer. The next attempt then does not find it.
     if (
@@ -439,15 +439,15 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
   }
 
   promoteManager(name: string): Promise<ManagerView> {
-    return this.operate('promoteManager', { params: { id: name }, query: {}, body: null });
+    return this.#operate('promoteManager', { params: { id: name }, query: {}, body: null });
   }
 
   demoteManager(name: string): Promise<ManagerView> {
-    return this.operate('demoteManager', { params: { id: name }, query: {}, body: null });
+    return this.#operate('demoteManager', { params: { id: name }, query: {}, body: null });
   }
 
   transferLeadership(name: string): Promise<ManagerView> {
-    return this.operate('transferLeadership', { params: { id: name }, query: {}, body: null });
+    return this.#operate('transferLeadership', { params: { id: name }, query: {}, body: null });
   }
 
   /**
@@ -458,12 +458,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     name: string,
     to: { readonly peer: string; readonly api: string },
   ): Promise<ManagerView> {
-    return this.operate('moveManager', { params: { id: name }, query: {}, body: to });
+    return this.#operate('moveManager', { params: { id: name }, query: {}, body: to });
   }
 
   /** The tokens of the cluster, without their secrets. */
   listTokens(): Promise<AnswerOf<'listTokens'>> {
-    return this.operate('listTokens', { params: {}, query: {}, body: null });
+    return this.#operate('listTokens', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -472,7 +472,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    */
   makeToken(wanted: MakeTokenBody): Promise<MadeToken> {
     // Not the client's own source of randomness, which may be seeded.
-    return this.operate('makeToken', {
+    return this.#operate('makeToken', {
       params: {},
       query: {},
       body: { ...wanted, secret: wanted.secret ?? wordOf(systemRandom, SECRET_LENGTH) },
@@ -488,10 +488,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     id: string,
   ): Promise<AnswerOf<'revokeToken'> | { readonly revision: null; readonly schedules: null }> {
     const executed = await execute(
-      this.caller,
+      this.#caller,
       'revokeToken',
       { params: { id }, query: {}, body: null },
-      { timeoutMs: this.timeoutMs, attemptMs: this.attemptMs },
+      { timeoutMs: this.timeoutMs, attemptMs: this.#attemptMs },
     );
     if (executed.kind === 'ok') return executed.answer;
     if (executed.ambiguous && executed.problem.code === 'tokenNotFound')
@@ -501,7 +501,7 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** The certificates of the cluster's authorities, newest last. */
   authorities(): Promise<AnswerOf<'getAuthority'>> {
-    return this.operate('getAuthority', { params: {}, query: {}, body: null });
+    return this.#operate('getAuthority', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -509,12 +509,12 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * more than needed, which does no harm.
    */
   changeAuthority(): Promise<AnswerOf<'changeAuthority'>> {
-    return this.operate('changeAuthority', { params: {}, query: {}, body: null });
+    return this.#operate('changeAuthority', { params: {}, query: {}, body: null });
   }
 
   /** Removes all authorities but the newest. */
   dropAuthorities(): Promise<AnswerOf<'dropAuthorities'>> {
-    return this.operate('dropAuthorities', { params: {}, query: {}, body: null });
+    return this.#operate('dropAuthorities', { params: {}, query: {}, body: null });
   }
 
   /**
@@ -522,42 +522,42 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
    * public half.
    */
   setRecoveryKey(publicKey: string): Promise<AnswerOf<'setRecoveryKey'>> {
-    return this.operate('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
+    return this.#operate('setRecoveryKey', { params: {}, query: {}, body: { publicKey } });
   }
 
   /** The name and role of this client's token. */
   whoAmI(): Promise<AnswerOf<'getCaller'>> {
-    return this.operate('getCaller', { params: {}, query: {}, body: null });
+    return this.#operate('getCaller', { params: {}, query: {}, body: null });
   }
 
   /** Whether the cluster keeps its quorum if this manager stops now. */
   mayStop(name: string): Promise<AnswerOf<'mayStopManager'>> {
-    return this.operate('mayStopManager', { params: { id: name }, query: {}, body: null });
+    return this.#operate('mayStopManager', { params: { id: name }, query: {}, body: null });
   }
 
   /** The cluster as its leader sees it. Without a leader, as any manager sees it. */
   async cluster(): Promise<ClusterView> {
-    const { managers } = this;
+    const managers = this.#managers;
     if (managers.target === null) await managers.find(Math.min(1000, this.timeoutMs));
     const asked = managers.target;
-    const view = await this.operate('getCluster', { params: {}, query: {}, body: null });
+    const view = await this.#operate('getCluster', { params: {}, query: {}, body: null });
     if (view.role === 'leader') return view;
     // The target may have lost leadership and still answer. Without this check it would stay the
     // target.
     await managers.check();
     return managers.target === null || managers.target === asked
       ? view
-      : this.operate('getCluster', { params: {}, query: {}, body: null });
+      : this.#operate('getCluster', { params: {}, query: {}, body: null });
   }
 
   /** The cluster as the manager at `address` sees it. Does not retry. */
   async clusterOf(address: string): Promise<ClusterView> {
-    this.checkOpen();
-    const result = await this.call.call(
+    this.#checkOpen();
+    const result = await this.#call.call(
       address,
       'getCluster',
       { params: {}, query: {}, body: null },
-      { timeoutMs: this.attemptMs },
+      { timeoutMs: this.#attemptMs },
     );
     if (result.kind === 'ok') return result.answer;
     if (result.kind === 'refused') throw errorOf(result.problem);
@@ -570,13 +570,13 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
 
   /** The leader, from the answer with the highest term. */
   async leader(): Promise<LeaderAnswer> {
-    this.checkOpen();
-    const asked = this.managers.addresses.map((address) =>
-      this.call.call(
+    this.#checkOpen();
+    const asked = this.#managers.addresses.map((address) =>
+      this.#call.call(
         address,
         'getLeader',
         { params: {}, query: {}, body: null },
-        { timeoutMs: Math.min(this.attemptMs, 1000) },
+        { timeoutMs: Math.min(this.#attemptMs, 1000) },
       ),
     );
     let best: LeaderAnswer | null = null;
@@ -589,31 +589,31 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
     if (best === null)
       throw new QuorateError(
         'noLeader',
-        `no manager answered: tried ${this.managers.addresses.join(', ')}`,
+        `no manager answered: tried ${this.#managers.addresses.join(', ')}`,
       );
     return best;
   }
 
   /** The last status of each manager while the client searches for a leader, otherwise null. */
   get withoutLeader(): string | null {
-    return this.managers.searching ? this.managers.summary() : null;
+    return this.#managers.searching ? this.#managers.summary() : null;
   }
 
   /** How many requests submit() has sent, and how many tasks they had. */
   get submitStats(): { readonly requests: number; readonly tasks: number } {
-    return this.batcher.stats;
+    return this.#batcher.stats;
   }
 
   async close(): Promise<void> {
-    this.batcher.close();
-    this.managers.close();
+    this.#batcher.close();
+    this.#managers.close();
   }
 
-  private checkOpen(): void {
-    if (this.managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
+  #checkOpen(): void {
+    if (this.#managers.closed) throw new QuorateError('shuttingDown', 'the client was closed');
   }
 
-  private enqueue(
+  #enqueue(
     task: NamedTask,
     settle: (result: SubmitResult) => void,
     fail: (error: unknown) => void,
@@ -628,10 +628,10 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       });
       return;
     }
-    this.batcher.add({ task, bytes: roughBytes(task), settle, fail });
+    this.#batcher.add({ task, bytes: roughBytes(task), settle, fail });
   }
 
-  private async operate<Name extends RouteName>(
+  async #operate<Name extends RouteName>(
     name: Name,
     input: CallInput<Name>,
     limits?: {
@@ -640,33 +640,33 @@ export class Client<Name extends string = string, Run extends AnyRun = AnyRun> {
       readonly signal?: AbortSignal;
     },
   ): Promise<AnswerOf<Name>> {
-    const executed = await execute(this.caller, name, input, {
+    const executed = await execute(this.#caller, name, input, {
       timeoutMs: this.timeoutMs,
-      attemptMs: this.attemptMs,
+      attemptMs: this.#attemptMs,
       ...limits,
     });
     if (executed.kind === 'refused') throw errorOf(executed.problem);
-    this.learnManagers();
+    this.#learnManagers();
     return executed.answer;
   }
 
   /**
    * A client with a single address would fail with that manager, so it asks once for the others.
    */
-  private learnManagers(): void {
-    if (this.learned) return;
-    this.learned = true;
-    if (this.managers.addresses.length > 1 || this.managers.target === null) return;
-    void this.call
+  #learnManagers(): void {
+    if (this.#learned) return;
+    this.#learned = true;
+    if (this.#managers.addresses.length > 1 || this.#managers.target === null) return;
+    void this.#call
       .call(
-        this.managers.target,
+        this.#managers.target,
         'getCluster',
         { params: {}, query: {}, body: null },
-        { timeoutMs: this.attemptMs },
+        { timeoutMs: this.#attemptMs },
       )
       .then((result) => {
         if (result.kind === 'ok')
-          this.managers.learn(result.answer.managers.map((manager) => manager.address));
+          this.#managers.learn(result.answer.managers.map((manager) => manager.address));
       });
   }
 }

@@ -3,73 +3,73 @@
  * the reader stops before the end.
  */
 export class LineQueue<Line> implements AsyncIterable<Line>, AsyncIterator<Line> {
-  private readonly queued: Line[] = [];
-  private readonly hooks: {
+  readonly #queued: Line[] = [];
+  readonly #hooks: {
     readonly onFull: () => void;
     readonly onDrained: () => void;
     readonly onLeft: () => void;
   };
-  private at = 0;
-  private full = false;
-  private ended = false;
-  private waiting: ((result: IteratorResult<Line>) => void) | null = null;
+  #at = 0;
+  #full = false;
+  #ended = false;
+  #waiting: ((result: IteratorResult<Line>) => void) | null = null;
 
   constructor(hooks: {
     readonly onFull: () => void;
     readonly onDrained: () => void;
     readonly onLeft: () => void;
   }) {
-    this.hooks = hooks;
+    this.#hooks = hooks;
   }
 
   push(line: Line): void {
-    if (this.ended) return;
-    if (this.waiting !== null) {
-      const resolve = this.waiting;
-      this.waiting = null;
+    if (this.#ended) return;
+    if (this.#waiting !== null) {
+      const resolve = this.#waiting;
+      this.#waiting = null;
       resolve({ done: false, value: line });
       return;
     }
-    this.queued.push(line);
-    if (!this.full && this.queued.length - this.at >= QUEUED_LINES_MAX) {
-      this.full = true;
-      this.hooks.onFull();
+    this.#queued.push(line);
+    if (!this.#full && this.#queued.length - this.#at >= QUEUED_LINES_MAX) {
+      this.#full = true;
+      this.#hooks.onFull();
     }
   }
 
   /** Ends the queue. The reader still gets the queued lines. */
   end(): void {
-    this.ended = true;
-    if (this.waiting === null) return;
-    const resolve = this.waiting;
-    this.waiting = null;
+    this.#ended = true;
+    if (this.#waiting === null) return;
+    const resolve = this.#waiting;
+    this.#waiting = null;
     resolve({ done: true, value: undefined });
   }
 
   next(): Promise<IteratorResult<Line>> {
-    if (this.at < this.queued.length) {
-      const value = this.queued[this.at++] as Line;
-      if (this.at === this.queued.length) {
-        this.queued.length = 0;
-        this.at = 0;
-        if (this.full) {
-          this.full = false;
-          this.hooks.onDrained();
+    if (this.#at < this.#queued.length) {
+      const value = this.#queued[this.#at++] as Line;
+      if (this.#at === this.#queued.length) {
+        this.#queued.length = 0;
+        this.#at = 0;
+        if (this.#full) {
+          this.#full = false;
+          this.#hooks.onDrained();
         }
       }
       return Promise.resolve({ done: false, value });
     }
-    if (this.ended) return Promise.resolve({ done: true, value: undefined });
+    if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => {
-      this.waiting = resolve;
+      this.#waiting = resolve;
     });
   }
 
   return(): Promise<IteratorResult<Line>> {
-    this.queued.length = 0;
-    this.at = 0;
+    this.#queued.length = 0;
+    this.#at = 0;
     this.end();
-    this.hooks.onLeft();
+    this.#hooks.onLeft();
     return Promise.resolve({ done: true, value: undefined });
   }
 

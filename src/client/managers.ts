@@ -101,15 +101,15 @@ export class Managers {
   /** The cluster of these managers, or null before the first answer. */
   cluster: ClusterMark | null = null;
   closed = false;
-  private readonly call: Calls;
-  private readonly clock: Clock;
-  private readonly random: Random;
-  private readonly managers = new Map<string, ManagerState>();
-  private readonly waiters = new Set<Waiter>();
-  private lostMs: number | null;
-  private polling = false;
-  private turn = 0;
-  private checking: Promise<void> | null = null;
+  readonly #call: Calls;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #managers = new Map<string, ManagerState>();
+  readonly #waiters = new Set<Waiter>();
+  #lostMs: number | null;
+  #polling = false;
+  #turn = 0;
+  #checking: Promise<void> | null = null;
 
   constructor(options: {
     readonly addresses: readonly string[];
@@ -117,50 +117,50 @@ export class Managers {
     readonly clock: Clock;
     readonly random: Random;
   }) {
-    this.call = options.call;
-    this.clock = options.clock;
-    this.random = options.random;
-    this.lostMs = null;
+    this.#call = options.call;
+    this.#clock = options.clock;
+    this.#random = options.random;
+    this.#lostMs = null;
     checkAddresses(options.addresses);
     this.learn(options.addresses);
-    this.turn = options.random.uint32() % this.managers.size;
+    this.#turn = options.random.uint32() % this.#managers.size;
   }
 
   get addresses(): string[] {
-    return [...this.managers.keys()];
+    return [...this.#managers.keys()];
   }
 
   learn(addresses: readonly string[]): void {
-    for (const address of addresses) this.stateOf(address);
+    for (const address of addresses) this.#stateOf(address);
   }
 
   /** Reports that the cluster answered a call to `address`. */
   succeeded(address: string): void {
-    this.lostMs = null;
-    if (this.target === null) this.setTarget(address);
+    this.#lostMs = null;
+    if (this.target === null) this.#setTarget(address);
   }
 
   /** Reports that `address` could not serve a call, because it knows no leader or shuts down. */
   failed(address: string, status: string): void {
-    const manager = this.stateOf(address);
+    const manager = this.#stateOf(address);
     if (manager !== null) {
       manager.status = status;
       manager.silentMs = Number.NEGATIVE_INFINITY;
-      manager.failedMs = this.clock.nowMs();
+      manager.failedMs = this.#clock.nowMs();
       manager.failedTerm = this.term;
     }
     if (this.target === address) {
       this.target = null;
-      this.lostMs ??= this.clock.nowMs();
+      this.#lostMs ??= this.#clock.nowMs();
     }
   }
 
   /** Reports that `address` did not answer. */
   unanswered(address: string, { reason, lasting }: Unreachable): void {
     this.failed(address, `not reached (${reason})`);
-    const manager = this.managers.get(address);
+    const manager = this.#managers.get(address);
     if (manager === undefined) return;
-    manager.silentMs = this.clock.nowMs();
+    manager.silentMs = this.#clock.nowMs();
     manager.lasting = lasting ?? null;
   }
 
@@ -170,7 +170,7 @@ export class Managers {
    */
   refusalSince(sinceMs: number): Problem | null {
     let refusal: Problem | null = null;
-    for (const { silentMs, lasting } of this.managers.values()) {
+    for (const { silentMs, lasting } of this.#managers.values()) {
       if (silentMs <= sinceMs) return null;
       refusal ??= lasting;
     }
@@ -185,15 +185,15 @@ export class Managers {
     if (this.target !== null || this.closed)
       return Promise.resolve(this.closed ? null : this.target);
     return new Promise((resolve) => {
-      const waiter: Waiter = { sinceMs: this.clock.nowMs(), resolve, timer: null };
+      const waiter: Waiter = { sinceMs: this.#clock.nowMs(), resolve, timer: null };
       if (timeoutMs !== null) {
-        waiter.timer = this.clock.after(timeoutMs, () => {
-          this.waiters.delete(waiter);
+        waiter.timer = this.#clock.after(timeoutMs, () => {
+          this.#waiters.delete(waiter);
           resolve(null);
         });
       }
-      this.waiters.add(waiter);
-      if (!this.polling) this.search();
+      this.#waiters.add(waiter);
+      if (!this.#polling) this.#search();
     });
   }
 
@@ -202,16 +202,18 @@ export class Managers {
    * answered, or after 300 ms.
    */
   check(): Promise<void> {
-    this.checking ??= new Promise<void>((resolve) => {
-      const timer = this.clock.after(CHECK_MS, resolve);
-      void Promise.all([...this.managers.values()].map((manager) => this.ask(manager))).then(() => {
-        timer.cancel();
-        resolve();
-      });
+    this.#checking ??= new Promise<void>((resolve) => {
+      const timer = this.#clock.after(CHECK_MS, resolve);
+      void Promise.all([...this.#managers.values()].map((manager) => this.#ask(manager))).then(
+        () => {
+          timer.cancel();
+          resolve();
+        },
+      );
     }).then(() => {
-      this.checking = null;
+      this.#checking = null;
     });
-    return this.checking;
+    return this.#checking;
   }
 
   /**
@@ -219,75 +221,77 @@ export class Managers {
    */
   next(): string {
     const addresses = this.addresses;
-    return addresses[this.turn++ % addresses.length] as string;
+    return addresses[this.#turn++ % addresses.length] as string;
   }
 
   get searching(): boolean {
-    return this.target === null && this.lostMs !== null;
+    return this.target === null && this.#lostMs !== null;
   }
 
   /** The last answer or error of each manager, for error messages. */
   summary(): string {
-    return [...this.managers.values()]
+    return [...this.#managers.values()]
       .map((manager) => `${manager.address}: ${manager.status}`)
       .join('; ');
   }
 
   close(): void {
     this.closed = true;
-    this.wake(null);
+    this.#wake(null);
   }
 
-  private search(): void {
-    if (this.waiters.size === 0 || this.closed) {
-      this.polling = false;
+  #search(): void {
+    if (this.#waiters.size === 0 || this.closed) {
+      this.#polling = false;
       return;
     }
-    this.polling = true;
-    const nowMs = this.clock.nowMs();
-    this.lostMs ??= nowMs;
-    for (const manager of this.managers.values()) void this.ask(manager);
-    this.clock.after(jitter(this.random, searchPauseMs(nowMs - this.lostMs)), () => this.search());
+    this.#polling = true;
+    const nowMs = this.#clock.nowMs();
+    this.#lostMs ??= nowMs;
+    for (const manager of this.#managers.values()) void this.#ask(manager);
+    this.#clock.after(jitter(this.#random, searchPauseMs(nowMs - this.#lostMs)), () =>
+      this.#search(),
+    );
   }
 
   /**
    * Each manager has one question at a time, and its own timeout, so one that hangs does not delay
    * the others.
    */
-  private async ask(manager: ManagerState): Promise<void> {
-    if (manager.asking || this.closed || this.clock.nowMs() < manager.restsUntilMs) return;
+  async #ask(manager: ManagerState): Promise<void> {
+    if (manager.asking || this.closed || this.#clock.nowMs() < manager.restsUntilMs) return;
     manager.asking = true;
     const query = this.cluster === null ? {} : { cluster: this.cluster.id };
-    const result = await this.call.call(
+    const result = await this.#call.call(
       manager.address,
       'getLeader',
       { params: {}, query, body: null },
       { timeoutMs: ASK_TIMEOUT_MS },
     );
     manager.asking = false;
-    this.onAnswer(manager, result);
+    this.#onAnswer(manager, result);
   }
 
-  private onAnswer(manager: ManagerState, result: CallResult<'getLeader'>): void {
+  #onAnswer(manager: ManagerState, result: CallResult<'getLeader'>): void {
     manager.silentMs =
-      result.kind === 'unreachable' ? this.clock.nowMs() : Number.NEGATIVE_INFINITY;
+      result.kind === 'unreachable' ? this.#clock.nowMs() : Number.NEGATIVE_INFINITY;
     if (result.kind === 'unreachable') {
       manager.status = `not reached (${result.reason})`;
       manager.lasting = result.lasting ?? null;
-      this.wake(null, ({ sinceMs }) => this.refusalSince(sinceMs) !== null);
+      this.#wake(null, ({ sinceMs }) => this.refusalSince(sinceMs) !== null);
       // No process listens there. It needs time to start, and refused connections are expensive.
       if (!result.sent)
-        manager.restsUntilMs = this.clock.nowMs() + jitter(this.random, REFUSED_REST_MS);
+        manager.restsUntilMs = this.#clock.nowMs() + jitter(this.#random, REFUSED_REST_MS);
     } else if (result.kind === 'refused')
       manager.status = `${result.problem.code} (${result.problem.detail})`;
-    else if (!this.isOurs(result.answer.cluster)) {
+    else if (!this.#isOurs(result.answer.cluster)) {
       const { id, era } = result.answer.cluster;
       manager.status = `belongs to cluster ${id} in era ${era}, not to ${this.cluster?.id} in era ${this.cluster?.era}`;
     } else if (result.answer.leader === null)
       manager.status = `knows no leader in term ${result.answer.term}`;
     else {
       manager.status = `says ${result.answer.leader.address} leads term ${result.answer.term}`;
-      this.onLeaderNamed(result.answer.leader.address, result.answer.term, manager);
+      this.#onLeaderNamed(result.answer.leader.address, result.answer.term, manager);
     }
   }
 
@@ -295,7 +299,7 @@ export class Managers {
    * The first cluster that answers counts. Later only a newer era of the same cluster can replace
    * it.
    */
-  private isOurs(cluster: ClusterMark): boolean {
+  #isOurs(cluster: ClusterMark): boolean {
     const order = this.cluster === null ? 'newer' : compareClusters(this.cluster, cluster);
     if (order === 'newer') {
       this.cluster = cluster;
@@ -305,10 +309,11 @@ export class Managers {
     return order === 'newer' || order === 'same';
   }
 
-  private onLeaderNamed(leader: string, term: number, by: ManagerState): void {
-    const nowMs = this.clock.nowMs();
-    if (term < this.term && (this.lostMs === null || nowMs - this.lostMs < FORGET_TERM_MS)) return;
-    const manager = this.stateOf(leader);
+  #onLeaderNamed(leader: string, term: number, by: ManagerState): void {
+    const nowMs = this.#clock.nowMs();
+    if (term < this.term && (this.#lostMs === null || nowMs - this.#lostMs < FORGET_TERM_MS))
+      return;
+    const manager = this.#stateOf(leader);
     if (manager === null) return;
     if (
       term <= manager.failedTerm &&
@@ -316,27 +321,27 @@ export class Managers {
     )
       return;
     this.term = term;
-    if (this.target !== manager.address) this.setTarget(manager.address);
+    if (this.target !== manager.address) this.#setTarget(manager.address);
   }
 
-  private setTarget(address: string): void {
+  #setTarget(address: string): void {
     this.target = address;
-    this.wake(address);
+    this.#wake(address);
   }
 
-  private wake(address: string | null, which = (_waiter: Waiter): boolean => true): void {
-    for (const waiter of [...this.waiters].filter(which)) {
-      this.waiters.delete(waiter);
+  #wake(address: string | null, which = (_waiter: Waiter): boolean => true): void {
+    for (const waiter of [...this.#waiters].filter(which)) {
+      this.#waiters.delete(waiter);
       waiter.timer?.cancel();
       waiter.resolve(address);
     }
   }
 
-  private stateOf(given: string): ManagerState | null {
+  #stateOf(given: string): ManagerState | null {
     const address = given.replace(/\/+$/, '');
-    let manager = this.managers.get(address);
+    let manager = this.#managers.get(address);
     if (manager === undefined) {
-      if (this.managers.size >= ADDRESSES_MAX) return null;
+      if (this.#managers.size >= ADDRESSES_MAX) return null;
       manager = {
         address,
         asking: false,
@@ -347,7 +352,7 @@ export class Managers {
         failedMs: Number.NEGATIVE_INFINITY,
         failedTerm: 0,
       };
-      this.managers.set(address, manager);
+      this.#managers.set(address, manager);
     }
     return manager;
   }

@@ -7,18 +7,18 @@ interface Waiter {
 
 /** Lets at most `max` callers run at the same time. The others wait in order. */
 export class Semaphore {
-  private readonly max: number;
-  private readonly clock: Clock;
-  private acquired = 0;
-  private readonly waiters: Waiter[] = [];
+  readonly #max: number;
+  readonly #clock: Clock;
+  #acquired = 0;
+  readonly #waiters: Waiter[] = [];
 
   constructor(max: number, clock: Clock) {
-    this.max = max;
-    this.clock = clock;
+    this.#max = max;
+    this.#clock = clock;
   }
 
   get hasWaiters(): boolean {
-    return this.waiters.length > 0;
+    return this.#waiters.length > 0;
   }
 
   /**
@@ -26,8 +26,8 @@ export class Semaphore {
    * deadline or the signal comes first.
    */
   acquire(deadlineMs: number, signal: AbortSignal | undefined): Promise<boolean> {
-    if (this.acquired < this.max) {
-      this.acquired++;
+    if (this.#acquired < this.#max) {
+      this.#acquired++;
       return Promise.resolve(true);
     }
     return new Promise((resolve) => {
@@ -40,17 +40,17 @@ export class Semaphore {
       const giveUp = (): void => settle(false);
       const waiter: Waiter = { gone: false, admit: () => settle(true) };
       const timer = Number.isFinite(deadlineMs)
-        ? this.clock.after(Math.max(0, deadlineMs - this.clock.nowMs()), giveUp)
+        ? this.#clock.after(Math.max(0, deadlineMs - this.#clock.nowMs()), giveUp)
         : null;
       signal?.addEventListener('abort', giveUp);
-      this.waiters.push(waiter);
+      this.#waiters.push(waiter);
     });
   }
 
   release(): void {
-    let next = this.waiters.shift();
-    while (next?.gone === true) next = this.waiters.shift();
-    if (next === undefined) this.acquired--;
+    let next = this.#waiters.shift();
+    while (next?.gone === true) next = this.#waiters.shift();
+    if (next === undefined) this.#acquired--;
     else next.admit();
   }
 }

@@ -33,34 +33,34 @@ export interface SubmitBatcherOptions {
  * the work at hand, so that calls in one loop share it.
  */
 export class SubmitBatcher {
-  private readonly options: SubmitBatcherOptions;
-  private readonly clock: Clock;
-  private queue: Submission[] = [];
+  readonly #options: SubmitBatcherOptions;
+  readonly #clock: Clock;
+  #queue: Submission[] = [];
   /** The number of tasks in requests without an answer yet. */
-  private inFlight = 0;
-  private scheduled = false;
-  private closed = false;
+  #inFlight = 0;
+  #scheduled = false;
+  #closed = false;
   /** How many requests were sent, and how many tasks they had. */
   readonly stats = { requests: 0, tasks: 0 };
 
   constructor(options: SubmitBatcherOptions) {
-    this.options = options;
-    this.clock = options.caller.clock;
+    this.#options = options;
+    this.#clock = options.caller.clock;
   }
 
   add(submission: Submission): void {
-    if (this.closed) {
+    if (this.#closed) {
       submission.fail(new QuorateError('shuttingDown', 'the client is closed'));
       return;
     }
-    this.queue.push(submission);
-    this.schedule();
+    this.#queue.push(submission);
+    this.#schedule();
   }
 
   close(): void {
-    this.closed = true;
-    const left = this.queue;
-    this.queue = [];
+    this.#closed = true;
+    const left = this.#queue;
+    this.#queue = [];
     for (const submission of left)
       submission.fail(
         new QuorateError('shuttingDown', 'the client was closed before this task was sent'),
@@ -71,51 +71,51 @@ export class SubmitBatcher {
    * Schedules the next request. Callers that just got their answer may submit again at once, and
    * can share it.
    */
-  private schedule(): void {
-    if (this.scheduled || this.queue.length === 0 || this.inFlight >= GATHER_BEHIND) return;
-    this.scheduled = true;
-    this.clock.soon(() => {
-      this.scheduled = false;
-      this.sendBatches();
+  #schedule(): void {
+    if (this.#scheduled || this.#queue.length === 0 || this.#inFlight >= GATHER_BEHIND) return;
+    this.#scheduled = true;
+    this.#clock.soon(() => {
+      this.#scheduled = false;
+      this.#sendBatches();
     });
   }
 
-  private sendBatches(): void {
-    while (this.queue.length > 0 && this.inFlight < GATHER_BEHIND) {
-      const batch = this.takeBatch();
-      this.inFlight += batch.length;
-      void this.send(batch).then(() => {
-        this.inFlight -= batch.length;
-        this.schedule();
+  #sendBatches(): void {
+    while (this.#queue.length > 0 && this.#inFlight < GATHER_BEHIND) {
+      const batch = this.#takeBatch();
+      this.#inFlight += batch.length;
+      void this.#send(batch).then(() => {
+        this.#inFlight -= batch.length;
+        this.#schedule();
       });
     }
   }
 
-  private takeBatch(): Submission[] {
+  #takeBatch(): Submission[] {
     let count = 0;
     let bytes = 0;
-    while (count < this.queue.length && count < TASKS_MAX) {
-      bytes += (this.queue[count] as Submission).bytes;
+    while (count < this.#queue.length && count < TASKS_MAX) {
+      bytes += (this.#queue[count] as Submission).bytes;
       if (count > 0 && bytes > BYTES_MAX) break;
       count++;
     }
-    if (count === this.queue.length) {
-      const all = this.queue;
-      this.queue = [];
+    if (count === this.#queue.length) {
+      const all = this.#queue;
+      this.#queue = [];
       return all;
     }
-    return this.queue.splice(0, count);
+    return this.#queue.splice(0, count);
   }
 
   /**
    * Never rejects. If a request is refused as a whole, it is halved until the invalid task is
    * alone.
    */
-  private async send(batch: readonly Submission[]): Promise<void> {
+  async #send(batch: readonly Submission[]): Promise<void> {
     this.stats.requests++;
     this.stats.tasks += batch.length;
     try {
-      const { caller, timeoutMs, attemptMs } = this.options;
+      const { caller, timeoutMs, attemptMs } = this.#options;
       const executed = await execute(
         caller,
         'submitTasks',
@@ -139,8 +139,8 @@ export class SubmitBatcher {
       const invalid = code === 'invalidRequest' || code === 'bodyTooLarge';
       if (invalid && batch.length > 1) {
         const half = batch.length >> 1;
-        await this.send(batch.slice(0, half));
-        await this.send(batch.slice(half));
+        await this.#send(batch.slice(0, half));
+        await this.#send(batch.slice(half));
         return;
       }
       if (invalid) {

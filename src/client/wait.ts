@@ -46,18 +46,18 @@ interface WaiterOptions {
 
 /** Waits for the end of tasks, with a limited number of long polls at a time. */
 export class TaskWaiter {
-  private readonly options: WaiterOptions;
-  private readonly polls: Semaphore;
+  readonly #options: WaiterOptions;
+  readonly #polls: Semaphore;
 
   constructor(options: WaiterOptions) {
-    this.options = options;
-    this.polls = new Semaphore(POLLS_MAX, options.clock);
+    this.#options = options;
+    this.#polls = new Semaphore(POLLS_MAX, options.clock);
   }
 
   /** See Client.waitFor. */
   async waitFor(id: string, { signal, timeoutMs }: WaitOptions): Promise<TaskView> {
-    const { polls } = this;
-    const { clock, attemptMs, poll } = this.options;
+    const polls = this.#polls;
+    const { clock, attemptMs, poll } = this.#options;
     const deadlineMs =
       timeoutMs === undefined ? Number.POSITIVE_INFINITY : clock.nowMs() + timeoutMs;
     // A program can use one signal for many waits: that is no leak.
@@ -78,7 +78,7 @@ export class TaskWaiter {
         );
         const limits = {
           attemptMs: attemptMs + waitMs,
-          timeoutMs: Math.min(this.options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
+          timeoutMs: Math.min(this.#options.timeoutMs + waitMs, Math.max(leftMs, 1) + LATE_MS),
         };
         task = await poll(id, waitMs, signal === undefined ? limits : { ...limits, signal });
       } catch (error) {

@@ -45,19 +45,19 @@ export interface WatchedData {
 export class DiskWatch {
   /** Null if it could not be read. */
   room: DiskRoom | null = null;
-  private readonly directory: string;
-  private readonly reserve: string;
-  private readonly reserveMax: number;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly startedMs: number;
-  private timer: Timer | null = null;
-  private closed = false;
-  private level: DiskLevel = 'ample';
+  readonly #directory: string;
+  readonly #reserve: string;
+  readonly #reserveMax: number;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #startedMs: number;
+  #timer: Timer | null = null;
+  #closed = false;
+  #level: DiskLevel = 'ample';
   /** The size of a deleted reserve. Not counted as free space, which the next reserve needs. */
-  private releasedBytes = 0;
-  private hasReserve = false;
-  private reserveFailed = false;
+  #releasedBytes = 0;
+  #hasReserve = false;
+  #reserveFailed = false;
   readonly #data: WatchedData;
   #reclaiming = false;
   #reclaimAtMs = 0;
@@ -70,31 +70,31 @@ export class DiskWatch {
     data: WatchedData,
   ) {
     this.#data = data;
-    this.directory = directory;
-    this.reserve = join(directory, RESERVE);
-    this.reserveMax = reserveMax;
-    this.clock = clock;
-    this.logger = logger;
-    this.startedMs = clock.nowMs();
+    this.#directory = directory;
+    this.#reserve = join(directory, RESERVE);
+    this.#reserveMax = reserveMax;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#startedMs = clock.nowMs();
   }
 
   async start(): Promise<void> {
-    this.hasReserve = await stat(this.reserve).then(
+    this.#hasReserve = await stat(this.#reserve).then(
       () => true,
       () => false,
     );
-    await this.check();
+    await this.#check();
   }
 
   close(): void {
-    this.closed = true;
-    this.timer?.cancel();
+    this.#closed = true;
+    this.#timer?.cancel();
   }
 
   /** The size of the data directory in bytes, without the reserve. */
   async usedBytes(): Promise<number> {
     let sum = 0;
-    for (const entry of await readdir(this.directory, { withFileTypes: true, recursive: true })) {
+    for (const entry of await readdir(this.#directory, { withFileTypes: true, recursive: true })) {
       if (!entry.isFile() || entry.name === RESERVE) continue;
       // LevelDB may have deleted the file meanwhile.
       sum += await stat(join(entry.parentPath, entry.name)).then(
@@ -105,97 +105,97 @@ export class DiskWatch {
     return sum;
   }
 
-  private async check(): Promise<void> {
+  async #check(): Promise<void> {
     try {
-      const { bavail, blocks, bsize } = await statfs(this.directory);
+      const { bavail, blocks, bsize } = await statfs(this.#directory);
       this.room = {
-        freeBytes: Math.max(0, bavail * bsize - this.releasedBytes),
+        freeBytes: Math.max(0, bavail * bsize - this.#releasedBytes),
         sizeBytes: blocks * bsize,
         backlogBytes: this.#data.backlogBytes(),
         compactionBytes: this.#data.compactor.pendingBytes(),
       };
-      await this.setLevel(this.room);
+      await this.#setLevel(this.room);
       // A compaction that runs out of space ends the process.
       if (bavail * bsize > thresholdsOf(this.room.sizeBytes).out / 4) void this.#reclaim(this.room);
     } catch (error) {
       this.room = null;
-      this.logger.log(
+      this.#logger.log(
         'warn',
-        `the free space on the disk of ${this.directory} cannot be read: ${(error as Error).message}`,
+        `the free space on the disk of ${this.#directory} cannot be read: ${(error as Error).message}`,
       );
     }
-    if (!this.closed) this.timer = this.clock.after(CHECK_MS, () => void this.check());
+    if (!this.#closed) this.#timer = this.#clock.after(CHECK_MS, () => void this.#check());
   }
 
   async #reclaim({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
-    const startedMs = this.clock.nowMs();
+    const startedMs = this.#clock.nowMs();
     const worthwhile =
       freeBytes < RECLAIM_BELOW * sizeBytes ||
       this.#data.compactor.totalBytes() > RECLAIM_ABOVE * sizeBytes;
-    const due = this.level !== 'ample' || (worthwhile && startedMs >= this.#reclaimAtMs);
-    if (!due || this.#reclaiming || this.closed) return;
+    const due = this.#level !== 'ample' || (worthwhile && startedMs >= this.#reclaimAtMs);
+    if (!due || this.#reclaiming || this.#closed) return;
     this.#reclaiming = true;
     await this.#data.compactor
       .run()
       .catch((error: Error) =>
-        this.logger.log(
+        this.#logger.log(
           'warn',
-          `the database in ${this.directory} cannot be compacted: ${error.message}`,
+          `the database in ${this.#directory} cannot be compacted: ${error.message}`,
         ),
       );
     this.#reclaiming = false;
     this.#reclaimAtMs =
-      this.clock.nowMs() +
-      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.clock.nowMs() - startedMs));
+      this.#clock.nowMs() +
+      Math.min(MAX_RECLAIM_PAUSE_MS, RECLAIM_PAUSE_FACTOR * (this.#clock.nowMs() - startedMs));
   }
 
-  private async setLevel(room: DiskRoom): Promise<void> {
+  async #setLevel(room: DiskRoom): Promise<void> {
     const level = levelOf(room);
-    if (level !== this.level)
-      this.logger.log(
+    if (level !== this.#level)
+      this.#logger.log(
         level === 'ample' ? 'info' : 'warn',
-        `the disk of ${this.directory} has ${LEVEL_TEXT[level]}`,
+        `the disk of ${this.#directory} has ${LEVEL_TEXT[level]}`,
         { ...room },
       );
-    this.level = level;
-    if (level === 'out' && this.hasReserve) await this.releaseReserve();
-    else if (level === 'ample' && !this.hasReserve && !this.reserveFailed)
-      await this.createReserve(room);
+    this.#level = level;
+    if (level === 'out' && this.#hasReserve) await this.#releaseReserve();
+    else if (level === 'ample' && !this.#hasReserve && !this.#reserveFailed)
+      await this.#createReserve(room);
   }
 
-  private async releaseReserve(): Promise<void> {
-    const { size } = await stat(this.reserve);
-    await unlink(this.reserve);
-    this.hasReserve = false;
-    this.releasedBytes = size;
-    this.logger.log(
+  async #releaseReserve(): Promise<void> {
+    const { size } = await stat(this.#reserve);
+    await unlink(this.#reserve);
+    this.#hasReserve = false;
+    this.#releasedBytes = size;
+    this.#logger.log(
       'warn',
       `the reserve file of ${size} bytes was deleted, so that the database can still write: free space on this disk`,
       {
-        file: this.reserve,
+        file: this.#reserve,
       },
     );
   }
 
   /** `fallocate` reserves the blocks without writing them. */
-  private async createReserve({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
-    const bytes = reserveBytes(sizeBytes, this.reserveMax);
+  async #createReserve({ freeBytes, sizeBytes }: DiskRoom): Promise<void> {
+    const bytes = reserveBytes(sizeBytes, this.#reserveMax);
     if (
       bytes === 0 ||
       freeBytes < 2 * bytes + thresholdsOf(sizeBytes).low ||
-      this.clock.nowMs() - this.startedMs < RESERVE_AFTER_MS
+      this.#clock.nowMs() - this.#startedMs < RESERVE_AFTER_MS
     )
       return;
     try {
-      await promisify(execFile)('fallocate', ['--length', String(bytes), this.reserve]);
-      this.hasReserve = true;
-      this.releasedBytes = 0;
+      await promisify(execFile)('fallocate', ['--length', String(bytes), this.#reserve]);
+      this.#hasReserve = true;
+      this.#releasedBytes = 0;
     } catch (error) {
-      this.reserveFailed = true;
-      await unlink(this.reserve).catch(() => {});
-      this.logger.log(
+      this.#reserveFailed = true;
+      await unlink(this.#reserve).catch(() => {});
+      this.#logger.log(
         'info',
-        `no reserve file can be kept on the disk of ${this.directory}: ${(error as Error).message.trim()}`,
+        `no reserve file can be kept on the disk of ${this.#directory}: ${(error as Error).message.trim()}`,
       );
     }
   }

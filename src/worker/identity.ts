@@ -104,32 +104,32 @@ class KeptIdentity implements Identity {
   nodeId: string;
   readonly keysFile: string;
   readonly logsFolder: string;
-  private readonly place: string;
-  private readonly lock: FolderLock;
+  readonly #place: string;
+  readonly #lock: FolderLock;
 
   constructor(place: string, lock: FolderLock, nodeId: string, random: Random) {
-    this.place = place;
+    this.#place = place;
     this.keysFile = join(place, KEYS);
     this.logsFolder = join(place, LOGS);
-    this.lock = lock;
+    this.#lock = lock;
     const kept = read(join(place, FILE));
     this.key = kept?.key ?? keyOf(random);
     this.nodeId = kept?.nodeId ?? nodeId;
-    if (kept === null) this.write();
+    if (kept === null) this.#write();
   }
 
   rename(nodeId: string): void {
     this.nodeId = nodeId;
-    this.write();
+    this.#write();
   }
 
   release(): Promise<void> {
-    return this.lock.release();
+    return this.#lock.release();
   }
 
   /** Atomic, but not synced: after a power loss the file may be gone, and this is a new worker. */
-  private write(): void {
-    const path = join(this.place, FILE);
+  #write(): void {
+    const path = join(this.#place, FILE);
     writeFileSync(
       `${path}.new`,
       `${JSON.stringify({ key: this.key, nodeId: this.nodeId } satisfies Kept)}\n`,

@@ -57,53 +57,53 @@ export class Worker {
   readonly execUser: ExecUser | null;
   /** The names of the handlers. Rejects if their module cannot be loaded, and so does start(). */
   readonly handlers: Promise<readonly string[]>;
-  private handlerNames: readonly string[] = [];
-  private identity: Identity;
-  private line: LinePort | null;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly outbox = new Outbox();
-  private readonly logs: Logs;
-  private readonly attempts: Attempts;
-  private readonly session: Session;
-  private readonly slots: number;
-  private readonly devices: Devices;
-  private readonly claims: Claims;
-  private secrets: Secrets | null = null;
-  private readonly events: Events;
-  private readonly closeExecutors: () => void;
+  #handlerNames: readonly string[] = [];
+  #identity: Identity;
+  #line: LinePort | null;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #outbox = new Outbox();
+  readonly #logs: Logs;
+  readonly #attempts: Attempts;
+  readonly #session: Session;
+  readonly #slots: number;
+  readonly #devices: Devices;
+  readonly #claims: Claims;
+  #secrets: Secrets | null = null;
+  readonly #events: Events;
+  readonly #closeExecutors: () => void;
   /** null if tasks may not run containers here. */
-  private readonly containers: ContainerExecutor | null;
-  private readonly registered: Promise<void>;
-  private settleRegistered!: {
+  readonly #containers: ContainerExecutor | null;
+  readonly #registered: Promise<void>;
+  #settleRegistered!: {
     readonly resolve: () => void;
     readonly reject: (error: Error) => void;
   };
-  private fail!: (error: Error) => void;
-  private running: Promise<void> | null = null;
-  private readonly options: WorkerOptions;
-  private readonly random: Random;
-  private unhook: () => void = () => {};
-  private metrics: MetricsServer | null = null;
-  private stopping: Promise<void> | null = null;
+  #fail!: (error: Error) => void;
+  #running: Promise<void> | null = null;
+  readonly #options: WorkerOptions;
+  readonly #random: Random;
+  #unhook: () => void = () => {};
+  #metrics: MetricsServer | null = null;
+  #stopping: Promise<void> | null = null;
 
   constructor(options: WorkerOptions) {
-    this.options = options;
+    this.#options = options;
     checkAddresses(options.managers);
-    this.clock = options.clock ?? systemClock;
-    this.logger = anyLogger(options.logger).child({ nodeId: options.nodeId });
-    this.random = options.random ?? systemRandom;
-    this.identity = options.identity ?? newIdentity(options.nodeId, this.random);
-    this.line = options.line ?? null;
-    this.line?.onLog?.((question) => this.logs.read(question));
-    const start = (this.random.uint32() + 0x1_0000_0000).toString(16).slice(1);
+    this.#clock = options.clock ?? systemClock;
+    this.#logger = anyLogger(options.logger).child({ nodeId: options.nodeId });
+    this.#random = options.random ?? systemRandom;
+    this.#identity = options.identity ?? newIdentity(options.nodeId, this.#random);
+    this.#line = options.line ?? null;
+    this.#line?.onLog?.((question) => this.#logs.read(question));
+    const start = (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1);
     const worker = this;
-    this.devices = new Devices(options.devices);
-    this.claims = new Claims({
-      devices: this.devices,
-      clock: this.clock,
-      logger: this.logger,
-      onOffer: () => this.session.registerAgain(),
+    this.#devices = new Devices(options.devices);
+    this.#claims = new Claims({
+      devices: this.#devices,
+      clock: this.#clock,
+      logger: this.#logger,
+      onOffer: () => this.#session.registerAgain(),
     });
     const {
       executors: others,
@@ -113,107 +113,107 @@ export class Worker {
       execUser,
       handlers,
       close,
-    } = executorsOf(options, this.devices, () => this.nodeId, this.clock, this.logger);
-    this.containers = containersOf(options, {
+    } = executorsOf(options, this.#devices, () => this.nodeId, this.#clock, this.#logger);
+    this.#containers = containersOf(options, {
       worker: {
         get key() {
-          return worker.identity.key;
+          return worker.#identity.key;
         },
-        start: (this.random.uint32() + 0x1_0000_0000).toString(16).slice(1),
+        start: (this.#random.uint32() + 0x1_0000_0000).toString(16).slice(1),
         get nodeId() {
           return worker.nodeId;
         },
         get cluster() {
-          return worker.session.clusterMark;
+          return worker.#session.clusterMark;
         },
       },
-      hasGpus: () => this.devices.has('gpu'),
-      wanted: (epoch) => this.attempts.has(epoch) || this.outbox.hasEnd(epoch),
-      onChange: () => this.session.registerAgain(),
-      clock: this.clock,
-      logger: this.logger,
+      hasGpus: () => this.#devices.has('gpu'),
+      wanted: (epoch) => this.#attempts.has(epoch) || this.#outbox.hasEnd(epoch),
+      onChange: () => this.#session.registerAgain(),
+      clock: this.#clock,
+      logger: this.#logger,
     });
     const executors: Executors =
-      this.containers === null ? others : { ...others, container: this.containers };
+      this.#containers === null ? others : { ...others, container: this.#containers };
     this.containment = containment;
     this.execUser = execUser;
     this.handlers = handlers;
-    this.closeExecutors = close;
-    this.events = new Events(this.logger);
-    this.logs = new Logs(this.clock, this.logger);
-    this.attempts = new Attempts({
+    this.#closeExecutors = close;
+    this.#events = new Events(this.#logger);
+    this.#logs = new Logs(this.#clock, this.#logger);
+    this.#attempts = new Attempts({
       executors,
-      events: this.events,
-      outbox: this.outbox,
-      logs: this.logs,
-      clock: this.clock,
-      logger: this.logger,
-      devices: this.devices,
-      secrets: () => this.secrets,
-      onOffer: () => this.session.registerAgain(),
+      events: this.#events,
+      outbox: this.#outbox,
+      logs: this.#logs,
+      clock: this.#clock,
+      logger: this.#logger,
+      devices: this.#devices,
+      secrets: () => this.#secrets,
+      onOffer: () => this.#session.registerAgain(),
     });
-    this.registered = new Promise((resolve, reject) => {
-      this.settleRegistered = { resolve, reject };
+    this.#registered = new Promise((resolve, reject) => {
+      this.#settleRegistered = { resolve, reject };
     });
-    this.registered.catch(() => {});
+    this.#registered.catch(() => {});
     this.failed = new Promise((resolve) => {
-      this.fail = resolve;
+      this.#fail = resolve;
     });
     const capacity = capacityOf(
       { ...(maxMemoryMiB === null ? null : { memoryMiB: maxMemoryMiB }), ...options.capacity },
       options.handlers instanceof URL ? threadsOf(options) : SLOTS,
     );
-    this.slots = capacity.slots;
-    this.session = new Session({
+    this.#slots = capacity.slots;
+    this.#session = new Session({
       get nodeId() {
-        return worker.identity.nodeId;
+        return worker.#identity.nodeId;
       },
       labels: options.labels ?? {},
       capacity,
       get devices() {
-        return worker.devices.offer;
+        return worker.#devices.offer;
       },
       get secrets() {
-        return worker.secrets?.names ?? [];
+        return worker.#secrets?.names ?? [];
       },
       limits,
       get runs() {
         return {
           programs: executors.exec !== undefined,
           containers: worker.runsContainers,
-          handlers: [...worker.handlerNames],
+          handlers: [...worker.#handlerNames],
         };
       },
       // Each start is a new incarnation, so the cluster knows that the attempts of the previous one
       // are gone.
       get incarnation() {
-        return `${worker.identity.key}.${start}`;
+        return `${worker.#identity.key}.${start}`;
       },
       get metrics() {
-        return worker.metrics?.reachedAt ?? null;
+        return worker.#metrics?.reachedAt ?? null;
       },
       get line() {
-        return worker.line as LinePort;
+        return worker.#line as LinePort;
       },
-      attempts: this.attempts,
-      outbox: this.outbox,
-      clock: this.clock,
-      random: this.random,
-      logger: this.logger,
-      onTaken: (reason) => this.renameNode(reason),
-      onRegistered: () => this.settleRegistered.resolve(),
-      onFatal: (error) => this.fatal(error),
+      attempts: this.#attempts,
+      outbox: this.#outbox,
+      clock: this.#clock,
+      random: this.#random,
+      logger: this.#logger,
+      onTaken: (reason) => this.#renameNode(reason),
+      onRegistered: () => this.#settleRegistered.resolve(),
+      onFatal: (error) => this.#fatal(error),
     });
   }
 
   /** Calls `listener` for attempts that end on this worker: see WorkerEvents. */
   on<Name extends keyof WorkerEvents>(event: Name, listener: WorkerListener<Name>): this {
-    this.events.on(event, listener);
+    this.#events.on(event, listener);
     return this;
   }
 
   off<Name extends keyof WorkerEvents>(event: Name, listener: WorkerListener<Name>): this {
-    this.events.off(event, listener);
+    this.#events.off(event, listener);
     return this;
   }
 
@@ -222,80 +222,83 @@ export class Worker {
    * stop().
    */
   start(): Promise<void> {
-    this.running ??= this.run().catch((error: Error) => this.fatal(error));
-    return this.registered;
+    this.#running ??= this.#run().catch((error: Error) => this.#fatal(error));
+    return this.#registered;
   }
 
   /** The node that this worker serves. Final when start() has resolved. */
   get nodeId(): string {
-    return this.identity.nodeId;
+    return this.#identity.nodeId;
   }
 
-  private async run(): Promise<void> {
-    const { line, managers } = this.options;
+  async #run(): Promise<void> {
+    const { line, managers } = this.#options;
     if (line === undefined) {
       const undo = [
         stopWithProcess(this),
-        guardProcess({ processEnds: (by, state, how) => this.processEnds(by, state, how) }),
+        guardProcess({ processEnds: (by, state, how) => this.#processEnds(by, state, how) }),
       ];
-      this.unhook = () => {
+      this.#unhook = () => {
         for (const each of undo) each();
       };
-      await this.identify();
-      if (this.stopping !== null) return;
-      this.line = this.openLines(managers);
+      await this.#identify();
+      if (this.#stopping !== null) return;
+      this.#line = this.#openLines(managers);
     }
-    this.keepLogs();
+    this.#keepLogs();
     if (
-      this.options.listenMetrics !== undefined &&
-      !(await this.listen(this.options.listenMetrics))
+      this.#options.listenMetrics !== undefined &&
+      !(await this.#listen(this.#options.listenMetrics))
     )
       return;
-    if (!(await this.findDevicesAndSecrets())) return;
+    if (!(await this.#findDevicesAndSecrets())) return;
     try {
-      this.handlerNames = await this.handlers;
+      this.#handlerNames = await this.handlers;
     } catch (error) {
-      this.fatal(
+      this.#fatal(
         new Error(`the module of the handlers ${(error as Error).message}`, { cause: error }),
       );
       return;
     }
-    for (const { assignment, ranMs } of (await this.containers?.open()) ?? [])
-      this.attempts.start(assignment, ranMs);
-    await this.session.run();
+    for (const { assignment, ranMs } of (await this.#containers?.open()) ?? [])
+      this.#attempts.start(assignment, ranMs);
+    await this.#session.run();
   }
 
-  private keepLogs(): void {
-    const { logBytesMax } = this.options;
-    const { logsFolder } = this.identity;
-    if (logsFolder !== null && logBytesMax !== 0) this.logs.storeIn(logsFolder, logBytesMax);
+  #keepLogs(): void {
+    const { logBytesMax } = this.#options;
+    const { logsFolder } = this.#identity;
+    if (logsFolder !== null && logBytesMax !== 0) this.#logs.storeIn(logsFolder, logBytesMax);
   }
 
   /** Whether tasks may run containers here and the container engine answers. */
   get runsContainers(): boolean {
-    return this.containers?.available === true;
+    return this.#containers?.available === true;
   }
 
-  private openLines(managers: readonly string[]): LinePort {
-    const { nodeId, keysFile } = this.identity;
+  #openLines(managers: readonly string[]): LinePort {
+    const { nodeId, keysFile } = this.#identity;
     const line = openLines(
       managers,
-      { token: this.options.token ?? null, nodeId, file: keysFile },
-      (error) => this.fatal(error),
+      { token: this.#options.token ?? null, nodeId, file: keysFile },
+      (error) => this.#fatal(error),
     );
-    line.onLog?.((question) => this.logs.read(question));
+    line.onLog?.((question) => this.#logs.read(question));
     return line;
   }
 
   /** Returns false if the worker cannot listen there, and has to end. */
-  private async listen(listen: Endpoint): Promise<boolean> {
-    const { attempts, logs, session, slots } = this;
+  async #listen(listen: Endpoint): Promise<boolean> {
+    const attempts = this.#attempts;
+    const logs = this.#logs;
+    const session = this.#session;
+    const slots = this.#slots;
     try {
       const { serveMetrics } = await import('./metrics.js');
-      this.metrics = await serveMetrics({ listen, attempts, logs, session, slots });
+      this.#metrics = await serveMetrics({ listen, attempts, logs, session, slots });
       return true;
     } catch (error) {
-      this.fatal(error as Error);
+      this.#fatal(error as Error);
       return false;
     }
   }
@@ -304,26 +307,26 @@ export class Worker {
    * Finds the devices and secrets of this worker. Returns false if the secrets cannot be read, and
    * the worker has to end.
    */
-  private async findDevicesAndSecrets(): Promise<boolean> {
-    const { devices, secrets, line } = this.options;
+  async #findDevicesAndSecrets(): Promise<boolean> {
+    const { devices, secrets, line } = this.#options;
     if (devices?.['gpu'] === undefined && line === undefined) {
-      const gpus = await findGpus(this.clock, this.logger);
+      const gpus = await findGpus(this.#clock, this.#logger);
       if (gpus.length > 0) {
-        this.devices.add('gpu', gpus);
-        this.logger.log('info', 'nvidia-smi found GPUs', { gpus });
+        this.#devices.add('gpu', gpus);
+        this.#logger.log('info', 'nvidia-smi found GPUs', { gpus });
       }
     }
-    if (line === undefined) await this.claims.begin();
+    if (line === undefined) await this.#claims.begin();
     if (secrets === undefined) return true;
     try {
-      this.secrets = await Secrets.open(secrets, {
-        clock: this.clock,
-        logger: this.logger,
-        onChange: () => this.session.registerAgain(),
+      this.#secrets = await Secrets.open(secrets, {
+        clock: this.#clock,
+        logger: this.#logger,
+        onChange: () => this.#session.registerAgain(),
       });
       return true;
     } catch (error) {
-      this.fatal(
+      this.#fatal(
         new Error(
           `the directory of secrets ${secrets} cannot be read: ${(error as Error).message}`,
           { cause: error },
@@ -333,16 +336,16 @@ export class Worker {
     }
   }
 
-  private async identify(): Promise<void> {
-    const { identity, state, nodeId, managers } = this.options;
+  async #identify(): Promise<void> {
+    const { identity, state, nodeId, managers } = this.#options;
     if (identity !== undefined || state === null) return;
     try {
-      this.identity = await openIdentity(
+      this.#identity = await openIdentity(
         state ?? defaultStateFolder(),
         nodeId,
         managers,
-        this.random,
-        this.logger,
+        this.#random,
+        this.#logger,
       );
     } catch (error) {
       const { message } = error as Error;
@@ -351,7 +354,7 @@ export class Worker {
           new Error(`the state folder ${state} cannot be used: ${message}`, { cause: error }),
           { code: 'invalidConfig' },
         );
-      this.logger.log(
+      this.#logger.log(
         'info',
         'the state folder cannot be used: after a restart this is a new worker',
         { reason: message },
@@ -360,20 +363,20 @@ export class Worker {
   }
 
   /** Chooses a node of its own, because another worker serves the one that this worker wanted. */
-  private renameNode(reason: string): void {
-    const { nodeId, key } = this.identity;
-    const own = `${this.options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
+  #renameNode(reason: string): void {
+    const { nodeId, key } = this.#identity;
+    const own = `${this.#options.nodeId.slice(0, 118)}-${key.slice(0, 8)}`;
     if (nodeId === own) return;
-    this.identity.rename(own);
+    this.#identity.rename(own);
     // The certificate of this worker names the first node.
     if (
-      this.options.line === undefined &&
-      this.options.managers.some((address) => address.startsWith('https:'))
+      this.#options.line === undefined &&
+      this.#options.managers.some((address) => address.startsWith('https:'))
     ) {
-      void this.line?.close();
-      this.line = this.openLines(this.options.managers);
+      void this.#line?.close();
+      this.#line = this.#openLines(this.#options.managers);
     }
-    this.logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, {
+    this.#logger.log('warn', `node ${nodeId} is served by another worker: this one serves ${own}`, {
       reason,
     });
   }
@@ -384,92 +387,95 @@ export class Worker {
    * Such an attempt is reported as `returned`: its task runs elsewhere, at no cost of a try.
    */
   stop(options: { readonly drainMs?: number; readonly graceMs?: number } = {}): Promise<void> {
-    this.stopping ??= this.shutDown(
+    this.#stopping ??= this.#shutDown(
       options.drainMs ?? 0,
       options.graceMs ?? Number.POSITIVE_INFINITY,
     );
-    return this.stopping;
+    return this.#stopping;
   }
 
   get stats(): WorkerStats {
-    return { ...this.attempts.stats, ...this.session.stats, running: this.attempts.size };
+    return { ...this.#attempts.stats, ...this.#session.stats, running: this.#attempts.size };
   }
 
   /** The port of `listenMetrics`, or null while metrics are not served. */
   get metricsPort(): number | null {
-    return this.metrics?.port ?? null;
+    return this.#metrics?.port ?? null;
   }
 
   /**
    * The longest grace of the tasks that run here. stop() can take this long after its `drainMs`.
    */
   get graceMs(): number {
-    return this.attempts.graceMs;
+    return this.#attempts.graceMs;
   }
 
-  private async shutDown(drainMs: number, graceMs: number): Promise<void> {
+  async #shutDown(drainMs: number, graceMs: number): Promise<void> {
     await Promise.all([
-      this.session.stopAssignments(LAST_ASSIGNMENTS_MS),
-      this.attempts.close('shutdown', graceMs, drainMs),
+      this.#session.stopAssignments(LAST_ASSIGNMENTS_MS),
+      this.#attempts.close('shutdown', graceMs, drainMs),
     ]);
     const timeout = new AbortController();
-    await Promise.race([this.outbox.drained(), pause(this.clock, LAST_ANSWERS_MS, timeout.signal)]);
+    await Promise.race([
+      this.#outbox.drained(),
+      pause(this.#clock, LAST_ANSWERS_MS, timeout.signal),
+    ]);
     timeout.abort();
-    const unreported = this.outbox.unanswered().length;
+    const unreported = this.#outbox.unanswered().length;
     if (unreported > 0)
-      this.logger.log(
+      this.#logger.log(
         'warn',
         'some attempts could not be reported before the worker stopped: the cluster will count them as lost',
         { unreported },
       );
-    await this.session.removeNode(REMOVE_NODE_MS);
-    await this.end();
-    this.settleRegistered.reject(
+    await this.#session.removeNode(REMOVE_NODE_MS);
+    await this.#end();
+    this.#settleRegistered.reject(
       new QuorateError('shuttingDown', 'the worker was stopped before it was registered'),
     );
   }
 
   /** Must be synchronous: the process ends when it returns. */
-  private processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void {
+  #processEnds(by: CodeOwner | null, state: 'failed' | 'timedOut', how: Error): void {
     if (by !== null) {
       const { taskId, epoch } = by;
-      this.logger.log(
+      this.#logger.log(
         'error',
         `task ${taskId} ends this worker's process: its other tasks return to the cluster`,
         { taskId, epoch, error: how.message },
       );
-      this.attempts.processEnds(by, state, describeThrown(how));
+      this.#attempts.processEnds(by, state, describeThrown(how));
     }
-    this.session.reportNow(LAST_REPORT_MS);
+    this.#session.reportNow(LAST_REPORT_MS);
   }
 
-  private fatal(error: Error): void {
-    this.logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
-    this.settleRegistered.reject(error);
+  #fatal(error: Error): void {
+    this.#logger.log('error', 'the worker cannot continue, and stops', { error: error.message });
+    this.#settleRegistered.reject(error);
     // systemd and its like must see that this was a failure.
-    if (this.options.line === undefined) process.exitCode ??= 1;
-    void this.abandon().then(() => this.fail(error));
+    if (this.#options.line === undefined) process.exitCode ??= 1;
+    void this.#abandon().then(() => this.#fail(error));
   }
 
   /** Stops the attempts without a report, because none of them counts any more. */
-  private async abandon(): Promise<void> {
-    await this.attempts.close('superseded', ABANDON_GRACE_MS);
-    await this.end();
+  async #abandon(): Promise<void> {
+    await this.#attempts.close('superseded', ABANDON_GRACE_MS);
+    await this.#end();
   }
 
-  private async end(): Promise<void> {
-    this.session.close();
-    this.closeExecutors();
-    this.logs.close();
-    await this.containers?.close();
-    await this.line?.close();
-    await this.running;
+  async #end(): Promise<void> {
+    this.#session.close();
+    this.#closeExecutors();
+    this.#logs.close();
+    await this.#containers?.close();
+    await this.#line?.close();
+    await this.#running;
     // run() may have opened these until it ended.
-    this.claims.close();
-    this.secrets?.close();
-    await this.metrics?.close();
-    await this.identity.release();
-    this.unhook();
+    this.#claims.close();
+    this.#secrets?.close();
+    await this.#metrics?.close();
+    await this.#identity.release();
+    this.#unhook();
   }
 }
 

@@ -309,8 +309,16 @@ const manager: readonly Mutant[] = [
     'write-answered-before-commit',
     'a submit is acknowledged when it is in the log of the leader',
     'src/manager/replica/loop.ts',
-    '    const outcome = this.proposals.add(commands, bytes, kind, this.clock.nowMs());\n    this.wake();\n    return outcome;\n',
-    "    const outcome = this.proposals.add(commands, bytes, kind, this.clock.nowMs());\n    this.wake();\n    if (kind !== 'client' || commands[0]?.type !== 'submit') return outcome;\n    outcome.catch(() => {});\n    return Promise.resolve(commands.map((command) => ({ code: 'submitted', taskId: command.task.id, state: 'pending', revision: this.machine.index + 1 })));\n",
+    `    const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
+    this.wake();
+    return outcome;
+`,
+    `    const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
+    this.wake();
+    if (kind !== 'client' || commands[0]?.type !== 'submit') return outcome;
+    outcome.catch(() => {});
+    return Promise.resolve(commands.map((command) => ({ code: 'submitted', taskId: command.task.id, state: 'pending', revision: this.machine.index + 1 })));
+`,
     unit('a write without a quorum is answered at its timeout'),
     sim('crashes', 10, 'acknowledged is never lost', 'idempotent submit', 'client', 'durability'),
   ),
@@ -334,8 +342,8 @@ const manager: readonly Mutant[] = [
     'leader-reads-alone',
     'a manager that believes it leads serves reads without confirming with its peers',
     'src/manager/replica/replica.ts',
-    '    const granted = this.loop.reads.add(this.clock.nowMs());\n',
-    '    if (this.loop.isLeader) return Promise.resolve();\n    const granted = this.loop.reads.add(this.clock.nowMs());\n',
+    "    const granted = this.#loop.reads.add(this.#clock.nowMs());\n",
+    "    if (this.#loop.isLeader) return Promise.resolve();\n    const granted = this.#loop.reads.add(this.#clock.nowMs());\n",
     unit('a leader that was replaced while paused checks its leadership before it answers'),
     sim('pauses', 20, 'linearizable reads'),
     unit('a frozen leader that wakes up partitioned'),
@@ -354,7 +362,7 @@ const manager: readonly Mutant[] = [
     'src/manager/replica/loop.ts',
     `return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
-          this.transfer.successor !== NO_SERVER
+          this.#transfer.successor !== NO_SERVER
           ? 'busy'
           : 'refused';`,
     "return outcome.code === 'busy' || outcome.code === 'transferring' ? 'busy' : 'refused';",
@@ -438,7 +446,7 @@ const manager: readonly Mutant[] = [
     'queue-refused-between-leaders',
     'a write that waits for a leadership transfer is refused before a new leader is known',
     'src/manager/replica/loop.ts',
-    'if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)\n      this.proposals',
+    "if (this.#transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)\n      this.proposals",
     'if (this.proposals.queued > 0) this.proposals',
     unit('a stopping leader first transfers leadership'),
   ),
@@ -454,8 +462,8 @@ const manager: readonly Mutant[] = [
     'silence-while-deaf',
     'a stalled leader mistakes its own stall for silence of the nodes',
     'src/manager/leadership/liveness.ts',
-    'this.stalledMs += ms;',
-    'this.stalledMs += 0 * ms;',
+    "this.#stalledMs += ms;",
+    "this.#stalledMs += 0 * ms;",
     unit('liveness: a stall of the leader does not count against leases'),
   ),
   mutant(
@@ -504,7 +512,7 @@ const manager: readonly Mutant[] = [
     'waiting-counts-as-silent',
     'a node whose worker waits for its turn to register at a new leader is declared lost',
     'src/manager/api/workers/gateway.ts',
-    'if (node !== null) this.options.waits(node);',
+    "if (node !== null) this.#options.waits(node);",
     'void node;',
     unit('slow registrations do not let more workers in'),
   ),
@@ -512,8 +520,8 @@ const manager: readonly Mutant[] = [
     'asked-too-early',
     'a worker that asks before its turn gets no answer, and gives up its line',
     'src/manager/api/workers/gateway.ts',
-    'if (this.waiting.has(line))\n        line.wire.send(',
-    'if (!this.waiting.has(line)) line.wire.send(',
+    "if (this.#waiting.has(line))\n        line.wire.send(",
+    "if (!this.#waiting.has(line)) line.wire.send(",
     unit('a worker that asks before its turn gets an answer'),
   ),
 ];
@@ -523,7 +531,7 @@ const worker: readonly Mutant[] = [
     'forgets-what-ended',
     'a delayed, older message starts an attempt that has already ended on this worker',
     'src/worker/task/report-sender.ts',
-    "      if (state !== 'running') this.endedEpochs.add(epoch, revision);\n",
+    "      if (state !== 'running') this.#endedEpochs.add(epoch, revision);\n",
     '',
     unit("an assignment line older than a report's answer restarts nothing"),
   ),
@@ -547,8 +555,8 @@ const worker: readonly Mutant[] = [
     'older-view-acted-upon',
     'an outdated message changes which attempts run',
     'src/worker/connection/session.ts',
-    '        if (!isOlder(line, this.seen)) this.apply(line);\n',
-    '        this.apply(line);\n',
+    "        if (!isOlder(line, this.#seen)) this.#apply(line);\n",
+    "        this.#apply(line);\n",
     unit('assignment lines from older terms are ignored'),
   ),
   mutant(
@@ -597,7 +605,7 @@ const worker: readonly Mutant[] = [
     'src/worker/task/reports.ts',
     `if (
         isEnd(item)
-          ? this.ends.get(item.epoch) === entry
+          ? this.#ends.get(item.epoch) === entry
           : `,
     'if (isEnd(item) ? false : ',
     unit('outbox: keeps the latest item per attempt'),
@@ -633,8 +641,8 @@ const logs: readonly Mutant[] = [
     'log-over-its-share',
     'logs exceed their disk limit',
     'src/worker/task/log-store.ts',
-    'return this.bytes + bytes <= this.bytesMax;',
-    'return bytes <= this.bytesMax;',
+    "return this.bytes + bytes <= this.#bytesMax;",
+    "return bytes <= this.#bytesMax;",
     unit('logs on disk have a size limit'),
   ),
 ];

@@ -11,42 +11,42 @@ const EMPTY = new Map<never, never>();
  * An iteration ends when the map becomes empty, even if entries are added afterwards.
  */
 export class TransientMap<Key, Value> {
-  private map: Map<Key, Value> = EMPTY;
+  #map: Map<Key, Value> = EMPTY;
 
   get size(): number {
-    return this.map.size;
+    return this.#map.size;
   }
 
   has(key: Key): boolean {
-    return this.map.has(key);
+    return this.#map.has(key);
   }
 
   get(key: Key): Value | undefined {
-    return this.map.get(key);
+    return this.#map.get(key);
   }
 
   set(key: Key, value: Value): void {
-    if (this.map === EMPTY) this.map = new Map();
-    this.map.set(key, value);
+    if (this.#map === EMPTY) this.#map = new Map();
+    this.#map.set(key, value);
   }
 
   delete(key: Key): void {
-    if (this.map.delete(key) && this.map.size === 0) this.clear();
+    if (this.#map.delete(key) && this.#map.size === 0) this.clear();
   }
 
   clear(): void {
-    this.map = EMPTY;
+    this.#map = EMPTY;
   }
 
   keys(): IterableIterator<Key> {
-    return this.map.keys();
+    return this.#map.keys();
   }
 
   values(): IterableIterator<Value> {
-    return this.map.values();
+    return this.#map.values();
   }
 
   [Symbol.iterator](): IterableIterator<[Key, Value]> {
-    return this.map.entries();
+    return this.#map.entries();
   }
 }

@@ -57,31 +57,31 @@ export const readKeyring = (directory: string): StoredKeyring | null =>
  * This manager's certificate and the authorities that it trusts. Renews the certificate in time.
  */
 export class Keyring {
-  private readonly options: KeyringOptions;
-  private readonly listeners: (() => void)[] = [];
-  private stored: StoredKeyring;
-  private timer: Timer | null = null;
-  private closed = false;
+  readonly #options: KeyringOptions;
+  readonly #listeners: (() => void)[] = [];
+  #stored: StoredKeyring;
+  #timer: Timer | null = null;
+  #closed = false;
 
   constructor(options: KeyringOptions, kept: StoredKeyring) {
-    this.options = options;
+    this.#options = options;
     // The keys may have outlived the data of an earlier server on this disk. Peers would refuse its
     // certificate.
     const holder =
       kept.own === null
         ? null
         : certifiedAs(new X509Certificate(kept.own.certificate).subjectAltName);
-    this.stored =
+    this.#stored =
       holder?.name === options.holder.name ? kept : { authorities: kept.authorities, own: null };
   }
 
   get authorities(): readonly Authority[] {
-    return this.stored.authorities;
+    return this.#stored.authorities;
   }
 
   /** TLS options for both servers and clients. */
   get tls(): { readonly ca: string[]; readonly cert: string; readonly key: string } {
-    const { own, authorities } = this.stored;
+    const { own, authorities } = this.#stored;
     return {
       ca: authorities.map(({ certificate }) => certificate),
       cert: [own?.certificate ?? '', ...(own?.chain ?? [])].join('\n'),
@@ -97,11 +97,11 @@ export class Keyring {
   });
 
   onChange(listener: () => void): void {
-    this.listeners.push(listener);
+    this.#listeners.push(listener);
   }
 
   get isCertified(): boolean {
-    return this.stored.own !== null;
+    return this.#stored.own !== null;
   }
 
   /**
@@ -109,14 +109,14 @@ export class Keyring {
    * another manager must sign it.
    */
   async start(): Promise<void> {
-    const canSign = (this.stored.authorities.at(-1)?.key ?? '') !== '';
-    if (this.needsRenewal && (canSign || !this.isCertified)) await this.renew();
-    this.scheduleCheck(this.needsRenewal ? 0 : CHECK_MS);
+    const canSign = (this.#stored.authorities.at(-1)?.key ?? '') !== '';
+    if (this.#needsRenewal && (canSign || !this.isCertified)) await this.#renew();
+    this.#scheduleCheck(this.#needsRenewal ? 0 : CHECK_MS);
   }
 
   close(): void {
-    this.closed = true;
-    this.timer?.cancel();
+    this.#closed = true;
+    this.#timer?.cancel();
   }
 
   /**
@@ -126,12 +126,12 @@ export class Keyring {
   async learnAuthorities(authorities: readonly Authority[]): Promise<void> {
     if (
       authorities.length === 0 ||
-      JSON.stringify(authorities) === JSON.stringify(this.stored.authorities)
+      JSON.stringify(authorities) === JSON.stringify(this.#stored.authorities)
     )
       return;
     // Copied, because the state changes its list in place.
-    this.save({ ...this.stored, authorities: [...authorities] });
-    if (this.needsRenewal) await this.renew();
+    this.#save({ ...this.#stored, authorities: [...authorities] });
+    if (this.#needsRenewal) await this.#renew();
   }
 
   /**
@@ -139,19 +139,19 @@ export class Keyring {
    * to do without a leader. Rejects if `record` does.
    */
   async audit(record: (serial: string) => Promise<unknown>): Promise<void> {
-    for (const serial of this.stored.unaudited ?? []) {
+    for (const serial of this.#stored.unaudited ?? []) {
       await record(serial);
-      if (this.closed) return;
-      this.stored = {
-        ...this.stored,
-        unaudited: this.stored.unaudited?.filter((each) => each !== serial) ?? [],
+      if (this.#closed) return;
+      this.#stored = {
+        ...this.#stored,
+        unaudited: this.#stored.unaudited?.filter((each) => each !== serial) ?? [],
       };
-      writeKeyring(this.options.directory, this.stored);
+      writeKeyring(this.#options.directory, this.#stored);
     }
   }
 
-  private get needsRenewal(): boolean {
-    const { own, authorities } = this.stored;
+  get #needsRenewal(): boolean {
+    const { own, authorities } = this.#stored;
     if (own === null) return true;
     const certificate = new X509Certificate(own.certificate);
     const newest = authorities.at(-1);
@@ -160,22 +160,22 @@ export class Keyring {
       !certificate.verify(new X509Certificate(newest.certificate).publicKey)
     )
       return true;
-    if (!this.options.hosts.every((host) => isValidFor(certificate, host))) return true;
-    const nowMs = this.options.clock.wallMs();
+    if (!this.#options.hosts.every((host) => isValidFor(certificate, host))) return true;
+    const nowMs = this.#options.clock.wallMs();
     return (
       nowMs < Date.parse(certificate.validFrom) ||
       Date.parse(certificate.validTo) - nowMs < CERTIFICATE_MS / 3
     );
   }
 
-  private async renew(): Promise<void> {
-    const { random, holder, hosts, clock, requestCertificate, logger } = this.options;
+  async #renew(): Promise<void> {
+    const { random, holder, hosts, clock, requestCertificate, logger } = this.#options;
     const pair = generateKeyPairSync('ec', {
       namedCurve: 'P-256',
       publicKeyEncoding: { type: 'spki', format: 'pem' },
       privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
     });
-    const authority = this.stored.authorities.at(-1);
+    const authority = this.#stored.authorities.at(-1);
     if (authority !== undefined && authority.key !== '') {
       const certificate = certify(random, authority, {
         holder,
@@ -184,44 +184,44 @@ export class Keyring {
         nowMs: clock.wallMs(),
       });
       const unaudited = [
-        ...(this.stored.unaudited ?? []),
+        ...(this.#stored.unaudited ?? []),
         new X509Certificate(certificate).serialNumber,
       ];
-      this.save({
-        ...this.stored,
+      this.#save({
+        ...this.#stored,
         unaudited,
-        own: { key: pair.privateKey, certificate, chain: chainOf(this.stored.authorities) },
+        own: { key: pair.privateKey, certificate, chain: chainOf(this.#stored.authorities) },
       });
     } else {
       const { certificate, chain, authorities } = await requestCertificate(this, pair.publicKey);
-      this.save({
+      this.#save({
         authorities: authorities.map(withoutKey),
         own: { key: pair.privateKey, certificate, chain },
       });
     }
     logger.log('info', 'the certificate of this manager was renewed', {
-      until: new X509Certificate(this.stored.own?.certificate ?? '').validTo,
+      until: new X509Certificate(this.#stored.own?.certificate ?? '').validTo,
     });
   }
 
-  private save(kept: StoredKeyring): void {
-    this.stored = kept;
-    writeKeyring(this.options.directory, kept);
-    for (const listener of this.listeners) listener();
+  #save(kept: StoredKeyring): void {
+    this.#stored = kept;
+    writeKeyring(this.#options.directory, kept);
+    for (const listener of this.#listeners) listener();
   }
 
-  private scheduleCheck(ms: number): void {
-    if (this.closed) return;
-    this.timer = this.options.clock.after(ms, () => {
-      const renewed = this.needsRenewal ? this.renew() : Promise.resolve();
+  #scheduleCheck(ms: number): void {
+    if (this.#closed) return;
+    this.#timer = this.#options.clock.after(ms, () => {
+      const renewed = this.#needsRenewal ? this.#renew() : Promise.resolve();
       renewed.then(
-        () => this.scheduleCheck(CHECK_MS),
+        () => this.#scheduleCheck(CHECK_MS),
         (error: Error) => {
-          this.options.logger.log(
+          this.#options.logger.log(
             'warn',
             `the certificate of this manager could not be renewed, and will be tried again: ${error.message}`,
           );
-          this.scheduleCheck(CHECK_MS);
+          this.#scheduleCheck(CHECK_MS);
         },
       );
     });

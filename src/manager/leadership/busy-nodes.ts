@@ -11,21 +11,21 @@ interface Busy {
  * on the leader's monotonic clock.
  */
 export class BusyNodes {
-  private readonly nodes = new Map<NodeId, Busy>();
+  readonly #nodes = new Map<NodeId, Busy>();
 
   /** Records a heartbeat. The worker's main loop has been blocked for `stillMs`. */
   heard(nodeId: NodeId, session: Session, stillMs: number, nowMs: MonotonicTime): void {
-    if (stillMs > 0) this.nodes.set(nodeId, { session, sinceMs: nowMs - stillMs });
-    else if (this.nodes.size > 0) this.nodes.delete(nodeId);
+    if (stillMs > 0) this.#nodes.set(nodeId, { session, sinceMs: nowMs - stillMs });
+    else if (this.#nodes.size > 0) this.#nodes.delete(nodeId);
   }
 
   /** How long the main loop has been blocked; 0 if it is not. */
   busyMs(nodeId: NodeId, session: Session, nowMs: MonotonicTime): number {
-    const busy = this.nodes.get(nodeId);
+    const busy = this.#nodes.get(nodeId);
     return busy === undefined || busy.session !== session ? 0 : Math.round(nowMs - busy.sinceMs);
   }
 
   dismiss(nodeId: NodeId): void {
-    this.nodes.delete(nodeId);
+    this.#nodes.delete(nodeId);
   }
 }

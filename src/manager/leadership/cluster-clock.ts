@@ -18,13 +18,13 @@ export type SetClock = Command & { readonly type: 'setClock' };
  * agree on is slewed. A large one changes the offset between time and date, not the time.
  */
 export class ClusterClock {
-  private readonly clock: Clock;
-  private readMs: MonotonicTime;
-  private timeMs: ClusterTime;
+  readonly #clock: Clock;
+  #readMs: MonotonicTime;
+  #timeMs: ClusterTime;
   /** The difference that is left to slew. */
-  private leftMs = 0;
+  #leftMs = 0;
   /** All managers were off, and it is not known yet for how long. */
-  private waking: boolean;
+  #waking: boolean;
 
   /**
    * `stateMs` is the last time in the log, or 0 in a new cluster, which begins with the wall clock.
@@ -32,16 +32,16 @@ export class ClusterClock {
    * got none since it started.
    */
   constructor(clock: Clock, stateMs: ClusterTime, inheritedMs: ClusterTime | null) {
-    this.clock = clock;
-    this.readMs = clock.nowMs();
-    this.waking = stateMs !== 0 && inheritedMs === null;
-    this.timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, inheritedMs ?? 0);
+    this.#clock = clock;
+    this.#readMs = clock.nowMs();
+    this.#waking = stateMs !== 0 && inheritedMs === null;
+    this.#timeMs = stateMs === 0 ? (clock.wallMs() as number) : Math.max(stateMs, inheritedMs ?? 0);
   }
 
   /** Whole milliseconds, never less than before. */
   nowMs(): ClusterTime {
-    this.read();
-    return Math.floor(this.timeMs);
+    this.#read();
+    return Math.floor(this.#timeMs);
   }
 
   /**
@@ -49,28 +49,28 @@ export class ClusterClock {
    * offset in the log, or null if the difference is small.
    */
   follow(dateMs: WallTime, { aheadMs }: Stretch): SetClock | null {
-    this.read();
-    const errorMs = (dateMs as number) - aheadMs - this.timeMs;
-    const { waking } = this;
-    this.waking = false;
-    this.leftMs = 0;
+    this.#read();
+    const errorMs = (dateMs as number) - aheadMs - this.#timeMs;
+    const waking = this.#waking;
+    this.#waking = false;
+    this.#leftMs = 0;
     if (Math.abs(errorMs) <= AGREE_MS) {
-      this.leftMs = errorMs;
+      this.#leftMs = errorMs;
       return null;
     }
     if (!waking || errorMs < 0)
       return { type: 'setClock', offMs: 0, aheadMs: Math.round(aheadMs + errorMs) };
-    this.timeMs += errorMs;
+    this.#timeMs += errorMs;
     return { type: 'setClock', offMs: Math.round(errorMs), aheadMs };
   }
 
-  private read(): void {
-    const nowMs = this.clock.nowMs();
-    const passedMs = Math.max(0, nowMs - this.readMs);
-    this.readMs = nowMs;
+  #read(): void {
+    const nowMs = this.#clock.nowMs();
+    const passedMs = Math.max(0, nowMs - this.#readMs);
+    this.#readMs = nowMs;
     const slewMaxMs = passedMs * SLEW;
-    const slewedMs = Math.min(slewMaxMs, Math.max(-slewMaxMs, this.leftMs));
-    this.leftMs -= slewedMs;
-    this.timeMs += passedMs + slewedMs;
+    const slewedMs = Math.min(slewMaxMs, Math.max(-slewMaxMs, this.#leftMs));
+    this.#leftMs -= slewedMs;
+    this.#timeMs += passedMs + slewedMs;
   }
 }

@@ -15,17 +15,17 @@ const REMEMBERED_MS = 86_400_000;
 
 /** The handlers of workers that have left during this leadership. */
 export class HandlersSeen {
-  private readonly byNode = new Map<NodeId, readonly string[]>();
+  readonly #byNode = new Map<NodeId, readonly string[]>();
   /** In the order in which the last worker left. */
-  private readonly gone = new Map<string, Gone>();
+  readonly #gone = new Map<string, Gone>();
 
   /** Records the current state of a node, or undefined if it was removed. */
   changed(nodeId: NodeId, node: NodeEntry | undefined, nowMs: ClusterTime): void {
     const has = node === undefined || node.state === 'lost' ? [] : (node.runs?.handlers ?? []);
-    const had = this.byNode.get(nodeId) ?? [];
-    if (has.length === 0) this.byNode.delete(nodeId);
-    else this.byNode.set(nodeId, has);
-    for (const name of had) if (!has.includes(name)) this.left(name, nodeId, nowMs);
+    const had = this.#byNode.get(nodeId) ?? [];
+    if (has.length === 0) this.#byNode.delete(nodeId);
+    else this.#byNode.set(nodeId, has);
+    for (const name of had) if (!has.includes(name)) this.#left(name, nodeId, nowMs);
   }
 
   /**
@@ -36,23 +36,23 @@ export class HandlersSeen {
     name: string,
     nowMs: ClusterTime,
   ): { readonly workers: number; readonly untilMs: ClusterTime } | null {
-    const gone = this.gone.get(name);
+    const gone = this.#gone.get(name);
     return gone === undefined || nowMs - gone.untilMs > REMEMBERED_MS
       ? null
       : { workers: gone.nodes.size, untilMs: gone.untilMs };
   }
 
-  private left(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
-    const known = this.gone.get(name);
+  #left(name: string, nodeId: NodeId, nowMs: ClusterTime): void {
+    const known = this.#gone.get(name);
     const gone =
       known === undefined || nowMs - known.untilMs > REMEMBERED_MS
         ? { nodes: new Set<NodeId>(), untilMs: nowMs }
         : known;
     gone.untilMs = nowMs;
     if (gone.nodes.size < NODES_MAX) gone.nodes.add(nodeId);
-    this.gone.delete(name);
-    this.gone.set(name, gone);
-    if (this.gone.size > NAMES_MAX)
-      for (const oldest of [...this.gone.keys()].slice(0, 1)) this.gone.delete(oldest);
+    this.#gone.delete(name);
+    this.#gone.set(name, gone);
+    if (this.#gone.size > NAMES_MAX)
+      for (const oldest of [...this.#gone.keys()].slice(0, 1)) this.#gone.delete(oldest);
   }
 }

@@ -9,14 +9,14 @@ const NONE: ReadonlySet<Session> = new Set();
  * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
  */
 export class Inheritance {
-  private last: Briefing | null = null;
-  private receivedMs: MonotonicTime = 0;
+  #last: Briefing | null = null;
+  #receivedMs: MonotonicTime = 0;
 
   /** A briefing of an older term than the last one is ignored. */
   receive(briefing: Briefing, nowMs: MonotonicTime): void {
-    if (this.last !== null && briefing.term < this.last.term) return;
-    this.last = briefing;
-    this.receivedMs = nowMs;
+    if (this.#last !== null && briefing.term < this.#last.term) return;
+    this.#last = briefing;
+    this.#receivedMs = nowMs;
   }
 
   /**
@@ -24,13 +24,13 @@ export class Inheritance {
    * since it started.
    */
   clusterMs(nowMs: MonotonicTime): ClusterTime | null {
-    return this.last === null ? null : this.last.atMs + (nowMs - this.receivedMs);
+    return this.#last === null ? null : this.#last.atMs + (nowMs - this.#receivedMs);
   }
 
   /** The sessions that were silent in the last briefing; none if it is older than `withinMs`. */
   silent(nowMs: MonotonicTime, withinMs: number): ReadonlySet<Session> {
-    return this.last === null || nowMs - this.receivedMs > withinMs
+    return this.#last === null || nowMs - this.#receivedMs > withinMs
       ? NONE
-      : new Set(this.last.silent);
+      : new Set(this.#last.silent);
   }
 }

@@ -110,7 +110,7 @@ export class Leadership implements ControllerContext {
         this.host.counts.finished(event.outcome, event.handler, event.ranMs);
         return;
       case 'nodeChanged':
-        this.nodeChanged(event.nodeId, event.session, nowMs);
+        this.#nodeChanged(event.nodeId, event.session, nowMs);
         return;
       case 'nodeRemoved':
         this.liveness.dismiss(event.nodeId);
@@ -124,7 +124,7 @@ export class Leadership implements ControllerContext {
     }
   }
 
-  private nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
+  #nodeChanged(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
     const node = this.host.state.nodes.get(nodeId);
     this.handlersSeen.changed(nodeId, node, this.host.state.nowMs);
     if (node === undefined || node.state === 'lost') {

@@ -62,22 +62,22 @@ export const livenessOptions = (leaseMs: number): LivenessOptions => ({
  * lost for up to `brakeMs`, and nodes that are heard again keep their tasks.
  */
 export class Liveness {
-  private readonly options: LivenessOptions;
-  private readonly leases = new Map<NodeId, Lease>();
-  private readonly declared = new Map<NodeId, Declaration>();
-  private stalledMs = 0;
-  private brakeSinceMs: number | null = null;
+  readonly #options: LivenessOptions;
+  readonly #leases = new Map<NodeId, Lease>();
+  readonly #declared = new Map<NodeId, Declaration>();
+  #stalledMs = 0;
+  #brakeSinceMs: number | null = null;
   /** The brake has lasted its time. It cannot be used again until no lease is expired. */
-  private brakeSpent = false;
-  private silentCount = 0;
+  #brakeSpent = false;
+  #silentCount = 0;
 
   constructor(options: LivenessOptions) {
-    this.options = options;
+    this.#options = options;
   }
 
   /** The number of nodes with a lease. */
   get size(): number {
-    return this.leases.size;
+    return this.#leases.size;
   }
 
   /**
@@ -92,43 +92,43 @@ export class Liveness {
     const others: [NodeId, Lease][] = [];
     for (const { id, session } of nodes) {
       if (silent.has(session))
-        this.leases.set(id, {
+        this.#leases.set(id, {
           session,
-          heardMs: nowMs - this.options.leaseMs * (1 - LEASE_LEFT),
+          heardMs: nowMs - this.#options.leaseMs * (1 - LEASE_LEFT),
           heardHere: true,
         });
       else others.push([id, { session, heardMs: nowMs, heardHere: false }]);
     }
-    for (const [id, lease] of others) this.leases.set(id, lease);
+    for (const [id, lease] of others) this.#leases.set(id, lease);
   }
 
   /** Gives a node with a new session a full lease. The same session again changes nothing. */
   admit(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
-    this.declared.delete(nodeId);
-    if (this.leases.get(nodeId)?.session === session) return;
-    this.leases.delete(nodeId);
-    this.leases.set(nodeId, { session, heardMs: nowMs - this.stalledMs, heardHere: true });
+    this.#declared.delete(nodeId);
+    if (this.#leases.get(nodeId)?.session === session) return;
+    this.#leases.delete(nodeId);
+    this.#leases.set(nodeId, { session, heardMs: nowMs - this.#stalledMs, heardHere: true });
   }
 
   /** Removes the lease of a node that is lost or removed. */
   dismiss(nodeId: NodeId): void {
-    this.leases.delete(nodeId);
-    this.declared.delete(nodeId);
+    this.#leases.delete(nodeId);
+    this.#declared.delete(nodeId);
   }
 
   /** Renews the lease of a node that was heard. PERF: two map operations. */
   heard(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
-    const lease = this.leases.get(nodeId);
+    const lease = this.#leases.get(nodeId);
     if (lease === undefined) {
-      const declaration = this.declared.get(nodeId);
+      const declaration = this.#declared.get(nodeId);
       if (declaration?.session === session) declaration.heardSince = true;
       return;
     }
     if (lease.session !== session) return;
-    lease.heardMs = nowMs - this.stalledMs;
+    lease.heardMs = nowMs - this.#stalledMs;
     lease.heardHere = true;
-    this.leases.delete(nodeId);
-    this.leases.set(nodeId, lease);
+    this.#leases.delete(nodeId);
+    this.#leases.set(nodeId, lease);
   }
 
   /**
@@ -137,21 +137,21 @@ export class Liveness {
    * lease.
    */
   waits(nodeId: NodeId, nowMs: MonotonicTime): void {
-    const lease = this.leases.get(nodeId);
+    const lease = this.#leases.get(nodeId);
     if (lease === undefined || lease.heardHere) return;
-    lease.heardMs = nowMs - this.stalledMs;
-    this.leases.delete(nodeId);
-    this.leases.set(nodeId, lease);
+    lease.heardMs = nowMs - this.#stalledMs;
+    this.#leases.delete(nodeId);
+    this.#leases.set(nodeId, lease);
   }
 
   /** The leader could not receive anything for the last `ms`. */
   stalled(ms: number, nowMs: MonotonicTime): void {
     if (ms <= 0) return;
-    this.stalledMs += ms;
+    this.#stalledMs += ms;
     // Heartbeats that were read after the stall, but before it was noticed, would otherwise lie in
     // the future.
-    const hearingMs = nowMs - this.stalledMs;
-    for (const lease of this.leases.values())
+    const hearingMs = nowMs - this.#stalledMs;
+    for (const lease of this.#leases.values())
       if (lease.heardMs > hearingMs) lease.heardMs = hearingMs;
   }
 
@@ -160,13 +160,13 @@ export class Liveness {
    * `admit`.
    */
   due(nowMs: MonotonicTime): { nodeId: NodeId; session: Session }[] {
-    const hearingMs = nowMs - this.stalledMs;
-    const lost = this.newlyLost(hearingMs);
-    for (const [nodeId, declaration] of this.declared)
+    const hearingMs = nowMs - this.#stalledMs;
+    const lost = this.#newlyLost(hearingMs);
+    for (const [nodeId, declaration] of this.#declared)
       if (declaration.retryAtMs <= hearingMs) lost.push({ nodeId, session: declaration.session });
     for (const { nodeId, session } of lost) {
-      this.leases.delete(nodeId);
-      this.declared.set(nodeId, {
+      this.#leases.delete(nodeId);
+      this.#declared.set(nodeId, {
         session,
         heardSince: false,
         retryAtMs: Number.POSITIVE_INFINITY,
@@ -175,19 +175,19 @@ export class Liveness {
     return lost;
   }
 
-  private newlyLost(hearingMs: number): { nodeId: NodeId; session: Session }[] {
-    const first = firstOf(this.leases);
-    if (first === null || hearingMs - first.heardMs < this.options.leaseMs) {
-      this.brakeSinceMs = null;
-      this.silentCount = 0;
+  #newlyLost(hearingMs: number): { nodeId: NodeId; session: Session }[] {
+    const first = firstOf(this.#leases);
+    if (first === null || hearingMs - first.heardMs < this.#options.leaseMs) {
+      this.#brakeSinceMs = null;
+      this.#silentCount = 0;
 
-      this.brakeSpent = false;
+      this.#brakeSpent = false;
       return [];
     }
-    if (this.brakes(hearingMs)) return [];
+    if (this.#brakes(hearingMs)) return [];
     const lost: { nodeId: NodeId; session: Session }[] = [];
-    for (const [nodeId, lease] of this.leases) {
-      if (hearingMs - lease.heardMs < this.options.leaseMs) break;
+    for (const [nodeId, lease] of this.#leases) {
+      if (hearingMs - lease.heardMs < this.#options.leaseMs) break;
       lost.push({ nodeId, session: lease.session });
     }
     return lost;
@@ -198,10 +198,10 @@ export class Liveness {
    * meanwhile.
    */
   declarationFailed(nodeId: NodeId, session: Session, nowMs: MonotonicTime): void {
-    const declaration = this.declared.get(nodeId);
+    const declaration = this.#declared.get(nodeId);
     if (declaration?.session !== session) return;
     if (declaration.heardSince) this.admit(nodeId, session, nowMs);
-    else declaration.retryAtMs = nowMs - this.stalledMs + RETRY_MS;
+    else declaration.retryAtMs = nowMs - this.#stalledMs + RETRY_MS;
   }
 
   /**
@@ -210,55 +210,55 @@ export class Liveness {
    * iterates over silent nodes only.
    */
   silent(nowMs: MonotonicTime): Session[] {
-    const hearingMs = nowMs - this.stalledMs;
-    const silentSinceMs = hearingMs - this.options.leaseMs * BRIEFED_SILENCE;
-    if (this.isMany(this.countSilent(silentSinceMs))) return [];
+    const hearingMs = nowMs - this.#stalledMs;
+    const silentSinceMs = hearingMs - this.#options.leaseMs * BRIEFED_SILENCE;
+    if (this.#isMany(this.#countSilent(silentSinceMs))) return [];
     const sessions: Session[] = [];
-    for (const lease of this.leases.values()) {
+    for (const lease of this.#leases.values()) {
       if (lease.heardMs > silentSinceMs) break;
       if (lease.heardHere) sessions.push(lease.session);
     }
-    for (const declaration of this.declared.values())
+    for (const declaration of this.#declared.values())
       if (!declaration.heardSince) sessions.push(declaration.session);
     return sessions;
   }
 
   /** Whether no node is declared lost for now, because many are silent. */
   get braking(): boolean {
-    return this.brakeSinceMs !== null;
+    return this.#brakeSinceMs !== null;
   }
 
   /** A text for people while the brake is on, else null. */
   notice(): string | null {
-    if (this.brakeSinceMs === null) return null;
-    return `${this.silentCount} of ${this.leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.options.brakeMs} ms`;
+    if (this.#brakeSinceMs === null) return null;
+    return `${this.#silentCount} of ${this.#leases.size} nodes fell silent at once, probably because of the network near this manager: none is declared lost for up to ${this.#options.brakeMs} ms`;
   }
 
-  private countSilent(sinceMs: number): number {
+  #countSilent(sinceMs: number): number {
     let count = 0;
-    for (const lease of this.leases.values()) {
+    for (const lease of this.#leases.values()) {
       if (lease.heardMs > sinceMs) break;
       count += 1;
     }
     return count;
   }
 
-  private isMany(silent: number): boolean {
-    return silent >= BRAKE_NODES_MIN && silent * 2 > this.leases.size + this.declared.size;
+  #isMany(silent: number): boolean {
+    return silent >= BRAKE_NODES_MIN && silent * 2 > this.#leases.size + this.#declared.size;
   }
 
-  private brakes(hearingMs: number): boolean {
-    const silent = this.countSilent(hearingMs - this.options.leaseMs * BRAKE_SILENCE);
-    this.silentCount = silent;
-    if (!this.isMany(silent)) {
-      this.brakeSinceMs = null;
+  #brakes(hearingMs: number): boolean {
+    const silent = this.#countSilent(hearingMs - this.#options.leaseMs * BRAKE_SILENCE);
+    this.#silentCount = silent;
+    if (!this.#isMany(silent)) {
+      this.#brakeSinceMs = null;
       return false;
     }
-    if (this.brakeSpent) return false;
-    this.brakeSinceMs ??= hearingMs;
-    if (hearingMs - this.brakeSinceMs < this.options.brakeMs) return true;
-    this.brakeSinceMs = null;
-    this.brakeSpent = true;
+    if (this.#brakeSpent) return false;
+    this.#brakeSinceMs ??= hearingMs;
+    if (hearingMs - this.#brakeSinceMs < this.#options.brakeMs) return true;
+    this.#brakeSinceMs = null;
+    this.#brakeSpent = true;
     return false;
   }
 }

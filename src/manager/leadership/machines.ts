@@ -19,7 +19,7 @@ export class Machines {
   /** The size of state that each manager's heap holds, as last reported. */
   readonly heapCapacities = new Map<ServerId, number>();
   readonly #readyIndexes = new Map<ServerId, number>();
-  private readonly disks = new Map<
+  readonly #disks = new Map<
     ServerId,
     { readonly room: DiskRoom; readonly heardMs: MonotonicTime }
   >();
@@ -33,8 +33,8 @@ export class Machines {
     this.#readyIndexes.set(server, readyIndex);
     this.clocks.record(server, wallMs, nowMs);
     this.heapCapacities.set(server, heapCapacityBytes ?? Number.POSITIVE_INFINITY);
-    if (disk === null) this.disks.delete(server);
-    else this.disks.set(server, { room: disk, heardMs: nowMs });
+    if (disk === null) this.#disks.delete(server);
+    else this.#disks.set(server, { room: disk, heardMs: nowMs });
   }
 
   readyIndexOf(server: ServerId): number {
@@ -42,7 +42,7 @@ export class Machines {
   }
 
   diskOf(server: ServerId, nowMs: MonotonicTime): DiskRoom | null {
-    const disk = this.disks.get(server);
+    const disk = this.#disks.get(server);
     return disk === undefined || nowMs - disk.heardMs > KNOWN_MS ? null : disk.room;
   }
 

@@ -24,20 +24,20 @@ interface Samples {
 
 /** The wall clocks that the managers report. */
 export class WallClocks {
-  private readonly samples = new Map<ServerId, Samples>();
+  readonly #samples = new Map<ServerId, Samples>();
 
   /** `nowMs` is this manager's monotonic clock. */
   record(server: ServerId, wallMs: WallTime, nowMs: MonotonicTime): void {
-    const heard: Samples = this.samples.get(server) ?? { aheadMs: [], heardMs: 0 };
+    const heard: Samples = this.#samples.get(server) ?? { aheadMs: [], heardMs: 0 };
     heard.aheadMs.push((wallMs as number) - nowMs);
     if (heard.aheadMs.length > SAMPLES) heard.aheadMs.shift();
     heard.heardMs = nowMs;
-    this.samples.set(server, heard);
+    this.#samples.set(server, heard);
   }
 
   /** The current time of that manager's clock, or null if it is not known. */
   wallMs(server: ServerId, nowMs: MonotonicTime): WallTime | null {
-    const heard = this.samples.get(server);
+    const heard = this.#samples.get(server);
     return heard === undefined || nowMs - heard.heardMs > KNOWN_MS
       ? null
       : Math.max(...heard.aheadMs) + (nowMs as number);

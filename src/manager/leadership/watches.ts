@@ -42,40 +42,40 @@ export class Watch
   confirms = false;
   /** When the next heartbeat line is due, on the monotonic clock. */
   beatAtMs = 0;
-  private readonly source: WatchSource;
-  private readonly onClosed: (watch: Watch) => void;
-  private readonly onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
-  private readonly starts = new TransientMap<TaskId, Epoch>();
-  private readonly stops: StopOrder[] = [];
-  private setDue = true;
-  private beatDue = false;
-  private last: AssignmentLine | null = null;
-  private ended = false;
+  readonly #source: WatchSource;
+  readonly #onClosed: (watch: Watch) => void;
+  readonly #onConfirmed: (watch: Watch, epochs: readonly number[]) => void;
+  readonly #starts = new TransientMap<TaskId, Epoch>();
+  readonly #stops: StopOrder[] = [];
+  #setDue = true;
+  #beatDue = false;
+  #last: AssignmentLine | null = null;
+  #ended = false;
   /**
    * The assigned epochs of each line that the worker has not confirmed yet. PERF: the lines
    * themselves would survive young collections.
    */
-  private readonly sent: (readonly number[])[] = [];
-  private pendingRead: ((result: IteratorResult<AssignmentLine, undefined>) => void) | null = null;
+  readonly #sent: (readonly number[])[] = [];
+  #pendingRead: ((result: IteratorResult<AssignmentLine, undefined>) => void) | null = null;
 
   constructor(
     nodeId: NodeId,
     session: Session,
     source: WatchSource,
-    onClosed: Watch['onClosed'],
-    onConfirmed: Watch['onConfirmed'],
+    onClosed: (watch: Watch) => void,
+    onConfirmed: (watch: Watch, epochs: readonly number[]) => void,
   ) {
     this.nodeId = nodeId;
     this.session = session;
-    this.source = source;
-    this.onClosed = onClosed;
-    this.onConfirmed = onConfirmed;
+    this.#source = source;
+    this.#onClosed = onClosed;
+    this.#onConfirmed = onConfirmed;
   }
 
   /** The worker has received the oldest line in `sent`. */
   received(): void {
-    const epochs = this.sent.shift();
-    if (epochs !== undefined) this.onConfirmed(this, epochs);
+    const epochs = this.#sent.shift();
+    if (epochs !== undefined) this.#onConfirmed(this, epochs);
   }
 
   [Symbol.asyncIterator](): this {
@@ -83,12 +83,12 @@ export class Watch
   }
 
   next(): Promise<IteratorResult<AssignmentLine, undefined>> {
-    if (!this.confirms) while (this.sent.length > 0) this.received();
-    const line = this.take();
+    if (!this.confirms) while (this.#sent.length > 0) this.received();
+    const line = this.#take();
     if (line !== null) return Promise.resolve({ done: false, value: line });
-    if (this.ended) return Promise.resolve({ done: true, value: undefined });
+    if (this.#ended) return Promise.resolve({ done: true, value: undefined });
     return new Promise((resolve) => {
-      this.pendingRead = resolve;
+      this.#pendingRead = resolve;
     });
   }
 
@@ -103,101 +103,101 @@ export class Watch
    * lines count as received, or a task that crashes its worker at once would be tried forever.
    */
   close(): void {
-    if (this.ended) return;
-    while (this.sent.length > 0) this.received();
-    this.ended = true;
-    this.last = null;
-    this.forget();
-    this.onClosed(this);
+    if (this.#ended) return;
+    while (this.#sent.length > 0) this.received();
+    this.#ended = true;
+    this.#last = null;
+    this.#forget();
+    this.#onClosed(this);
     this.flush();
   }
 
   /** Ends with a last line. */
   end(line: AssignmentLine & { readonly type: 'end' }): void {
-    if (this.ended) return;
-    this.ended = true;
-    this.last = line;
-    this.forget();
-    this.onClosed(this);
+    if (this.#ended) return;
+    this.#ended = true;
+    this.#last = line;
+    this.#forget();
+    this.#onClosed(this);
     this.flush();
   }
 
   start(taskId: TaskId, epoch: Epoch): void {
-    if (this.setDue) return;
-    this.starts.set(taskId, epoch);
-    this.bound();
+    if (this.#setDue) return;
+    this.#starts.set(taskId, epoch);
+    this.#bound();
   }
 
   stop(order: StopOrder): void {
-    if (this.setDue) return;
-    if (order.reason === 'superseded' && this.starts.get(order.taskId as TaskId) === order.epoch)
-      this.starts.delete(order.taskId as TaskId);
-    else this.stops.push(order);
-    this.bound();
+    if (this.#setDue) return;
+    if (order.reason === 'superseded' && this.#starts.get(order.taskId as TaskId) === order.epoch)
+      this.#starts.delete(order.taskId as TaskId);
+    else this.#stops.push(order);
+    this.#bound();
   }
 
   /** Makes the next line a whole set, because changes were dropped. */
   restart(): void {
-    this.forget();
-    this.setDue = true;
+    this.#forget();
+    this.#setDue = true;
   }
 
   beat(): void {
-    this.beatDue = true;
+    this.#beatDue = true;
   }
 
   /**
    * Sends the next line if the reader is waiting for one. Returns whether the reader got something.
    */
   flush(): boolean {
-    if (this.pendingRead === null) return false;
-    const line = this.take();
-    if (line === null && !this.ended) return false;
-    const answer = this.pendingRead;
-    this.pendingRead = null;
+    if (this.#pendingRead === null) return false;
+    const line = this.#take();
+    if (line === null && !this.#ended) return false;
+    const answer = this.#pendingRead;
+    this.#pendingRead = null;
     answer(line === null ? { done: true, value: undefined } : { done: false, value: line });
     return true;
   }
 
-  private bound(): void {
-    if (this.starts.size + this.stops.length > PENDING_MAX) this.restart();
+  #bound(): void {
+    if (this.#starts.size + this.#stops.length > PENDING_MAX) this.restart();
   }
 
-  private forget(): void {
-    this.starts.clear();
-    this.stops.length = 0;
-    this.setDue = false;
-    this.beatDue = false;
+  #forget(): void {
+    this.#starts.clear();
+    this.#stops.length = 0;
+    this.#setDue = false;
+    this.#beatDue = false;
   }
 
-  private take(): AssignmentLine | null {
-    const line = this.build();
-    if (line !== null) this.sent.push(assignmentsOf(line).map(({ epoch }) => epoch));
+  #take(): AssignmentLine | null {
+    const line = this.#build();
+    if (line !== null) this.#sent.push(assignmentsOf(line).map(({ epoch }) => epoch));
     return line;
   }
 
-  private build(): AssignmentLine | null {
-    if (this.ended) {
-      const line = this.last;
-      this.last = null;
+  #build(): AssignmentLine | null {
+    if (this.#ended) {
+      const line = this.#last;
+      this.#last = null;
       return line;
     }
-    const { term, state } = this.source;
-    if (this.setDue) {
-      this.forget();
+    const { term, state } = this.#source;
+    if (this.#setDue) {
+      this.#forget();
       return {
         type: 'set',
         term,
         revision: state.revision,
-        ...this.wholeSet(state.nodes.get(this.nodeId)),
+        ...this.#wholeSet(state.nodes.get(this.nodeId)),
       };
     }
-    if (this.starts.size > 0 || this.stops.length > 0) {
+    if (this.#starts.size > 0 || this.#stops.length > 0) {
       const start: Assignment[] = [];
       let bytes = 0;
-      for (const [taskId, epoch] of this.starts) {
+      for (const [taskId, epoch] of this.#starts) {
         if (bytes >= LINE_BYTES_MAX) break;
-        this.starts.delete(taskId);
+        this.#starts.delete(taskId);
         const task = state.tasks.get(taskId);
         if (
           task === undefined ||
@@ -210,19 +210,19 @@ export class Watch
         bytes += assignmentBytes(assignment);
         start.push(assignment);
       }
-      const stop = this.stops.slice();
-      this.stops.length = 0;
-      this.beatDue = false;
+      const stop = this.#stops.slice();
+      this.#stops.length = 0;
+      this.#beatDue = false;
       if (start.length > 0 || stop.length > 0)
         return { type: 'change', term, revision: state.revision, start, stop };
     }
-    if (!this.beatDue) return null;
-    this.beatDue = false;
+    if (!this.#beatDue) return null;
+    this.#beatDue = false;
     return { type: 'beat', term, revision: state.revision };
   }
 
   /** Assignments that do not fit into this line follow in the next ones. */
-  private wholeSet(node: NodeEntry | undefined): {
+  #wholeSet(node: NodeEntry | undefined): {
     assignments: Assignment[];
     stop: StopOrder[];
     later?: number[];
@@ -241,7 +241,7 @@ export class Watch
       } else {
         later.push(task.epoch);
         // The worker already has those that are running.
-        if (task.state === 'assigned') this.starts.set(task.spec.id, task.epoch);
+        if (task.state === 'assigned') this.#starts.set(task.spec.id, task.epoch);
       }
     }
     return later.length === 0 ? { assignments, stop } : { assignments, stop, later };
@@ -256,63 +256,63 @@ const assignmentsOf = (line: AssignmentLine): readonly Assignment[] =>
  * changes, a tick only those whose heartbeat is due.
  */
 export class Watches {
-  private readonly byNode = new Map<NodeId, Watch>();
-  private readonly dirty = new Set<Watch>();
+  readonly #byNode = new Map<NodeId, Watch>();
+  readonly #dirty = new Set<Watch>();
   /**
    * Attempts assigned under this leadership that their worker has not received, whether or not it
    * has a watch.
    */
-  private readonly unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
+  readonly #unconfirmed = new Map<NodeId, Map<Epoch, TaskId>>();
   /** In order of `beatAtMs`, because all intervals are equal. */
-  private readonly beats = new Set<Watch>();
-  private readonly source: WatchSource;
-  private readonly beatMs: number;
+  readonly #beats = new Set<Watch>();
+  readonly #source: WatchSource;
+  readonly #beatMs: number;
 
   constructor(source: WatchSource, beatMs: number) {
-    this.source = source;
-    this.beatMs = beatMs;
+    this.#source = source;
+    this.#beatMs = beatMs;
   }
 
   get size(): number {
-    return this.byNode.size;
+    return this.#byNode.size;
   }
 
   get(nodeId: NodeId): Watch | undefined {
-    return this.byNode.get(nodeId);
+    return this.#byNode.get(nodeId);
   }
 
   /** Opens a watch, which replaces an older one of this node. */
   open(nodeId: NodeId, session: Session, nowMs: MonotonicTime): Watch {
-    this.byNode.get(nodeId)?.close();
+    this.#byNode.get(nodeId)?.close();
     const watch = new Watch(
       nodeId,
       session,
-      this.source,
-      (gone) => this.remove(gone),
-      this.confirmed,
+      this.#source,
+      (gone) => this.#remove(gone),
+      this.#confirmed,
     );
-    this.byNode.set(nodeId, watch);
-    this.scheduleHeartbeat(watch, nowMs);
+    this.#byNode.set(nodeId, watch);
+    this.#scheduleHeartbeat(watch, nowMs);
     return watch;
   }
 
   assigned(nodeId: NodeId, taskId: TaskId, epoch: Epoch): void {
-    const unconfirmed = this.unconfirmed.get(nodeId);
-    if (unconfirmed === undefined) this.unconfirmed.set(nodeId, new Map([[epoch, taskId]]));
+    const unconfirmed = this.#unconfirmed.get(nodeId);
+    if (unconfirmed === undefined) this.#unconfirmed.set(nodeId, new Map([[epoch, taskId]]));
     else unconfirmed.set(epoch, taskId);
-    const watch = this.byNode.get(nodeId);
+    const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.start(taskId, epoch);
-    this.dirty.add(watch);
+    this.#dirty.add(watch);
   }
 
   stop(nodeId: NodeId, order: StopOrder): void {
     // The attempt is over, and may never be sent.
-    if (order.reason === 'superseded') this.unconfirmed.get(nodeId)?.delete(order.epoch as Epoch);
-    const watch = this.byNode.get(nodeId);
+    if (order.reason === 'superseded') this.#unconfirmed.get(nodeId)?.delete(order.epoch as Epoch);
+    const watch = this.#byNode.get(nodeId);
     if (watch === undefined) return;
     watch.stop(order);
-    this.dirty.add(watch);
+    this.#dirty.add(watch);
   }
 
   /**
@@ -321,55 +321,55 @@ export class Watches {
    */
   flush(nowMs: MonotonicTime): boolean {
     let flushed = 0;
-    for (const watch of this.dirty) {
+    for (const watch of this.#dirty) {
       if (flushed++ >= FLUSHED_AT_ONCE) return true;
-      this.dirty.delete(watch);
+      this.#dirty.delete(watch);
       // Any line shows that the leader is alive.
-      if (watch.flush()) this.scheduleHeartbeat(watch, nowMs);
+      if (watch.flush()) this.#scheduleHeartbeat(watch, nowMs);
     }
     return false;
   }
 
   tick(nowMs: MonotonicTime): void {
-    for (const watch of this.beats) {
+    for (const watch of this.#beats) {
       if (watch.beatAtMs > nowMs) break;
-      this.scheduleHeartbeat(watch, nowMs);
+      this.#scheduleHeartbeat(watch, nowMs);
       watch.beat();
       watch.flush();
     }
   }
 
-  private scheduleHeartbeat(watch: Watch, nowMs: MonotonicTime): void {
-    this.beats.delete(watch);
-    watch.beatAtMs = nowMs + this.beatMs;
-    this.beats.add(watch);
+  #scheduleHeartbeat(watch: Watch, nowMs: MonotonicTime): void {
+    this.#beats.delete(watch);
+    watch.beatAtMs = nowMs + this.#beatMs;
+    this.#beats.add(watch);
   }
 
   endNode(nodeId: NodeId, line: AssignmentLine & { readonly type: 'end' }): void {
-    this.byNode.get(nodeId)?.end(line);
+    this.#byNode.get(nodeId)?.end(line);
   }
 
   endAll(line: AssignmentLine & { readonly type: 'end' }): void {
-    for (const watch of [...this.byNode.values()]) watch.end(line);
+    for (const watch of [...this.#byNode.values()]) watch.end(line);
   }
 
   /** Attempts that the node's worker has not received, as far as this leader knows. */
   unconfirmedOf(nodeId: NodeId): Iterable<[Epoch, TaskId]> {
-    return this.unconfirmed.get(nodeId) ?? [];
+    return this.#unconfirmed.get(nodeId) ?? [];
   }
 
   forget(nodeId: NodeId): void {
-    this.unconfirmed.delete(nodeId);
+    this.#unconfirmed.delete(nodeId);
   }
 
-  private readonly confirmed = ({ nodeId }: Watch, epochs: readonly number[]): void => {
-    const unconfirmed = this.unconfirmed.get(nodeId);
+  readonly #confirmed = ({ nodeId }: Watch, epochs: readonly number[]): void => {
+    const unconfirmed = this.#unconfirmed.get(nodeId);
     for (const epoch of epochs) unconfirmed?.delete(epoch as Epoch);
   };
 
-  private remove(watch: Watch): void {
-    if (this.byNode.get(watch.nodeId) === watch) this.byNode.delete(watch.nodeId);
-    this.beats.delete(watch);
-    this.dirty.delete(watch);
+  #remove(watch: Watch): void {
+    if (this.#byNode.get(watch.nodeId) === watch) this.#byNode.delete(watch.nodeId);
+    this.#beats.delete(watch);
+    this.#dirty.delete(watch);
   }
 }

@@ -41,10 +41,10 @@ export interface EffectRunnerOptions {
  * committed entries.
  */
 export class EffectRunner {
-  private readonly options: EffectRunnerOptions;
+  readonly #options: EffectRunnerOptions;
 
   constructor(options: EffectRunnerOptions) {
-    this.options = options;
+    this.#options = options;
   }
 
   run(raft: Raft, effects: Effects): void {
@@ -59,7 +59,7 @@ export class EffectRunner {
       storage,
       step,
       fail,
-    } = this.options;
+    } = this.#options;
     for (const order of effects.writes) {
       if (order.snapshot !== null) machine.replacing = order.snapshot;
       groupCommit.push(order);
@@ -79,7 +79,7 @@ export class EffectRunner {
     for (const { index, term } of effects.rejected) proposals.rejected(index, term);
     if (effects.apply.length > 0) {
       if (machine.replacing !== null) machine.hold(effects.apply);
-      else this.apply(raft, effects.apply);
+      else this.#apply(raft, effects.apply);
     }
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
@@ -96,7 +96,7 @@ export class EffectRunner {
    */
   loadSnapshot(raft: Raft, meta: SnapshotMeta): void {
     const { machine, members, proposals, reads, snapshots, waiters, logger, isAlive, wake, fail } =
-      this.options;
+      this.#options;
     machine.replace(meta).then((held) => {
       if (!isAlive()) return;
       const { state } = machine;
@@ -110,7 +110,7 @@ export class EffectRunner {
         nodes: state.nodes.size,
       });
       try {
-        if (held.length > 0) this.apply(raft, held);
+        if (held.length > 0) this.#apply(raft, held);
         reads.applied(machine.index);
       } catch (error) {
         fail(error);
@@ -119,15 +119,15 @@ export class EffectRunner {
     }, fail);
   }
 
-  private apply(raft: Raft, entries: readonly Entry[]): void {
-    const { machine, waiters } = this.options;
-    for (const entry of entries) this.applyEntry(raft, entry);
+  #apply(raft: Raft, entries: readonly Entry[]): void {
+    const { machine, waiters } = this.#options;
+    for (const entry of entries) this.#applyEntry(raft, entry);
     raft.step({ type: 'applied', index: machine.index });
     waiters.changes.wake();
   }
 
-  private applyEntry(raft: Raft, entry: Entry): void {
-    const { machine, members, proposals, waiters, role, isRunning } = this.options;
+  #applyEntry(raft: Raft, entry: Entry): void {
+    const { machine, members, proposals, waiters, role, isRunning } = this.#options;
     if (entry.kind === 'configuration')
       members.learnCommitted(entry.index, decodeConfiguration(entry.data));
     // Covered by a snapshot that was installed meanwhile.

@@ -56,26 +56,26 @@ export class GroupCommit {
     entryBytes: 0,
     stateChanges: 0,
   };
-  private readonly storage: Storage;
-  private readonly clock: Clock;
-  private readonly host: GroupCommitHost;
-  private queue: WriteOrder[] = [];
-  private writing: Promise<void> | null = null;
-  private closed = false;
+  readonly #storage: Storage;
+  readonly #clock: Clock;
+  readonly #host: GroupCommitHost;
+  #queue: WriteOrder[] = [];
+  #writing: Promise<void> | null = null;
+  #closed = false;
   readonly #forced: (() => void)[] = [];
 
   constructor(storage: Storage, clock: Clock, host: GroupCommitHost) {
-    this.storage = storage;
-    this.clock = clock;
-    this.host = host;
+    this.#storage = storage;
+    this.#clock = clock;
+    this.#host = host;
   }
 
   push(order: WriteOrder): void {
-    if (!this.closed) this.queue.push(order);
+    if (!this.#closed) this.#queue.push(order);
   }
 
   get busy(): boolean {
-    return this.writing !== null;
+    return this.#writing !== null;
   }
 
   /** Makes the next batch reach the disk even if it is empty. Resolves when it is durable. */
@@ -87,18 +87,18 @@ export class GroupCommit {
 
   /** Starts the next write if none is under way and there is something to write. */
   startWrite(): void {
-    if (this.closed || this.writing !== null) return;
-    const orders = this.queue;
+    if (this.#closed || this.#writing !== null) return;
+    const orders = this.#queue;
     let snapshot: SnapshotMeta | null = null;
     for (const order of orders) if (order.snapshot !== null) snapshot = order.snapshot;
-    const state = snapshot === null ? this.host.takeState() : null;
-    const compact = snapshot === null ? this.host.takeCompaction() : null;
+    const state = snapshot === null ? this.#host.takeState() : null;
+    const compact = snapshot === null ? this.#host.takeCompaction() : null;
     if (orders.length === 0 && state === null && compact === null && this.#forced.length === 0)
       return;
     const forced = this.#forced.splice(0);
-    this.queue = [];
+    this.#queue = [];
     const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteOrder).seq;
-    const startedMs = this.clock.nowMs();
+    const startedMs = this.#clock.nowMs();
     const batch = {
       orders,
       state: state === null ? [] : state.changes,
@@ -106,30 +106,30 @@ export class GroupCommit {
       compact,
       force: forced.length > 0,
     };
-    this.writing = this.storage.write(batch).then(
+    this.#writing = this.#storage.write(batch).then(
       () => {
-        this.writing = null;
+        this.#writing = null;
         for (const resolve of forced) resolve();
-        this.count(orders, state, this.clock.nowMs() - startedMs);
-        if (!this.closed) this.host.written(seq, snapshot, state, compact);
+        this.#count(orders, state, this.#clock.nowMs() - startedMs);
+        if (!this.#closed) this.#host.written(seq, snapshot, state, compact);
       },
       (error: unknown) => {
-        this.writing = null;
-        const first = !this.closed;
-        this.closed = true;
-        if (first) this.host.writeFailed(error);
+        this.#writing = null;
+        const first = !this.#closed;
+        this.#closed = true;
+        if (first) this.#host.writeFailed(error);
       },
     );
   }
 
   /** Starts no further write. Resolves when the current one has ended. */
   async close(): Promise<void> {
-    this.closed = true;
-    this.queue = [];
-    if (this.writing !== null) await this.writing;
+    this.#closed = true;
+    this.#queue = [];
+    if (this.#writing !== null) await this.#writing;
   }
 
-  private count(orders: readonly WriteOrder[], state: StateWrite | null, elapsedMs: number): void {
+  #count(orders: readonly WriteOrder[], state: StateWrite | null, elapsedMs: number): void {
     const stats = this.stats;
     stats.writes += 1;
     stats.writeMs += elapsedMs;

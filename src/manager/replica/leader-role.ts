@@ -40,20 +40,20 @@ export class LeaderRole {
    */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
-  private readonly inheritance = new Inheritance();
-  private readonly options: LeaderRoleOptions;
-  private readonly host: LeadershipHost;
-  private steppedAside = false;
+  readonly #inheritance = new Inheritance();
+  readonly #options: LeaderRoleOptions;
+  readonly #host: LeadershipHost;
+  #steppedAside = false;
 
   constructor(options: LeaderRoleOptions) {
-    this.options = options;
+    this.#options = options;
     const { config, clock, logger, storage, members, monitor, voters } = options;
     const heaps = () =>
       members.managers.map(({ id, name }) => ({
         name,
         capacityBytes: monitor.machines.heapCapacities.get(id) ?? null,
       }));
-    this.host = {
+    this.#host = {
       config,
       clock,
       logger,
@@ -62,12 +62,12 @@ export class LeaderRole {
         return options.state();
       },
       proposeInternal: options.propose,
-      sendBriefing: (briefing) => this.brief(briefing),
+      sendBriefing: (briefing) => this.#brief(briefing),
       machines: monitor.machines,
       heaps,
       voters,
       nameOf: (server) => members.nameOf(server),
-      stepAside: (why) => this.stepAside(why),
+      stepAside: (why) => this.#stepAside(why),
       versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
       counts: this.counts,
@@ -76,15 +76,15 @@ export class LeaderRole {
 
   /** The newest cluster version that each manager knows. */
   get versionsKnown(): readonly ManagerVersion[] {
-    const { members, config, transport } = this.options;
+    const { members, config, transport } = this.#options;
     return members.versions.of(members.managers, config.serverId, (server) =>
       transport.silentMs(server),
     );
   }
 
   begin(term: Term): void {
-    const { logger, counters, state } = this.options;
-    this.leadership = new Leadership(this.host, term, this.inheritance);
+    const { logger, counters, state } = this.#options;
+    this.leadership = new Leadership(this.#host, term, this.#inheritance);
     counters.leaderships += 1;
     logger.log('info', 'this manager is the leader', { term, revision: state().revision });
   }
@@ -97,35 +97,35 @@ export class LeaderRole {
     const { leadership } = this;
     if (leadership === null || (raft.isLeader && raft.term === leadership.term)) return;
     this.leadership = null;
-    this.options.counters.leadershipsLost += 1;
-    this.options.logger.log('warn', 'this manager is no longer the leader', {
+    this.#options.counters.leadershipsLost += 1;
+    this.#options.logger.log('warn', 'this manager is no longer the leader', {
       term: raft.term,
-      leader: this.options.members.entry(raft.leader)?.name ?? null,
+      leader: this.#options.members.entry(raft.leader)?.name ?? null,
     });
     leadership.end({ type: 'end', reason: 'leadershipMoved', leader: leaderApi() });
   }
 
   /** Takes a briefing of the current leader, from which the next leadership here begins. */
   receive(briefing: Briefing): void {
-    this.inheritance.receive(briefing, this.options.clock.nowMs());
+    this.#inheritance.receive(briefing, this.#options.clock.nowMs());
   }
 
   /** A follower extrapolates from the last time that a leader sent. */
   clusterMs(): ClusterTime {
-    const { state, clock } = this.options;
+    const { state, clock } = this.#options;
     return (
       this.leadership?.time.nowMs() ??
-      Math.max(state().nowMs, this.inheritance.clusterMs(clock.nowMs()) ?? 0)
+      Math.max(state().nowMs, this.#inheritance.clusterMs(clock.nowMs()) ?? 0)
     );
   }
 
   tick(nowMs: MonotonicTime): void {
-    if (this.options.monitor.isHealthy) this.steppedAside = false;
+    if (this.#options.monitor.isHealthy) this.#steppedAside = false;
     this.leadership?.tick(nowMs);
   }
 
-  private brief(briefing: Briefing): void {
-    const { members, transport, config } = this.options;
+  #brief(briefing: Briefing): void {
+    const { members, transport, config } = this.#options;
     // This manager may be the next leader too.
     this.receive(briefing);
     for (const { id } of members.managers)
@@ -136,10 +136,10 @@ export class LeaderRole {
    * Hands leadership over once, until this machine is well again. If the others elect this manager
    * again, there is no better one.
    */
-  private stepAside(why: string): void {
-    const { voters, logger, handOver } = this.options;
-    if (this.steppedAside || voters().length === 1) return;
-    this.steppedAside = true;
+  #stepAside(why: string): void {
+    const { voters, logger, handOver } = this.#options;
+    if (this.#steppedAside || voters().length === 1) return;
+    this.#steppedAside = true;
     logger.log('warn', `this manager hands leadership over: ${why}`);
     handOver();
   }

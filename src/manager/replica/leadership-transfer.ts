@@ -20,16 +20,16 @@ export interface TransferHost {
 export class LeadershipTransfer {
   /** The target of the current transfer; 0 if there is none. */
   successor: ServerId = NO_SERVER;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly counters: Counters;
-  private readonly timeoutMs: number;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #counters: Counters;
+  readonly #timeoutMs: number;
 
   constructor(clock: Clock, logger: Logger, counters: Counters, timeoutMs: number) {
-    this.clock = clock;
-    this.logger = logger;
-    this.counters = counters;
-    this.timeoutMs = timeoutMs;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#counters = counters;
+    this.#timeoutMs = timeoutMs;
   }
 
   /**
@@ -37,29 +37,29 @@ export class LeadershipTransfer {
    * manager no longer leads, at the latest after `timeoutMs`.
    */
   async run({ raft, step, alive }: TransferHost, to: ServerId = NO_SERVER): Promise<boolean> {
-    const { clock } = this;
+    const clock = this.#clock;
     const { term } = raft;
     const startedMs = clock.nowMs();
     if (step({ type: 'transferLeadership', to }).code !== 'ok') return false;
     this.successor = raft.transferringTo;
-    this.counters.transfers += 1;
+    this.#counters.transfers += 1;
     const pending = (): boolean =>
       raft.isLeader && raft.term === term
         ? raft.transferringTo !== NO_SERVER
         : raft.leader === NO_SERVER;
-    while (alive() && pending() && clock.nowMs() - startedMs < this.timeoutMs)
+    while (alive() && pending() && clock.nowMs() - startedMs < this.#timeoutMs)
       await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
     if (!alive()) return true;
     const done = raft.term > term;
-    if (done) this.counters.transfersDone += 1;
+    if (done) this.#counters.transfersDone += 1;
     const fields = {
       leaderServerId: raft.leader,
       term: raft.term,
       ms: Math.round(clock.nowMs() - startedMs),
     };
-    if (done) this.logger.log('info', 'leadership was handed over', fields);
-    else this.logger.log('warn', 'leadership could not be handed over, and stays here', fields);
+    if (done) this.#logger.log('info', 'leadership was handed over', fields);
+    else this.#logger.log('warn', 'leadership could not be handed over, and stays here', fields);
     return done;
   }
 }

@@ -24,13 +24,13 @@ const STREAMING_FACTOR = 4;
  * of applied entries, and compacts from mark to mark.
  */
 export class LogCompaction {
-  private readonly bytesKept: number;
-  private marks = new Denque<Mark>();
-  private bytes = 0;
-  private markedBytes = 0;
+  readonly #bytesKept: number;
+  #marks = new Denque<Mark>();
+  #bytes = 0;
+  #markedBytes = 0;
 
   constructor(bytesKept: number) {
-    this.bytesKept = bytesKept;
+    this.#bytesKept = bytesKept;
   }
 
   /**
@@ -38,17 +38,17 @@ export class LogCompaction {
    * first compaction.
    */
   begin(applied: SnapshotMeta): void {
-    this.marks = new Denque();
-    this.bytes = 0;
-    this.markedBytes = 0;
-    this.marks.push({ ...applied, bytes: 0 });
+    this.#marks = new Denque();
+    this.#bytes = 0;
+    this.#markedBytes = 0;
+    this.#marks.push({ ...applied, bytes: 0 });
   }
 
   applied(entry: Entry, configuration: Configuration): void {
-    this.bytes += entry.data.length + ENTRY_OVERHEAD;
-    if (this.bytes - this.markedBytes < this.bytesKept / MARKS) return;
-    this.markedBytes = this.bytes;
-    this.marks.push({ index: entry.index, term: entry.term, bytes: this.bytes, configuration });
+    this.#bytes += entry.data.length + ENTRY_OVERHEAD;
+    if (this.#bytes - this.#markedBytes < this.#bytesKept / MARKS) return;
+    this.#markedBytes = this.#bytes;
+    this.#marks.push({ index: entry.index, term: entry.term, bytes: this.#bytes, configuration });
   }
 
   /**
@@ -56,12 +56,12 @@ export class LogCompaction {
    * the position of the persisted state.
    */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
-    const kept = streaming ? this.bytesKept * STREAMING_FACTOR : this.bytesKept;
+    const kept = streaming ? this.#bytesKept * STREAMING_FACTOR : this.#bytesKept;
     let found: Mark | null = null;
-    for (let head = this.marks.peekFront(); head !== undefined; head = this.marks.peekFront()) {
-      if (this.bytes - head.bytes < kept || head.index > durable.index) break;
+    for (let head = this.#marks.peekFront(); head !== undefined; head = this.#marks.peekFront()) {
+      if (this.#bytes - head.bytes < kept || head.index > durable.index) break;
       found = head;
-      this.marks.shift();
+      this.#marks.shift();
     }
     return found === null || found.index === 0
       ? null

@@ -87,35 +87,35 @@ export class Loop {
   readonly waiters: Waiters;
   readonly members: Members;
   readonly membership: Membership;
-  private readonly config: ManagerConfig;
-  private readonly storage: Storage;
-  private readonly transport: Transport;
-  private readonly clock: Clock;
-  private readonly random: Random;
-  private readonly logger: Logger;
-  private readonly onFatal: (error: Error) => void;
-  private readonly raftOptions: RaftOptions;
-  private readonly transfer: LeadershipTransfer;
+  readonly #config: ManagerConfig;
+  readonly #storage: Storage;
+  readonly #transport: Transport;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #logger: Logger;
+  readonly #onFatal: (error: Error) => void;
+  readonly #raftOptions: RaftOptions;
+  readonly #transfer: LeadershipTransfer;
   readonly monitor: MachineMonitor;
-  private readonly effects: Effects = newEffects();
-  private readonly effectRunner: EffectRunner;
-  private raft: Raft | null = null;
-  private turnScheduled = false;
-  private inTurn = false;
-  private compactionScheduled = false;
-  private repairing = false;
+  readonly #effects: Effects = newEffects();
+  readonly #effectRunner: EffectRunner;
+  #raft: Raft | null = null;
+  #turnScheduled = false;
+  #inTurn = false;
+  #compactionScheduled = false;
+  #repairing = false;
 
   constructor(options: ReplicaOptions) {
     const { config, storage, transport, clock, random, logger } = options;
-    this.config = config;
+    this.#config = config;
     const { witness } = config;
-    this.storage = storage;
-    this.transport = transport;
+    this.#storage = storage;
+    this.#transport = transport;
     this.members = options.members;
-    this.clock = clock;
-    this.random = random;
-    this.logger = logger;
-    this.onFatal = options.onFatal;
+    this.#clock = clock;
+    this.#random = random;
+    this.#logger = logger;
+    this.#onFatal = options.onFatal;
     this.monitor = new MachineMonitor({
       self: config.serverId,
       clock,
@@ -133,7 +133,7 @@ export class Loop {
     const { electionTicks, heartbeatTicks } = timing;
     // PERF: a commit costs two messages less each way (bench/README.md); followers apply up to a
     // tick later.
-    this.raftOptions = {
+    this.#raftOptions = {
       ...DEFAULT_OPTIONS,
       electionTicks,
       heartbeatTicks,
@@ -151,9 +151,9 @@ export class Loop {
     });
     this.members.versions.current = () => this.machine.state.version;
     this.ticker = new Ticker(clock, timing.tickMs, (ticks, nowMs, stalledMs) =>
-      this.tick(ticks, nowMs, stalledMs),
+      this.#tick(ticks, nowMs, stalledMs),
     );
-    this.transfer = new LeadershipTransfer(
+    this.#transfer = new LeadershipTransfer(
       clock,
       logger,
       this.counters,
@@ -162,8 +162,8 @@ export class Loop {
     this.groupCommit = new GroupCommit(storage, clock, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
-      written: (seq, snapshot, state, compacted) => this.written(seq, snapshot, state, compacted),
-      writeFailed: (error) => this.writeFailed(error),
+      written: (seq, snapshot, state, compacted) => this.#written(seq, snapshot, state, compacted),
+      writeFailed: (error) => this.#writeFailed(error),
     });
     this.proposals = new Proposals({
       commandsMax: limits.pendingCommandsMax,
@@ -191,9 +191,9 @@ export class Loop {
       sent: (to, ok) => {
         this.step({ type: 'snapshotSent', to, ok });
       },
-      install: (message) => this.install(message),
+      install: (message) => this.#install(message),
       firstIndex: () => this.core.status().firstIndex,
-      diskFailed: (error) => this.writeFailed(error),
+      diskFailed: (error) => this.#writeFailed(error),
     });
     this.membership = new Membership({
       self: config.serverId,
@@ -219,7 +219,7 @@ export class Loop {
       propose: (commands, bytes) => this.propose(commands, bytes, 'internal'),
       handOver: () => void this.handOver(),
     });
-    this.effectRunner = new EffectRunner({
+    this.#effectRunner = new EffectRunner({
       storage,
       transport,
       members: this.members,
@@ -236,32 +236,35 @@ export class Loop {
       isRunning: () => this.phase === 'running',
       step: (event) => void this.step(event),
       wake: () => this.wake(),
-      fail: (error) => this.fail(error),
+      fail: (error) => this.#fail(error),
     });
   }
 
   /** Creates the Raft core from the recovered storage. Throws if that is inconsistent. */
   start(): void {
-    const { recovered } = this.storage;
-    this.raft = new Raft(raftInit(recovered, this.config.witness, this.random), this.raftOptions);
+    const { recovered } = this.#storage;
+    this.#raft = new Raft(
+      raftInit(recovered, this.#config.witness, this.#random),
+      this.#raftOptions,
+    );
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);
-    this.members.learnAddresses(recovered.identity.serverId, this.config.at);
+    this.members.learnAddresses(recovered.identity.serverId, this.#config.at);
     this.phase = 'running';
-    this.repairing = this.raft.isRepairing;
+    this.#repairing = this.#raft.isRepairing;
     if (recovered.damage !== null) {
-      this.logger.log(
+      this.#logger.log(
         'error',
-        this.repairing
+        this.#repairing
           ? REPAIRING
           : 'the data directory was damaged; the lost entries are part of the stored state, so nothing is missing',
         {
           damage: recovered.damage,
           lastIndex: recovered.lastIndex,
-          repairUntil: this.raft.status().repairUntil,
+          repairUntil: this.#raft.status().repairUntil,
         },
       );
     }
-    this.monitor.tick(this.clock.nowMs());
+    this.monitor.tick(this.#clock.nowMs());
   }
 
   /** Handles events from the other managers. */
@@ -277,14 +280,14 @@ export class Loop {
       },
       briefing: (briefing) => this.role.receive(briefing),
       machineStatus: (from, status) =>
-        this.monitor.machines.record(from, status, this.clock.nowMs()),
+        this.monitor.machines.record(from, status, this.#clock.nowMs()),
       snapshot: (from, term, meta, chunks) => this.snapshots.receive(from, term, meta, chunks),
     };
   }
 
   get core(): Raft {
-    if (this.raft === null) throw new Error('the replica has not been started');
-    return this.raft;
+    if (this.#raft === null) throw new Error('the replica has not been started');
+    return this.#raft;
   }
 
   get alive(): boolean {
@@ -292,11 +295,11 @@ export class Loop {
   }
 
   get isLeader(): boolean {
-    return this.alive && this.raft?.isLeader === true;
+    return this.alive && this.#raft?.isLeader === true;
   }
 
   get isRepairing(): boolean {
-    return this.raft?.isRepairing === true;
+    return this.#raft?.isRepairing === true;
   }
 
   /** See MachineStatus. Only entries that are durable here are applied. */
@@ -306,15 +309,15 @@ export class Loop {
 
   /** Returns 0 if no leader is known. */
   get leaderId(): ServerId {
-    return this.raft === null || !this.alive ? NO_SERVER : this.raft.leader;
+    return this.#raft === null || !this.alive ? NO_SERVER : this.#raft.leader;
   }
 
   get leader(): ManagerEntry | null {
     const entry = this.members.entry(this.leaderId);
     // Until its move is committed, the book has this manager's previous address, where another
     // cluster may be running.
-    return entry?.id === this.config.serverId && entry.api !== this.config.at.api
-      ? { ...entry, ...this.config.at }
+    return entry?.id === this.#config.serverId && entry.api !== this.#config.at.api
+      ? { ...entry, ...this.#config.at }
       : entry;
   }
 
@@ -326,7 +329,7 @@ export class Loop {
   propose(commands: readonly Command[], bytes: number, kind: ProposalClass): Promise<Outcome[]> {
     if (this.phase !== 'running') return Promise.reject(stoppingError());
     if (!this.core.isLeader) return Promise.reject(this.noLeader());
-    const outcome = this.proposals.add(commands, bytes, kind, this.clock.nowMs());
+    const outcome = this.proposals.add(commands, bytes, kind, this.#clock.nowMs());
     this.wake();
     return outcome;
   }
@@ -336,7 +339,7 @@ export class Loop {
    * longer leads.
    */
   async handOver(to: ServerId = NO_SERVER): Promise<boolean> {
-    const done = await this.transfer.run(
+    const done = await this.#transfer.run(
       { raft: this.core, step: (event) => this.step(event), alive: () => this.alive },
       to,
     );
@@ -361,58 +364,58 @@ export class Loop {
     this.role.leadership = null;
     if (this.phase !== 'failed') this.phase = 'stopped';
     this.ticker.stop();
-    this.refuseEverything();
+    this.#refuseEverything();
     await this.groupCommit.close();
-    await this.transport.close();
+    await this.#transport.close();
     await this.snapshots.close();
   }
 
   /** Steps an event into the Raft core. The next turn carries out its effects. */
   step(event: Event): RaftOutcome {
-    if (!this.alive || this.raft === null) return { code: 'halted' };
+    if (!this.alive || this.#raft === null) return { code: 'halted' };
     try {
-      const outcome = this.raft.step(event);
+      const outcome = this.#raft.step(event);
       this.wake();
       return outcome;
     } catch (error) {
-      this.fail(error);
+      this.#fail(error);
       return { code: 'halted' };
     }
   }
 
   /** Schedules a turn after the current work. */
   wake(): void {
-    if (this.turnScheduled || this.inTurn || !this.alive) return;
-    this.turnScheduled = true;
-    this.clock.soon(() => this.turn());
+    if (this.#turnScheduled || this.#inTurn || !this.alive) return;
+    this.#turnScheduled = true;
+    this.#clock.soon(() => this.#turn());
   }
 
-  private turn(): void {
-    this.turnScheduled = false;
-    if (!this.alive || this.raft === null) return;
-    this.inTurn = true;
+  #turn(): void {
+    this.#turnScheduled = false;
+    if (!this.alive || this.#raft === null) return;
+    this.#inTurn = true;
     let more = false;
     try {
-      more = this.runTurn(this.raft);
+      more = this.#runTurn(this.#raft);
     } catch (error) {
-      this.fail(error);
+      this.#fail(error);
     } finally {
-      this.inTurn = false;
+      this.#inTurn = false;
     }
     if (more) this.wake();
-    this.compactTasksSoon();
+    this.#compactTasksSoon();
   }
 
   /** PERF: compacts tasks only after the answers of this turn are sent. */
-  private compactTasksSoon(): void {
-    if (this.compactionScheduled || !this.machine.state.tasks.needsCompaction) return;
-    this.compactionScheduled = true;
-    this.clock.soon(() => {
-      this.compactionScheduled = false;
+  #compactTasksSoon(): void {
+    if (this.#compactionScheduled || !this.machine.state.tasks.needsCompaction) return;
+    this.#compactionScheduled = true;
+    this.#clock.soon(() => {
+      this.#compactionScheduled = false;
       try {
         this.machine.state.tasks.compact();
       } catch (error) {
-        this.fail(error);
+        this.#fail(error);
       }
     });
   }
@@ -421,27 +424,27 @@ export class Loop {
    * PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more
    * work is left.
    */
-  private runTurn(raft: Raft): boolean {
-    const startedMs = this.clock.nowMs();
+  #runTurn(raft: Raft): boolean {
+    const startedMs = this.#clock.nowMs();
     const { role } = this;
     this.counters.turns += 1;
     this.reads.begin(startedMs, (context) => raft.step({ type: 'read', context }).code === 'ok');
     let more = true;
     while (more) {
-      const packed = role.leadership !== null && this.proposeQueued(raft, role.leadership);
-      const drained = raft.drain(this.effects);
-      if (drained) this.effectRunner.run(raft, this.effects);
-      this.checkRole(raft);
+      const packed = role.leadership !== null && this.#proposeQueued(raft, role.leadership);
+      const drained = raft.drain(this.#effects);
+      if (drained) this.#effectRunner.run(raft, this.#effects);
+      this.#checkRole(raft);
       role.leadership?.iterate();
       more = packed || drained || (role.leadership !== null && this.proposals.ready);
-      if (more && this.clock.nowMs() - startedMs > TURN_MS_MAX) break;
+      if (more && this.#clock.nowMs() - startedMs > TURN_MS_MAX) break;
     }
-    const linesLeft = role.leadership?.watches.flush(this.clock.nowMs()) ?? false;
+    const linesLeft = role.leadership?.watches.flush(this.#clock.nowMs()) ?? false;
     this.groupCommit.startWrite();
     return more || linesLeft;
   }
 
-  private proposeQueued(raft: Raft, leadership: Leadership): boolean {
+  #proposeQueued(raft: Raft, leadership: Leadership): boolean {
     return this.proposals.pack(
       () => leadership.time.nowMs(),
       encodeBlock,
@@ -452,7 +455,7 @@ export class Loop {
         // refused when the new leader is known.
         return outcome.code === 'busy' ||
           outcome.code === 'transferring' ||
-          this.transfer.successor !== NO_SERVER
+          this.#transfer.successor !== NO_SERVER
           ? 'busy'
           : 'refused';
       },
@@ -460,36 +463,36 @@ export class Loop {
     );
   }
 
-  private checkRole(raft: Raft): void {
-    if (raft.isRepairing !== this.repairing) {
-      this.repairing = raft.isRepairing;
-      if (this.repairing)
-        this.logger.log(
+  #checkRole(raft: Raft): void {
+    if (raft.isRepairing !== this.#repairing) {
+      this.#repairing = raft.isRepairing;
+      if (this.#repairing)
+        this.#logger.log(
           'error',
           'entries that this manager acknowledged are missing on its disk: was it restored from an old copy?',
           {
             lastIndex: raft.lastIndex,
           },
         );
-      this.logger.log(
-        this.repairing ? 'error' : 'info',
-        this.repairing
+      this.#logger.log(
+        this.#repairing ? 'error' : 'info',
+        this.#repairing
           ? REPAIRING
           : 'the other managers have restored the lost entries: this manager votes again',
       );
     }
     this.role.endIfLost(
       raft,
-      () => (this.leader ?? this.members.entry(this.transfer.successor))?.api ?? null,
+      () => (this.leader ?? this.members.entry(this.#transfer.successor))?.api ?? null,
     );
     if (raft.isLeader || this.proposals.queued === 0) return;
     // During a leadership transfer, callers wait until the new leader is known, so that they can be
     // sent there.
-    if (this.transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
+    if (this.#transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
       this.proposals.refuseQueued(this.noLeader());
   }
 
-  private written(
+  #written(
     seq: WriteSeq | null,
     snapshot: SnapshotMeta | null,
     state: StateWrite | null,
@@ -500,41 +503,41 @@ export class Loop {
     // A snapshot that is being installed compacts the log further.
     if (compacted !== null && this.machine.replacing === null)
       this.step({ type: 'compacted', meta: compacted });
-    if (snapshot !== null) this.effectRunner.loadSnapshot(this.core, snapshot);
+    if (snapshot !== null) this.#effectRunner.loadSnapshot(this.core, snapshot);
     this.wake();
   }
 
-  private writeFailed(error: unknown): void {
-    if (this.raft !== null && this.alive) this.raft.step({ type: 'writeFailed' });
-    this.fail(error);
+  #writeFailed(error: unknown): void {
+    if (this.#raft !== null && this.alive) this.#raft.step({ type: 'writeFailed' });
+    this.#fail(error);
   }
 
   /**
    * Offers a completely staged snapshot to the core. Returns whether the core ordered its
    * installation.
    */
-  private install(message: InstallSnapshot): boolean {
+  #install(message: InstallSnapshot): boolean {
     this.step({ type: 'message', message });
-    if (!this.alive || this.raft === null) return false;
-    this.turn();
+    if (!this.alive || this.#raft === null) return false;
+    this.#turn();
     return this.machine.replacing?.index === message.snapshot.index;
   }
 
-  private tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
+  #tick(ticks: number, nowMs: MonotonicTime, stalledMs: number): void {
     if (!this.alive) return;
     if (stalledMs > 0) {
       this.counters.stalls += 1;
       this.counters.stallMs += stalledMs;
       if (stalledMs > STALL_MS) {
         this.role.leadership?.stalled(stalledMs, nowMs);
-        this.logger.log('warn', 'the event loop was blocked, so this manager could not react', {
+        this.#logger.log('warn', 'the event loop was blocked, so this manager could not react', {
           elapsedMs: Math.round(stalledMs),
         });
       }
     }
     this.counters.ticks += ticks;
     for (let count = 0; count < ticks; count += 1) this.step(stalledMs > 0 ? STALLED_TICK : TICK);
-    if (this.raft !== null) this.checkRole(this.raft);
+    if (this.#raft !== null) this.#checkRole(this.#raft);
     this.monitor.tick(nowMs);
     this.role.tick(nowMs);
     this.membership.tick();
@@ -543,7 +546,7 @@ export class Loop {
     this.wake();
   }
 
-  private refuseEverything(): void {
+  #refuseEverything(): void {
     this.proposals.refuseAll(stoppingError());
     this.reads.refuseAll(stoppingError());
     this.waiters.wakeAll();
@@ -551,19 +554,19 @@ export class Loop {
   }
 
   /** Stops at once after a fatal error. Sends and writes nothing more. */
-  private fail(cause: unknown): void {
+  #fail(cause: unknown): void {
     if (!this.alive) return;
     const error = cause instanceof Error ? cause : new Error(String(cause));
     this.phase = 'failed';
     this.ticker.stop();
-    this.logger.log('error', 'this manager stops because of a fatal error', {
+    this.#logger.log('error', 'this manager stops because of a fatal error', {
       error: error.stack ?? error.message,
     });
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
-    this.refuseEverything();
+    this.#refuseEverything();
     this.groupCommit.close().catch(() => undefined);
-    this.transport.close().catch(() => undefined);
-    this.onFatal(error);
+    this.#transport.close().catch(() => undefined);
+    this.#onFatal(error);
   }
 }

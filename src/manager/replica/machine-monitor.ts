@@ -40,28 +40,28 @@ export class MachineMonitor {
   diskLevel: DiskLevel = 'ample';
   /** The bytes per second that those disks can take. */
   writeRate = safeWriteRate(null);
-  private readonly options: MachineMonitorOptions;
-  private broadcastAtMs: MonotonicTime = 0;
+  readonly #options: MachineMonitorOptions;
+  #broadcastAtMs: MonotonicTime = 0;
 
   constructor(options: MachineMonitorOptions) {
-    this.options = options;
+    this.#options = options;
     this.disk = options.disk;
   }
 
   tick(nowMs: MonotonicTime): void {
-    if (nowMs < this.broadcastAtMs) return;
-    this.broadcastAtMs = nowMs + BROADCAST_MS;
-    const { self, clock, broadcast, heapCapacityBytes } = this.options;
+    if (nowMs < this.#broadcastAtMs) return;
+    this.#broadcastAtMs = nowMs + BROADCAST_MS;
+    const { self, clock, broadcast, heapCapacityBytes } = this.#options;
     const condition: MachineStatus = {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
-      readyIndex: this.options.readyIndex(),
+      readyIndex: this.#options.readyIndex(),
       ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
     };
     broadcast(condition);
     this.machines.record(self, condition, nowMs);
-    const voters = this.options.voters();
-    this.compareClock(this.machines.clocks.date(voters, nowMs), condition.wallMs);
+    const voters = this.#options.voters();
+    this.#compareClock(this.machines.clocks.date(voters, nowMs), condition.wallMs);
     this.diskLevel = this.machines.diskLevel(voters, nowMs);
     this.writeRate = this.machines.writeRate(voters, nowMs);
   }
@@ -71,24 +71,24 @@ export class MachineMonitor {
    * wrong.
    */
   dateMs(): WallTime {
-    return this.options.clock.wallMs() - (this.clockIsWrong ? (this.clockOffsetMs as number) : 0);
+    return this.#options.clock.wallMs() - (this.#clockIsWrong ? (this.clockOffsetMs as number) : 0);
   }
 
   /** Whether this machine is fit to lead. */
   get isHealthy(): boolean {
     const disk = this.disk();
-    return !this.clockIsWrong && (disk === null || !isAtLeast(levelOf(disk), 'short'));
+    return !this.#clockIsWrong && (disk === null || !isAtLeast(levelOf(disk), 'short'));
   }
 
-  private get clockIsWrong(): boolean {
+  get #clockIsWrong(): boolean {
     return Math.abs(this.clockOffsetMs ?? 0) > AGREE_MS;
   }
 
-  private compareClock(date: WallTime | null, wallMs: WallTime): void {
-    const wasWrong = this.clockIsWrong;
+  #compareClock(date: WallTime | null, wallMs: WallTime): void {
+    const wasWrong = this.#clockIsWrong;
     this.clockOffsetMs = date === null ? null : wallMs - date;
-    if (this.clockIsWrong && !wasWrong)
-      this.options.logger.log(
+    if (this.#clockIsWrong && !wasWrong)
+      this.#options.logger.log(
         'warn',
         'the clock of this machine differs from those of most managers: set it (NTP)',
         {

@@ -78,27 +78,27 @@ export class Proposals {
   };
   pendingCommands = 0;
   pendingBytes = 0;
-  private readonly limits: ProposalLimits;
-  private readonly queue = new Denque<Proposal>();
-  private readonly inFlight = new Denque<InFlight>();
+  readonly #limits: ProposalLimits;
+  readonly #queue = new Denque<Proposal>();
+  readonly #inFlight = new Denque<InFlight>();
   /** A block that the log was too busy for. It must be proposed before all others. */
-  private deferred: { block: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
+  #deferred: { block: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
 
   constructor(limits: ProposalLimits) {
-    this.limits = limits;
+    this.#limits = limits;
   }
 
   get queued(): number {
-    return this.queue.length + (this.deferred === null ? 0 : 1);
+    return this.#queue.length + (this.#deferred === null ? 0 : 1);
   }
 
   /** Whether commands wait, and the log was not busy at the last attempt. */
   get ready(): boolean {
-    return this.deferred === null && this.queue.length > 0;
+    return this.#deferred === null && this.#queue.length > 0;
   }
 
   get blocksInFlight(): number {
-    return this.inFlight.length;
+    return this.#inFlight.length;
   }
 
   /** PERF: one promise for each call, not for each command. */
@@ -108,7 +108,7 @@ export class Proposals {
     kind: ProposalClass,
     nowMs: MonotonicTime,
   ): Promise<Outcome[]> {
-    const { commandsMax, bytesMax, timeoutMs } = this.limits;
+    const { commandsMax, bytesMax, timeoutMs } = this.#limits;
     if (kind !== 'internal') {
       const factor = kind === 'worker' ? 2 : 1;
       // A proposal above the limits is accepted if nothing else waits, or it could never be.
@@ -123,7 +123,7 @@ export class Proposals {
             'overloaded',
             `${this.pendingCommands} commands (${this.pendingBytes} bytes) are waiting for their commit, which is the limit of this manager. ` +
               'The request had no effect: send it again later',
-            this.retryAfterMs(),
+            this.#retryAfterMs(),
           ),
         );
       }
@@ -133,7 +133,7 @@ export class Proposals {
     this.pendingCommands += commands.length;
     this.pendingBytes += bytes;
     return new Promise((resolve, reject) => {
-      this.queue.push({
+      this.#queue.push({
         commands,
         bytes,
         deadlineMs: nowMs + timeoutMs,
@@ -156,23 +156,23 @@ export class Proposals {
   ): boolean {
     let placedAny = false;
     for (;;) {
-      const packed = this.deferred ?? this.nextBlock(atMs, encode, complete);
-      this.deferred = null;
+      const packed = this.#deferred ?? this.#nextBlock(atMs, encode, complete);
+      this.#deferred = null;
       if (packed === null) return placedAny;
       const placed = place(packed.data);
       if (placed === 'busy') {
-        this.deferred = packed;
+        this.#deferred = packed;
         return placedAny;
       }
       if (placed === 'refused') {
-        for (const proposal of packed.proposals) this.refuse(proposal, notProposed());
+        for (const proposal of packed.proposals) this.#refuse(proposal, notProposed());
         return placedAny;
       }
       placedAny = true;
       this.stats.blocks += 1;
       this.stats.blockBytes += packed.data.length;
-      this.abandonFrom(placed.index);
-      this.inFlight.push({
+      this.#abandonFrom(placed.index);
+      this.#inFlight.push({
         index: placed.index,
         term: placed.term,
         block: packed.block,
@@ -182,7 +182,7 @@ export class Proposals {
     }
   }
 
-  private nextBlock(
+  #nextBlock(
     atMs: () => ClusterTime,
     encode: (block: Block) => Uint8Array,
     complete: Complete,
@@ -190,9 +190,9 @@ export class Proposals {
     const proposals: Proposal[] = [];
     let bytes = 0;
     let count = 0;
-    for (let head = this.queue.peekFront(); head !== undefined; head = this.queue.peekFront()) {
+    for (let head = this.#queue.peekFront(); head !== undefined; head = this.#queue.peekFront()) {
       if (head.settled) {
-        this.queue.shift();
+        this.#queue.shift();
         continue;
       }
       if (
@@ -200,7 +200,7 @@ export class Proposals {
         (bytes + head.bytes > BLOCK_BYTES_MAX || count + head.commands.length > BLOCK_COMMANDS_MAX)
       )
         break;
-      this.queue.shift();
+      this.#queue.shift();
       proposals.push(head);
       bytes += head.bytes;
       count += head.commands.length;
@@ -212,14 +212,14 @@ export class Proposals {
     const last = complete(commands, BLOCK_BYTES_MAX - bytes);
     if (last !== null) {
       commands.push(last);
-      proposals.push(this.leaderProposal(last));
+      proposals.push(this.#leaderProposal(last));
     }
     const block: Block = { atMs: atMs(), commands };
     return { block, data: encode(block), proposals };
   }
 
   /** A command that the leader adds to a block. Nobody waits for its outcome. */
-  private leaderProposal(command: Command): Proposal {
+  #leaderProposal(command: Command): Proposal {
     this.stats.proposals += 1;
     this.stats.commands += 1;
     this.pendingCommands += 1;
@@ -239,13 +239,13 @@ export class Proposals {
    */
   take(index: LogIndex, term: Term): InFlight | null {
     for (
-      let head = this.inFlight.peekFront();
+      let head = this.#inFlight.peekFront();
       head !== undefined && head.index <= index;
-      head = this.inFlight.peekFront()
+      head = this.#inFlight.peekFront()
     ) {
-      this.inFlight.shift();
+      this.#inFlight.shift();
       if (head.index === index && head.term === term && !head.dead) return head;
-      this.abandon(head);
+      this.#abandon(head);
     }
     return null;
   }
@@ -256,7 +256,7 @@ export class Proposals {
     const whole = inFlight.proposals.length === 1;
     for (const proposal of inFlight.proposals) {
       const count = proposal.commands.length;
-      this.release(proposal);
+      this.#release(proposal);
       if (!proposal.settled) {
         proposal.settled = true;
         proposal.resolve(whole ? outcomes : outcomes.slice(at, at + count));
@@ -267,12 +267,12 @@ export class Proposals {
 
   /** The entry will never be committed. */
   rejected(index: LogIndex, term: Term): void {
-    for (let at = 0; at < this.inFlight.length; at += 1) {
-      const candidate = this.inFlight.peekAt(at) as InFlight;
+    for (let at = 0; at < this.#inFlight.length; at += 1) {
+      const candidate = this.#inFlight.peekAt(at) as InFlight;
       if (candidate.index > index) break;
-      if (candidate.index === index && candidate.term === term) this.abandon(candidate);
+      if (candidate.index === index && candidate.term === term) this.#abandon(candidate);
     }
-    while (this.inFlight.peekFront()?.dead === true) this.inFlight.shift();
+    while (this.#inFlight.peekFront()?.dead === true) this.#inFlight.shift();
   }
 
   /**
@@ -280,29 +280,29 @@ export class Proposals {
    */
   skippedTo(index: LogIndex): void {
     for (
-      let head = this.inFlight.peekFront();
+      let head = this.#inFlight.peekFront();
       head !== undefined && head.index <= index;
-      head = this.inFlight.peekFront()
+      head = this.#inFlight.peekFront()
     ) {
-      this.inFlight.shift();
-      this.abandon(head);
+      this.#inFlight.shift();
+      this.#abandon(head);
     }
   }
 
   /** Refuses commands that are not in the log yet, which certainly had no effect. */
   refuseQueued(error: QuorateError): void {
-    if (this.deferred !== null)
-      for (const proposal of this.deferred.proposals) this.refuse(proposal, error);
-    this.deferred = null;
-    for (let head = this.queue.shift(); head !== undefined; head = this.queue.shift())
-      this.refuse(head, error);
+    if (this.#deferred !== null)
+      for (const proposal of this.#deferred.proposals) this.#refuse(proposal, error);
+    this.#deferred = null;
+    for (let head = this.#queue.shift(); head !== undefined; head = this.#queue.shift())
+      this.#refuse(head, error);
   }
 
   /** Answers all callers, because nothing more will be applied here. */
   refuseAll(error: QuorateError): void {
     this.refuseQueued(error);
-    for (let head = this.inFlight.shift(); head !== undefined; head = this.inFlight.shift())
-      this.abandon(head);
+    for (let head = this.#inFlight.shift(); head !== undefined; head = this.#inFlight.shift())
+      this.#abandon(head);
   }
 
   /**
@@ -311,27 +311,27 @@ export class Proposals {
    */
   expire(nowMs: MonotonicTime): void {
     for (
-      let head = this.queue.peekFront();
+      let head = this.#queue.peekFront();
       head !== undefined && head.deadlineMs <= nowMs;
-      head = this.queue.peekFront()
+      head = this.#queue.peekFront()
     ) {
-      this.queue.shift();
+      this.#queue.shift();
       if (!head.settled) this.stats.timedOut += 1;
-      this.refuse(head, notProposed());
+      this.#refuse(head, notProposed());
     }
     // The deferred block will still be proposed with all its commands, so their outcome is unknown.
-    if (this.deferred !== null) this.expireIn(this.deferred.proposals, nowMs);
-    for (let at = 0; at < this.inFlight.length; at += 1)
-      if (!this.expireIn((this.inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
+    if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
+    for (let at = 0; at < this.#inFlight.length; at += 1)
+      if (!this.#expireIn((this.#inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
   }
 
   /** Returns false if the deadline of the first has not passed. */
-  private expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
+  #expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
     for (const proposal of proposals) {
       if (proposal.deadlineMs > nowMs) return proposal !== proposals[0];
       if (proposal.settled) continue;
       this.stats.timedOut += 1;
-      this.rejectUnknown(proposal);
+      this.#rejectUnknown(proposal);
     }
     return true;
   }
@@ -339,27 +339,27 @@ export class Proposals {
   /**
    * A new block was written at `index`, so older blocks from there on were truncated from the log.
    */
-  private abandonFrom(index: LogIndex): void {
+  #abandonFrom(index: LogIndex): void {
     for (
-      let last = this.inFlight.peekBack();
+      let last = this.#inFlight.peekBack();
       last !== undefined && last.index >= index;
-      last = this.inFlight.peekBack()
+      last = this.#inFlight.peekBack()
     ) {
-      this.inFlight.pop();
-      this.abandon(last);
+      this.#inFlight.pop();
+      this.#abandon(last);
     }
   }
 
-  private abandon(block: InFlight): void {
+  #abandon(block: InFlight): void {
     if (block.dead) return;
     block.dead = true;
     for (const proposal of block.proposals) {
-      this.release(proposal);
-      this.rejectUnknown(proposal);
+      this.#release(proposal);
+      this.#rejectUnknown(proposal);
     }
   }
 
-  private rejectUnknown(proposal: Proposal): void {
+  #rejectUnknown(proposal: Proposal): void {
     if (proposal.settled) return;
     proposal.settled = true;
     this.stats.unknown += 1;
@@ -372,19 +372,19 @@ export class Proposals {
     );
   }
 
-  private refuse(proposal: Proposal, error: QuorateError): void {
-    this.release(proposal);
+  #refuse(proposal: Proposal, error: QuorateError): void {
+    this.#release(proposal);
     if (proposal.settled) return;
     proposal.settled = true;
     proposal.reject(error);
   }
 
-  private release(proposal: Proposal): void {
+  #release(proposal: Proposal): void {
     this.pendingCommands -= proposal.commands.length;
     this.pendingBytes -= proposal.bytes;
   }
 
-  private retryAfterMs(): number {
+  #retryAfterMs(): number {
     return 250;
   }
 }

@@ -28,64 +28,64 @@ const ROUNDS_MAX = 4;
 export class Reads {
   served = 0;
   rounds = 0;
-  private readonly timeoutMs: number;
-  private readonly roundMs: number;
-  private waiting: Reader[] = [];
-  private readonly open: Round[] = [];
-  private nextContext = 1;
+  readonly #timeoutMs: number;
+  readonly #roundMs: number;
+  #waiting: Reader[] = [];
+  readonly #open: Round[] = [];
+  #nextContext = 1;
 
   constructor(timeoutMs: number, roundMs: number) {
-    this.timeoutMs = timeoutMs;
-    this.roundMs = roundMs;
+    this.#timeoutMs = timeoutMs;
+    this.#roundMs = roundMs;
   }
 
   get pending(): boolean {
-    return this.waiting.length > 0;
+    return this.#waiting.length > 0;
   }
 
   add(nowMs: MonotonicTime): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.waiting.push({ deadlineMs: nowMs + this.timeoutMs, resolve, reject });
+      this.#waiting.push({ deadlineMs: nowMs + this.#timeoutMs, resolve, reject });
     });
   }
 
   /** Starts a round for all waiting readers. `ask` returns false if no leader is known. */
   begin(nowMs: MonotonicTime, ask: (context: number) => boolean): void {
-    if (this.waiting.length === 0 || this.open.length >= ROUNDS_MAX) return;
+    if (this.#waiting.length === 0 || this.#open.length >= ROUNDS_MAX) return;
     const round: Round = {
-      context: this.nextContext,
+      context: this.#nextContext,
       startedMs: nowMs,
-      readers: this.waiting,
+      readers: this.#waiting,
       index: null,
     };
-    this.nextContext += 1;
-    this.waiting = [];
+    this.#nextContext += 1;
+    this.#waiting = [];
     this.rounds += 1;
-    if (ask(round.context)) this.open.push(round);
+    if (ask(round.context)) this.#open.push(round);
     else for (const reader of round.readers) reader.reject(noLeader());
   }
 
   granted(context: number, granted: boolean, index: LogIndex): void {
-    const at = this.open.findIndex((round) => round.context === context);
+    const at = this.#open.findIndex((round) => round.context === context);
     if (at < 0) return;
-    const round = this.open[at] as Round;
+    const round = this.#open[at] as Round;
     if (granted) {
       round.index = index;
       return;
     }
-    this.open.splice(at, 1);
+    this.#open.splice(at, 1);
     for (const reader of round.readers) reader.reject(noLeader());
   }
 
   /** Serves every round whose index is applied. */
   applied(index: LogIndex): void {
-    for (let at = 0; at < this.open.length; ) {
-      const round = this.open[at] as Round;
+    for (let at = 0; at < this.#open.length; ) {
+      const round = this.#open[at] as Round;
       if (round.index === null || round.index > index) {
         at += 1;
         continue;
       }
-      this.open.splice(at, 1);
+      this.#open.splice(at, 1);
       this.served += round.readers.length;
       for (const reader of round.readers) reader.resolve();
     }
@@ -96,29 +96,29 @@ export class Reads {
    * queue.
    */
   expire(nowMs: MonotonicTime): void {
-    for (let at = 0; at < this.open.length; ) {
-      const round = this.open[at] as Round;
+    for (let at = 0; at < this.#open.length; ) {
+      const round = this.#open[at] as Round;
       const late = (round.readers[0] as Reader).deadlineMs <= nowMs;
-      if (!late && (round.index !== null || nowMs - round.startedMs < this.roundMs)) {
+      if (!late && (round.index !== null || nowMs - round.startedMs < this.#roundMs)) {
         at += 1;
         continue;
       }
-      this.open.splice(at, 1);
-      this.waiting = [...round.readers, ...this.waiting];
+      this.#open.splice(at, 1);
+      this.#waiting = [...round.readers, ...this.#waiting];
     }
     let kept = 0;
-    for (const reader of this.waiting) {
+    for (const reader of this.#waiting) {
       if (reader.deadlineMs <= nowMs) reader.reject(noLeader());
-      else this.waiting[kept++] = reader;
+      else this.#waiting[kept++] = reader;
     }
-    this.waiting.length = kept;
+    this.#waiting.length = kept;
   }
 
   refuseAll(error: QuorateError): void {
-    for (const round of this.open) for (const reader of round.readers) reader.reject(error);
-    for (const reader of this.waiting) reader.reject(error);
-    this.open.length = 0;
-    this.waiting = [];
+    for (const round of this.#open) for (const reader of round.readers) reader.reject(error);
+    for (const reader of this.#waiting) reader.reject(error);
+    this.#open.length = 0;
+    this.#waiting = [];
   }
 }
 

@@ -37,21 +37,21 @@ export class Replica {
    * may be answered from it.
    */
   readonly isWitness: boolean;
-  private readonly storage: Storage;
-  private readonly transport: Transport;
-  private readonly clock: Clock;
-  private readonly loop: Loop;
-  private stopped: Promise<void> | null = null;
+  readonly #storage: Storage;
+  readonly #transport: Transport;
+  readonly #clock: Clock;
+  readonly #loop: Loop;
+  #stopped: Promise<void> | null = null;
   readonly #pacer: WritePacer;
 
   constructor(options: ReplicaOptions) {
     this.#pacer = new WritePacer(options.clock);
     this.config = options.config;
     this.isWitness = options.config.witness;
-    this.storage = options.storage;
-    this.transport = options.transport;
-    this.clock = options.clock;
-    this.loop = new Loop(options);
+    this.#storage = options.storage;
+    this.#transport = options.transport;
+    this.#clock = options.clock;
+    this.#loop = new Loop(options);
   }
 
   /**
@@ -59,41 +59,41 @@ export class Replica {
    * cannot be used.
    */
   async start(): Promise<void> {
-    const { loop } = this;
+    const loop = this.#loop;
     if (loop.phase !== 'new') throw new Error('this replica was started before; make a new one');
     await loop.machine.restore();
     loop.start();
-    await this.transport.start(loop.transportEvents);
+    await this.#transport.start(loop.transportEvents);
     loop.ticker.start();
-    const { voters } = this.storage.recovered.base.configuration;
+    const { voters } = this.#storage.recovered.base.configuration;
     // The only voter need not wait for an election timeout.
     if (voters.length === 1 && voters[0] === this.config.serverId) loop.step({ type: 'campaign' });
     loop.wake();
   }
 
   get waiters(): Waiters {
-    return this.loop.waiters;
+    return this.#loop.waiters;
   }
 
   /** Callers may only read from it. */
   get storagePort(): Storage {
-    return this.storage;
+    return this.#storage;
   }
 
   get state(): ClusterState {
-    return this.loop.machine.state;
+    return this.#loop.machine.state;
   }
 
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   get finished(): FinishedLookup {
-    return this.loop.machine.finished;
+    return this.#loop.machine.finished;
   }
 
   /**
    * Null unless this manager leads, and has applied everything that was committed before it led.
    */
   get leadership(): Leadership | null {
-    return this.loop.role.leadership;
+    return this.#loop.role.leadership;
   }
 
   /**
@@ -101,10 +101,10 @@ export class Replica {
    * log is complete.
    */
   get repair(): { readonly until: LogIndex; readonly damage: string } | null {
-    if (!this.loop.isRepairing) return null;
+    if (!this.#loop.isRepairing) return null;
     return {
-      until: this.loop.core.status().repairUntil,
-      damage: this.storage.recovered.damage ?? 'acknowledged entries are missing',
+      until: this.#loop.core.status().repairUntil,
+      damage: this.#storage.recovered.damage ?? 'acknowledged entries are missing',
     };
   }
 
@@ -113,7 +113,7 @@ export class Replica {
    * already be gone from the disk; a linearizable read waits for the new state.
    */
   get isReplacing(): boolean {
-    return this.loop.machine.replacing !== null;
+    return this.#loop.machine.replacing !== null;
   }
 
   /**
@@ -121,7 +121,7 @@ export class Replica {
    * wrong.
    */
   dateMs(): WallTime {
-    return this.loop.monitor.dateMs();
+    return this.#loop.monitor.dateMs();
   }
 
   /**
@@ -129,21 +129,21 @@ export class Replica {
    * between log entries.
    */
   clusterMs(): ClusterTime {
-    return this.loop.role.clusterMs();
+    return this.#loop.role.clusterMs();
   }
 
   /** The free space of the data directory's disk; null if it is not known. */
   get disk(): DiskRoom | null {
-    return this.loop.monitor.disk();
+    return this.#loop.monitor.disk();
   }
 
   get isLeader(): boolean {
-    return this.loop.isLeader;
+    return this.#loop.isLeader;
   }
 
   /** Counts over all leaderships of this process. */
   get led(): LeaderCounts {
-    return this.loop.role.counts;
+    return this.#loop.role.counts;
   }
 
   /**
@@ -151,29 +151,29 @@ export class Replica {
    * clocks do not agree, or are not known.
    */
   get clockOffsetMs(): number | null {
-    return this.loop.monitor.clockOffsetMs;
+    return this.#loop.monitor.clockOffsetMs;
   }
 
   /** Returns 0 if no leader is known. */
   get leaderId(): ServerId {
-    return this.loop.leaderId;
+    return this.#loop.leaderId;
   }
 
   get leader(): ManagerEntry | null {
-    return this.loop.leader;
+    return this.#loop.leader;
   }
 
   get members(): Members {
-    return this.loop.members;
+    return this.#loop.members;
   }
 
   /** Changes the membership. Works on the leader only. */
   get membership(): Membership {
-    return this.loop.membership;
+    return this.#loop.membership;
   }
 
   get isStopping(): boolean {
-    const { phase } = this.loop;
+    const { phase } = this.#loop;
     return phase === 'stopping' || phase === 'stopped' || phase === 'failed';
   }
 
@@ -184,22 +184,22 @@ export class Replica {
   get leadershipConfirmed(): boolean {
     const { tickMs, electionTicks } = this.config.timing;
     return (
-      this.loop.role.leadership !== null &&
-      this.clock.nowMs() - this.loop.ticker.lastMs < tickMs * electionTicks
+      this.#loop.role.leadership !== null &&
+      this.#clock.nowMs() - this.#loop.ticker.lastMs < tickMs * electionTicks
     );
   }
 
   /** The newest cluster version that each manager knows. */
   get versionsKnown(): readonly ManagerVersion[] {
-    return this.loop.role.versionsKnown;
+    return this.#loop.role.versionsKnown;
   }
 
   status(): Status {
-    return this.loop.core.status();
+    return this.#loop.core.status();
   }
 
   get stats(): ReplicaStats {
-    const { loop } = this;
+    const loop = this.#loop;
     return statsOf(loop.counters, {
       storage: loop.groupCommit.stats,
       proposals: loop.proposals,
@@ -228,16 +228,16 @@ export class Replica {
     const send = (): Promise<Outcome[]> =>
       grows && this.disksNearlyFull
         ? Promise.reject(nearlyFullError())
-        : this.loop.propose(commands, bytes, kind);
+        : this.#loop.propose(commands, bytes, kind);
     const paced = grows ? !this.disksNearlyFull : commands[0]?.type === 'cancel';
     return (
-      (paced ? this.#pacer.admit(bytes, this.loop.monitor.writeRate)?.then(send) : null) ?? send()
+      (paced ? this.#pacer.admit(bytes, this.#loop.monitor.writeRate)?.then(send) : null) ?? send()
     );
   }
 
   /** Whether the cluster rejects submits for lack of disk space. */
   get disksNearlyFull(): boolean {
-    return isAtLeast(this.loop.monitor.diskLevel, 'short');
+    return isAtLeast(this.#loop.monitor.diskLevel, 'short');
   }
 
   /**
@@ -245,9 +245,9 @@ export class Replica {
    * linearizable read).
    */
   read(): Promise<void> {
-    if (this.loop.phase !== 'running') return Promise.reject(stoppingError());
-    const granted = this.loop.reads.add(this.clock.nowMs());
-    this.loop.wake();
+    if (this.#loop.phase !== 'running') return Promise.reject(stoppingError());
+    const granted = this.#loop.reads.add(this.#clock.nowMs());
+    this.#loop.wake();
     return granted;
   }
 
@@ -257,26 +257,26 @@ export class Replica {
    */
   readyIndexOf(server: ServerId): number {
     return server === this.config.serverId
-      ? this.loop.readyIndex
-      : this.loop.monitor.machines.readyIndexOf(server);
+      ? this.#loop.readyIndex
+      : this.#loop.monitor.machines.readyIndexOf(server);
   }
 
   /** Proposes an entry without commands. `readyIndexOf` shows whether it arrived. */
   appendEmptyEntry(): void {
-    this.loop.propose([], 0, 'internal').catch(() => undefined);
+    this.#loop.propose([], 0, 'internal').catch(() => undefined);
   }
 
   /** Resolves when a new write is synced. Never settles if the disk hangs or fails. */
   syncDisk(): Promise<void> {
-    const synced = this.loop.groupCommit.forceWrite();
-    this.loop.wake();
+    const synced = this.#loop.groupCommit.forceWrite();
+    this.#loop.wake();
     return synced;
   }
 
   /** Resolves when everything applied so far is in the persisted state. */
   flush(): Promise<void> {
-    if (this.loop.phase !== 'running') return Promise.reject(stoppingError());
-    const { loop } = this;
+    if (this.#loop.phase !== 'running') return Promise.reject(stoppingError());
+    const loop = this.#loop;
     const written = loop.machine.writer.wait();
     loop.wake();
     return written;
@@ -288,14 +288,14 @@ export class Replica {
    * and are then refused with noLeader.
    */
   async handOver(): Promise<boolean> {
-    if (this.loop.phase !== 'running' || !this.loop.isLeader) return true;
-    return this.loop.handOver();
+    if (this.#loop.phase !== 'running' || !this.#loop.isLeader) return true;
+    return this.#loop.handOver();
   }
 
   /** Hands leadership to the manager `to`. Resolves with whether that succeeded. */
   async transferTo(to: ServerId): Promise<boolean> {
     if (to === this.config.serverId) return this.isLeader;
-    return this.loop.phase === 'running' && this.loop.isLeader && this.loop.handOver(to);
+    return this.#loop.phase === 'running' && this.#loop.isLeader && this.#loop.handOver(to);
   }
 
   /**
@@ -303,31 +303,32 @@ export class Replica {
    * state to disk, and closes storage and transport.
    */
   stop(): Promise<void> {
-    this.stopped ??= this.shutDown();
-    return this.stopped;
+    this.#stopped ??= this.#shutDown();
+    return this.#stopped;
   }
 
   noLeader(): QuorateError {
-    return this.loop.noLeader();
+    return this.#loop.noLeader();
   }
 
-  private async shutDown(): Promise<void> {
-    const { loop } = this;
+  async #shutDown(): Promise<void> {
+    const loop = this.#loop;
     await this.handOver();
     if (loop.phase === 'running') {
       loop.stopAccepting();
-      await this.drain();
+      await this.#drain();
     }
     await loop.close();
-    await this.storage.close();
+    await this.#storage.close();
   }
 
   /**
    * Waits a moment for proposed blocks to commit, then writes the state to disk, so that the next
    * start need not apply the log again.
    */
-  private async drain(): Promise<void> {
-    const { clock, loop } = this;
+  async #drain(): Promise<void> {
+    const clock = this.#clock;
+    const loop = this.#loop;
     const untilMs = clock.nowMs() + STOP_WAIT_MS;
     while (
       loop.alive &&

@@ -105,60 +105,61 @@ export class Snapshots {
     resumed: 0,
     installed: 0,
   };
-  private readonly host: SnapshotHost;
-  private readonly outgoing = new Map<ServerId, Outgoing>();
-  private incoming = false;
-  private kept: KeptStage | null = null;
+  readonly #host: SnapshotHost;
+  readonly #outgoing = new Map<ServerId, Outgoing>();
+  #incoming = false;
+  #kept: KeptStage | null = null;
 
   constructor(host: SnapshotHost) {
-    this.host = host;
+    this.#host = host;
   }
 
   /**
    * Whether a snapshot is being sent, or may be continued soon. The log after it is needed then.
    */
   get sending(): boolean {
-    for (const { busy, reader } of this.outgoing.values()) if (busy || reader !== null) return true;
+    for (const { busy, reader } of this.#outgoing.values())
+      if (busy || reader !== null) return true;
     return false;
   }
 
   send(to: ServerId, term: Term, bare: boolean): void {
-    let peer = this.outgoing.get(to);
+    let peer = this.#outgoing.get(to);
     // A stream of an earlier term ends by itself; a pause must be cancelled.
     if (peer?.busy === true && ((peer.term === term && peer.bare === bare) || peer.timer === null))
       return;
     if (peer === undefined || peer.term !== term || peer.bare !== bare) {
-      if (peer !== undefined) this.closeReader(peer);
+      if (peer !== undefined) this.#closeReader(peer);
       peer = { term, bare, reader: null, failures: 0, busy: false, timer: null };
-      this.outgoing.set(to, peer);
+      this.#outgoing.set(to, peer);
     }
     const { failures } = peer;
     const begun = peer;
     begun.busy = true;
     const start = (): void => {
       begun.timer = null;
-      this.stream(to, begun).then(
-        (ok) => this.sendEnded(to, begun, ok, null),
-        (error: unknown) => this.sendEnded(to, begun, false, error),
+      this.#stream(to, begun).then(
+        (ok) => this.#sendEnded(to, begun, ok, null),
+        (error: unknown) => this.#sendEnded(to, begun, false, error),
       );
     };
     begun.timer?.cancel();
     begun.timer = null;
     if (failures === 0) start();
     else
-      begun.timer = this.host.clock.after(
+      begun.timer = this.#host.clock.after(
         Math.min(BACKOFF_MIN_MS * 2 ** (failures - 1), BACKOFF_MAX_MS),
         start,
       );
   }
 
-  private async stream(to: ServerId, peer: Outgoing): Promise<boolean> {
-    const { host } = this;
+  async #stream(to: ServerId, peer: Outgoing): Promise<boolean> {
+    const host = this.#host;
     const { alive, term } = host.now();
     if (!alive || term !== peer.term) return false;
     // An old snapshot is useful only if the log still has all entries after it.
     if (peer.reader !== null && peer.reader.meta.index + 1 < host.firstIndex())
-      this.closeReader(peer);
+      this.#closeReader(peer);
     peer.reader ??= await host.storage.openSnapshot({ bare: peer.bare });
     const { reader } = peer;
     host.logger.log(
@@ -168,39 +169,39 @@ export class Snapshots {
     );
     return host.transport.sendSnapshot(to, peer.term, {
       meta: reader.meta,
-      chunks: (from) => this.read(reader.chunks(from)),
+      chunks: (from) => this.#read(reader.chunks(from)),
       close: () => reader.close(),
     });
   }
 
   /** If this manager's own state is damaged, it must stop. It is repaired at the next start. */
-  private async *read(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  async *#read(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
     try {
       yield* chunks;
     } catch (error) {
       if (error instanceof StorageError && error.code === 'storageDamaged')
-        this.host.diskFailed(error);
+        this.#host.diskFailed(error);
       throw error;
     }
   }
 
-  private sendEnded(to: ServerId, peer: Outgoing, ok: boolean, error: unknown): void {
-    const { host } = this;
+  #sendEnded(to: ServerId, peer: Outgoing, ok: boolean, error: unknown): void {
+    const host = this.#host;
     peer.busy = false;
-    if (!host.now().alive || this.outgoing.get(to) !== peer) {
-      this.closeReader(peer);
+    if (!host.now().alive || this.#outgoing.get(to) !== peer) {
+      this.#closeReader(peer);
       return;
     }
     if (ok) {
       this.stats.sent += 1;
-      this.closeReader(peer);
-      this.outgoing.delete(to);
+      this.#closeReader(peer);
+      this.#outgoing.delete(to);
     } else {
       this.stats.sendFailures += 1;
       peer.failures += 1;
-      if (host.now().term !== peer.term) this.closeReader(peer);
+      if (host.now().term !== peer.term) this.#closeReader(peer);
       else if (peer.reader !== null)
-        peer.timer = host.clock.after(READER_KEPT_MS, () => this.closeReader(peer));
+        peer.timer = host.clock.after(READER_KEPT_MS, () => this.#closeReader(peer));
       host.logger.log('warn', 'a snapshot could not be sent to a manager, and will be sent again', {
         to: host.nameOf(to),
         failures: peer.failures,
@@ -210,7 +211,7 @@ export class Snapshots {
     host.sent(to, ok);
   }
 
-  private closeReader(peer: Outgoing): void {
+  #closeReader(peer: Outgoing): void {
     peer.timer?.cancel();
     peer.timer = null;
     const { reader } = peer;
@@ -219,9 +220,9 @@ export class Snapshots {
   }
 
   async close(): Promise<void> {
-    for (const peer of this.outgoing.values())
-      if (!peer.busy || peer.timer !== null) this.closeReader(peer);
-    await this.dropStage();
+    for (const peer of this.#outgoing.values())
+      if (!peer.busy || peer.timer !== null) this.#closeReader(peer);
+    await this.#dropStage();
   }
 
   /** Receives a snapshot from a leader. Resolves with whether it was accepted. */
@@ -231,9 +232,9 @@ export class Snapshots {
     meta: SnapshotMeta,
     chunks: IncomingChunks,
   ): Promise<boolean> {
-    const { host } = this;
+    const host = this.#host;
     const begun = host.now();
-    if (!begun.alive || this.incoming || begun.installing || term < begun.term) return false;
+    if (!begun.alive || this.#incoming || begun.installing || term < begun.term) return false;
     const message: InstallSnapshot = {
       type: 'installSnapshot',
       from,
@@ -247,7 +248,7 @@ export class Snapshots {
       for await (const _ of chunks) break;
       return true;
     }
-    this.incoming = true;
+    this.#incoming = true;
     let stage: SnapshotStage | null = null;
     let first: Uint8Array | null = null;
     try {
@@ -256,7 +257,7 @@ export class Snapshots {
         if (!alive || term < newest) throw new Obsolete();
         if (stage === null || first === null) {
           first = chunk;
-          stage = await this.openStage(meta, chunk, chunks);
+          stage = await this.#openStage(meta, chunk, chunks);
         } else await stage.add(chunk);
       }
       if (stage === null) throw new Error('the stream was empty');
@@ -286,12 +287,12 @@ export class Snapshots {
       ) {
         // The connection broke. The chunks received so far are checked and on disk, so the same
         // stream may continue after them.
-        this.keepStage(stage, first);
+        this.#keepStage(stage, first);
         stage = null;
       }
       return false;
     } finally {
-      this.incoming = false;
+      this.#incoming = false;
       if (stage !== null) await stage.abort().catch(() => undefined);
     }
   }
@@ -300,27 +301,27 @@ export class Snapshots {
    * Continues the kept stage if its first chunk is the same, so that it is the same snapshot; else
    * begins a new one.
    */
-  private async openStage(
+  async #openStage(
     meta: SnapshotMeta,
     first: Uint8Array,
     chunks: IncomingChunks,
   ): Promise<SnapshotStage> {
-    const { kept } = this;
+    const kept = this.#kept;
     if (kept !== null && Buffer.compare(kept.first, first) === 0) {
       kept.timer.cancel();
-      this.kept = null;
+      this.#kept = null;
       this.stats.resumed += 1;
       chunks.resumeAt(kept.stage.next);
       return kept.stage;
     }
-    await this.dropStage();
-    const stage = await this.host.storage.stageSnapshot(meta);
+    await this.#dropStage();
+    const stage = await this.#host.storage.stageSnapshot(meta);
     try {
       await stage.add(first);
-      if (stage.bare !== this.host.witness)
+      if (stage.bare !== this.#host.witness)
         throw new StorageError(
           'snapshotDamaged',
-          this.host.witness ? FULL_FOR_WITNESS : BARE_FOR_FULL,
+          this.#host.witness ? FULL_FOR_WITNESS : BARE_FOR_FULL,
         );
       return stage;
     } catch (error) {
@@ -329,17 +330,17 @@ export class Snapshots {
     }
   }
 
-  private keepStage(stage: SnapshotStage, first: Uint8Array): void {
-    const timer = this.host.clock.after(STAGE_KEPT_MS, () => {
-      void this.dropStage();
+  #keepStage(stage: SnapshotStage, first: Uint8Array): void {
+    const timer = this.#host.clock.after(STAGE_KEPT_MS, () => {
+      void this.#dropStage();
     });
-    this.kept = { stage, first, timer };
+    this.#kept = { stage, first, timer };
   }
 
-  private async dropStage(): Promise<void> {
-    const { kept } = this;
+  async #dropStage(): Promise<void> {
+    const kept = this.#kept;
     if (kept === null) return;
-    this.kept = null;
+    this.#kept = null;
     kept.timer.cancel();
     await kept.stage.abort().catch(() => undefined);
   }

@@ -37,10 +37,10 @@ export class StateMachine {
   readonly writer: StateWriter;
   /** Looks up persisted finished tasks. `findTask` also finds those that are not written yet. */
   readonly finished: FinishedLookup;
-  private readonly storage: Storage;
-  private readonly empty: () => ClusterState;
-  private readonly versions: Versions;
-  private backlog: Entry[] = [];
+  readonly #storage: Storage;
+  readonly #empty: () => ClusterState;
+  readonly #versions: Versions;
+  #backlog: Entry[] = [];
 
   constructor(
     storage: Storage,
@@ -59,10 +59,10 @@ export class StateMachine {
     } = {},
   ) {
     const { applied } = storage.recovered;
-    this.storage = storage;
-    this.versions = versions;
-    this.empty = () => newState(hotTasks, changesKept);
-    this.state = this.empty();
+    this.#storage = storage;
+    this.#versions = versions;
+    this.#empty = () => newState(hotTasks, changesKept);
+    this.state = this.#empty();
     this.index = applied.index;
     this.term = applied.term;
     this.writer = new StateWriter(clock, random, flushMs, logBytesKept, applied);
@@ -71,7 +71,7 @@ export class StateMachine {
 
   /** Loads the state from disk. */
   async restore(): Promise<void> {
-    this.state = await restoreState(this.storage, this.empty(), this.versions);
+    this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
   }
 
   /**
@@ -91,7 +91,7 @@ export class StateMachine {
     this.commandsApplied += commands.commands.length;
     const { version } = this.state;
     const applied = applyBlock(this.state, commands, revision(entry.index), this.finished);
-    if (this.state.version !== version) refuseNewer(this.state, this.versions);
+    if (this.state.version !== version) refuseNewer(this.state, this.#versions);
     return applied;
   }
 
@@ -108,20 +108,20 @@ export class StateMachine {
   }
 
   hold(entries: readonly Entry[]): void {
-    for (const entry of entries) this.backlog.push(entry);
+    for (const entry of entries) this.#backlog.push(entry);
   }
 
   /**
    * Loads the installed snapshot `meta` into memory. Resolves with the entries that were held back.
    */
   async replace(meta: SnapshotMeta): Promise<Entry[]> {
-    this.state = await restoreState(this.storage, this.empty(), this.versions);
+    this.state = await restoreState(this.#storage, this.#empty(), this.#versions);
     this.index = meta.index;
     this.term = meta.term;
     this.replacing = null;
     this.writer.replaced(meta);
-    const { backlog } = this;
-    this.backlog = [];
+    const backlog = this.#backlog;
+    this.#backlog = [];
     return backlog;
   }
 }

@@ -38,22 +38,22 @@ export class StateWriter {
   /** The log position of the persisted state. */
   durable: SnapshotMeta;
   /** The configuration at the position of the state in memory. */
-  private configuration: Configuration;
+  #configuration: Configuration;
   /**
    * The last applied entry that changed something to write. A noop changes nothing, so the state in
    * memory may be at a later index.
    */
-  private changedIndex: LogIndex;
-  private readonly clock: Clock;
-  private readonly random: Random;
-  private readonly flushMs: number;
+  #changedIndex: LogIndex;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #flushMs: number;
   /** The share of both limits that counts until the next write. */
-  private share: number;
-  private readonly logCompaction: LogCompaction;
+  #share: number;
+  readonly #logCompaction: LogCompaction;
   /** When the first unwritten change was applied; null if all are written. */
-  private unwrittenSinceMs: number | null = null;
-  private urgent = false;
-  private readonly waiters: Waiter[] = [];
+  #unwrittenSinceMs: number | null = null;
+  #urgent = false;
+  readonly #waiters: Waiter[] = [];
 
   constructor(
     clock: Clock,
@@ -62,103 +62,103 @@ export class StateWriter {
     logBytesKept: number,
     applied: SnapshotMeta,
   ) {
-    this.clock = clock;
-    this.random = random;
-    this.share = randomShare(random);
-    this.flushMs = flushMs;
-    this.logCompaction = new LogCompaction(logBytesKept);
+    this.#clock = clock;
+    this.#random = random;
+    this.#share = randomShare(random);
+    this.#flushMs = flushMs;
+    this.#logCompaction = new LogCompaction(logBytesKept);
     this.durable = applied;
-    this.configuration = applied.configuration;
-    this.changedIndex = applied.index;
-    this.logCompaction.begin(applied);
+    this.#configuration = applied.configuration;
+    this.#changedIndex = applied.index;
+    this.#logCompaction.begin(applied);
   }
 
   get clean(): boolean {
-    return this.unwrittenSinceMs === null;
+    return this.#unwrittenSinceMs === null;
   }
 
   applied(entry: Entry): void {
-    if (entry.kind === 'configuration') this.configuration = decodeConfiguration(entry.data);
-    this.logCompaction.applied(entry, this.configuration);
+    if (entry.kind === 'configuration') this.#configuration = decodeConfiguration(entry.data);
+    this.#logCompaction.applied(entry, this.#configuration);
     // On a witness only the position changes. It must be written too, or the log could never be
     // compacted.
     if (entry.kind === 'noop') return;
-    this.changedIndex = entry.index;
-    this.unwrittenSinceMs ??= this.clock.nowMs();
+    this.#changedIndex = entry.index;
+    this.#unwrittenSinceMs ??= this.#clock.nowMs();
   }
 
   /** Returns the changes to write now, or null if no write is due. */
   take(state: ClusterState, index: LogIndex, term: Term): StateWrite | null {
-    if (this.unwrittenSinceMs === null) return null;
+    if (this.#unwrittenSinceMs === null) return null;
     const due =
-      this.urgent ||
-      this.clock.nowMs() - this.unwrittenSinceMs >= this.flushMs * this.share ||
-      this.overBudget(state);
+      this.#urgent ||
+      this.#clock.nowMs() - this.#unwrittenSinceMs >= this.#flushMs * this.#share ||
+      this.#overBudget(state);
     if (!due) return null;
     const { changes, mark } = takeChanges(state);
-    this.unwrittenSinceMs = null;
-    this.urgent = false;
-    this.share = randomShare(this.random);
+    this.#unwrittenSinceMs = null;
+    this.#urgent = false;
+    this.#share = randomShare(this.#random);
     return {
       changes,
-      applied: { index, term, configuration: this.configuration },
+      applied: { index, term, configuration: this.#configuration },
       durable: () => changesDurable(state, mark),
     };
   }
 
-  private overBudget(state: ClusterState): boolean {
+  #overBudget(state: ClusterState): boolean {
     const { alive, finished } = dirtyCount(state);
     return (
-      alive + finished > DIRTY_MAX * this.share ||
-      (alive > BACKLOG_MAX * this.share && finished * 2 < alive)
+      alive + finished > DIRTY_MAX * this.#share ||
+      (alive > BACKLOG_MAX * this.#share && finished * 2 < alive)
     );
   }
 
   compaction(streaming: boolean): SnapshotMeta | null {
-    return this.logCompaction.due(this.durable, streaming);
+    return this.#logCompaction.due(this.durable, streaming);
   }
 
   written(write: StateWrite): void {
     write.durable();
     this.durable = write.applied;
-    this.resolveWaiters();
+    this.#resolveWaiters();
   }
 
   /** The state was replaced by the snapshot `meta`, which is durable. */
   replaced(meta: SnapshotMeta): void {
     this.durable = meta;
-    this.configuration = meta.configuration;
-    this.changedIndex = meta.index;
-    this.unwrittenSinceMs = null;
-    this.logCompaction.begin(meta);
-    this.resolveWaiters();
+    this.#configuration = meta.configuration;
+    this.#changedIndex = meta.index;
+    this.#unwrittenSinceMs = null;
+    this.#logCompaction.begin(meta);
+    this.#resolveWaiters();
   }
 
   /** Makes the next write due at once. */
   writeSoon(): void {
-    this.urgent = true;
+    this.#urgent = true;
   }
 
   /** Resolves when everything applied before the call is in the persisted state. */
   wait(): Promise<void> {
-    if (this.durable.index >= this.changedIndex) return Promise.resolve();
+    if (this.durable.index >= this.#changedIndex) return Promise.resolve();
     return new Promise((resolve, reject) => {
-      this.waiters.push({ index: this.changedIndex, resolve, reject });
-      this.urgent = true;
+      this.#waiters.push({ index: this.#changedIndex, resolve, reject });
+      this.#urgent = true;
     });
   }
 
   refuseAll(error: Error): void {
-    for (const waiter of this.waiters.splice(0)) waiter.reject(error);
+    for (const waiter of this.#waiters.splice(0)) waiter.reject(error);
   }
 
-  private resolveWaiters(): void {
+  #resolveWaiters(): void {
     let kept = 0;
-    for (const waiter of this.waiters) {
+    for (const waiter of this.#waiters) {
       if (waiter.index <= this.durable.index) waiter.resolve();
-      else this.waiters[kept++] = waiter;
+      else this.#waiters[kept++] = waiter;
     }
-    this.waiters.length = kept;
-    if (kept > 0) this.urgent = true;
+    this.#waiters.length = kept;
+    if (kept > 0) this.#urgent = true;
   }
 }

@@ -15,47 +15,47 @@ const CATCH_UP_TICKS_MAX = 4;
 export class Ticker {
   /** When the last tick was due. */
   lastMs: number;
-  private readonly clock: Clock;
-  private readonly tickMs: number;
-  private readonly onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
-  private timer: Timer | null = null;
+  readonly #clock: Clock;
+  readonly #tickMs: number;
+  readonly #onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
+  #timer: Timer | null = null;
 
   constructor(
     clock: Clock,
     tickMs: number,
     call: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void,
   ) {
-    this.clock = clock;
-    this.tickMs = tickMs;
-    this.onTicks = call;
+    this.#clock = clock;
+    this.#tickMs = tickMs;
+    this.#onTicks = call;
     this.lastMs = clock.nowMs();
   }
 
   start(): void {
-    this.lastMs = this.clock.nowMs();
-    this.arm();
+    this.lastMs = this.#clock.nowMs();
+    this.#arm();
   }
 
   stop(): void {
-    this.timer?.cancel();
-    this.timer = null;
+    this.#timer?.cancel();
+    this.#timer = null;
   }
 
-  private arm(): void {
-    this.timer = this.clock.after(this.tickMs, () => this.fire());
+  #arm(): void {
+    this.#timer = this.#clock.after(this.#tickMs, () => this.#fire());
   }
 
-  private fire(): void {
-    this.arm();
-    const nowMs = this.clock.nowMs();
+  #fire(): void {
+    this.#arm();
+    const nowMs = this.#clock.nowMs();
     const elapsedMs = nowMs - this.lastMs;
-    const ticks = Math.floor(elapsedMs / this.tickMs);
+    const ticks = Math.floor(elapsedMs / this.#tickMs);
     if (ticks > CATCH_UP_TICKS_MAX) {
       this.lastMs = nowMs;
-      this.onTicks(1, nowMs, elapsedMs);
+      this.#onTicks(1, nowMs, elapsedMs);
     } else {
-      this.lastMs += ticks * this.tickMs;
-      this.onTicks(ticks, nowMs, 0);
+      this.lastMs += ticks * this.#tickMs;
+      this.#onTicks(ticks, nowMs, 0);
     }
   }
 }

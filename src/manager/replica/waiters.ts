@@ -7,22 +7,22 @@ import type { Clock, Timer } from '../../clock.js';
  * apply too.
  */
 export class TaskWaiters {
-  private readonly clock: Clock;
-  private readonly max: number;
-  private readonly waiters = new Map<TaskId, Set<() => void>>();
-  private count = 0;
+  readonly #clock: Clock;
+  readonly #max: number;
+  readonly #waiters = new Map<TaskId, Set<() => void>>();
+  #count = 0;
 
   constructor(clock: Clock, max: number) {
-    this.clock = clock;
-    this.max = max;
+    this.#clock = clock;
+    this.#max = max;
   }
 
   get size(): number {
-    return this.count;
+    return this.#count;
   }
 
   get full(): boolean {
-    return this.count >= this.max;
+    return this.#count >= this.#max;
   }
 
   /**
@@ -35,16 +35,16 @@ export class TaskWaiters {
       const done = (): void => {
         timer?.cancel();
         signal.removeEventListener('abort', done);
-        const set = this.waiters.get(taskId);
-        if (set?.delete(done) === true) this.count -= 1;
-        if (set?.size === 0) this.waiters.delete(taskId);
+        const set = this.#waiters.get(taskId);
+        if (set?.delete(done) === true) this.#count -= 1;
+        if (set?.size === 0) this.#waiters.delete(taskId);
         resolve();
       };
-      const set = this.waiters.get(taskId);
-      if (set === undefined) this.waiters.set(taskId, new Set([done]));
+      const set = this.#waiters.get(taskId);
+      if (set === undefined) this.#waiters.set(taskId, new Set([done]));
       else set.add(done);
-      this.count += 1;
-      timer = this.clock.after(ms, done);
+      this.#count += 1;
+      timer = this.#clock.after(ms, done);
       signal.addEventListener('abort', done);
       if (signal.aborted) done();
     });
@@ -52,33 +52,33 @@ export class TaskWaiters {
 
   /** PERF: one comparison while nobody waits. */
   wake(taskId: TaskId): void {
-    if (this.count === 0) return;
-    const set = this.waiters.get(taskId);
+    if (this.#count === 0) return;
+    const set = this.#waiters.get(taskId);
     if (set !== undefined) for (const done of [...set]) done();
   }
 
   wakeAll(): void {
-    for (const set of [...this.waiters.values()]) for (const done of [...set]) done();
+    for (const set of [...this.#waiters.values()]) for (const done of [...set]) done();
   }
 
   /** Wakes callers whose task has finished, after events were missed. */
   wakeFinished(state: ClusterState): void {
-    for (const [taskId, set] of [...this.waiters])
+    for (const [taskId, set] of [...this.#waiters])
       if (!state.tasks.has(taskId)) for (const done of [...set]) done();
   }
 }
 
 /** Callers that wait for further entries in the record of changes. */
 export class ChangeWaiters {
-  private readonly clock: Clock;
-  private readonly waiting = new Set<() => void>();
+  readonly #clock: Clock;
+  readonly #waiting = new Set<() => void>();
 
   constructor(clock: Clock) {
-    this.clock = clock;
+    this.#clock = clock;
   }
 
   get size(): number {
-    return this.waiting.size;
+    return this.#waiting.size;
   }
 
   /** Resolves when something was applied, after `ms`, or on abort. */
@@ -87,18 +87,18 @@ export class ChangeWaiters {
       const done = (): void => {
         timer.cancel();
         signal.removeEventListener('abort', done);
-        this.waiting.delete(done);
+        this.#waiting.delete(done);
         resolve();
       };
-      const timer = this.clock.after(ms, done);
-      this.waiting.add(done);
+      const timer = this.#clock.after(ms, done);
+      this.#waiting.add(done);
       signal.addEventListener('abort', done);
       if (signal.aborted) done();
     });
   }
 
   wake(): void {
-    if (this.waiting.size > 0) for (const done of [...this.waiting]) done();
+    if (this.#waiting.size > 0) for (const done of [...this.#waiting]) done();
   }
 }
 

@@ -6,28 +6,28 @@ import type { Clock } from '../../clock.js';
  * requests does not delay Raft's heartbeats.
  */
 export class OnePerPass {
-  private readonly clock: Clock;
-  private readonly queue = new Denque<() => void>();
+  readonly #clock: Clock;
+  readonly #queue = new Denque<() => void>();
 
   constructor(clock: Clock) {
-    this.clock = clock;
+    this.#clock = clock;
   }
 
   get waiting(): number {
-    return this.queue.length;
+    return this.#queue.length;
   }
 
   wait(): Promise<void> {
     return new Promise((resolve) => {
-      this.queue.push(resolve);
-      if (this.queue.length === 1) this.releaseSoon();
+      this.#queue.push(resolve);
+      if (this.#queue.length === 1) this.#releaseSoon();
     });
   }
 
-  private releaseSoon(): void {
-    this.clock.soon(() => {
-      this.queue.shift()?.();
-      if (this.queue.length > 0) this.releaseSoon();
+  #releaseSoon(): void {
+    this.#clock.soon(() => {
+      this.#queue.shift()?.();
+      if (this.#queue.length > 0) this.#releaseSoon();
     });
   }
 }

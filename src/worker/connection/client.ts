@@ -28,18 +28,18 @@ type Watch = Awaited<ReturnType<CallPort['watch']>>;
  * the thread of the lines, because a handler can block this one.
  */
 export class LineClient implements LinePort {
-  private readonly post: (order: Order) => void;
-  private readonly clock: Clock;
-  private readonly onClose: () => void;
-  private readonly receive: (timeoutMs: number) => readonly Word[];
-  private readonly waiting = new Map<number, Waiting>();
-  private finders: ((address: string | null) => void)[] = [];
-  private target: string | null = null;
-  private said = 'no manager was reached yet';
-  private refused: Problem | null = null;
-  private answer: (question: LogQuestion) => Promise<LogAnswer> = () => Promise.resolve(null);
-  private lastId = 0;
-  private closed = false;
+  readonly #post: (order: Order) => void;
+  readonly #clock: Clock;
+  readonly #onClose: () => void;
+  readonly #receive: (timeoutMs: number) => readonly Word[];
+  readonly #waiting = new Map<number, Waiting>();
+  #finders: ((address: string | null) => void)[] = [];
+  #target: string | null = null;
+  #said = 'no manager was reached yet';
+  #refused: Problem | null = null;
+  #answer: (question: LogQuestion) => Promise<LogAnswer> = () => Promise.resolve(null);
+  #lastId = 0;
+  #closed = false;
 
   constructor(options: {
     readonly managers: readonly string[];
@@ -49,10 +49,10 @@ export class LineClient implements LinePort {
     /** Blocks until messages from the lines arrive, or for `timeoutMs`. Needed for callNow. */
     readonly receive?: (timeoutMs: number) => readonly Word[];
   }) {
-    this.post = options.post;
-    this.clock = options.clock;
-    this.onClose = options.onClose ?? (() => {});
-    this.receive = options.receive ?? (() => []);
+    this.#post = options.post;
+    this.#clock = options.clock;
+    this.#onClose = options.onClose ?? (() => {});
+    this.#receive = options.receive ?? (() => []);
     this.learn(options.managers);
   }
 
@@ -60,72 +60,72 @@ export class LineClient implements LinePort {
   heard(word: Word): void {
     switch (word.type) {
       case 'target':
-        this.target = word.address;
-        if (word.address !== null) this.found(word.address);
+        this.#target = word.address;
+        if (word.address !== null) this.#found(word.address);
         return;
       case 'text':
         // PERF: answers are parsed only here.
-        this.waiting.get(word.id)?.heard(JSON.parse(word.text) as Answered);
+        this.#waiting.get(word.id)?.heard(JSON.parse(word.text) as Answered);
         return;
       case 'broken': {
-        const waiting = this.waiting.get(word.id);
-        this.waiting.delete(word.id);
+        const waiting = this.#waiting.get(word.id);
+        this.#waiting.delete(word.id);
         waiting?.broken(word.sent, word.reason);
         return;
       }
       case 'ask':
-        void this.answer(word.ask.log).then((log) =>
-          this.post({ type: 'tell', address: word.address, told: { told: word.ask.ask, log } }),
+        void this.#answer(word.ask.log).then((log) =>
+          this.#post({ type: 'tell', address: word.address, told: { told: word.ask.ask, log } }),
         );
         return;
       case 'summary':
-        this.said = word.text;
-        this.refused = word.refusal;
+        this.#said = word.text;
+        this.#refused = word.refusal;
         // The worker can choose another name at once.
-        if (word.refusal?.code === 'nodeTaken') this.found(null);
+        if (word.refusal?.code === 'nodeTaken') this.#found(null);
     }
   }
 
   find(timeoutMs: number): Promise<string | null> {
-    if (this.closed || this.target !== null)
-      return Promise.resolve(this.closed ? null : this.target);
+    if (this.#closed || this.#target !== null)
+      return Promise.resolve(this.#closed ? null : this.#target);
     return new Promise((resolve) => {
       const done = (address: string | null): void => {
         timer.cancel();
         resolve(address);
       };
-      const timer = this.clock.after(timeoutMs, () => {
-        this.finders = this.finders.filter((each) => each !== done);
+      const timer = this.#clock.after(timeoutMs, () => {
+        this.#finders = this.#finders.filter((each) => each !== done);
         resolve(null);
       });
-      this.finders.push(done);
+      this.#finders.push(done);
     });
   }
 
   failed(address: string, said: string): void {
     // find() must not return this manager again before the lines have chosen anew.
-    if (this.target === address) this.target = null;
-    this.post({ type: 'failed', address, said });
+    if (this.#target === address) this.#target = null;
+    this.#post({ type: 'failed', address, said });
   }
 
   learn(addresses: readonly string[], cluster: ClusterMark | null = null): void {
-    this.post({ type: 'learn', addresses, cluster });
+    this.#post({ type: 'learn', addresses, cluster });
   }
 
   beat(to: BeatOrder | null): void {
-    this.post({ type: 'beat', to });
+    this.#post({ type: 'beat', to });
   }
 
   onLog(answer: (question: LogQuestion) => Promise<LogAnswer>): void {
-    this.answer = answer;
+    this.#answer = answer;
   }
 
   summary(): string {
-    return this.said;
+    return this.#said;
   }
 
   refusal(): Problem | null {
-    return this.refused;
+    return this.#refused;
   }
 
   call<Name extends RouteName>(
@@ -136,21 +136,21 @@ export class LineClient implements LinePort {
   ): Promise<CallResult<Name>> {
     return new Promise((resolve) => {
       const { signal } = options;
-      if (this.closed || signal?.aborted === true) {
-        resolve(unreachable(false, this.closed ? 'closed' : 'aborted'));
+      if (this.#closed || signal?.aborted === true) {
+        resolve(unreachable(false, this.#closed ? 'closed' : 'aborted'));
         return;
       }
-      const id = ++this.lastId;
+      const id = ++this.#lastId;
       const settle = (result: CallResult<Name>): void => {
-        this.waiting.delete(id);
+        this.#waiting.delete(id);
         signal?.removeEventListener('abort', aborted);
         resolve(result);
       };
       const aborted = (): void => {
-        this.post({ type: 'forget', address, id });
+        this.#post({ type: 'forget', address, id });
         settle(unreachable(true, 'aborted'));
       };
-      this.waiting.set(id, {
+      this.#waiting.set(id, {
         heard: (message) => {
           if ('answer' in message) settle({ kind: 'ok', answer: message.answer as AnswerOf<Name> });
           else if ('problem' in message) settle({ kind: 'refused', problem: message.problem });
@@ -158,7 +158,7 @@ export class LineClient implements LinePort {
         broken: (sent, reason) => settle(unreachable(sent, reason)),
       });
       signal?.addEventListener('abort', aborted);
-      this.send(
+      this.#send(
         address,
         { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
         options.timeoutMs,
@@ -175,7 +175,7 @@ export class LineClient implements LinePort {
     const unanswered = new Set<number>();
     const answers: AnswerOf<Name>[] = [];
     for (const input of inputs) {
-      const id = ++this.lastId;
+      const id = ++this.#lastId;
       const done = (): void => {
         unanswered.delete(id);
       };
@@ -184,20 +184,20 @@ export class LineClient implements LinePort {
         done();
         if ('answer' in message) answers.push(message.answer as AnswerOf<Name>);
       };
-      this.waiting.set(id, { heard, broken: done });
-      this.send(
+      this.#waiting.set(id, { heard, broken: done });
+      this.#send(
         address,
         { id, call: route as LineRoute, input: input as CallInput<LineRoute> },
         timeoutMs,
       );
     }
-    const untilMs = this.clock.nowMs() + timeoutMs;
+    const untilMs = this.#clock.nowMs() + timeoutMs;
     for (
       let leftMs = timeoutMs;
       unanswered.size > 0 && leftMs > 0;
-      leftMs = untilMs - this.clock.nowMs()
+      leftMs = untilMs - this.#clock.nowMs()
     )
-      for (const word of this.receive(leftMs)) this.heard(word);
+      for (const word of this.#receive(leftMs)) this.heard(word);
     return answers;
   }
 
@@ -208,14 +208,14 @@ export class LineClient implements LinePort {
   ): Promise<Watch> {
     return new Promise((resolve) => {
       const { signal } = options;
-      if (this.closed || signal.aborted) {
-        resolve(unreachable(false, this.closed ? 'closed' : 'aborted'));
+      if (this.#closed || signal.aborted) {
+        resolve(unreachable(false, this.#closed ? 'closed' : 'aborted'));
         return;
       }
-      const id = ++this.lastId;
+      const id = ++this.#lastId;
       const leave = (): void => {
-        if (!this.waiting.has(id)) return;
-        this.post({ type: 'forget', address, id });
+        if (!this.#waiting.has(id)) return;
+        this.#post({ type: 'forget', address, id });
         over('aborted');
       };
       const lines = new LineQueue<AssignmentLine>({
@@ -224,12 +224,12 @@ export class LineClient implements LinePort {
         onLeft: leave,
       });
       const over = (reason: string, sent = true): void => {
-        this.waiting.delete(id);
+        this.#waiting.delete(id);
         signal.removeEventListener('abort', leave);
         lines.end();
         resolve(unreachable(sent, reason));
       };
-      this.waiting.set(id, {
+      this.#waiting.set(id, {
         heard: (message) => {
           if ('line' in message) lines.push(message.line);
           else if ('answer' in message) resolve({ kind: 'ok', lines });
@@ -242,25 +242,25 @@ export class LineClient implements LinePort {
         broken: (sent, reason) => over(reason, sent),
       });
       signal.addEventListener('abort', leave);
-      this.send(address, { id, call: 'watchAssignments', input }, options.silenceMs);
+      this.#send(address, { id, call: 'watchAssignments', input }, options.silenceMs);
     });
   }
 
   async close(): Promise<void> {
-    if (this.closed) return;
-    this.closed = true;
-    for (const waiting of [...this.waiting.values()]) waiting.broken(true, 'closed');
-    for (const done of this.finders.splice(0)) done(null);
-    this.post({ type: 'close' });
-    this.onClose();
+    if (this.#closed) return;
+    this.#closed = true;
+    for (const waiting of [...this.#waiting.values()]) waiting.broken(true, 'closed');
+    for (const done of this.#finders.splice(0)) done(null);
+    this.#post({ type: 'close' });
+    this.#onClose();
   }
 
-  private send(
+  #send(
     address: string,
     message: Extract<FromWorker, { readonly id: number }>,
     timeoutMs: number,
   ): void {
-    this.post({
+    this.#post({
       type: 'send',
       address,
       id: message.id,
@@ -270,8 +270,8 @@ export class LineClient implements LinePort {
     });
   }
 
-  private found(address: string | null): void {
-    for (const done of this.finders.splice(0)) done(address);
+  #found(address: string | null): void {
+    for (const done of this.#finders.splice(0)) done(address);
   }
 }
 

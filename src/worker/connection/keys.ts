@@ -55,13 +55,13 @@ const MIN_RENEWAL_INTERVAL_MS = 10_000;
  * lost can be repeated.
  */
 export class WorkerKeys {
-  private readonly pass: Pass;
-  private readonly clock: Clock;
-  private kept: Parsed | null;
-  private renewing: Promise<void> | null = null;
+  readonly #pass: Pass;
+  readonly #clock: Clock;
+  #kept: Parsed | null;
+  #renewing: Promise<void> | null = null;
   /** The manager that was dialled last. */
-  private address = '';
-  private looking: Timer;
+  #address = '';
+  #looking: Timer;
   /** PEM, or null until one is needed. */
   #privateKey: string | null;
   /** Why a manager rejected the current certificate, or null. */
@@ -69,21 +69,21 @@ export class WorkerKeys {
   #renewedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(pass: Pass, clock: Clock) {
-    this.pass = pass;
-    this.clock = clock;
-    this.kept = pass.file === null ? null : read(pass.file, pass.nodeId);
-    this.#privateKey = this.kept?.tls.key ?? null;
-    this.looking = clock.after(LOOK_MS, () => this.look());
+    this.#pass = pass;
+    this.#clock = clock;
+    this.#kept = pass.file === null ? null : read(pass.file, pass.nodeId);
+    this.#privateKey = this.#kept?.tls.key ?? null;
+    this.#looking = clock.after(LOOK_MS, () => this.#look());
   }
 
   close(): void {
-    this.looking.cancel();
+    this.#looking.cancel();
   }
 
-  private look(): void {
-    this.looking = this.clock.after(LOOK_MS, () => this.look());
+  #look(): void {
+    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
     // After a failure the next check follows in an hour, or when a line is opened.
-    this.follow().catch(() => {});
+    this.#follow().catch(() => {});
   }
 
   /**
@@ -94,15 +94,15 @@ export class WorkerKeys {
     // If the token names no authority, the managers have publicly trusted certificates, and the
     // worker authenticates with its token.
     if (!this.certified) return {};
-    this.address = address;
-    if (this.kept === null || this.#needsToken) await this.renew(address);
-    else if (this.due(this.kept)) {
-      const renewed = this.renew(address);
+    this.#address = address;
+    if (this.#kept === null || this.#needsToken) await this.#renew(address);
+    else if (this.#due(this.#kept)) {
+      const renewed = this.#renew(address);
       // A certificate that is still valid can be used meanwhile.
-      if (this.#hasWrongDates(this.kept)) await renewed;
+      if (this.#hasWrongDates(this.#kept)) await renewed;
       else renewed.catch(() => {});
     }
-    return (this.kept as Parsed).tls;
+    return (this.#kept as Parsed).tls;
   }
 
   /**
@@ -110,18 +110,18 @@ export class WorkerKeys {
    * try replaces it.
    */
   refused(tls: TlsOptions, code: ErrorCode): void {
-    if (tls !== this.kept?.tls || !(isLasting(code) || code === 'certificateTime')) return;
+    if (tls !== this.#kept?.tls || !(isLasting(code) || code === 'certificateTime')) return;
     this.#rejection = code;
-    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.invited)
+    if (code === 'certificateRevoked' && this.#privateKey === tls.key && this.#invited)
       this.#privateKey = null;
   }
 
   get #needsToken(): boolean {
-    return this.#rejection !== null && isLasting(this.#rejection) && this.invited;
+    return this.#rejection !== null && isLasting(this.#rejection) && this.#invited;
   }
 
   #hasWrongDates({ validFromMs, expiresAtMs }: Parsed): boolean {
-    const nowMs = this.clock.wallMs();
+    const nowMs = this.#clock.wallMs();
     return nowMs < validFromMs || nowMs >= expiresAtMs || this.#rejection === 'certificateTime';
   }
 
@@ -130,17 +130,18 @@ export class WorkerKeys {
    * connection.
    */
   get certified(): boolean {
-    return this.kept !== null || this.invited;
+    return this.#kept !== null || this.#invited;
   }
 
   /**
    * Renews the certificate if the cluster has new authorities. A worker that trusts only a removed
    * authority could not connect any more.
    */
-  private async follow(): Promise<void> {
-    const { kept, address } = this;
+  async #follow(): Promise<void> {
+    const kept = this.#kept;
+    const address = this.#address;
     if (kept === null) return;
-    const call = createHttpCall({ clock: this.clock, trust: async () => kept.tls });
+    const call = createHttpCall({ clock: this.#clock, trust: async () => kept.tls });
     try {
       const result = await call.call(
         address,
@@ -150,44 +151,44 @@ export class WorkerKeys {
       );
       if (
         result.kind === 'ok' &&
-        (this.due(kept) || result.answer.certificates.join() !== kept.authorities.join())
+        (this.#due(kept) || result.answer.certificates.join() !== kept.authorities.join())
       )
-        await this.renew(address);
+        await this.#renew(address);
     } finally {
       await call.close();
     }
   }
 
-  private get invited(): boolean {
-    return this.pass.token !== null && parseToken(this.pass.token)?.authority != null;
+  get #invited(): boolean {
+    return this.#pass.token !== null && parseToken(this.#pass.token)?.authority != null;
   }
 
-  private due(kept: Parsed): boolean {
-    if (this.clock.nowMs() < this.#renewedAtMs + MIN_RENEWAL_INTERVAL_MS) return false;
-    return this.clock.wallMs() > kept.renewAtMs || this.#hasWrongDates(kept);
+  #due(kept: Parsed): boolean {
+    if (this.#clock.nowMs() < this.#renewedAtMs + MIN_RENEWAL_INTERVAL_MS) return false;
+    return this.#clock.wallMs() > kept.renewAtMs || this.#hasWrongDates(kept);
   }
 
-  private renew(address: string): Promise<void> {
-    this.renewing ??= this.certify(address).finally(() => {
-      this.renewing = null;
+  #renew(address: string): Promise<void> {
+    this.#renewing ??= this.#certify(address).finally(() => {
+      this.#renewing = null;
     });
-    return this.renewing;
+    return this.#renewing;
   }
 
   /**
    * Gets a new certificate with the current one, or with the token if there is none or it was
    * rejected.
    */
-  private async certify(address: string): Promise<void> {
-    const { token, nodeId, file } = this.pass;
-    const kept = this.#needsToken ? null : this.kept;
+  async #certify(address: string): Promise<void> {
+    const { token, nodeId, file } = this.#pass;
+    const kept = this.#needsToken ? null : this.#kept;
     this.#privateKey ??= (
       await promisify(generateKeyPair)('ec', { namedCurve: 'P-256' })
     ).privateKey.export({ type: 'pkcs8', format: 'pem' }) as string;
     const key = this.#privateKey;
     const publicKey = createPublicKey(key).export({ type: 'spki', format: 'pem' }) as string;
     const call = createHttpCall({
-      clock: this.clock,
+      clock: this.#clock,
       ...(kept === null
         ? { trust: trustOf(token ?? undefined), ...(token === null ? {} : { token }) }
         : { trust: async () => kept.tls }),
@@ -210,10 +211,10 @@ export class WorkerKeys {
       }
       const { certificate, chain, authorities } = result.answer;
       const issued = { nodeId, key, certificate, chain, authorities };
-      this.kept = parse(issued);
+      this.#kept = parse(issued);
       this.#privateKey = key;
       this.#rejection = null;
-      this.#renewedAtMs = this.clock.nowMs();
+      this.#renewedAtMs = this.#clock.nowMs();
       if (file !== null) write(file, issued);
     } finally {
       await call.close();

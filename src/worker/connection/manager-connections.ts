@@ -139,20 +139,20 @@ const ADDRESSES_MAX = 32;
  * when a manager becomes the leader. Runs in its own thread, and sends the heartbeats.
  */
 export class Lines {
-  private readonly dial: Dial;
-  private readonly clock: Clock;
-  private readonly random: Random;
-  private readonly tell: (word: Word) => void;
-  private readonly stillMs: () => number;
-  private readonly lines = new Map<string, Line>();
-  private beating: { readonly to: BeatOrder; timer: Timer } | null = null;
-  private target: string | null = null;
-  private cluster: ClusterMark | null = null;
+  readonly #dial: Dial;
+  readonly #clock: Clock;
+  readonly #random: Random;
+  readonly #tell: (word: Word) => void;
+  readonly #stillMs: () => number;
+  readonly #lines = new Map<string, Line>();
+  #beating: { readonly to: BeatOrder; timer: Timer } | null = null;
+  #target: string | null = null;
+  #cluster: ClusterMark | null = null;
   /** The node of the worker. Every manager is told, because each can have questions. */
-  private node: string | null = null;
-  private probing: Timer;
-  private detour: Timer | null = null;
-  private closed = false;
+  #node: string | null = null;
+  #probing: Timer;
+  #detour: Timer | null = null;
+  #closed = false;
 
   /** `stillMs` returns for how long the worker's main loop has been blocked. */
   constructor(options: {
@@ -162,54 +162,54 @@ export class Lines {
     readonly tell: (word: Word) => void;
     readonly stillMs: () => number;
   }) {
-    this.dial = options.dial;
-    this.clock = options.clock;
-    this.random = options.random;
-    this.tell = options.tell;
-    this.stillMs = options.stillMs;
-    this.probing = this.clock.after(jitter(this.random, PROBE_MS), () => this.probe());
+    this.#dial = options.dial;
+    this.#clock = options.clock;
+    this.#random = options.random;
+    this.#tell = options.tell;
+    this.#stillMs = options.stillMs;
+    this.#probing = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
 
   take(order: Order): void {
-    if (this.closed) return;
+    if (this.#closed) return;
     switch (order.type) {
       case 'learn':
-        this.announceCluster(order.cluster);
-        for (const address of order.addresses) this.learn(address);
+        this.#announceCluster(order.cluster);
+        for (const address of order.addresses) this.#learn(address);
         return;
       case 'send':
-        this.send(order);
+        this.#send(order);
         return;
       case 'forget':
-        this.forget(order.address, order.id);
+        this.#forget(order.address, order.id);
         return;
       case 'failed':
-        this.failed(order.address, order.said);
+        this.#failed(order.address, order.said);
         return;
       case 'beat':
-        this.beat(order.to);
+        this.#beat(order.to);
         return;
       case 'tell': {
-        const line = this.lines.get(order.address);
-        if (line?.open === true) this.say(line, order.told);
+        const line = this.#lines.get(order.address);
+        if (line?.open === true) this.#say(line, order.told);
         return;
       }
       case 'close':
-        this.close();
+        this.#close();
     }
   }
 
   /** Tells every manager, because one that was cut off may still run in an old era. */
-  private announceCluster(cluster: ClusterMark | null): void {
-    if (cluster === null || (cluster.id === this.cluster?.id && cluster.era === this.cluster.era))
+  #announceCluster(cluster: ClusterMark | null): void {
+    if (cluster === null || (cluster.id === this.#cluster?.id && cluster.era === this.#cluster.era))
       return;
-    this.cluster = cluster;
-    for (const line of this.lines.values()) this.askWhoLeads(line);
+    this.#cluster = cluster;
+    for (const line of this.#lines.values()) this.#askWhoLeads(line);
   }
 
-  private learn(given: string): void {
+  #learn(given: string): void {
     const address = given.replace(/\/+$/, '');
-    if (this.lines.has(address) || this.lines.size >= ADDRESSES_MAX) return;
+    if (this.#lines.has(address) || this.#lines.size >= ADDRESSES_MAX) return;
     const line: Line = {
       address,
       wire: null,
@@ -222,99 +222,99 @@ export class Lines {
       connectMs: CONNECT_MS,
       retryMs: RETRY_MS,
       redial: null,
-      missedSinceMs: this.clock.nowMs(),
+      missedSinceMs: this.#clock.nowMs(),
       ledTerm: 0,
       calls: new Map(),
     };
-    this.lines.set(address, line);
-    this.connect(line);
+    this.#lines.set(address, line);
+    this.#connect(line);
   }
 
   /** A new leader is dialled at once, because it may have been restarted a moment ago. */
-  private learnLeader(address: string, term: number): void {
-    this.learn(address);
-    const line = this.lines.get(address);
+  #learnLeader(address: string, term: number): void {
+    this.#learn(address);
+    const line = this.#lines.get(address);
     if (line === undefined || term <= line.ledTerm) return;
     line.ledTerm = term;
-    line.missedSinceMs = this.clock.nowMs();
+    line.missedSinceMs = this.#clock.nowMs();
     line.retryMs = RETRY_MS;
-    if (line.redial !== null) this.connect(line);
+    if (line.redial !== null) this.#connect(line);
   }
 
-  private connect(line: Line): void {
+  #connect(line: Line): void {
     line.redial?.cancel();
     line.redial = null;
-    if (this.closed) return;
+    if (this.#closed) return;
     const events: WireEvents = {
       onOpen: () => {
         late.cancel();
         line.open = true;
         line.refusal = null;
         line.got = 0;
-        line.heardMs = this.clock.nowMs();
+        line.heardMs = this.#clock.nowMs();
         line.connectMs = CONNECT_MS;
         line.retryMs = RETRY_MS;
-        this.askWhoLeads(line);
+        this.#askWhoLeads(line);
       },
       onText: (text) => {
-        line.heardMs = this.clock.nowMs();
-        this.heard(line, text);
+        line.heardMs = this.#clock.nowMs();
+        this.#heard(line, text);
       },
       onClosed: (reason, lasting) => {
         late.cancel();
         line.refusal = lasting ?? null;
-        this.broken(line, reason);
+        this.#broken(line, reason);
       },
     };
-    const wire = this.dial(line.address, events, this.cluster?.id ?? null);
-    const late = this.clock.after(line.connectMs, () => {
+    const wire = this.#dial(line.address, events, this.#cluster?.id ?? null);
+    const late = this.#clock.after(line.connectMs, () => {
       line.connectMs = Math.min(CONNECT_MS_MAX, line.connectMs * 2);
       wire.close();
     });
     line.wire = wire;
   }
 
-  private say(line: Line, message: FromWorker): void {
+  #say(line: Line, message: FromWorker): void {
     line.wire?.send(JSON.stringify(message));
   }
 
   /** Asks the manager who leads. Closes the line if there is no answer. */
-  private askWhoLeads(line: Line): void {
+  #askWhoLeads(line: Line): void {
     const { wire } = line;
     if (wire === null || !line.open) return;
-    const askedMs = this.clock.nowMs();
-    this.say(line, {
+    const askedMs = this.#clock.nowMs();
+    this.#say(line, {
       hello: true,
-      ...(this.cluster === null ? {} : { cluster: this.cluster }),
-      ...(this.node === null ? {} : { node: this.node }),
+      ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
+      ...(this.#node === null ? {} : { node: this.#node }),
     });
-    this.clock.after(ANSWER_MS, () => {
+    this.#clock.after(ANSWER_MS, () => {
       if (line.wire === wire && line.heardMs < askedMs) wire.close();
     });
   }
 
-  private broken(line: Line, reason: string): void {
-    const nowMs = this.clock.nowMs();
+  #broken(line: Line, reason: string): void {
+    const nowMs = this.#clock.nowMs();
     if (line.open) line.missedSinceMs = nowMs;
     line.wire = null;
     line.open = false;
     line.word = null;
     line.said = `not reached (${reason})`;
-    this.abandonCalls(line, reason);
-    if (this.closed) return;
-    const alone = ![...this.lines.values()].some((other) => other.open);
+    this.#abandonCalls(line, reason);
+    if (this.#closed) return;
+    const alone = ![...this.#lines.values()].some((other) => other.open);
     const waitMs = Math.min(line.retryMs, alone ? RETRY_ALONE_MS_MAX : RETRY_MS_MAX);
     line.retryMs = Math.min(RETRY_MS_MAX, line.retryMs * (alone ? 2 : 4));
-    line.redial = this.clock.after(jitter(this.random, waitMs), () =>
-      this.reconnect(line, RETRY_MS_MAX - waitMs),
+    line.redial = this.#clock.after(jitter(this.#random, waitMs), () =>
+      this.#reconnect(line, RETRY_MS_MAX - waitMs),
     );
-    this.retarget();
+    this.#retarget();
   }
 
-  private abandonCalls(line: Line, reason: string): void {
+  #abandonCalls(line: Line, reason: string): void {
     for (const id of [...line.calls.keys()]) {
-      this.forget(line.address, id);
-      this.tell({ type: 'broken', id, sent: true, reason });
+      this.#forget(line.address, id);
+      this.#tell({ type: 'broken', id, sent: true, reason });
     }
   }
 
@@ -322,19 +322,19 @@ export class Lines {
    * While the leader is reached over another line, this one is a spare, and waits up to `spareMs`
    * longer: after a failover, registering comes first.
    */
-  private reconnect(line: Line, spareMs: number): void {
-    if (this.reachesLeader())
-      line.redial = this.clock.after(jitter(this.random, spareMs), () => this.connect(line));
-    else this.connect(line);
+  #reconnect(line: Line, spareMs: number): void {
+    if (this.#reachesLeader())
+      line.redial = this.#clock.after(jitter(this.#random, spareMs), () => this.#connect(line));
+    else this.#connect(line);
   }
 
-  private reachesLeader(): boolean {
-    const word = this.bestInformed()?.word;
-    return word != null && (word.ready || this.lines.get(word.address as string)?.open === true);
+  #reachesLeader(): boolean {
+    const word = this.#bestInformed()?.word;
+    return word != null && (word.ready || this.#lines.get(word.address as string)?.open === true);
   }
 
   /** PERF: answers for the main thread are not parsed here. */
-  private heard(line: Line, text: string): void {
+  #heard(line: Line, text: string): void {
     const start = START.exec(text);
     if (start !== null) {
       const id = Number(start[1]);
@@ -344,44 +344,38 @@ export class Lines {
       if (key === 'line') line.got++;
       else call.timer.cancel();
       if (!call.stream || key === 'problem' || key === 'end') line.calls.delete(id);
-      this.tell({ type: 'text', id, text });
+      this.#tell({ type: 'text', id, text });
       return;
     }
     const message = JSON.parse(text) as Partial<
       Extract<FromManager, { readonly leader: unknown }> & Ask
     >;
     if (message.ask !== undefined)
-      this.tell({ type: 'ask', address: line.address, ask: message as Ask });
+      this.#tell({ type: 'ask', address: line.address, ask: message as Ask });
     if (message.leader === undefined) return;
     line.word = message.leader;
     const { term, address, ready } = message.leader;
-    if (address !== null) this.learnLeader(address, term);
+    if (address !== null) this.#learnLeader(address, term);
     line.said = ready
       ? `leads term ${term}`
       : address === null
         ? `knows no leader in term ${term}`
         : `says ${address} leads term ${term}`;
-    this.retarget();
+    this.#retarget();
     // The manager may still wait for an old leader whose machine has died.
     if ([...line.calls.values()].some(({ detourTerm }) => detourTerm < term))
-      this.abandonCalls(line, line.said);
+      this.#abandonCalls(line, line.said);
   }
 
-  private send({
-    address,
-    id,
-    text,
-    timeoutMs,
-    stream,
-  }: Extract<Order, { readonly type: 'send' }>): void {
-    const line = this.lines.get(address);
+  #send({ address, id, text, timeoutMs, stream }: Extract<Order, { readonly type: 'send' }>): void {
+    const line = this.#lines.get(address);
     if (line === undefined || !line.open || line.wire === null) {
-      this.tell({ type: 'broken', id, sent: false, reason: line?.said ?? 'no such manager' });
+      this.#tell({ type: 'broken', id, sent: false, reason: line?.said ?? 'no such manager' });
       return;
     }
-    const timer = this.clock.after(timeoutMs, () => {
+    const timer = this.#clock.after(timeoutMs, () => {
       line.calls.delete(id);
-      this.tell({
+      this.#tell({
         type: 'broken',
         id,
         sent: true,
@@ -396,81 +390,81 @@ export class Lines {
     line.wire.send(text);
   }
 
-  private forget(address: string, id: number): void {
-    const line = this.lines.get(address);
+  #forget(address: string, id: number): void {
+    const line = this.#lines.get(address);
     const call = line?.calls.get(id);
     if (line === undefined || call === undefined) return;
     call.timer.cancel();
     line.calls.delete(id);
-    if (line.open) this.say(line, { stop: id });
+    if (line.open) this.#say(line, { stop: id });
   }
 
   /** Forgets which leader the manager named, and asks it again. */
-  private failed(address: string, said: string): void {
-    const line = this.lines.get(address);
+  #failed(address: string, said: string): void {
+    const line = this.#lines.get(address);
     if (line === undefined) return;
     line.word = null;
     line.said = said;
-    this.retarget();
-    this.clock.after(jitter(this.random, ASK_MS), () => this.askWhoLeads(line));
+    this.#retarget();
+    this.#clock.after(jitter(this.#random, ASK_MS), () => this.#askWhoLeads(line));
   }
 
-  private beat(to: BeatOrder | null): void {
-    this.beating?.timer.cancel();
-    this.beating = null;
+  #beat(to: BeatOrder | null): void {
+    this.#beating?.timer.cancel();
+    this.#beating = null;
     if (to === null) return;
-    if (this.node !== to.nodeId) {
-      this.node = to.nodeId;
-      for (const line of this.lines.values()) this.askWhoLeads(line);
+    if (this.#node !== to.nodeId) {
+      this.#node = to.nodeId;
+      for (const line of this.#lines.values()) this.#askWhoLeads(line);
     }
-    const next = (): Timer => this.clock.after(to.everyMs, send);
+    const next = (): Timer => this.#clock.after(to.everyMs, send);
     const send = (): void => {
-      if (this.beating === null) return;
-      this.beating.timer = next();
-      const line = this.lines.get(to.address);
+      if (this.#beating === null) return;
+      this.#beating.timer = next();
+      const line = this.#lines.get(to.address);
       if (line === undefined || !line.open) return;
-      if (this.clock.nowMs() - line.heardMs > to.silenceMs) line.wire?.close();
+      if (this.#clock.nowMs() - line.heardMs > to.silenceMs) line.wire?.close();
       else
-        this.say(line, {
-          beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.stillMs()) },
+        this.#say(line, {
+          beat: { nodeId: to.nodeId, session: to.session, stillMs: Math.round(this.#stillMs()) },
           got: line.got,
         });
     };
-    this.beating = { to, timer: next() };
+    this.#beating = { to, timer: next() };
   }
 
   /** Checks the lines that have been silent. */
-  private probe(): void {
-    const nowMs = this.clock.nowMs();
-    const quietMs = (this.beating === null ? PROBE_MS : SPARE_PROBE_MS) - PROBE_MS / 2;
-    for (const line of this.lines.values())
-      if (nowMs - line.heardMs > quietMs) this.askWhoLeads(line);
-    this.probing = this.clock.after(jitter(this.random, PROBE_MS), () => this.probe());
+  #probe(): void {
+    const nowMs = this.#clock.nowMs();
+    const quietMs = (this.#beating === null ? PROBE_MS : SPARE_PROBE_MS) - PROBE_MS / 2;
+    for (const line of this.#lines.values())
+      if (nowMs - line.heardMs > quietMs) this.#askWhoLeads(line);
+    this.#probing = this.#clock.after(jitter(this.#random, PROBE_MS), () => this.#probe());
   }
 
-  private retarget(): void {
-    const target = this.closed ? null : this.choose();
-    this.tell({
+  #retarget(): void {
+    const target = this.#closed ? null : this.#choose();
+    this.#tell({
       type: 'summary',
-      text: [...this.lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '),
-      refusal: this.refusal,
+      text: [...this.#lines.values()].map((line) => `${line.address}: ${line.said}`).join('; '),
+      refusal: this.#refusal,
     });
-    if (target === this.target) return;
-    this.target = target;
-    this.tell({ type: 'target', address: target });
-    const word = target === null ? null : this.lines.get(target)?.word;
-    if (word?.ready === true) this.leaveOthers(word.term, `${target} leads term ${word.term}`);
+    if (target === this.#target) return;
+    this.#target = target;
+    this.#tell({ type: 'target', address: target });
+    const word = target === null ? null : this.#lines.get(target)?.word;
+    if (word?.ready === true) this.#leaveOthers(word.term, `${target} leads term ${word.term}`);
   }
 
   /**
    * The leader invites this worker. Ends its calls to an older leader, whose machine may have died
    * without closing the line, and those that take a detour.
    */
-  private leaveOthers(term: number, reason: string): void {
-    for (const line of this.lines.values()) {
+  #leaveOthers(term: number, reason: string): void {
+    for (const line of this.#lines.values()) {
       const { word } = line;
       if (word !== null && (word.term < term || (word.term === term && !word.ready)))
-        this.abandonCalls(line, reason);
+        this.#abandonCalls(line, reason);
     }
   }
 
@@ -478,10 +472,10 @@ export class Lines {
    * A new worker stops when one manager refuses it for good and no other can be reached. A worker
    * that was registered before stops only when a majority refuses it.
    */
-  private get refusal(): Problem | null {
-    const lines = [...this.lines.values()];
+  get #refusal(): Problem | null {
+    const lines = [...this.#lines.values()];
     const refusals = lines.flatMap(({ refusal }) => refusal ?? []);
-    const enough = this.cluster === null || 2 * refusals.length > lines.length;
+    const enough = this.#cluster === null || 2 * refusals.length > lines.length;
     return enough && lines.every(({ open }) => !open) ? (refusals[0] ?? null) : null;
   }
 
@@ -489,10 +483,10 @@ export class Lines {
    * Returns the manager that names the leader of the highest term, or null if none names a leader.
    * Prefers the leader itself.
    */
-  private bestInformed(): Line | null {
+  #bestInformed(): Line | null {
     let newest: LeaderWord | null = null;
     let by: Line | null = null;
-    for (const line of this.lines.values()) {
+    for (const line of this.#lines.values()) {
       const { word } = line;
       if (
         word === null ||
@@ -510,32 +504,32 @@ export class Lines {
    * Chooses the leader of the highest known term. If it cannot be reached, chooses a manager that
    * forwards to it.
    */
-  private choose(): string | null {
-    this.detour?.cancel();
-    this.detour = null;
-    const by = this.bestInformed();
+  #choose(): string | null {
+    this.#detour?.cancel();
+    this.#detour = null;
+    const by = this.#bestInformed();
     if (by?.word == null) return null;
     const newest = by.word;
     if (newest.ready) return by.address;
-    const leader = this.lines.get(newest.address as string);
+    const leader = this.#lines.get(newest.address as string);
     // The leader itself will say when it is ready.
     if (leader === undefined || leader.open) return null;
     // Only a recent answer justifies a detour. After the leader's death, thousands of workers would
     // otherwise take one.
     const detourAtMs = leader.missedSinceMs + DETOUR_MS;
     if (by.heardMs >= detourAtMs) return by.address;
-    this.detour = this.clock.after(Math.max(1, detourAtMs - this.clock.nowMs()), () =>
-      this.askWhoLeads(by),
+    this.#detour = this.#clock.after(Math.max(1, detourAtMs - this.#clock.nowMs()), () =>
+      this.#askWhoLeads(by),
     );
     return null;
   }
 
-  private close(): void {
-    this.closed = true;
-    this.beat(null);
-    this.probing.cancel();
-    this.detour?.cancel();
-    for (const line of this.lines.values()) {
+  #close(): void {
+    this.#closed = true;
+    this.#beat(null);
+    this.#probing.cancel();
+    this.#detour?.cancel();
+    for (const line of this.#lines.values()) {
       line.redial?.cancel();
       line.wire?.close();
     }

@@ -78,81 +78,81 @@ const STREAM_BROKEN = 'the assignment stream ended unexpectedly';
  */
 export class Session {
   readonly stats: SessionStats = { registrations: 0, reports: 0, items: 0, lines: 0 };
-  private readonly options: SessionOptions;
-  private readonly attempts: Attempts;
-  private readonly outbox: Outbox;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly closing = new AbortController();
-  private readonly endedEpochs = new EndedEpochs();
-  private readonly sender: ReportSender;
+  readonly #options: SessionOptions;
+  readonly #attempts: Attempts;
+  readonly #outbox: Outbox;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #closing = new AbortController();
+  readonly #endedEpochs = new EndedEpochs();
+  readonly #sender: ReportSender;
   /** The newest state that an assignment line of this session has shown. */
-  private seen: StateVersion = { term: 0, revision: 0 };
-  private endServing: ((why: SessionEnd) => void) | null = null;
+  #seen: StateVersion = { term: 0, revision: 0 };
+  #endServing: ((why: SessionEnd) => void) | null = null;
   /** The manager that the worker is registered with now, or null. */
-  private registeredAt: string | null = null;
+  #registeredAt: string | null = null;
   /** The number of the last registration, or null before the first. */
-  private session: number | null = null;
+  #session: number | null = null;
   /**
    * The cluster that the worker has registered with, in its newest era. It never registers with
    * another.
    */
-  private cluster: ClusterMark | null = null;
+  #cluster: ClusterMark | null = null;
   /** The worker wants no more assignments. */
-  private leaving = false;
+  #leaving = false;
   /** The worker offers something else than it has registered. */
-  private offerChanged = false;
+  #offerChanged = false;
   /** The current registration has no capacity. */
-  private withoutCapacity = false;
+  #withoutCapacity = false;
   /**
    * Called when the cluster has taken a registration without capacity, and every earlier assignment
    * is known here.
    */
-  private onLastAssignments: (() => void) | null = null;
+  #onLastAssignments: (() => void) | null = null;
 
   constructor(options: SessionOptions) {
-    this.options = options;
-    this.attempts = options.attempts;
-    this.outbox = options.outbox;
-    this.clock = options.clock;
-    this.logger = options.logger;
-    this.sender = new ReportSender(options, this.endedEpochs, this.stats);
+    this.#options = options;
+    this.#attempts = options.attempts;
+    this.#outbox = options.outbox;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#sender = new ReportSender(options, this.#endedEpochs, this.stats);
   }
 
   /** Whether the worker is registered with a manager that leads, as far as it knows. */
   get isRegistered(): boolean {
-    return this.registeredAt !== null;
+    return this.#registeredAt !== null;
   }
 
   /** The cluster that the worker belongs to, or null before the first registration. */
   get clusterMark(): ClusterMark | null {
-    return this.cluster;
+    return this.#cluster;
   }
 
-  private get line(): LinePort {
-    return this.options.line;
+  get #line(): LinePort {
+    return this.#options.line;
   }
 
   /** Resolves after close(), or when the worker cannot continue. Never rejects. */
   async run(): Promise<void> {
     try {
-      while (!this.closing.signal.aborted) {
-        const leader = await this.findLeader();
+      while (!this.#closing.signal.aborted) {
+        const leader = await this.#findLeader();
         if (leader === null) break;
-        const registered = await this.register(leader);
+        const registered = await this.#register(leader);
         if (registered === null) continue;
-        const why = await this.serve(leader, registered);
-        if (why === 'superseded') await this.checkTakeover();
+        const why = await this.#serve(leader, registered);
+        if (why === 'superseded') await this.#checkTakeover();
         else if (why === 'removed') {
-          this.logger.log(
+          this.#logger.log(
             'warn',
             'the node was removed from the registry while its worker runs: registering again',
           );
-          await this.pause(REMOVED_PAUSE_MS);
+          await this.#pause(REMOVED_PAUSE_MS);
         }
       }
     } catch (error) {
-      this.fatal(error instanceof Error ? error : new Error(String(error)));
+      this.#fatal(error instanceof Error ? error : new Error(String(error)));
     }
   }
 
@@ -161,33 +161,33 @@ export class Session {
    * Resolves when every earlier assignment is known here, or after `timeoutMs`.
    */
   async stopAssignments(timeoutMs: number): Promise<void> {
-    this.leaving = true;
-    if (this.stats.registrations === 0 || this.closing.signal.aborted) return;
+    this.#leaving = true;
+    if (this.stats.registrations === 0 || this.#closing.signal.aborted) return;
     const timeout = new AbortController();
     const last = new Promise<void>((resolve) => {
-      this.onLastAssignments = resolve;
+      this.#onLastAssignments = resolve;
     });
-    this.endServing?.('changed');
-    await Promise.race([last, pause(this.clock, timeoutMs, timeout.signal)]);
+    this.#endServing?.('changed');
+    await Promise.race([last, pause(this.#clock, timeoutMs, timeout.signal)]);
     timeout.abort();
   }
 
   /** Sends the reports that wait, for a process that ends now. Blocks: see task/last-report.ts. */
   reportNow(timeoutMs: number): void {
-    if (this.registeredAt === null) return;
-    this.outbox.putBack();
-    lastReport(this.line, this.registeredAt, this.registration(), this.outbox, timeoutMs);
+    if (this.#registeredAt === null) return;
+    this.#outbox.putBack();
+    lastReport(this.#line, this.#registeredAt, this.#registration(), this.#outbox, timeoutMs);
   }
 
   /** Registers again, because the worker offers something else now. Attempts keep running. */
   registerAgain(): void {
-    this.offerChanged = true;
-    this.endServing?.('changed');
+    this.#offerChanged = true;
+    this.#endServing?.('changed');
   }
 
   close(): void {
-    this.closing.abort();
-    this.endServing?.('lost');
+    this.#closing.abort();
+    this.#endServing?.('lost');
   }
 
   /**
@@ -195,46 +195,47 @@ export class Session {
    * `timeoutMs`.
    */
   async removeNode(timeoutMs: number): Promise<void> {
-    const { registeredAt, session } = this;
+    const registeredAt = this.#registeredAt;
+    const session = this.#session;
     if (registeredAt === null || session === null) return;
-    const { nodeId } = this.options;
-    const result = await this.line.call(
+    const { nodeId } = this.#options;
+    const result = await this.#line.call(
       registeredAt,
       'leaveNode',
       { params: { id: nodeId }, query: {}, body: { session } },
       { timeoutMs },
     );
     if (result.kind !== 'ok')
-      this.logger.log(
+      this.#logger.log(
         'info',
         'the node could not be removed from the registry: it is listed as lost until the cluster forgets it',
       );
   }
 
-  private fatal(error: Error): void {
+  #fatal(error: Error): void {
     this.close();
-    this.options.onFatal(error);
+    this.#options.onFatal(error);
   }
 
   /**
    * Waits for a leader as long as it takes, and logs warnings meanwhile, because the addresses may
    * be wrong. Returns null when the session is closed.
    */
-  private async findLeader(): Promise<string | null> {
-    for (let waitMs = NO_LEADER_MS; !this.closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
-      const leader = await this.line.find(waitMs);
-      if (leader !== null || this.closing.signal.aborted) return leader;
-      const refusal = this.line.refusal();
-      if (refusal?.code === 'nodeTaken' && this.session === null) {
+  async #findLeader(): Promise<string | null> {
+    for (let waitMs = NO_LEADER_MS; !this.#closing.signal.aborted; waitMs = NO_LEADER_AGAIN_MS) {
+      const leader = await this.#line.find(waitMs);
+      if (leader !== null || this.#closing.signal.aborted) return leader;
+      const refusal = this.#line.refusal();
+      if (refusal?.code === 'nodeTaken' && this.#session === null) {
         this.#rename(refusal.detail);
         continue;
       }
       if (refusal !== null)
         throw new QuorateError(refusal.code, `the managers refuse this worker: ${refusal.detail}`);
-      this.logger.log(
+      this.#logger.log(
         'warn',
         'no leader is found: running tasks continue, and no new ones arrive',
-        { managers: this.line.summary() },
+        { managers: this.#line.summary() },
       );
     }
     return null;
@@ -242,112 +243,112 @@ export class Session {
 
   /** Throws if the worker has no other name left. */
   #rename(reason: string): void {
-    const { nodeId } = this.options;
-    this.options.onTaken(reason);
-    if (this.options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
+    const { nodeId } = this.#options;
+    this.#options.onTaken(reason);
+    if (this.#options.nodeId === nodeId) throw new QuorateError('nodeTaken', reason);
   }
 
-  private pause(ms: number): Promise<void> {
-    return pause(this.clock, jitter(this.options.random, ms), this.closing.signal);
+  #pause(ms: number): Promise<void> {
+    return pause(this.#clock, jitter(this.#options.random, ms), this.#closing.signal);
   }
 
-  private registration(): BodyOf<'registerNode'> {
+  #registration(): BodyOf<'registerNode'> {
     const { nodeId, labels, capacity, devices, secrets, limits, runs, incarnation, metrics } =
-      this.options;
+      this.#options;
     // The epoch of an ended attempt must stay valid until its report is answered, so it is held
     // like one that runs.
     const held = new Map(
-      [...this.attempts.held(), ...this.outbox.unanswered()].map((each) => [each.epoch, each]),
+      [...this.#attempts.held(), ...this.#outbox.unanswered()].map((each) => [each.epoch, each]),
     );
     return {
-      ...(this.cluster === null ? {} : { cluster: this.cluster }),
+      ...(this.#cluster === null ? {} : { cluster: this.#cluster }),
       id: nodeId,
       labels,
       runs,
-      capacity: this.withoutCapacity ? NO_CAPACITY : capacity,
+      capacity: this.#withoutCapacity ? NO_CAPACITY : capacity,
       devices,
       secrets,
       limits,
       incarnation,
       ...(metrics === null ? {} : { metrics }),
       held: [...held.values()],
-      ...(this.session === null ? {} : { session: this.session }),
+      ...(this.#session === null ? {} : { session: this.#session }),
     };
   }
 
-  private async register(leader: string): Promise<RegisterAnswer | null> {
-    const { nodeId } = this.options;
-    this.withoutCapacity = this.leaving;
-    this.offerChanged = false;
-    const body = this.registration();
-    const result = await this.line.call(
+  async #register(leader: string): Promise<RegisterAnswer | null> {
+    const { nodeId } = this.#options;
+    this.#withoutCapacity = this.#leaving;
+    this.#offerChanged = false;
+    const body = this.#registration();
+    const result = await this.#line.call(
       leader,
       'registerNode',
       { params: {}, query: {}, body },
-      { timeoutMs: REGISTER_MS, signal: this.closing.signal },
+      { timeoutMs: REGISTER_MS, signal: this.#closing.signal },
     );
-    if (this.closing.signal.aborted) return null;
+    if (this.#closing.signal.aborted) return null;
     if (result.kind === 'ok') {
-      this.onRegistered(leader, result.answer, body.held);
+      this.#onRegistered(leader, result.answer, body.held);
       return result.answer;
     }
-    if (result.kind === 'unreachable') this.line.failed(leader, `not reached (${result.reason})`);
+    if (result.kind === 'unreachable') this.#line.failed(leader, `not reached (${result.reason})`);
     else {
       const { code, detail, retryAfterMs } = result.problem;
-      this.logger.log(
+      this.#logger.log(
         code === 'stateFull' ? 'warn' : 'info',
         'a manager refused the registration',
         { leader, code, detail },
       );
       if (code === 'invalidRequest' || code === 'bodyTooLarge')
-        this.fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
+        this.#fatal(new QuorateError(code, `node ${nodeId} cannot be registered: ${detail}`));
       else if (code === 'nodeTaken' && retryAfterMs === undefined) this.#rename(detail);
-      else if (code === 'sessionSuperseded') await this.checkTakeover();
+      else if (code === 'sessionSuperseded') await this.#checkTakeover();
       else if (code === 'overloaded' || code === 'nodeTaken' || code === 'stateFull')
-        await this.pause(2 * (retryAfterMs ?? RETRY_MS));
+        await this.#pause(2 * (retryAfterMs ?? RETRY_MS));
       else {
-        this.line.failed(leader, `${code} (${detail})`);
-        if (code === 'internal') await this.pause(5 * RETRY_MS);
+        this.#line.failed(leader, `${code} (${detail})`);
+        if (code === 'internal') await this.#pause(5 * RETRY_MS);
       }
     }
     return null;
   }
 
-  private onRegistered(
+  #onRegistered(
     leader: string,
     answer: RegisterAnswer,
     held: readonly { readonly taskId: string; readonly epoch: number }[],
   ): void {
     this.stats.registrations++;
-    this.session = answer.session;
-    this.cluster = answer.cluster;
-    this.line.learn(answer.managers, answer.cluster);
+    this.#session = answer.session;
+    this.#cluster = answer.cluster;
+    this.#line.learn(answer.managers, answer.cluster);
     const kept = new Set(answer.keep.map((attempt) => attempt.epoch));
     let stopped = 0;
     for (const { epoch } of held) {
       if (kept.has(epoch)) continue;
       stopped++;
-      this.attempts.stop(epoch, 'superseded');
-      this.outbox.drop(epoch);
+      this.#attempts.stop(epoch, 'superseded');
+      this.#outbox.drop(epoch);
     }
     // Only a leader with a quorum can register a node, and lines of earlier sessions are not read
     // any more. So any version may follow.
-    this.seen = { term: 0, revision: 0 };
-    const what = this.withoutCapacity
+    this.#seen = { term: 0, revision: 0 };
+    const what = this.#withoutCapacity
       ? 'registered without capacity, to stop: no more tasks arrive'
       : 'registered';
-    this.logger.log('info', what, {
+    this.#logger.log('info', what, {
       leader,
       session: answer.session,
       held: held.length,
       kept: kept.size,
       stopped,
     });
-    this.options.onRegistered();
+    this.#options.onRegistered();
   }
 
   /** Reads assignments and sends reports until one of them finds that the session is over. */
-  private async serve(leader: string, registered: RegisterAnswer): Promise<SessionEnd> {
+  async #serve(leader: string, registered: RegisterAnswer): Promise<SessionEnd> {
     const over = new AbortController();
     let why: SessionEnd | null = null;
     let crash: unknown = null;
@@ -361,39 +362,39 @@ export class Session {
       crash ??= error;
       end('lost');
     };
-    this.endServing = end;
-    if (this.closing.signal.aborted) end('lost');
+    this.#endServing = end;
+    if (this.#closing.signal.aborted) end('lost');
     // The offer changed after this registration was sent.
-    else if (this.offerChanged || (this.leaving && !this.withoutCapacity)) end('changed');
+    else if (this.#offerChanged || (this.#leaving && !this.#withoutCapacity)) end('changed');
     const { session, heartbeatMs, leaseMs } = registered;
-    this.registeredAt = leader;
-    this.line.beat({
+    this.#registeredAt = leader;
+    this.#line.beat({
       address: leader,
-      nodeId: this.options.nodeId,
+      nodeId: this.#options.nodeId,
       session,
       everyMs: heartbeatMs,
       silenceMs: leaseMs,
     });
     await Promise.all([
-      this.readAssignments(leader, registered, over.signal).then(end, crashed),
-      this.sender.run(leader, registered, over.signal).then(end, crashed),
+      this.#readAssignments(leader, registered, over.signal).then(end, crashed),
+      this.#sender.run(leader, registered, over.signal).then(end, crashed),
     ]);
-    this.line.beat(null);
-    this.registeredAt = null;
-    this.endServing = null;
-    this.outbox.putBack();
+    this.#line.beat(null);
+    this.#registeredAt = null;
+    this.#endServing = null;
+    this.#outbox.putBack();
     if (crash !== null) throw crash;
     return why ?? 'lost';
   }
 
-  private async readAssignments(
+  async #readAssignments(
     leader: string,
     { session, leaseMs }: RegisterAnswer,
     over: AbortSignal,
   ): Promise<SessionEnd> {
-    const { nodeId } = this.options;
+    const { nodeId } = this.#options;
     for (;;) {
-      const opened = await this.line.watch(
+      const opened = await this.#line.watch(
         leader,
         { params: { id: nodeId }, query: { session }, body: null },
         { silenceMs: leaseMs, signal: over },
@@ -402,45 +403,45 @@ export class Session {
       if (opened.kind === 'ok') {
         for await (const line of opened.lines) {
           if (over.aborted) return 'lost';
-          const why = this.onLine(leader, line);
+          const why = this.#onLine(leader, line);
           if (why !== null) return why;
         }
         if (over.aborted) return 'lost';
-        this.line.failed(leader, STREAM_BROKEN);
-        this.logger.log('info', STREAM_BROKEN, { leader, session });
+        this.#line.failed(leader, STREAM_BROKEN);
+        this.#logger.log('info', STREAM_BROKEN, { leader, session });
         return 'lost';
       }
       if (opened.kind === 'unreachable') {
-        this.line.failed(leader, `not reached (${opened.reason})`);
+        this.#line.failed(leader, `not reached (${opened.reason})`);
         return 'lost';
       }
       const { code, detail, retryAfterMs } = opened.problem;
       if (code === 'sessionSuperseded') return 'superseded';
       if (code === 'nodeNotFound') return 'unregistered';
       if (code !== 'overloaded') {
-        this.line.failed(leader, `${code} (${detail})`);
+        this.#line.failed(leader, `${code} (${detail})`);
         return 'lost';
       }
-      await pause(this.clock, jitter(this.options.random, 2 * (retryAfterMs ?? RETRY_MS)), over);
+      await pause(this.#clock, jitter(this.#options.random, 2 * (retryAfterMs ?? RETRY_MS)), over);
       if (over.aborted) return 'lost';
     }
   }
 
   /** Returns why the session is over, or null if it continues. */
-  private onLine(leader: string, line: AssignmentLine): SessionEnd | null {
+  #onLine(leader: string, line: AssignmentLine): SessionEnd | null {
     this.stats.lines++;
     switch (line.type) {
       case 'beat':
-        return line.term < this.seen.term ? this.leaveDeposed(leader) : null;
+        return line.term < this.#seen.term ? this.#leaveDeposed(leader) : null;
       case 'end':
         if (line.reason === 'sessionSuperseded') return 'superseded';
         if (line.reason === 'nodeRemoved') return 'removed';
-        this.line.failed(leader, line.reason, line.leader);
+        this.#line.failed(leader, line.reason, line.leader);
         return 'lost';
       case 'set':
       case 'change':
-        if (line.term < this.seen.term) return this.leaveDeposed(leader);
-        if (!isOlder(line, this.seen)) this.apply(line);
+        if (line.term < this.#seen.term) return this.#leaveDeposed(leader);
+        if (!isOlder(line, this.#seen)) this.#apply(line);
         return null;
     }
   }
@@ -449,14 +450,16 @@ export class Session {
    * A leader whose term is older than the newest one seen was deposed, even if it does not know
    * that yet.
    */
-  private leaveDeposed(leader: string): SessionEnd {
-    this.line.failed(leader, 'its term is older than one already seen');
+  #leaveDeposed(leader: string): SessionEnd {
+    this.#line.failed(leader, 'its term is older than one already seen');
     return 'lost';
   }
 
-  private apply(line: ViewLine): void {
-    const { attempts, outbox, endedEpochs } = this;
-    this.seen = { term: line.term, revision: line.revision };
+  #apply(line: ViewLine): void {
+    const attempts = this.#attempts;
+    const outbox = this.#outbox;
+    const endedEpochs = this.#endedEpochs;
+    this.#seen = { term: line.term, revision: line.revision };
     const orders = reconcile(line, {
       running: attempts.epochs(),
       isKnown: (epoch) => attempts.has(epoch) || outbox.hasEnd(epoch) || endedEpochs.has(epoch),
@@ -465,7 +468,7 @@ export class Session {
     for (const { taskId, epoch } of orders.neverStarted) attempts.neverStarted(taskId, epoch);
     for (const assignment of orders.start) attempts.start(assignment);
     endedEpochs.forgetUntil(line.revision);
-    if (this.withoutCapacity && line.type === 'set') this.onLastAssignments?.();
+    if (this.#withoutCapacity && line.type === 'set') this.#onLastAssignments?.();
   }
 
   /**
@@ -474,13 +477,13 @@ export class Session {
    * has to know before it registers: each registration takes the attempts from the other worker,
    * and costs their tasks a try.
    */
-  private async checkTakeover(): Promise<void> {
-    const { nodeId, incarnation } = this.options;
-    const { signal } = this.closing;
+  async #checkTakeover(): Promise<void> {
+    const { nodeId, incarnation } = this.#options;
+    const { signal } = this.#closing;
     while (!signal.aborted) {
-      const leader = await this.findLeader();
+      const leader = await this.#findLeader();
       if (leader === null) return;
-      const result = await this.line.call(
+      const result = await this.#line.call(
         leader,
         'getNode',
         { params: { id: nodeId }, query: {}, body: null },
@@ -489,23 +492,23 @@ export class Session {
       if (signal.aborted) return;
       if (result.kind === 'ok') {
         if (result.answer.incarnation !== incarnation)
-          this.stopTakenOver(result.answer.incarnation);
+          this.#stopTakenOver(result.answer.incarnation);
         return;
       }
       if (result.kind === 'refused' && result.problem.code === 'nodeNotFound') return;
-      this.line.failed(
+      this.#line.failed(
         leader,
         result.kind === 'unreachable'
           ? `not reached (${result.reason})`
           : `${result.problem.code} (${result.problem.detail})`,
       );
-      await this.pause(RETRY_MS);
+      await this.#pause(RETRY_MS);
     }
   }
 
-  private stopTakenOver(by: string): void {
-    const { nodeId } = this.options;
-    this.fatal(
+  #stopTakenOver(by: string): void {
+    const { nodeId } = this.#options;
+    this.#fatal(
       new QuorateError(
         'sessionSuperseded',
         `node ${nodeId} was taken over by another worker (incarnation ${by}): two workers use the same node id, or this one was started again elsewhere. This worker stops. Give each worker an id of its own`,

@@ -33,53 +33,53 @@ export interface Output {
  * grows on demand.
  */
 export class OutputRing {
-  private capacity: number;
-  private ring: Buffer | null = null;
-  private written = 0;
+  #capacity: number;
+  #ring: Buffer | null = null;
+  #written = 0;
   /** The lengths of the parts, as in `Output`, from the oldest one that is kept. */
-  private turns: number[] = [0];
+  #turns: number[] = [0];
   /** The number of bytes before the first part in `turns`. */
-  private forgotten = 0;
+  #forgotten = 0;
 
   constructor(capacity: number) {
-    this.capacity = capacity;
+    this.#capacity = capacity;
   }
 
   /** The number of bytes that were written. */
   get total(): number {
-    return this.written;
+    return this.#written;
   }
 
   /** The position of the oldest byte that is kept. */
   get begin(): number {
-    return Math.max(this.forgotten, this.written - this.capacity);
+    return Math.max(this.#forgotten, this.#written - this.#capacity);
   }
 
   write(stream: OutputStream, chunk: Uint8Array): void {
     if (chunk.length === 0) return;
-    this.ring = this.grown(Math.min(this.capacity, this.written + chunk.length));
-    this.written += chunk.length;
+    this.#ring = this.#grown(Math.min(this.#capacity, this.#written + chunk.length));
+    this.#written += chunk.length;
     const tail =
-      chunk.length > this.capacity ? chunk.subarray(chunk.length - this.capacity) : chunk;
+      chunk.length > this.#capacity ? chunk.subarray(chunk.length - this.#capacity) : chunk;
     // The byte at position N is stored at N modulo the capacity.
-    const at = (this.written - tail.length) % this.capacity;
-    const first = Math.min(tail.length, this.capacity - at);
-    this.ring.set(tail.subarray(0, first), at);
-    if (first < tail.length) this.ring.set(tail.subarray(first), 0);
-    const odd = this.turns.length % 2 === 0;
-    if (odd !== (stream === 'stderr')) this.turns.push(0);
-    (this.turns[this.turns.length - 1] as number) += chunk.length;
-    if (this.turns.length > 2 * CHANGES_MAX) this.forget();
+    const at = (this.#written - tail.length) % this.#capacity;
+    const first = Math.min(tail.length, this.#capacity - at);
+    this.#ring.set(tail.subarray(0, first), at);
+    if (first < tail.length) this.#ring.set(tail.subarray(first), 0);
+    const odd = this.#turns.length % 2 === 0;
+    if (odd !== (stream === 'stderr')) this.#turns.push(0);
+    (this.#turns[this.#turns.length - 1] as number) += chunk.length;
+    if (this.#turns.length > 2 * CHANGES_MAX) this.#forget();
   }
 
   /**
    * PERF: most programs write a line or two. Nothing has wrapped around before the ring is full, so
    * each byte keeps its index.
    */
-  private grown(bytes: number): Buffer {
-    const { ring } = this;
+  #grown(bytes: number): Buffer {
+    const ring = this.#ring;
     if (ring !== null && ring.length >= bytes) return ring;
-    const larger = Buffer.allocUnsafe(Math.min(this.capacity, Math.max(FIRST_BYTES, 2 * bytes)));
+    const larger = Buffer.allocUnsafe(Math.min(this.#capacity, Math.max(FIRST_BYTES, 2 * bytes)));
     ring?.copy(larger);
     return larger;
   }
@@ -89,19 +89,20 @@ export class OutputRing {
    * with the next character.
    */
   output(): Output {
-    if (this.turns.length > CHANGES_MAX) this.forget();
-    const whole = this.slice(this.begin, this.written);
+    if (this.#turns.length > CHANGES_MAX) this.#forget();
+    const whole = this.slice(this.begin, this.#written);
     if (whole.from === 0) return whole;
     let cut = 0;
     // At most three continuation bytes (10xxxxxx) belong to a character whose start is gone.
     while (cut < 3 && cut < whole.bytes.length && ((whole.bytes[cut] as number) & 0xc0) === 0x80)
       cut++;
-    return cut === 0 ? whole : this.slice(whole.from + cut, this.written);
+    return cut === 0 ? whole : this.slice(whole.from + cut, this.#written);
   }
 
   /** Returns a copy of the bytes at these positions: begin <= from <= to <= total. */
   slice(from: number, to: number): Output {
-    const { ring, capacity } = this;
+    const ring = this.#ring;
+    const capacity = this.#capacity;
     if (ring === null || from === to) return { from, bytes: Buffer.alloc(0), turns: [] };
     const [start, end] = [from % capacity, ((to - 1) % capacity) + 1];
     const bytes =
@@ -111,31 +112,31 @@ export class OutputRing {
     return {
       from,
       bytes,
-      turns: turnsBetween(this.turns, from - this.forgotten, to - this.forgotten),
+      turns: turnsBetween(this.#turns, from - this.#forgotten, to - this.#forgotten),
     };
   }
 
   /** Whether the ring can take `length` more bytes and still hold the whole output. */
   holds(length: number): boolean {
-    return this.written + length <= this.capacity && this.turns.length < 2 * CHANGES_MAX;
+    return this.#written + length <= this.#capacity && this.#turns.length < 2 * CHANGES_MAX;
   }
 
   /** Frees unused memory. Nothing can be written after this. */
   shrink(): void {
-    const { from, bytes } = this.slice(this.begin, this.written);
-    if (this.ring === null || bytes.length === this.capacity) return;
-    this.capacity = Math.max(1, bytes.length);
-    const at = from % this.capacity;
-    this.ring = Buffer.concat([
-      bytes.subarray(this.capacity - at),
-      bytes.subarray(0, this.capacity - at),
+    const { from, bytes } = this.slice(this.begin, this.#written);
+    if (this.#ring === null || bytes.length === this.#capacity) return;
+    this.#capacity = Math.max(1, bytes.length);
+    const at = from % this.#capacity;
+    this.#ring = Buffer.concat([
+      bytes.subarray(this.#capacity - at),
+      bytes.subarray(0, this.#capacity - at),
     ]);
   }
 
   /** Drops the oldest parts: an even number of them, so that the first one is still of stdout. */
-  private forget(): void {
-    const surplus = this.turns.length - CHANGES_MAX;
-    for (const length of this.turns.splice(0, surplus + (surplus % 2))) this.forgotten += length;
+  #forget(): void {
+    const surplus = this.#turns.length - CHANGES_MAX;
+    for (const length of this.#turns.splice(0, surplus + (surplus % 2))) this.#forgotten += length;
   }
 }
 
@@ -170,79 +171,81 @@ export const PAGE_BYTES = 64 << 10;
  * is too slow misses a part, but never slows down the attempt.
  */
 export class AttemptOutput {
-  private readonly ring = new OutputRing(OUTPUT_BYTES);
-  private readonly assignment: Assignment | null;
-  private readonly shelf: OutputShelf | null;
-  private store: OutputStore | null = null;
+  readonly #ring = new OutputRing(OUTPUT_BYTES);
+  readonly #assignment: Assignment | null;
+  readonly #shelf: OutputShelf | null;
+  #store: OutputStore | null = null;
   /** PERF: created with the first reader that waits. */
-  private readers: Set<() => void> | null = null;
-  private over = false;
-  private masked: Readonly<Record<OutputStream, MaskedStream>> | null = null;
+  #readers: Set<() => void> | null = null;
+  #over = false;
+  #masked: Readonly<Record<OutputStream, MaskedStream>> | null = null;
 
   /** Without a shelf only the last part of the output is kept. */
   constructor(assignment: Assignment | null = null, shelf: OutputShelf | null = null) {
-    this.assignment = assignment;
-    this.shelf = shelf;
+    this.#assignment = assignment;
+    this.#shelf = shelf;
   }
 
   /** The number of bytes that were written. */
   get total(): number {
-    return this.ring.total;
+    return this.#ring.total;
   }
 
   /** The number of bytes in memory. */
   get keptBytes(): number {
-    return this.ring.total - this.ring.begin;
+    return this.#ring.total - this.#ring.begin;
   }
 
   /** From now on, secrets in the output are replaced. */
   mask(mask: Mask): void {
-    if (!mask.isEmpty) this.masked = { stdout: mask.stream(), stderr: mask.stream() };
+    if (!mask.isEmpty) this.#masked = { stdout: mask.stream(), stderr: mask.stream() };
   }
 
   /** Copies the chunk. */
   write(stream: OutputStream, chunk: Uint8Array): void {
-    this.keep(stream, this.masked === null ? chunk : this.masked[stream].write(chunk));
+    this.#keep(stream, this.#masked === null ? chunk : this.#masked[stream].write(chunk));
   }
 
   /**
    * Writes the bytes that were held back because they could have been the beginning of a secret.
    */
-  private flush(): void {
-    if (this.masked !== null)
+  #flush(): void {
+    if (this.#masked !== null)
       for (const stream of ['stdout', 'stderr'] as const)
-        this.keep(stream, this.masked[stream].end());
+        this.#keep(stream, this.#masked[stream].end());
   }
 
-  private keep(stream: OutputStream, chunk: Uint8Array): void {
-    if (chunk.length === 0 || this.over) return;
-    const { assignment, shelf, ring } = this;
+  #keep(stream: OutputStream, chunk: Uint8Array): void {
+    if (chunk.length === 0 || this.#over) return;
+    const assignment = this.#assignment;
+    const shelf = this.#shelf;
+    const ring = this.#ring;
     if (
-      this.store === null &&
+      this.#store === null &&
       shelf !== null &&
       assignment !== null &&
       (assignment.keepLog > 0 || !ring.holds(chunk.length))
     )
-      this.store = withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total));
-    this.store?.append(stream, chunk);
+      this.#store = withOutputSoFar(shelf.open(assignment), ring.slice(ring.begin, ring.total));
+    this.#store?.append(stream, chunk);
     ring.write(stream, chunk);
-    this.wake();
+    this.#wake();
   }
 
   /** The output for the result of the attempt. */
   result(): OutputFields {
-    this.flush();
-    const { from, bytes, turns } = this.ring.output();
+    this.#flush();
+    const { from, bytes, turns } = this.#ring.output();
     return { ...writtenOf(bytes, turns), outputFrom: from, outputTruncated: from > 0 };
   }
 
   /** The attempt has ended. Later writes are ignored. */
   end(): void {
-    this.flush();
-    this.over = true;
-    this.ring.shrink();
-    this.store?.end();
-    this.wake();
+    this.#flush();
+    this.#over = true;
+    this.#ring.shrink();
+    this.#store?.end();
+    this.#wake();
   }
 
   /**
@@ -250,15 +253,17 @@ export class AttemptOutput {
    * `waitMs` for output if there is none yet.
    */
   async read(from: number, waitMs: number, clock: Clock): Promise<NonNullable<LogAnswer>> {
-    if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.over) await this.news(waitMs, clock);
+    if (waitMs > 0 && Math.max(from, 0) >= this.total && !this.#over)
+      await this.#news(waitMs, clock);
     return answerOf(
-      await this.piece(from < 0 ? Math.max(0, this.total + from) : from),
-      (to) => this.over && to >= this.total,
+      await this.#piece(from < 0 ? Math.max(0, this.total + from) : from),
+      (to) => this.#over && to >= this.total,
     );
   }
 
-  private async piece(from: number): Promise<Output> {
-    const { ring, store } = this;
+  async #piece(from: number): Promise<Output> {
+    const ring = this.#ring;
+    const store = this.#store;
     if (from < ring.begin && store !== null && from < store.total) {
       try {
         return await store.read(from);
@@ -271,9 +276,9 @@ export class AttemptOutput {
       : ring.slice(Math.min(from, ring.total), Math.min(from + PAGE_BYTES, ring.total));
   }
 
-  private news(waitMs: number, clock: Clock): Promise<void> {
-    this.readers ??= new Set();
-    const { readers } = this;
+  #news(waitMs: number, clock: Clock): Promise<void> {
+    this.#readers ??= new Set();
+    const readers = this.#readers;
     return new Promise((resolve) => {
       const done = (): void => {
         timer.cancel();
@@ -285,8 +290,8 @@ export class AttemptOutput {
     });
   }
 
-  private wake(): void {
-    if (this.readers !== null) for (const done of [...this.readers]) done();
+  #wake(): void {
+    if (this.#readers !== null) for (const done of [...this.#readers]) done();
   }
 }
 

@@ -104,60 +104,60 @@ export class Attempts {
   });
   /** Null unless the worker serves metrics, so that other workers do not load prom-client. */
   runSeconds: Histogram | null = null;
-  private readonly executors: Executors;
-  private readonly outbox: Outbox;
-  private readonly logs: Logs;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly events: Events;
-  private readonly byEpoch = new TransientMap<number, Attempt>();
+  readonly #executors: Executors;
+  readonly #outbox: Outbox;
+  readonly #logs: Logs;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #events: Events;
+  readonly #byEpoch = new TransientMap<number, Attempt>();
   /** The running attempt of each task. */
-  private readonly byTask = new TransientMap<string, Attempt>();
-  private readonly devices: Devices;
-  private readonly secrets: () => Pick<Secrets, 'read'> | null;
-  private readonly onOffer: () => void;
+  readonly #byTask = new TransientMap<string, Attempt>();
+  readonly #devices: Devices;
+  readonly #secrets: () => Pick<Secrets, 'read'> | null;
+  readonly #onOffer: () => void;
   /** Attempts that wait for devices, oldest first. */
-  private deviceQueue: Attempt[] = [];
-  private readonly idleWaiters: (() => void)[] = [];
-  private graceMaxMs = Number.POSITIVE_INFINITY;
-  private closed = false;
+  #deviceQueue: Attempt[] = [];
+  readonly #idleWaiters: (() => void)[] = [];
+  #graceMaxMs = Number.POSITIVE_INFINITY;
+  #closed = false;
 
   constructor(options: AttemptsOptions) {
-    this.executors = options.executors;
-    this.outbox = options.outbox;
-    this.logs = options.logs;
-    this.events = options.events;
-    this.clock = options.clock;
-    this.logger = options.logger;
-    this.devices = options.devices;
-    this.secrets = options.secrets;
-    this.onOffer = options.onOffer;
+    this.#executors = options.executors;
+    this.#outbox = options.outbox;
+    this.#logs = options.logs;
+    this.#events = options.events;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#devices = options.devices;
+    this.#secrets = options.secrets;
+    this.#onOffer = options.onOffer;
   }
 
   get size(): number {
-    return this.byEpoch.size;
+    return this.#byEpoch.size;
   }
 
   /** The longest grace of the attempts here. */
   get graceMs(): number {
     let longest = 0;
-    for (const { assignment } of this.byEpoch.values())
+    for (const { assignment } of this.#byEpoch.values())
       longest = Math.max(longest, assignment.graceMs);
     return longest;
   }
 
   has(epoch: number): boolean {
-    return this.byEpoch.has(epoch);
+    return this.#byEpoch.has(epoch);
   }
 
   epochs(): Iterable<number> {
-    return this.byEpoch.keys();
+    return this.#byEpoch.keys();
   }
 
   /** The attempts that still count. */
   held(): { taskId: string; epoch: number }[] {
     const held: { taskId: string; epoch: number }[] = [];
-    for (const { assignment, reason } of this.byEpoch.values())
+    for (const { assignment, reason } of this.#byEpoch.values())
       if (reason !== 'superseded')
         held.push({ taskId: assignment.taskId, epoch: assignment.epoch });
     return held;
@@ -165,9 +165,9 @@ export class Attempts {
 
   /** `ranMs` is how long an earlier process of this worker has run it already. */
   start(assignment: Assignment, ranMs = 0): void {
-    if (this.byEpoch.has(assignment.epoch)) return;
-    if (this.closed) {
-      this.report(
+    if (this.#byEpoch.has(assignment.epoch)) return;
+    if (this.#closed) {
+      this.#report(
         assignment,
         ending(stoppedState('shutdown'), { error: stoppedText('shutdown', 0) }),
       );
@@ -183,41 +183,41 @@ export class Attempts {
       timeout: null,
       next: null,
     };
-    this.byEpoch.set(assignment.epoch, attempt);
-    const earlier = this.byTask.get(assignment.taskId);
+    this.#byEpoch.set(assignment.epoch, attempt);
+    const earlier = this.#byTask.get(assignment.taskId);
     if (earlier === undefined) {
-      this.begin(attempt);
+      this.#begin(attempt);
       return;
     }
-    if (earlier.next !== null) this.byEpoch.delete(earlier.next.assignment.epoch);
+    if (earlier.next !== null) this.#byEpoch.delete(earlier.next.assignment.epoch);
     earlier.next = attempt;
     this.stop(earlier.assignment.epoch, 'superseded');
   }
 
   stop(epoch: number, reason: StopReason): void {
-    const attempt = this.byEpoch.get(epoch);
+    const attempt = this.#byEpoch.get(epoch);
     if (attempt === undefined) return;
     const { assignment, run } = attempt;
     if (reason === 'superseded') {
       attempt.reason = reason;
-      this.outbox.drop(epoch);
+      this.#outbox.drop(epoch);
     } else attempt.reason ??= reason;
     if (run !== null) {
-      run.stop(reason, Math.min(assignment.graceMs, this.graceMaxMs));
+      run.stop(reason, Math.min(assignment.graceMs, this.#graceMaxMs));
       return;
     }
-    this.byEpoch.delete(epoch);
-    const before = this.byTask.get(assignment.taskId);
+    this.#byEpoch.delete(epoch);
+    const before = this.#byTask.get(assignment.taskId);
     if (before?.next === attempt) before.next = null;
     if (reason !== 'superseded')
-      this.report(
+      this.#report(
         assignment,
         ending(stoppedState(reason), {
           error: `${stoppedText(reason, assignment.timeoutMs)} before it was started`,
         }),
       );
-    if (before === attempt) this.leaveDeviceQueue(attempt);
-    this.wakeIfIdle();
+    if (before === attempt) this.#leaveDeviceQueue(attempt);
+    this.#wakeIfIdle();
   }
 
   /**
@@ -228,7 +228,7 @@ export class Attempts {
     const { state, result, bytes } = ending('cancelled', {
       error: 'cancelled before it was started',
     });
-    this.outbox.end({ taskId, epoch, state, result: reported(result) }, bytes);
+    this.#outbox.end({ taskId, epoch, state, result: reported(result) }, bytes);
   }
 
   /**
@@ -236,16 +236,16 @@ export class Attempts {
    * within `graceMs`. Resolves when all have ended.
    */
   async close(reason: 'shutdown' | 'superseded', graceMs: number, drainMs = 0): Promise<void> {
-    this.closed = true;
-    for (const [epoch, { run }] of [...this.byEpoch]) if (run === null) this.stop(epoch, reason);
-    if (drainMs > 0 && this.byEpoch.size > 0) {
+    this.#closed = true;
+    for (const [epoch, { run }] of [...this.#byEpoch]) if (run === null) this.stop(epoch, reason);
+    if (drainMs > 0 && this.#byEpoch.size > 0) {
       const timeout = new AbortController();
-      await Promise.race([this.idle(), pause(this.clock, drainMs, timeout.signal)]);
+      await Promise.race([this.#idle(), pause(this.#clock, drainMs, timeout.signal)]);
       timeout.abort();
     }
-    this.graceMaxMs = graceMs;
-    for (const epoch of [...this.byEpoch.keys()]) this.stop(epoch, reason);
-    await this.idle();
+    this.#graceMaxMs = graceMs;
+    for (const epoch of [...this.#byEpoch.keys()]) this.stop(epoch, reason);
+    await this.#idle();
   }
 
   /**
@@ -257,69 +257,73 @@ export class Attempts {
     state: 'failed' | 'timedOut',
     error: string,
   ): void {
-    for (const { assignment, mask, reason } of this.byEpoch.values()) {
+    for (const { assignment, mask, reason } of this.#byEpoch.values()) {
       const { taskId, epoch, timeoutMs } = assignment;
       if (reason === 'superseded') continue;
       if (epoch === by.epoch && taskId === by.taskId)
-        this.report(assignment, ending(state, { error: mask?.text(error) ?? error }));
+        this.#report(assignment, ending(state, { error: mask?.text(error) ?? error }));
       else if (reason !== null)
-        this.report(
+        this.#report(
           assignment,
           ending(stoppedState(reason), { error: stoppedText(reason, timeoutMs) }),
         );
       else
-        this.report(
+        this.#report(
           assignment,
           ending('returned', { error: `task ${by.taskId} ended the worker` }),
         );
     }
   }
 
-  private idle(): Promise<void> {
-    if (this.byEpoch.size === 0) return Promise.resolve();
+  #idle(): Promise<void> {
+    if (this.#byEpoch.size === 0) return Promise.resolve();
     return new Promise((resolve) => {
-      this.idleWaiters.push(resolve);
+      this.#idleWaiters.push(resolve);
     });
   }
 
-  private begin(attempt: Attempt): void {
+  #begin(attempt: Attempt): void {
     const { devices, taskId } = attempt.assignment;
-    this.byTask.set(taskId, attempt);
+    this.#byTask.set(taskId, attempt);
     // PERF: most tasks need no devices.
     if (devices === undefined) {
-      this.launch(attempt);
+      this.#launch(attempt);
       return;
     }
-    this.deviceQueue.push(attempt);
-    this.serveDeviceQueue();
+    this.#deviceQueue.push(attempt);
+    this.#serveDeviceQueue();
   }
 
   /**
    * Starts queued attempts in their order. Otherwise one that needs many devices could wait for
    * ever while others take them one by one.
    */
-  private serveDeviceQueue(): void {
-    if (this.closed) return;
-    for (let attempt = this.deviceQueue[0]; attempt !== undefined; attempt = this.deviceQueue[0]) {
+  #serveDeviceQueue(): void {
+    if (this.#closed) return;
+    for (
+      let attempt = this.#deviceQueue[0];
+      attempt !== undefined;
+      attempt = this.#deviceQueue[0]
+    ) {
       const { assignment } = attempt;
       const wanted = assignment.devices ?? NO_DEVICES;
-      const devices = this.devices.take(wanted);
-      if (devices === null && this.devices.offers(wanted)) return;
-      this.deviceQueue.shift();
+      const devices = this.#devices.take(wanted);
+      if (devices === null && this.#devices.offers(wanted)) return;
+      this.#deviceQueue.shift();
       if (devices !== null) {
         attempt.given = { ...NOTHING_GIVEN, devices };
-        this.launch(attempt);
+        this.#launch(attempt);
         continue;
       }
-      this.byEpoch.delete(assignment.epoch);
-      this.byTask.delete(assignment.taskId);
-      this.report(
+      this.#byEpoch.delete(assignment.epoch);
+      this.#byTask.delete(assignment.taskId);
+      this.#report(
         assignment,
         ending('returned', {
           error: 'the devices that it needs are still used by an attempt that could not be ended',
         }),
       );
-      if (attempt.next !== null) this.begin(attempt.next);
+      if (attempt.next !== null) this.#begin(attempt.next);
     }
   }
 
@@ -327,52 +331,52 @@ export class Attempts {
    * Some attempts cannot be ended: a handler that ignores its signal, a process that hangs in a
    * driver. Their devices are free only when they are gone.
    */
-  private releaseDevices({ assignment, run, given: { devices } }: Attempt): void {
+  #releaseDevices({ assignment, run, given: { devices } }: Attempt): void {
     const leftover = run?.leftover?.() ?? null;
-    this.devices.mark(devices, leftover === null ? 'free' : 'stuck');
+    this.#devices.mark(devices, leftover === null ? 'free' : 'stuck');
     if (leftover === null) return;
     const names = { taskId: assignment.taskId, epoch: assignment.epoch, devices };
-    this.logger.log(
+    this.#logger.log(
       'warn',
       'a part of an attempt could not be ended: its devices are not offered until that part is gone',
       names,
     );
-    this.onOffer();
+    this.#onOffer();
     void leftover.then(() => {
-      this.logger.log('info', 'the devices of an attempt are free again', names);
-      this.devices.mark(devices, 'free');
-      this.onOffer();
-      this.serveDeviceQueue();
+      this.#logger.log('info', 'the devices of an attempt are free again', names);
+      this.#devices.mark(devices, 'free');
+      this.#onOffer();
+      this.#serveDeviceQueue();
     });
   }
 
   /** The attempt was stopped while it waited for devices. */
-  private leaveDeviceQueue(attempt: Attempt): void {
-    this.byTask.delete(attempt.assignment.taskId);
-    this.deviceQueue = this.deviceQueue.filter((each) => each !== attempt);
-    if (attempt.next !== null) this.begin(attempt.next);
-    this.serveDeviceQueue();
+  #leaveDeviceQueue(attempt: Attempt): void {
+    this.#byTask.delete(attempt.assignment.taskId);
+    this.#deviceQueue = this.#deviceQueue.filter((each) => each !== attempt);
+    if (attempt.next !== null) this.#begin(attempt.next);
+    this.#serveDeviceQueue();
   }
 
-  private launch(attempt: Attempt): void {
+  #launch(attempt: Attempt): void {
     const { assignment } = attempt;
     const { taskId, epoch, run, timeoutMs } = assignment;
     this.stats.started++;
     const ranMs = -attempt.startedMs;
-    attempt.startedMs += this.clock.nowMs();
-    const executor = this.executors[run.type];
+    attempt.startedMs += this.#clock.nowMs();
+    const executor = this.#executors[run.type];
     const over = (end: AttemptEnding): RunningAttempt => ({
       stop() {},
       done: Promise.resolve(end),
     });
     try {
-      const refused = this.readSecrets(attempt);
-      const output = this.logs.begin(assignment);
+      const refused = this.#readSecrets(attempt);
+      const output = this.#logs.begin(assignment);
       if (attempt.mask !== null) output.mask(attempt.mask);
       const hooks: ExecutorHooks = {
         progress: (fraction, message) => {
           if (attempt.reason === null)
-            this.outbox.running(taskId, epoch, {
+            this.#outbox.running(taskId, epoch, {
               fraction,
               message: message === null ? null : (attempt.mask?.text(message) ?? message),
             });
@@ -394,12 +398,12 @@ export class Attempts {
     }
     // PERF: most tasks have no timeout, and need no timer.
     if (timeoutMs > 0)
-      attempt.timeout = this.clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
-    this.outbox.running(taskId, epoch, null);
+      attempt.timeout = this.#clock.after(timeoutMs - ranMs, () => this.stop(epoch, 'timeout'));
+    this.#outbox.running(taskId, epoch, null);
     void attempt.run.done.then(
-      (end) => this.ended(attempt, end),
+      (end) => this.#ended(attempt, end),
       (error) =>
-        this.ended(attempt, failure(`the ${run.type} executor failed: ${thrownText(error)}`)),
+        this.#ended(attempt, failure(`the ${run.type} executor failed: ${thrownText(error)}`)),
     );
   }
 
@@ -407,10 +411,10 @@ export class Attempts {
    * Reads the secrets that the attempt needs. Returns how it ends if one is missing, otherwise
    * null.
    */
-  private readSecrets(attempt: Attempt): AttemptEnding | null {
+  #readSecrets(attempt: Attempt): AttemptEnding | null {
     const { secrets } = attempt.assignment;
     if (secrets === undefined || secrets.length === 0) return null;
-    const source = this.secrets();
+    const source = this.#secrets();
     if (source === null)
       return refusal(
         'secretMissing',
@@ -425,42 +429,42 @@ export class Attempts {
     }
   }
 
-  private ended(attempt: Attempt, how: AttemptEnding): void {
+  #ended(attempt: Attempt, how: AttemptEnding): void {
     const { assignment, next } = attempt;
     const end = attempt.mask === null ? how : { ...how, result: attempt.mask.result(how.result) };
     attempt.timeout?.cancel();
-    this.logs.end(assignment);
-    if (assignment.devices !== undefined) this.releaseDevices(attempt);
-    this.byEpoch.delete(assignment.epoch);
-    this.byTask.delete(assignment.taskId);
+    this.#logs.end(assignment);
+    if (assignment.devices !== undefined) this.#releaseDevices(attempt);
+    this.#byEpoch.delete(assignment.epoch);
+    this.#byTask.delete(assignment.taskId);
     if (attempt.reason === 'superseded') {
       this.stats.superseded++;
-      this.logger.log('info', 'a superseded attempt has ended', {
+      this.#logger.log('info', 'a superseded attempt has ended', {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
       });
     } else {
       this.stats[end.state]++;
       this.ends.count(end.state, assignment.run.type === 'handler' ? assignment.run.name : null);
-      this.runSeconds?.observe((this.clock.nowMs() - attempt.startedMs) / 1000);
+      this.runSeconds?.observe((this.#clock.nowMs() - attempt.startedMs) / 1000);
       if (end.state === 'failed' && assignment.run.type === 'handler')
-        this.logger.log('warn', 'a handler failed', {
+        this.#logger.log('warn', 'a handler failed', {
           taskId: assignment.taskId,
           epoch: assignment.epoch,
           attempt: assignment.attempt,
           handler: assignment.run.name,
           error: end.result.error,
         });
-      this.report(assignment, end);
+      this.#report(assignment, end);
     }
-    if (next !== null) this.begin(next);
-    if (this.deviceQueue.length > 0) this.serveDeviceQueue();
-    this.wakeIfIdle();
+    if (next !== null) this.#begin(next);
+    if (this.#deviceQueue.length > 0) this.#serveDeviceQueue();
+    this.#wakeIfIdle();
   }
 
-  private report(assignment: Assignment, end: AttemptEnding): void {
-    this.events.ended(assignment, end);
-    this.outbox.end(
+  #report(assignment: Assignment, end: AttemptEnding): void {
+    this.#events.ended(assignment, end);
+    this.#outbox.end(
       {
         taskId: assignment.taskId,
         epoch: assignment.epoch,
@@ -471,8 +475,8 @@ export class Attempts {
     );
   }
 
-  private wakeIfIdle(): void {
-    if (this.byEpoch.size === 0 && this.idleWaiters.length > 0)
-      for (const resolve of this.idleWaiters.splice(0)) resolve();
+  #wakeIfIdle(): void {
+    if (this.#byEpoch.size === 0 && this.#idleWaiters.length > 0)
+      for (const resolve of this.#idleWaiters.splice(0)) resolve();
   }
 }

@@ -37,15 +37,15 @@ const isWanted = ({ keepMs }: Entry): boolean => keepMs > KEEP_MS_MIN;
  * another such log. A log that gets no more space keeps its beginning.
  */
 export class Shelf implements OutputShelf {
-  private readonly folder: string;
-  private readonly bytesMax: number;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
+  readonly #folder: string;
+  readonly #bytesMax: number;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
   /** By epoch, oldest first. */
-  private readonly entries = new Map<number, Entry>();
+  readonly #entries = new Map<number, Entry>();
   /** The size of all logs. */
   bytes = 0;
-  private timer: Timer;
+  #timer: Timer;
 
   /**
    * Also finds the logs of earlier processes. With `bytesMax` null the limit is 1 GiB, or a tenth
@@ -57,51 +57,51 @@ export class Shelf implements OutputShelf {
     readonly clock: Clock;
     readonly logger: Logger;
   }) {
-    this.folder = options.folder;
-    this.clock = options.clock;
-    this.logger = options.logger;
-    mkdirSync(this.folder, { recursive: true, mode: 0o700 });
-    this.bytesMax = options.bytesMax ?? defaultBytesMax(this.folder);
-    const found = readdirSync(this.folder).flatMap((file) => {
+    this.#folder = options.folder;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    mkdirSync(this.#folder, { recursive: true, mode: 0o700 });
+    this.#bytesMax = options.bytesMax ?? defaultBytesMax(this.#folder);
+    const found = readdirSync(this.#folder).flatMap((file) => {
       const [, epoch, keepMs, taskId] = NAME.exec(file) ?? [];
       return taskId === undefined ? [] : [{ epoch: Number(epoch), keepMs: Number(keepMs), taskId }];
     });
     for (const { epoch, keepMs, taskId } of found.sort((a, b) => a.epoch - b.epoch)) {
-      const path = this.pathOf(epoch, keepMs, taskId);
+      const path = this.#pathOf(epoch, keepMs, taskId);
       const { size, mtimeMs } = statSync(dataPath(path));
-      const ageMs = Math.max(0, this.clock.wallMs() - (mtimeMs as WallTime));
-      this.entries.set(epoch, {
+      const ageMs = Math.max(0, this.#clock.wallMs() - (mtimeMs as WallTime));
+      this.#entries.set(epoch, {
         path,
         taskId,
         keepMs,
         bytes: size,
-        endedMs: this.clock.nowMs() - ageMs,
+        endedMs: this.#clock.nowMs() - ageMs,
       });
       this.bytes += size;
     }
-    this.timer = this.clock.after(0, () => this.sweep());
+    this.#timer = this.#clock.after(0, () => this.#sweep());
   }
 
   open({ taskId, epoch, keepLog }: Assignment): StoredLog {
     const keepMs = Math.max(keepLog, KEEP_MS_MIN);
     const entry: Entry = {
-      path: this.pathOf(epoch, keepMs, taskId),
+      path: this.#pathOf(epoch, keepMs, taskId),
       taskId,
       keepMs,
       bytes: 0,
       endedMs: null,
     };
-    this.entries.set(epoch, entry);
+    this.#entries.set(epoch, entry);
     const log = (text: string, more: object = {}): void =>
-      this.logger.log('warn', text, { taskId, epoch, ...more });
+      this.#logger.log('warn', text, { taskId, epoch, ...more });
     return new StoredLog(
       entry.path,
       (bytes) => {
         const wanted = isWanted(entry);
-        const isTooLong = !wanted && entry.bytes + bytes > this.bytesMax * UNWANTED_SHARE;
-        if (isTooLong || !(this.fits(bytes) || this.makeRoom(bytes, wanted))) {
+        const isTooLong = !wanted && entry.bytes + bytes > this.#bytesMax * UNWANTED_SHARE;
+        if (isTooLong || !(this.#fits(bytes) || this.#makeRoom(bytes, wanted))) {
           log(
-            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.bytesMax} bytes`,
+            `the log of a task is cut off: the logs on this worker have reached their limit of ${this.#bytesMax} bytes`,
           );
           return false;
         }
@@ -114,53 +114,53 @@ export class Shelf implements OutputShelf {
   }
 
   ended(epoch: number): void {
-    const entry = this.entries.get(epoch);
-    if (entry !== undefined) entry.endedMs = this.clock.nowMs();
+    const entry = this.#entries.get(epoch);
+    if (entry !== undefined) entry.endedMs = this.#clock.nowMs();
   }
 
   /** Returns the path of the log for readStored(), or null if there is none. */
   find(taskId: string, epoch: number): string | null {
-    const entry = this.entries.get(epoch);
+    const entry = this.#entries.get(epoch);
     return entry?.taskId === taskId ? entry.path : null;
   }
 
   close(): void {
-    this.timer.cancel();
+    this.#timer.cancel();
   }
 
-  private pathOf(epoch: number, keepMs: number, taskId: string): string {
-    return join(this.folder, `${epoch}-${keepMs}-${taskId}`);
+  #pathOf(epoch: number, keepMs: number, taskId: string): string {
+    return join(this.#folder, `${epoch}-${keepMs}-${taskId}`);
   }
 
-  private makeRoom(bytes: number, wanted: boolean): boolean {
-    const older = [...this.entries].filter(([, { endedMs }]) => endedMs !== null);
+  #makeRoom(bytes: number, wanted: boolean): boolean {
+    const older = [...this.#entries].filter(([, { endedMs }]) => endedMs !== null);
     const leaving = [
       ...older.filter(([, entry]) => !isWanted(entry)),
       ...(wanted ? older.filter(([, entry]) => isWanted(entry)) : []),
     ];
     for (const [epoch] of leaving) {
-      if (this.fits(bytes)) break;
-      this.remove(epoch);
+      if (this.#fits(bytes)) break;
+      this.#remove(epoch);
     }
-    return this.fits(bytes);
+    return this.#fits(bytes);
   }
 
-  private fits(bytes: number): boolean {
-    return this.bytes + bytes <= this.bytesMax;
+  #fits(bytes: number): boolean {
+    return this.bytes + bytes <= this.#bytesMax;
   }
 
   /** Deletes the logs whose time is over. */
-  private sweep(): void {
-    const nowMs = this.clock.nowMs();
-    for (const [epoch, { endedMs, keepMs }] of this.entries)
-      if (endedMs !== null && endedMs + keepMs <= nowMs) this.remove(epoch);
-    this.timer = this.clock.after(SWEEP_MS, () => this.sweep());
+  #sweep(): void {
+    const nowMs = this.#clock.nowMs();
+    for (const [epoch, { endedMs, keepMs }] of this.#entries)
+      if (endedMs !== null && endedMs + keepMs <= nowMs) this.#remove(epoch);
+    this.#timer = this.#clock.after(SWEEP_MS, () => this.#sweep());
   }
 
-  private remove(epoch: number): void {
-    const entry = this.entries.get(epoch);
+  #remove(epoch: number): void {
+    const entry = this.#entries.get(epoch);
     if (entry === undefined) return;
-    this.entries.delete(epoch);
+    this.#entries.delete(epoch);
     this.bytes -= entry.bytes;
     // The data file last: if the process crashes in between, the next one finds the log by it.
     for (const path of [turnsPath(entry.path), dataPath(entry.path)]) rmSync(path, { force: true });

@@ -16,24 +16,25 @@ const ENTRY_BYTES = 512;
 
 /** The output of the attempts of this worker. Managers read it over the worker's lines. */
 export class Logs {
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly running = new TransientMap<number, AttemptOutput>();
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #running = new TransientMap<number, AttemptOutput>();
   /** Oldest first. */
-  private readonly ended = new Map<number, AttemptOutput>();
-  private endedBytes = 0;
-  private shelf: Shelf | null = null;
+  readonly #ended = new Map<number, AttemptOutput>();
+  #endedBytes = 0;
+  #shelf: Shelf | null = null;
 
   constructor(clock: Clock, logger: Logger) {
-    this.clock = clock;
-    this.logger = logger;
+    this.#clock = clock;
+    this.#logger = logger;
   }
 
   /** From now on, output that does not fit in memory is stored in this folder. */
   storeIn(folder: string, bytesMax: number | null = null): void {
-    const { clock, logger } = this;
+    const clock = this.#clock;
+    const logger = this.#logger;
     try {
-      this.shelf = new Shelf({ folder, bytesMax, clock, logger });
+      this.#shelf = new Shelf({ folder, bytesMax, clock, logger });
     } catch (error) {
       logger.log(
         'warn',
@@ -44,43 +45,43 @@ export class Logs {
   }
 
   get diskBytes(): number {
-    return this.shelf?.bytes ?? 0;
+    return this.#shelf?.bytes ?? 0;
   }
 
   close(): void {
-    this.shelf?.close();
+    this.#shelf?.close();
   }
 
   /** PERF: most attempts run handlers that write nothing, so this must be cheap. */
   begin(assignment: Assignment): AttemptOutput {
-    const output = new AttemptOutput(assignment, this.shelf);
-    this.running.set(assignment.epoch, output);
+    const output = new AttemptOutput(assignment, this.#shelf);
+    this.#running.set(assignment.epoch, output);
     return output;
   }
 
   end({ epoch, run }: Assignment): void {
-    const output = this.running.get(epoch);
+    const output = this.#running.get(epoch);
     if (output === undefined) return;
-    this.running.delete(epoch);
+    this.#running.delete(epoch);
     output.end();
     // PERF: there are many handlers without output. For a program, the empty output is kept: it
     // shows that nothing is missing.
     if (output.total === 0 && run.type === 'handler') return;
-    this.shelf?.ended(epoch);
-    this.ended.set(epoch, output);
-    this.endedBytes += ENTRY_BYTES + output.keptBytes;
-    for (const [oldest, { keptBytes }] of this.ended) {
-      if (this.endedBytes <= ENDED_BYTES_MAX) break;
-      this.ended.delete(oldest);
-      this.endedBytes -= ENTRY_BYTES + keptBytes;
+    this.#shelf?.ended(epoch);
+    this.#ended.set(epoch, output);
+    this.#endedBytes += ENTRY_BYTES + output.keptBytes;
+    for (const [oldest, { keptBytes }] of this.#ended) {
+      if (this.#endedBytes <= ENDED_BYTES_MAX) break;
+      this.#ended.delete(oldest);
+      this.#endedBytes -= ENTRY_BYTES + keptBytes;
     }
   }
 
   /** Returns null if this worker has no output of the attempt. Never rejects. */
   async read({ taskId, epoch, from, waitMs }: LogQuestion): Promise<LogAnswer> {
-    const output = this.running.get(epoch) ?? this.ended.get(epoch);
-    if (output !== undefined) return output.read(from, waitMs, this.clock);
-    const path = this.shelf?.find(taskId, epoch) ?? null;
+    const output = this.#running.get(epoch) ?? this.#ended.get(epoch);
+    if (output !== undefined) return output.read(from, waitMs, this.#clock);
+    const path = this.#shelf?.find(taskId, epoch) ?? null;
     if (path === null) return null;
     return readStored(path, from).then(
       (piece) => answerOf(piece, (to) => to >= piece.size),

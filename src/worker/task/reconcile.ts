@@ -59,31 +59,31 @@ export function reconcile(line: ViewLine, local: LocalAttempts): Orders {
  * answer has arrived.
  */
 export class EndedEpochs {
-  private readonly epochs = new Set<number>();
-  private readonly queue: { readonly epoch: number; readonly revision: number }[] = [];
-  private at = 0;
+  readonly #epochs = new Set<number>();
+  readonly #queue: { readonly epoch: number; readonly revision: number }[] = [];
+  #at = 0;
 
   has(epoch: number): boolean {
-    return this.epochs.has(epoch);
+    return this.#epochs.has(epoch);
   }
 
   /** `revision` is that of the answer. Within one session it never decreases. */
   add(epoch: number, revision: number): void {
-    this.epochs.add(epoch);
-    this.queue.push({ epoch, revision });
+    this.#epochs.add(epoch);
+    this.#queue.push({ epoch, revision });
   }
 
   /** Forgets the epochs that no line after this revision can list. */
   forgetUntil(revision: number): void {
     while (
-      this.at < this.queue.length &&
-      (this.queue[this.at] as { revision: number }).revision <= revision
+      this.#at < this.#queue.length &&
+      (this.#queue[this.#at] as { revision: number }).revision <= revision
     ) {
-      this.epochs.delete((this.queue[this.at++] as { epoch: number }).epoch);
+      this.#epochs.delete((this.#queue[this.#at++] as { epoch: number }).epoch);
     }
-    if (this.at > 1024 && this.at * 2 > this.queue.length) {
-      this.queue.splice(0, this.at);
-      this.at = 0;
+    if (this.#at > 1024 && this.#at * 2 > this.#queue.length) {
+      this.#queue.splice(0, this.#at);
+      this.#at = 0;
     }
   }
 }

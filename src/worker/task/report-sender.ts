@@ -43,48 +43,48 @@ const REFUSED = 'the report of this attempt was refused:';
 
 /** Sends what is in the outbox to the leader, one report at a time. */
 export class ReportSender {
-  private readonly options: ReportSenderOptions;
-  private readonly endedEpochs: EndedEpochs;
-  private readonly stats: ReportStats;
+  readonly #options: ReportSenderOptions;
+  readonly #endedEpochs: EndedEpochs;
+  readonly #stats: ReportStats;
   /** Set while the sender waits for something to send. */
-  private endWait: (() => void) | null = null;
-  private progressTimer: Timer | null = null;
-  private sentMs = Number.NEGATIVE_INFINITY;
+  #endWait: (() => void) | null = null;
+  #progressTimer: Timer | null = null;
+  #sentMs = Number.NEGATIVE_INFINITY;
   /** Halved while a manager refuses the whole report, to find the item that it refuses. */
-  private itemsMax = ITEMS_MAX;
+  #itemsMax = ITEMS_MAX;
 
   constructor(options: ReportSenderOptions, endedEpochs: EndedEpochs, stats: ReportStats) {
-    this.options = options;
-    this.endedEpochs = endedEpochs;
-    this.stats = stats;
-    options.outbox.onItem = (urgent) => this.onItem(urgent);
+    this.#options = options;
+    this.#endedEpochs = endedEpochs;
+    this.#stats = stats;
+    options.outbox.onItem = (urgent) => this.#onItem(urgent);
   }
 
   /** Runs until `over` is aborted, or until this manager does not accept reports any more. */
   async run(leader: string, { session }: RegisterAnswer, over: AbortSignal): Promise<ReportsEnd> {
-    const { outbox, clock, random } = this.options;
-    over.addEventListener('abort', () => this.wakeSoon(), { once: true });
+    const { outbox, clock, random } = this.#options;
+    over.addEventListener('abort', () => this.#wakeSoon(), { once: true });
     let failures = 0;
     while (!over.aborted) {
-      await this.waitForItems();
+      await this.#waitForItems();
       if (over.aborted) break;
       if (outbox.size === 0) continue;
-      const items = outbox.take(this.itemsMax, BYTES_MAX);
-      this.sentMs = clock.nowMs();
-      const { nodeId, line } = this.options;
+      const items = outbox.take(this.#itemsMax, BYTES_MAX);
+      this.#sentMs = clock.nowMs();
+      const { nodeId, line } = this.#options;
       const input = { params: { id: nodeId }, query: {}, body: { session, items } };
       const result = await line.call(leader, 'reportNode', input, {
         timeoutMs: TIMEOUT_MS,
         signal: over,
       });
       if (result.kind === 'ok' && result.answer.verdicts.length === items.length) {
-        this.onAnswer(items, result.answer);
+        this.#onAnswer(items, result.answer);
         failures = 0;
         continue;
       }
       outbox.putBack();
       if (over.aborted) break;
-      const end = this.onFailure(leader, items, result);
+      const end = this.#onFailure(leader, items, result);
       if (end !== null) return end;
       if (++failures >= FAILURES_MAX) {
         line.failed(leader, `accepted none of ${failures} reports`);
@@ -97,16 +97,16 @@ export class ReportSender {
     return 'lost';
   }
 
-  private onAnswer(items: readonly ReportItem[], { verdicts, revision }: ReportsAnswer): void {
-    const { attempts, outbox, logger } = this.options;
-    this.stats.reports++;
-    this.stats.items += items.length;
-    this.itemsMax = Math.min(ITEMS_MAX, this.itemsMax * 2);
+  #onAnswer(items: readonly ReportItem[], { verdicts, revision }: ReportsAnswer): void {
+    const { attempts, outbox, logger } = this.#options;
+    this.#stats.reports++;
+    this.#stats.items += items.length;
+    this.#itemsMax = Math.min(ITEMS_MAX, this.#itemsMax * 2);
     outbox.answered();
     for (let at = 0; at < items.length; at++) {
       const { taskId, epoch, state } = items[at] as ReportItem;
       const verdict = verdicts[at];
-      if (state !== 'running') this.endedEpochs.add(epoch, revision);
+      if (state !== 'running') this.#endedEpochs.add(epoch, revision);
       if (verdict === 'accepted') continue;
       logger.log('info', 'the cluster did not accept the report of an attempt', {
         taskId,
@@ -119,12 +119,12 @@ export class ReportSender {
   }
 
   /** Returns why reports to this manager must end, or null if the report can be sent again. */
-  private onFailure(
+  #onFailure(
     leader: string,
     items: readonly ReportItem[],
     result: CallResult<'reportNode'>,
   ): ReportsEnd | null {
-    const { line, logger } = this.options;
+    const { line, logger } = this.#options;
     if (result.kind === 'unreachable') {
       line.failed(leader, `not reached (${result.reason})`);
       return 'lost';
@@ -150,7 +150,7 @@ export class ReportSender {
         return 'lost';
       case 'invalidRequest':
       case 'bodyTooLarge':
-        this.isolateRefused(items, detail);
+        this.#isolateRefused(items, detail);
         return null;
       // overloaded, outcomeUnknown, internal: the same report is sent again later.
       default:
@@ -162,10 +162,10 @@ export class ReportSender {
    * An item that managers always refuse must not block the others. Smaller reports find it. It is
    * then replaced by a plain failure, and dropped if that is refused, too.
    */
-  private isolateRefused(items: readonly ReportItem[], detail: string): void {
-    const { outbox, logger } = this.options;
+  #isolateRefused(items: readonly ReportItem[], detail: string): void {
+    const { outbox, logger } = this.#options;
     if (items.length > 1) {
-      this.itemsMax = Math.max(1, items.length >> 1);
+      this.#itemsMax = Math.max(1, items.length >> 1);
       return;
     }
     const item = items[0];
@@ -182,10 +182,10 @@ export class ReportSender {
   }
 
   /** Resolves when an item should leave, or when the session is over. */
-  private waitForItems(): Promise<void> {
+  #waitForItems(): Promise<void> {
     return new Promise((resolve) => {
-      this.endWait = resolve;
-      if (this.options.outbox.size > 0) this.onItem(true);
+      this.#endWait = resolve;
+      if (this.#options.outbox.size > 0) this.#onItem(true);
     });
   }
 
@@ -193,18 +193,18 @@ export class ReportSender {
    * An urgent item leaves when the event loop has finished the work at hand. PERF: only progress
    * needs a timer, so an idle worker has none.
    */
-  private onItem(urgent: boolean): void {
-    if (this.endWait === null) return;
-    const { clock } = this.options;
-    const waitMs = urgent ? 0 : this.sentMs + PROGRESS_MS - clock.nowMs();
-    if (waitMs <= 0) this.wakeSoon();
-    else this.progressTimer ??= clock.after(waitMs, () => this.wakeSoon());
+  #onItem(urgent: boolean): void {
+    if (this.#endWait === null) return;
+    const { clock } = this.#options;
+    const waitMs = urgent ? 0 : this.#sentMs + PROGRESS_MS - clock.nowMs();
+    if (waitMs <= 0) this.#wakeSoon();
+    else this.#progressTimer ??= clock.after(waitMs, () => this.#wakeSoon());
   }
 
-  private wakeSoon(): void {
-    this.progressTimer?.cancel();
-    this.progressTimer = null;
-    if (this.endWait !== null) this.options.clock.soon(this.endWait);
-    this.endWait = null;
+  #wakeSoon(): void {
+    this.#progressTimer?.cancel();
+    this.#progressTimer = null;
+    if (this.#endWait !== null) this.#options.clock.soon(this.#endWait);
+    this.#endWait = null;
   }
 }

@@ -21,30 +21,30 @@ const RUNNING_BYTES = 150;
 export class Outbox {
   /** Called for each new item. One that is not urgent can wait for the next report. */
   onItem: (urgent: boolean) => void = () => {};
-  private pending = new TransientMap<number, Entry>();
+  #pending = new TransientMap<number, Entry>();
   /** Sent and not answered yet. */
-  private inFlight: Entry[] = [];
+  #inFlight: Entry[] = [];
   /** Ends that were not answered yet, pending or in flight. */
-  private readonly ends = new TransientMap<number, Entry>();
-  private readonly drainWaiters: (() => void)[] = [];
+  readonly #ends = new TransientMap<number, Entry>();
+  readonly #drainWaiters: (() => void)[] = [];
 
   /** The number of items to send. */
   get size(): number {
-    return this.pending.size;
+    return this.#pending.size;
   }
 
   hasEnd(epoch: number): boolean {
-    return this.ends.has(epoch);
+    return this.#ends.has(epoch);
   }
 
   /** Attempts that ended here and whose end the cluster has not acknowledged. */
   unanswered(): { taskId: string; epoch: number }[] {
-    return [...this.ends.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
+    return [...this.#ends.values()].map(({ item }) => ({ taskId: item.taskId, epoch: item.epoch }));
   }
 
   running(taskId: string, epoch: number, progress: Progress | null): void {
-    if (this.ends.has(epoch)) return;
-    this.pending.set(epoch, {
+    if (this.#ends.has(epoch)) return;
+    this.#pending.set(epoch, {
       item: { taskId, epoch, state: 'running', progress },
       bytes: RUNNING_BYTES + (progress?.message?.length ?? 0),
     });
@@ -57,16 +57,16 @@ export class Outbox {
    */
   end(item: EndItem, bytes: number): void {
     const entry = { item, bytes };
-    this.pending.set(item.epoch, entry);
-    this.ends.set(item.epoch, entry);
+    this.#pending.set(item.epoch, entry);
+    this.#ends.set(item.epoch, entry);
     this.onItem(true);
   }
 
   /** Removes the items of an attempt that does not count any more. */
   drop(epoch: number): void {
-    this.pending.delete(epoch);
-    this.ends.delete(epoch);
-    this.wakeIfDrained();
+    this.#pending.delete(epoch);
+    this.#ends.delete(epoch);
+    this.#wakeIfDrained();
   }
 
   /**
@@ -76,21 +76,21 @@ export class Outbox {
   take(itemsMax: number, bytesMax: number): ReportItem[] {
     const items: ReportItem[] = [];
     let bytes = 0;
-    for (const [epoch, entry] of this.pending) {
+    for (const [epoch, entry] of this.#pending) {
       bytes += entry.bytes;
       if (items.length > 0 && (items.length >= itemsMax || bytes > bytesMax)) break;
       items.push(entry.item);
-      this.inFlight.push(entry);
-      this.pending.delete(epoch);
+      this.#inFlight.push(entry);
+      this.#pending.delete(epoch);
     }
     return items;
   }
 
   /** The items in flight were answered. Whatever the verdicts, they are not sent again. */
   answered(): void {
-    for (const { item } of this.inFlight) if (isEnd(item)) this.ends.delete(item.epoch);
-    this.inFlight = [];
-    this.wakeIfDrained();
+    for (const { item } of this.#inFlight) if (isEnd(item)) this.#ends.delete(item.epoch);
+    this.#inFlight = [];
+    this.#wakeIfDrained();
   }
 
   /**
@@ -98,33 +98,33 @@ export class Outbox {
    * attempt has a newer item.
    */
   putBack(): void {
-    if (this.inFlight.length === 0) return;
+    if (this.#inFlight.length === 0) return;
     const again = new TransientMap<number, Entry>();
-    for (const entry of this.inFlight) {
+    for (const entry of this.#inFlight) {
       const { item } = entry;
       if (
         isEnd(item)
-          ? this.ends.get(item.epoch) === entry
-          : !this.pending.has(item.epoch) && !this.ends.has(item.epoch)
+          ? this.#ends.get(item.epoch) === entry
+          : !this.#pending.has(item.epoch) && !this.#ends.has(item.epoch)
       )
         again.set(item.epoch, entry);
     }
-    for (const [epoch, entry] of this.pending) again.set(epoch, entry);
-    this.pending = again;
-    this.inFlight = [];
-    this.wakeIfDrained();
+    for (const [epoch, entry] of this.#pending) again.set(epoch, entry);
+    this.#pending = again;
+    this.#inFlight = [];
+    this.#wakeIfDrained();
   }
 
   /** Resolves when every end has been answered. */
   drained(): Promise<void> {
-    if (this.ends.size === 0) return Promise.resolve();
+    if (this.#ends.size === 0) return Promise.resolve();
     return new Promise((resolve) => {
-      this.drainWaiters.push(resolve);
+      this.#drainWaiters.push(resolve);
     });
   }
 
-  private wakeIfDrained(): void {
-    if (this.ends.size === 0 && this.drainWaiters.length > 0)
-      for (const resolve of this.drainWaiters.splice(0)) resolve();
+  #wakeIfDrained(): void {
+    if (this.#ends.size === 0 && this.#drainWaiters.length > 0)
+      for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 }

@@ -21,53 +21,53 @@ export const turnsPath = (path: string): string => `${path}.turns`;
  */
 export class StoredLog implements OutputStore {
   total = 0;
-  private readonly path: string;
-  private readonly mayGrow: (bytes: number) => boolean;
-  private readonly onError: (error: Error) => void;
-  private files: { readonly data: number; readonly turns: number } | null = null;
-  private stream: OutputStream = 'stdout';
-  private full = false;
+  readonly #path: string;
+  readonly #mayGrow: (bytes: number) => boolean;
+  readonly #onError: (error: Error) => void;
+  #files: { readonly data: number; readonly turns: number } | null = null;
+  #stream: OutputStream = 'stdout';
+  #full = false;
 
   /**
    * `mayGrow` reserves space for more bytes, or returns false. `onError` is called once if a write
    * fails.
    */
   constructor(path: string, mayGrow: (bytes: number) => boolean, onError: (error: Error) => void) {
-    this.path = path;
-    this.mayGrow = mayGrow;
-    this.onError = onError;
+    this.#path = path;
+    this.#mayGrow = mayGrow;
+    this.#onError = onError;
   }
 
   append(stream: OutputStream, chunk: Uint8Array): void {
-    if (chunk.length === 0 || this.full) return;
-    if (!this.mayGrow(chunk.length + POSITION_BYTES)) {
-      this.full = true;
+    if (chunk.length === 0 || this.#full) return;
+    if (!this.#mayGrow(chunk.length + POSITION_BYTES)) {
+      this.#full = true;
       return;
     }
     try {
-      this.files ??= { data: create(dataPath(this.path)), turns: create(turnsPath(this.path)) };
-      if (stream !== this.stream) {
+      this.#files ??= { data: create(dataPath(this.#path)), turns: create(turnsPath(this.#path)) };
+      if (stream !== this.#stream) {
         const position = Buffer.alloc(POSITION_BYTES);
         position.writeBigUInt64BE(BigInt(this.total));
-        writeAll(this.files.turns, position);
-        this.stream = stream;
+        writeAll(this.#files.turns, position);
+        this.#stream = stream;
       }
-      writeAll(this.files.data, chunk);
+      writeAll(this.#files.data, chunk);
       this.total += chunk.length;
     } catch (error) {
-      this.full = true;
-      this.onError(error as Error);
+      this.#full = true;
+      this.#onError(error as Error);
     }
   }
 
   read(from: number): Promise<Output> {
-    return readStored(this.path, from);
+    return readStored(this.#path, from);
   }
 
   end(): void {
-    const { files } = this;
-    this.files = null;
-    this.full = true;
+    const files = this.#files;
+    this.#files = null;
+    this.#full = true;
     if (files !== null) for (const file of [files.data, files.turns]) closeSync(file);
   }
 }

@@ -75,12 +75,12 @@ export class FakeCluster {
   epoch = 0;
   /** The number of open getTask long polls. */
   polling = 0;
-  private sessions = 0;
-  private streams: Stream[] = [];
-  private readonly clock: Clock;
+  #sessions = 0;
+  #streams: Stream[] = [];
+  readonly #clock: Clock;
 
   constructor(clock: Clock) {
-    this.clock = clock;
+    this.#clock = clock;
   }
 
   count(name: RouteName): number {
@@ -96,22 +96,22 @@ export class FakeCluster {
   kill(address: string): void {
     this.down.add(address);
     if (this.leader === address) this.leader = null;
-    for (const stream of this.streams.filter((each) => each.address === address)) stream.end();
+    for (const stream of this.#streams.filter((each) => each.address === address)) stream.end();
   }
 
   endStreams(line?: AssignmentLine): void {
-    for (const stream of [...this.streams]) {
+    for (const stream of [...this.#streams]) {
       if (line !== undefined) stream.lines.push(line);
       stream.end();
     }
   }
 
   get open(): number {
-    return this.streams.length;
+    return this.#streams.length;
   }
 
   send(nodeId: string, line: AssignmentLine): void {
-    for (const stream of this.streams) if (stream.nodeId === nodeId) stream.lines.push(line);
+    for (const stream of this.#streams) if (stream.nodeId === nodeId) stream.lines.push(line);
   }
 
   /** Gives the node a new attempt. */
@@ -190,13 +190,13 @@ export class FakeCluster {
 
   port(): CallPort {
     return {
-      call: (address, name, input, options) => this.call(address, name, input, options),
-      watch: (address, input, options) => this.watch(address, input, options),
+      call: (address, name, input, options) => this.#call(address, name, input, options),
+      watch: (address, input, options) => this.#watch(address, input, options),
       close: async () => {},
     };
   }
 
-  private async call<Name extends RouteName>(
+  async #call<Name extends RouteName>(
     address: string,
     name: Name,
     input: CallInput<Name>,
@@ -208,10 +208,10 @@ export class FakeCluster {
     await new Promise<void>((resolve) => setImmediate(resolve));
     if (this.down.has(address)) return { kind: 'unreachable', sent: false, reason: 'ECONNREFUSED' };
     const intercept = this.frozen.has(address) ? 'hang' : this.intercept(call);
-    if (intercept === 'lose') this.serve(address, name, input);
+    if (intercept === 'lose') this.#serve(address, name, input);
     if (intercept === 'hang' || intercept === 'lose') {
       return new Promise((resolve) => {
-        const timer = this.clock.after(options.timeoutMs, () =>
+        const timer = this.#clock.after(options.timeoutMs, () =>
           resolve({ kind: 'unreachable', sent: true, reason: 'no answer' }),
         );
         options.signal?.addEventListener('abort', () => {
@@ -222,16 +222,16 @@ export class FakeCluster {
     }
     if (intercept !== null) return intercept as CallResult<Name>;
     if (name === 'getTask') {
-      const stay = await this.poll(address, input as CallInput<'getTask'>, options);
+      const stay = await this.#poll(address, input as CallInput<'getTask'>, options);
       if (stay !== null) return stay;
     }
-    const served = this.serve(address, name, input);
+    const served = this.#serve(address, name, input);
     await new Promise<void>((resolve) => setImmediate(resolve));
     return served;
   }
 
   /** Holds a call with waitMs until its task is finished, or its manager dies. */
-  private async poll(
+  async #poll(
     address: string,
     { params, query }: CallInput<'getTask'>,
     options: { readonly timeoutMs: number; readonly signal?: AbortSignal },
@@ -240,17 +240,17 @@ export class FakeCluster {
     readonly sent: boolean;
     readonly reason: string;
   } | null> {
-    const untilMs = this.clock.nowMs() + (query.waitMs ?? 0);
-    const deadlineMs = this.clock.nowMs() + options.timeoutMs;
+    const untilMs = this.#clock.nowMs() + (query.waitMs ?? 0);
+    const deadlineMs = this.#clock.nowMs() + options.timeoutMs;
     this.polling++;
     try {
-      while (this.tasks.get(params.id)?.state === 'pending' && this.clock.nowMs() < untilMs) {
+      while (this.tasks.get(params.id)?.state === 'pending' && this.#clock.nowMs() < untilMs) {
         await new Promise<void>((resolve) =>
-          this.clock.after(Math.min(20, untilMs - this.clock.nowMs()), resolve),
+          this.#clock.after(Math.min(20, untilMs - this.#clock.nowMs()), resolve),
         );
         if (this.down.has(address))
           return { kind: 'unreachable', sent: true, reason: 'ECONNRESET' };
-        if (this.clock.nowMs() >= deadlineMs)
+        if (this.#clock.nowMs() >= deadlineMs)
           return { kind: 'unreachable', sent: true, reason: 'no answer' };
         if (options.signal?.aborted === true)
           return { kind: 'unreachable', sent: true, reason: 'aborted' };
@@ -261,7 +261,7 @@ export class FakeCluster {
     return null;
   }
 
-  private serve<Name extends RouteName>(
+  #serve<Name extends RouteName>(
     address: string,
     name: Name,
     input: CallInput<Name>,
@@ -285,7 +285,7 @@ export class FakeCluster {
             ? null
             : { serverId: this.addresses.indexOf(this.leader) + 1, address: this.leader },
         term: this.term,
-        cluster: this.clusterOf(address),
+        cluster: this.#clusterOf(address),
       });
     // Every manager forwards calls to the leader.
     if (this.leader === null || this.down.has(this.leader))
@@ -298,7 +298,7 @@ export class FakeCluster {
             'invalidRequest',
             'body[0].priority: expected an integer from -1000 to 1000, got 9999',
           );
-        return answer({ results: requests.map((request) => this.submit(request)) });
+        return answer({ results: requests.map((request) => this.#submit(request)) });
       }
       case 'getTask': {
         const task = this.tasks.get(params.id);
@@ -330,10 +330,10 @@ export class FakeCluster {
         const known = this.nodes.get(id);
         if (session !== undefined && known !== undefined && known.incarnation !== incarnation)
           return refuse('sessionSuperseded', id);
-        return answer(this.register(body as RegisterBody));
+        return answer(this.#register(body as RegisterBody));
       }
       case 'reportNode':
-        return this.report(params.id, body as ReportsBody) as CallResult<Name>;
+        return this.#report(params.id, body as ReportsBody) as CallResult<Name>;
       case 'getCluster':
         return answer({
           serverId: this.addresses.indexOf(address) + 1,
@@ -352,7 +352,7 @@ export class FakeCluster {
     }
   }
 
-  private submit(request: TaskRequest): SubmitResult {
+  #submit(request: TaskRequest): SubmitResult {
     const id = request.id as string;
     const known = this.tasks.get(id);
     if (known !== undefined && JSON.stringify(known.request) !== JSON.stringify(request)) {
@@ -382,7 +382,7 @@ export class FakeCluster {
     };
   }
 
-  private register(body: RegisterBody): AnswerOf<'registerNode'> {
+  #register(body: RegisterBody): AnswerOf<'registerNode'> {
     const known = this.nodes.get(body.id);
     const same = known?.incarnation === body.incarnation;
     const keep =
@@ -392,7 +392,7 @@ export class FakeCluster {
     const node: FakeNode = {
       id: body.id,
       incarnation: body.incarnation,
-      session: ++this.sessions,
+      session: ++this.#sessions,
       capacity: body.capacity,
       assigned: new Map(),
       stops: new Set(),
@@ -401,7 +401,7 @@ export class FakeCluster {
       if (same || keep.some((held) => held.epoch === epoch)) node.assigned.set(epoch, assignment);
     this.nodes.set(body.id, node);
     this.revision++;
-    for (const stream of this.streams.filter(
+    for (const stream of this.#streams.filter(
       (each) => each.nodeId === body.id && each.session !== node.session,
     )) {
       stream.lines.push({ type: 'end', reason: 'sessionSuperseded', leader: null });
@@ -418,11 +418,11 @@ export class FakeCluster {
     };
   }
 
-  private clusterOf(address: string): ClusterMark {
+  #clusterOf(address: string): ClusterMark {
     return this.strangers.get(address) ?? this.cluster;
   }
 
-  private report(id: string, body: ReportsBody): CallResult<'reportNode'> {
+  #report(id: string, body: ReportsBody): CallResult<'reportNode'> {
     const node = this.nodes.get(id);
     if (node === undefined) return { kind: 'refused', problem: problem('nodeNotFound', id) };
     if (node.session !== body.session)
@@ -443,7 +443,7 @@ export class FakeCluster {
     return { kind: 'ok', answer: { verdicts, revision: this.revision } };
   }
 
-  private async watch(
+  async #watch(
     address: string,
     input: CallInput<'watchAssignments'>,
     options: { readonly silenceMs: number; readonly signal: AbortSignal },
@@ -472,12 +472,12 @@ export class FakeCluster {
       session: input.query.session,
       lines,
       end: () => {
-        this.streams = this.streams.filter((each) => each !== stream);
+        this.#streams = this.#streams.filter((each) => each !== stream);
         lines.end();
       },
     };
     options.signal.addEventListener('abort', () => stream.end());
-    this.streams.push(stream);
+    this.#streams.push(stream);
     lines.push(this.set(input.params.id));
     return { kind: 'ok', lines };
   }

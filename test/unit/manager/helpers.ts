@@ -90,15 +90,15 @@ export class VirtualCluster {
     readonly message: string;
     readonly fields: Record<string, unknown> | undefined;
   }[] = [];
-  private readonly options: VirtualClusterOptions;
-  private readonly founded: Founded;
+  readonly #options: VirtualClusterOptions;
+  readonly #founded: Founded;
 
   constructor(options: VirtualClusterOptions = {}) {
-    this.options = options;
+    this.#options = options;
     this.random = new SimRandom(options.seed ?? 1);
     const { managers = 1, witnesses = [] } = options;
-    this.founded = founded(managers, { witnesses });
-    for (let id = 1; id <= managers; id += 1) this.managers.push(this.build(id));
+    this.#founded = founded(managers, { witnesses });
+    for (let id = 1; id <= managers; id += 1) this.managers.push(this.#build(id));
   }
 
   /** Starts all managers, and waits for a leader. */
@@ -109,10 +109,10 @@ export class VirtualCluster {
     return sim;
   }
 
-  private build(id: number): VirtualManager {
-    const { timing = {}, limits = {} } = this.options;
-    const config = configOf(this.founded, id, { clusterId: 'virtual', timing, limits });
-    const process = this.newProcess(id);
+  #build(id: number): VirtualManager {
+    const { timing = {}, limits = {} } = this.#options;
+    const config = configOf(this.#founded, id, { clusterId: 'virtual', timing, limits });
+    const process = this.#newProcess(id);
     const random = this.random.fork(`disk ${id}`);
     const clock = {
       nowMs: () => manager.process.clock.nowMs(),
@@ -120,7 +120,7 @@ export class VirtualCluster {
       after: (ms: number, call: () => void) => manager.process.clock.after(ms, call),
       soon: (call: () => void) => manager.process.clock.soon(call),
     };
-    const disk = new SimDisk({ clock, random, writeMs: () => this.options.writeMs?.(id) ?? 1 });
+    const disk = new SimDisk({ clock, random, writeMs: () => this.#options.writeMs?.(id) ?? 1 });
     const manager: VirtualManager = {
       id,
       config,
@@ -136,26 +136,26 @@ export class VirtualCluster {
     return manager;
   }
 
-  private newProcess(id: number): Process {
+  #newProcess(id: number): Process {
     return this.scheduler.newProcess(`m${id}`, {
-      clockRate: this.options.clockRates?.[id] ?? 1,
+      clockRate: this.#options.clockRates?.[id] ?? 1,
       clockStartMs: id * 1_000_003,
-      wallStartMs: this.options.wallStartMs ?? 1_700_000_000_000,
+      wallStartMs: this.#options.wallStartMs ?? 1_700_000_000_000,
     });
   }
 
   async boot(manager: VirtualManager): Promise<void> {
-    if (!manager.process.alive) manager.process = this.newProcess(manager.id);
+    if (!manager.process.alive) manager.process = this.#newProcess(manager.id);
     const { process } = manager;
     const random = this.random.fork(`m${manager.id}`);
     const storage = await manager.disk.open({
       clusterId: 'virtual',
       serverId: serverId(manager.id),
-      bootstrap: this.founded.bootstrap,
+      bootstrap: this.#founded.bootstrap,
       tailBytesMax: 1 << 20,
       randomIncarnation: () => `m${manager.id}`,
     });
-    const trace = (what: Step): void => this.options.trace?.(manager.id, what);
+    const trace = (what: Step): void => this.#options.trace?.(manager.id, what);
     const write = storage.write.bind(storage);
     storage.write = (batch) => {
       trace('write');
@@ -168,7 +168,7 @@ export class VirtualCluster {
       },
       child: () => logger,
     };
-    const directory = directoryOf(this.founded);
+    const directory = directoryOf(this.#founded);
     // There is no handshake here, so record the versions directly.
     for (const { config } of this.managers)
       directory.versions.record(config.serverId, newestOf(directory.versions.own));
@@ -181,7 +181,7 @@ export class VirtualCluster {
       clock: process.clock,
       random,
       logger,
-      ...(this.options.raft === undefined ? {} : { raft: this.options.raft }),
+      ...(this.#options.raft === undefined ? {} : { raft: this.#options.raft }),
       disk: () => ({ freeBytes: manager.freeBytes, sizeBytes: 100e9 }),
       onFatal: (error) => {
         manager.fatal = error;
@@ -192,13 +192,13 @@ export class VirtualCluster {
     manager.handlers = createHandlers({
       replica: manager.replica,
       config: manager.config,
-      call: this.callPort(),
+      call: this.#callPort(),
       questions: manager.questions,
       clock: process.clock,
       random,
       logger,
       version: 'test',
-      ...(this.options.over === undefined ? {} : { over: this.options.over }),
+      ...(this.#options.over === undefined ? {} : { over: this.#options.over }),
     });
     manager.up = true;
   }
@@ -342,7 +342,7 @@ export class VirtualCluster {
   }
 
   /** Calls another manager's handlers, with half a millisecond of latency. */
-  private callPort(): CallPort {
+  #callPort(): CallPort {
     return {
       call: async (address, route, input, options) => {
         this.called.push({ address, route, timeoutMs: options.timeoutMs, signal: options.signal });
@@ -382,14 +382,14 @@ export class VirtualCluster {
 class Network {
   readonly stats = { messages: 0, cut: 0 };
   readonly links = new Map<string, Link>();
-  private readonly cuts = new Set<string>();
+  readonly #cuts = new Set<string>();
 
   isCut(from: string, to: string): boolean {
-    return this.cuts.has(`${from}>${to}`);
+    return this.#cuts.has(`${from}>${to}`);
   }
 
   cut(from: string, to: string): void {
-    this.cuts.add(`${from}>${to}`);
+    this.#cuts.add(`${from}>${to}`);
   }
 
   cutBoth(a: string, b: string): void {
@@ -398,7 +398,7 @@ class Network {
   }
 
   heal(): void {
-    this.cuts.clear();
+    this.#cuts.clear();
   }
 }
 
@@ -409,31 +409,31 @@ const LATENCY_MS = 0.5;
  * millisecond later.
  */
 class Link implements Transport {
-  private readonly network: Network;
-  private readonly process: Process;
-  private readonly name: string;
-  private readonly trace: (what: Step) => void;
-  private events: TransportEvents | null = null;
+  readonly #network: Network;
+  readonly #process: Process;
+  readonly #name: string;
+  readonly #trace: (what: Step) => void;
+  #events: TransportEvents | null = null;
 
   constructor(network: Network, process: Process, name: string, trace: (what: Step) => void) {
-    this.network = network;
-    this.process = process;
-    this.name = name;
-    this.trace = trace;
+    this.#network = network;
+    this.#process = process;
+    this.#name = name;
+    this.#trace = trace;
   }
 
   async start(events: TransportEvents): Promise<void> {
-    this.events = events;
-    this.network.links.set(this.name, this);
+    this.#events = events;
+    this.#network.links.set(this.#name, this);
   }
 
   async close(): Promise<void> {
-    this.events = null;
+    this.#events = null;
   }
 
   /** Nothing is buffered, so this is only traced. */
   flush(): void {
-    this.trace('flush');
+    this.#trace('flush');
   }
 
   silentMs(): number {
@@ -444,49 +444,53 @@ class Link implements Transport {
   }
 
   send(message: Message): void {
-    if (this.events === null) return;
-    this.network.stats.messages += 1;
-    if (message.type === 'appendRequest' && message.entries.length > 0) this.trace('append');
-    if (message.type === 'appendResponse') this.trace('acknowledge');
+    if (this.#events === null) return;
+    this.#network.stats.messages += 1;
+    if (message.type === 'appendRequest' && message.entries.length > 0) this.#trace('append');
+    if (message.type === 'appendResponse') this.#trace('acknowledge');
     const to = `m${message.to}`;
-    const target = this.network.links.get(to);
-    if (this.network.isCut(this.name, to) || target === undefined || !target.process.alive) {
-      this.network.stats.cut += 1;
+    const target = this.#network.links.get(to);
+    if (this.#network.isCut(this.#name, to) || target === undefined || !target.#process.alive) {
+      this.#network.stats.cut += 1;
       return;
     }
     const bytes = Buffer.concat(encodeMessage(message));
-    target.process.at(LATENCY_MS, 'message', () =>
-      target.events?.message(decodeMessage(new Uint8Array(bytes))),
+    target.#process.at(LATENCY_MS, 'message', () =>
+      target.#events?.message(decodeMessage(new Uint8Array(bytes))),
     );
   }
 
   sendBriefing(to: ServerId, briefing: Briefing): void {
-    const target = this.network.links.get(`m${to}`);
-    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+    const target = this.#network.links.get(`m${to}`);
+    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
       return;
-    target.process.at(LATENCY_MS, 'briefing', () => target.events?.briefing(briefing));
+    target.#process.at(LATENCY_MS, 'briefing', () => target.#events?.briefing(briefing));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
-    const target = this.network.links.get(`m${to}`);
-    if (target === undefined || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+    const target = this.#network.links.get(`m${to}`);
+    if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
       return;
-    target.process.at(LATENCY_MS, 'condition', () =>
-      target.events?.machineStatus(serverId(Number(this.name.slice(1))), condition),
+    target.#process.at(LATENCY_MS, 'condition', () =>
+      target.#events?.machineStatus(serverId(Number(this.#name.slice(1))), condition),
     );
   }
 
   async sendSnapshot(to: ServerId, inTerm: Term, reader: SnapshotReader): Promise<boolean> {
-    const target = this.network.links.get(`m${to}`);
-    if (target?.events == null || !target.process.alive || this.network.isCut(this.name, `m${to}`))
+    const target = this.#network.links.get(`m${to}`);
+    if (
+      target === undefined || target.#events === null ||
+      !target.#process.alive ||
+      this.#network.isCut(this.#name, `m${to}`)
+    )
       return false;
     const chunks: Uint8Array[] = [];
     for await (const chunk of reader.chunks()) chunks.push(chunk.slice());
     const source = async function* (): AsyncGenerator<Uint8Array> {
       yield* chunks;
     };
-    return target.events.snapshot(
-      serverId(Number(this.name.slice(1))),
+    return target.#events.snapshot(
+      serverId(Number(this.#name.slice(1))),
       inTerm,
       reader.meta,
       Object.assign(source(), { resumeAt: () => {} }),
@@ -499,16 +503,16 @@ export class Reader {
   readonly lines: AssignmentLine[] = [];
   done = false;
   readonly abort: AbortController;
-  private readonly iterator: AsyncIterator<AssignmentLine>;
+  readonly #iterator: AsyncIterator<AssignmentLine>;
 
   constructor(source: AsyncIterable<AssignmentLine>, abort: AbortController) {
-    this.iterator = source[Symbol.asyncIterator]();
+    this.#iterator = source[Symbol.asyncIterator]();
     this.abort = abort;
   }
 
   /** Waits for one line. */
   async step(): Promise<void> {
-    const { done, value } = await this.iterator.next();
+    const { done, value } = await this.#iterator.next();
     if (done === true) this.done = true;
     else this.lines.push(value);
   }

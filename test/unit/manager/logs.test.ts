@@ -24,12 +24,12 @@ class FakeWorker {
       send: (text) => {
         const { ask, log } = JSON.parse(text) as { ask: number; log: LogQuestion };
         this.asked.push(log);
-        const answer = this.answer(log);
+        const answer = this.#answer(log);
         // Without new output, it answers at the timeout.
         const waitMs =
           answer !== null && answer.to === answer.from && !answer.over ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>
-          manager.questions.told(wire, ask, this.answer(log)),
+          manager.questions.told(wire, ask, this.#answer(log)),
         );
       },
       close() {},
@@ -37,7 +37,7 @@ class FakeWorker {
     manager.questions.opened(node, wire);
   }
 
-  private answer({ epoch, from }: LogQuestion): LogAnswer {
+  #answer({ epoch, from }: LogQuestion): LogAnswer {
     const text = this.written.get(epoch);
     if (text === undefined) return null;
     return {

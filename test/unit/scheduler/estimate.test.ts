@@ -89,13 +89,13 @@ class Cluster {
   silent = 0;
   made = 0;
   nowMs = BEGAN;
-  private readonly bare = bareAt();
-  private readonly runs = new Map<string, Run[]>();
-  private readonly meanMs = new Map<string, number>();
-  private readonly events = new Heap<{ readonly atMs: number; readonly act: () => void }>(
+  readonly #bare = bareAt();
+  readonly #runs = new Map<string, Run[]>();
+  readonly #meanMs = new Map<string, number>();
+  readonly #events = new Heap<{ readonly atMs: number; readonly act: () => void }>(
     (a, b) => a.atMs < b.atMs,
   );
-  private readonly asked = new Map<string, Said[]>();
+  readonly #asked = new Map<string, Said[]>();
 
   constructor(
     seed: number,
@@ -104,28 +104,28 @@ class Cluster {
   ) {
     this.random = chance(seed);
     for (let at = 0; at < nodes; at++)
-      this.bare.apply(this.nowMs, register(`n${at}`, { capacity }));
+      this.#bare.apply(this.nowMs, register(`n${at}`, { capacity }));
   }
 
   get pending(): number {
-    return this.bare.state.counts.pending;
+    return this.#bare.state.counts.pending;
   }
 
   later(ms: number, act: () => void): void {
-    this.events.push({ atMs: this.nowMs + ms, act });
+    this.#events.push({ atMs: this.nowMs + ms, act });
   }
 
   runUntil(untilMs: number): void {
-    while (this.events.first !== undefined && this.nowMs < BEGAN + untilMs) {
-      const event = this.events.remove() as { readonly atMs: number; act(): void };
+    while (this.#events.first !== undefined && this.nowMs < BEGAN + untilMs) {
+      const event = this.#events.remove() as { readonly atMs: number; act(): void };
       this.nowMs = event.atMs;
       event.act();
     }
   }
 
   submit({ name, resources, priority, meanMs }: KindOfTask): void {
-    this.meanMs.set(name, meanMs);
-    this.bare.apply(
+    this.#meanMs.set(name, meanMs);
+    this.#bare.apply(
       this.nowMs,
       submit(`t${++this.made}`, {
         run: { type: 'handler', name, input: null },
@@ -133,44 +133,44 @@ class Cluster {
         priority,
       }),
     );
-    this.place();
+    this.#place();
   }
 
   loseNode(name: string): void {
-    const lost = this.bare.state.nodes.get(nodeId(name));
-    this.bare.apply(this.nowMs, {
+    const lost = this.#bare.state.nodes.get(nodeId(name));
+    this.#bare.apply(this.nowMs, {
       type: 'loseNode',
       nodeId: nodeId(name),
       session: lost?.session as never,
       reason: 'silent',
     });
-    this.place();
+    this.#place();
   }
 
   /** Records the estimate for the task with this number. */
   ask(number: number): void {
-    const { state } = this.bare;
+    const { state } = this.#bare;
     const id = taskId(`t${number}`);
     const standing = state.tasks.positionOf(id, 1);
     const task = state.tasks.get(id) as TaskEntry | undefined;
     if (standing === undefined || task?.state !== 'pending') return;
-    const estimate = estimateStart(state, task, standing.requirement, this.runs, this.nowMs);
+    const estimate = estimateStart(state, task, standing.requirement, this.#runs, this.nowMs);
     if (estimate === null) this.silent++;
-    else this.asked.set(id, [...(this.asked.get(id) ?? []), { ...estimate, atMs: this.nowMs }]);
+    else this.#asked.set(id, [...(this.#asked.get(id) ?? []), { ...estimate, atMs: this.nowMs }]);
   }
 
-  private place(): void {
-    const { state, apply } = this.bare;
+  #place(): void {
+    const { state, apply } = this.#bare;
     const pairs = plan(state, 1000);
     if (pairs.length === 0) return;
     const waited = pairs.map(({ taskId: id }) => waitsSinceMs(state.tasks.get(id) as TaskEntry));
     apply(this.nowMs, { type: 'assign', pairs });
     for (const [at, { taskId: id, nodeId: on }] of pairs.entries()) {
       const task = state.tasks.get(id) as TaskEntry;
-      for (const each of this.asked.get(id) ?? [])
+      for (const each of this.#asked.get(id) ?? [])
         this.judged.push({ ...each, startedMs: this.nowMs });
-      this.asked.delete(id);
-      const meanMs = this.meanMs.get((task.spec.run as { name: string }).name) as number;
+      this.#asked.delete(id);
+      const meanMs = this.#meanMs.get((task.spec.run as { name: string }).name) as number;
       const { epoch } = task;
       const like = similarityKey(task.requirement);
       const run = {
@@ -178,14 +178,14 @@ class Cluster {
         startedMs: this.nowMs,
         endedMs: null as number | null,
       };
-      this.runs.set(like, [run, ...(this.runs.get(like) ?? []).slice(0, 199)]);
+      this.#runs.set(like, [run, ...(this.#runs.get(like) ?? []).slice(0, 199)]);
       apply(this.nowMs, {
         type: 'report',
         nodeId: on,
         session: state.nodes.get(on)?.session as never,
         items: [item(id, epoch, 'running')],
       });
-      this.later(meanMs * Math.exp(0.4 * this.normal() - 0.08), () => {
+      this.later(meanMs * Math.exp(0.4 * this.#normal() - 0.08), () => {
         run.endedMs = this.nowMs;
         const node = state.nodes.get(on);
         const now = state.tasks.get(id) as TaskEntry | undefined;
@@ -197,12 +197,12 @@ class Cluster {
           session: node.session,
           items: [item(id, epoch, 'succeeded')],
         });
-        this.place();
+        this.#place();
       });
     }
   }
 
-  private normal(): number {
+  #normal(): number {
     return Math.sqrt(-2 * Math.log(1 - this.random())) * Math.cos(2 * Math.PI * this.random());
   }
 }

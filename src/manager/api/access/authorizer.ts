@@ -48,31 +48,31 @@ const ASK_MS = 2000;
  * is hashed only at its first request. After that a request costs two look-ups.
  */
 export class Gate {
-  private readonly options: GateOptions;
+  readonly #options: GateOptions;
   /** The cluster in the format of tokens. */
   readonly cluster: string;
   /** By the complete header. */
-  private readonly seen = new Map<string, Seen>();
-  private readonly known = new WeakSet<Socket>();
+  readonly #seen = new Map<string, Seen>();
+  readonly #known = new WeakSet<Socket>();
   readonly #certificates: CertificateVerifier;
-  private leaderSeenMs: number;
-  private timer: Timer;
+  #leaderSeenMs: number;
+  #timer: Timer;
 
   constructor(options: GateOptions) {
-    this.options = options;
+    this.#options = options;
     this.#certificates = new CertificateVerifier(options);
     this.cluster = clusterDigest(options.replica.config.clusterId);
-    this.leaderSeenMs = options.clock.nowMs();
-    this.timer = options.clock.after(CHECK_MS, () => this.checkLeader());
+    this.#leaderSeenMs = options.clock.nowMs();
+    this.#timer = options.clock.after(CHECK_MS, () => this.#checkLeader());
   }
 
   close(): void {
-    this.timer.cancel();
+    this.#timer.cancel();
   }
 
   /** Whether a request on this connection was allowed. */
   knows(socket: Socket): boolean {
-    return this.known.has(socket);
+    return this.#known.has(socket);
   }
 
   /**
@@ -81,54 +81,55 @@ export class Gate {
    */
   admit(need: Need, authorization: string | undefined, socket: Socket): Caller | Promise<Caller> {
     if (need === 'anybody') return ANYBODY;
-    const caller = this.callerOf(need, authorization, socket);
-    if (!(caller instanceof Promise)) this.known.add(socket);
-    else caller.then(() => this.known.add(socket)).catch(() => {});
+    const caller = this.#callerOf(need, authorization, socket);
+    if (!(caller instanceof Promise)) this.#known.add(socket);
+    else caller.then(() => this.#known.add(socket)).catch(() => {});
     return caller;
   }
 
-  private callerOf(
+  #callerOf(
     need: Need,
     authorization: string | undefined,
     socket: Socket,
   ): Caller | Promise<Caller> {
-    const { ring } = this.options;
+    const { ring } = this.#options;
     const certified = this.#certificates.authenticate(
       socket,
       authorization,
       need === 'certificate',
     );
-    if (certified instanceof Promise) return certified.then((caller) => this.allowed(need, caller));
-    if (certified !== null) return this.allowed(need, certified);
-    if (ring === null && need === 'manager' && authorization === undefined && this.expects)
+    if (certified instanceof Promise)
+      return certified.then((caller) => this.#allowed(need, caller));
+    if (certified !== null) return this.#allowed(need, certified);
+    if (ring === null && need === 'manager' && authorization === undefined && this.#expects)
       return ANYBODY;
     if (authorization === undefined)
       throw new QuorateError(
         'tokenMissing',
         `this manager requires a token: ${GIVE_TOKEN}; over HTTP the header authorization: Bearer TOKEN`,
       );
-    const known = this.remembered(authorization);
+    const known = this.#remembered(authorization);
     return known !== null
-      ? this.allowed(need, known)
-      : this.ask(authorization).then((caller) => this.allowed(need, caller));
+      ? this.#allowed(need, known)
+      : this.#ask(authorization).then((caller) => this.#allowed(need, caller));
   }
 
   /**
    * Managers that found a cluster together have no tokens yet. The handler accepts only the
    * expected names.
    */
-  private get expects(): boolean {
-    return !this.options.replica.members.book.managers.every(hasJoined);
+  get #expects(): boolean {
+    return !this.#options.replica.members.book.managers.every(hasJoined);
   }
 
-  private checkLeader(): void {
-    this.timer = this.options.clock.after(CHECK_MS, () => this.checkLeader());
-    if (this.options.replica.leaderId !== 0) this.leaderSeenMs = this.options.clock.nowMs();
+  #checkLeader(): void {
+    this.#timer = this.#options.clock.after(CHECK_MS, () => this.#checkLeader());
+    if (this.#options.replica.leaderId !== 0) this.#leaderSeenMs = this.#options.clock.nowMs();
   }
 
-  private allowed(need: Need, caller: Caller): Caller {
+  #allowed(need: Need, caller: Caller): Caller {
     if (!allows(caller.role, need)) throw roleMissing(caller, need);
-    const { clock, replica, ring } = this.options;
+    const { clock, replica, ring } = this.#options;
     if (need === 'worker' && ring !== null && caller.boundTo === null && caller.role !== 'admin')
       throw new QuorateError(
         'roleMissing',
@@ -140,7 +141,7 @@ export class Gate {
       need !== 'read' &&
       need !== 'worker' &&
       replica.leaderId === 0 &&
-      clock.nowMs() - this.leaderSeenMs > LEADERLESS_MS
+      clock.nowMs() - this.#leaderSeenMs > LEADERLESS_MS
     )
       throw new QuorateError(
         'noLeader',
@@ -150,25 +151,25 @@ export class Gate {
     return caller;
   }
 
-  private remembered(authorization: string): Caller | null {
-    const found = this.seen.get(authorization);
+  #remembered(authorization: string): Caller | null {
+    const found = this.#seen.get(authorization);
     if (found !== undefined) {
-      if (this.counts(found)) return found.caller;
-      this.seen.delete(authorization);
+      if (this.#counts(found)) return found.caller;
+      this.#seen.delete(authorization);
     }
     const login = parseLogin(authorization);
     if (login !== null) return this.#loggedIn(login.tokenId, login.hash, authorization);
-    const given = this.parse(authorization);
-    const { console } = this.options;
+    const given = this.#parse(authorization);
+    const { console } = this.#options;
     const token =
-      given.id === console.id ? console : this.options.replica.state.access.tokens.get(given.id);
+      given.id === console.id ? console : this.#options.replica.state.access.tokens.get(given.id);
     if (token === undefined || !hasSecret(token, given)) return null;
-    return this.remember(authorization, token, null);
+    return this.#remember(authorization, token, null);
   }
 
   /** Returns null if the login or its token has ended. */
   #loggedIn(tokenId: string, hash: string, authorization: string): Caller | null {
-    const { replica } = this.options;
+    const { replica } = this.#options;
     const token = replica.state.access.tokens.get(tokenId);
     const login = token?.logins?.find((each) => each.hash === hash);
     if (
@@ -180,14 +181,14 @@ export class Gate {
     return { ...ANYBODY, name: token.name, role: token.role, token: token.id, authorization };
   }
 
-  private counts({ token, untilMs }: Seen): boolean {
-    const { clock, console, replica } = this.options;
+  #counts({ token, untilMs }: Seen): boolean {
+    const { clock, console, replica } = this.#options;
     if (token.endsAtMs !== null && token.endsAtMs <= replica.dateMs()) return false;
     if (untilMs !== null) return clock.nowMs() < untilMs;
     return token === console || replica.state.access.tokens.get(token.id)?.hash === token.hash;
   }
 
-  private remember(authorization: string, token: Token, untilMs: number | null): Caller | null {
+  #remember(authorization: string, token: Token, untilMs: number | null): Caller | null {
     const caller: Caller = {
       name: token.name,
       role: token.role,
@@ -196,19 +197,19 @@ export class Gate {
       authorization,
     };
     // The leader does not know the console token of this manager, but trusts its certificate.
-    const local = token === this.options.console && this.options.ring !== null;
+    const local = token === this.#options.console && this.#options.ring !== null;
     const seen: Seen = {
       caller: local ? { ...caller, authorization: passedOn(caller) } : caller,
       token,
       untilMs,
     };
-    if (!this.counts(seen)) return null;
-    if (this.seen.size >= SEEN_MAX) this.seen.clear();
-    this.seen.set(authorization, seen);
+    if (!this.#counts(seen)) return null;
+    if (this.#seen.size >= SEEN_MAX) this.#seen.clear();
+    this.#seen.set(authorization, seen);
     return seen.caller;
   }
 
-  private parse(authorization: string): NonNullable<ReturnType<typeof parseToken>> {
+  #parse(authorization: string): NonNullable<ReturnType<typeof parseToken>> {
     const given = parseToken(/^Bearer (\S+)$/i.exec(authorization)?.[1] ?? '');
     if (given === null)
       throw new QuorateError(
@@ -218,25 +219,25 @@ export class Gate {
     if (given.cluster !== this.cluster)
       throw new QuorateError(
         'tokenForeign',
-        `token ${given.id} belongs to another cluster, and this is cluster ${this.options.replica.config.clusterId}`,
+        `token ${given.id} belongs to another cluster, and this is cluster ${this.#options.replica.config.clusterId}`,
       );
     return given;
   }
 
   /** An unknown token may be new, so the manager first reads the latest state. */
-  private async ask(authorization: string): Promise<Caller> {
-    const { replica } = this.options;
-    if (replica.isWitness) return this.askLeader(authorization);
+  async #ask(authorization: string): Promise<Caller> {
+    const { replica } = this.#options;
+    if (replica.isWitness) return this.#askLeader(authorization);
     await replica.read();
-    const caller = this.remembered(authorization);
+    const caller = this.#remembered(authorization);
     if (caller !== null) return caller;
     if (parseLogin(authorization) !== null)
       throw new QuorateError(
         'tokenUnknown',
         'this login has ended: log in again with a valid token',
       );
-    const { id, role } = this.parse(authorization);
-    if (this.options.isComing(id))
+    const { id, role } = this.#parse(authorization);
+    if (this.#options.isComing(id))
       throw new QuorateError(
         'noLeader',
         'this cluster has just been founded, and its first token will work in a moment',
@@ -245,8 +246,8 @@ export class Gate {
     throw unknown(id, role);
   }
 
-  private async askLeader(authorization: string): Promise<Caller> {
-    const { replica, call, clock } = this.options;
+  async #askLeader(authorization: string): Promise<Caller> {
+    const { replica, call, clock } = this.#options;
     const { leader } = replica;
     if (leader === null) throw replica.noLeader();
     const result = await call.call(
@@ -268,14 +269,14 @@ export class Gate {
         result.problem.retryAfterMs ?? null,
       );
     const { name, role } = result.answer;
-    const id = parseLogin(authorization)?.tokenId ?? this.parse(authorization).id;
+    const id = parseLogin(authorization)?.tokenId ?? this.#parse(authorization).id;
     if (role === null)
       throw new QuorateError(
         'tokenUnknown',
         `manager ${leader.name} leads, but does not check tokens: start all managers with --tokens`,
       );
     const token: Token = { id, name, role, hash: '', madeAtMs: 0, endsAtMs: null };
-    return this.remember(authorization, token, clock.nowMs() + CACHED_MS) ?? ANYBODY;
+    return this.#remember(authorization, token, clock.nowMs() + CACHED_MS) ?? ANYBODY;
   }
 }
 

@@ -9,19 +9,19 @@ import { type Random, uuidBytes } from '../../../random.js';
  * PERF: 16 random bytes for each id took 7 % of a leader's CPU time.
  */
 export class TaskIds {
-  private readonly clock: Clock;
-  private readonly random: Uint8Array;
-  private sequence: number;
+  readonly #clock: Clock;
+  readonly #random: Uint8Array;
+  #sequence: number;
 
   constructor(clock: Clock, random: Random) {
-    this.clock = clock;
-    this.random = uuidBytes(random);
+    this.#clock = clock;
+    this.#random = uuidBytes(random);
     // Starts low, so that the counter does not overflow within a millisecond.
-    this.sequence = random.uint32() >>> 4;
+    this.#sequence = random.uint32() >>> 4;
   }
 
   next(): TaskId {
-    this.sequence = (this.sequence + 1) | 0;
-    return taskId(v7({ msecs: this.clock.wallMs(), seq: this.sequence, random: this.random }));
+    this.#sequence = (this.#sequence + 1) | 0;
+    return taskId(v7({ msecs: this.#clock.wallMs(), seq: this.#sequence, random: this.#random }));
   }
 }

@@ -123,42 +123,42 @@ export interface AcceptedLine {
  * some at a time; each registers over the line that is there.
  */
 export class LineServer {
-  private readonly options: LinesOptions;
-  private readonly clock: Clock;
-  private readonly log: LimitedLog;
-  private readonly validators = new Map<LineRoute, Validator>();
-  private readonly lines = new Set<Line>();
+  readonly #options: LinesOptions;
+  readonly #clock: Clock;
+  readonly #log: LimitedLog;
+  readonly #validators = new Map<LineRoute, Validator>();
+  readonly #lines = new Set<Line>();
   /** Lines that must still be told who leads. */
-  private readonly waiting = new Set<Line>();
-  private readonly invited = new Map<Line, number>();
+  readonly #waiting = new Set<Line>();
+  readonly #invited = new Map<Line, number>();
   /**
    * Lines whose registration is under way. They count against INVITED_MAX however long it takes.
    */
-  private readonly registering = new Set<Line>();
-  private waitsAtMs = 0;
-  private word: LeaderWord = { term: 0, address: null, ready: false };
-  private beats: Beat[] = [];
-  private telling = false;
-  private looking: Timer;
-  private over = false;
+  readonly #registering = new Set<Line>();
+  #waitsAtMs = 0;
+  #word: LeaderWord = { term: 0, address: null, ready: false };
+  #beats: Beat[] = [];
+  #telling = false;
+  #looking: Timer;
+  #over = false;
   readonly #reauthorization: Timer;
 
   constructor(options: LinesOptions) {
-    this.options = options;
-    this.clock = options.clock;
-    this.log = new LimitedLog(options.logger, options.clock);
-    for (const name of LINE_ROUTES) this.validators.set(name, inputValidator(contracts[name]));
+    this.#options = options;
+    this.#clock = options.clock;
+    this.#log = new LimitedLog(options.logger, options.clock);
+    for (const name of LINE_ROUTES) this.#validators.set(name, inputValidator(contracts[name]));
     this.#reauthorization = reauthorizePeriodically(
-      this.clock,
-      this.lines,
-      (line) => this.recheck(line),
+      this.#clock,
+      this.#lines,
+      (line) => this.#recheck(line),
       options.isWitness === true ? WITNESS_BATCH_SIZE : undefined,
     );
-    this.looking = this.clock.after(LOOK_MS, () => this.look());
+    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
   }
 
   get size(): number {
-    return this.lines.size;
+    return this.#lines.size;
   }
 
   accept(wire: Wire, visitor: Visitor = ANYWAY): AcceptedLine {
@@ -172,193 +172,193 @@ export class LineServer {
       registeredTerm: -1,
       node: null,
     };
-    if (this.over) wire.close();
-    else this.lines.add(line);
+    if (this.#over) wire.close();
+    else this.#lines.add(line);
     return {
-      heard: (text) => this.heard(line, text),
-      closed: () => this.closed(line),
+      heard: (text) => this.#heard(line, text),
+      closed: () => this.#closed(line),
     };
   }
 
   close(): void {
-    this.over = true;
-    this.looking.cancel();
+    this.#over = true;
+    this.#looking.cancel();
     this.#reauthorization.cancel();
-    for (const { wire } of this.lines) wire.close();
+    for (const { wire } of this.#lines) wire.close();
   }
 
-  private closed(line: Line): void {
-    this.lines.delete(line);
-    this.waiting.delete(line);
-    this.invited.delete(line);
-    this.registering.delete(line);
-    if (line.node !== null) this.options.questions.closed(line.node, line.wire);
+  #closed(line: Line): void {
+    this.#lines.delete(line);
+    this.#waiting.delete(line);
+    this.#invited.delete(line);
+    this.#registering.delete(line);
+    if (line.node !== null) this.#options.questions.closed(line.node, line.wire);
     for (const stream of line.streams.values()) stream.abort();
     line.streams.clear();
   }
 
-  private look(): void {
-    this.looking = this.clock.after(LOOK_MS, () => this.look());
-    const word = this.options.leader();
+  #look(): void {
+    this.#looking = this.#clock.after(LOOK_MS, () => this.#look());
+    const word = this.#options.leader();
     if (
-      word.term !== this.word.term ||
-      word.address !== this.word.address ||
-      word.ready !== this.word.ready
+      word.term !== this.#word.term ||
+      word.address !== this.#word.address ||
+      word.ready !== this.#word.ready
     ) {
-      this.word = word;
-      this.invited.clear();
-      for (const line of this.lines) this.waiting.add(line);
+      this.#word = word;
+      this.#invited.clear();
+      for (const line of this.#lines) this.#waiting.add(line);
     }
-    const nowMs = this.clock.nowMs();
-    for (const [line, atMs] of this.invited) {
+    const nowMs = this.#clock.nowMs();
+    for (const [line, atMs] of this.#invited) {
       if (atMs > nowMs - INVITED_MS) break;
-      this.invited.delete(line);
+      this.#invited.delete(line);
     }
-    this.tellSome();
-    if (!this.word.ready || nowMs < this.waitsAtMs) return;
-    this.waitsAtMs = nowMs + WAITS_MS;
-    for (const { node } of this.waiting) if (node !== null) this.options.waits(node);
+    this.#tellSome();
+    if (!this.#word.ready || nowMs < this.#waitsAtMs) return;
+    this.#waitsAtMs = nowMs + WAITS_MS;
+    for (const { node } of this.#waiting) if (node !== null) this.#options.waits(node);
   }
 
-  private tellSome(): void {
-    if (this.telling) return;
-    const { word } = this;
+  #tellSome(): void {
+    if (this.#telling) return;
+    const word = this.#word;
     const text = JSON.stringify({ leader: word });
     let told = 0;
-    for (const line of this.waiting) {
+    for (const line of this.#waiting) {
       if (
         told >= TOLD_AT_ONCE ||
-        (word.ready && this.invited.size + this.registering.size >= INVITED_MAX)
+        (word.ready && this.#invited.size + this.#registering.size >= INVITED_MAX)
       )
         break;
-      this.waiting.delete(line);
-      if (word.ready) this.invited.set(line, this.clock.nowMs());
+      this.#waiting.delete(line);
+      if (word.ready) this.#invited.set(line, this.#clock.nowMs());
       line.wire.send(text);
       told += 1;
     }
     if (told < TOLD_AT_ONCE) return;
-    this.telling = true;
-    this.clock.soon(() => {
-      this.telling = false;
-      this.tellSome();
+    this.#telling = true;
+    this.#clock.soon(() => {
+      this.#telling = false;
+      this.#tellSome();
     });
   }
 
-  private heard(line: Line, text: string): void {
-    if (!this.lines.has(line)) return;
+  #heard(line: Line, text: string): void {
+    if (!this.#lines.has(line)) return;
     let message: Partial<Record<string, unknown>>;
     try {
       message = JSON.parse(text) as typeof message;
       if (typeof message !== 'object' || message === null) throw new TypeError('not an object');
     } catch {
-      this.refuseLine(line, 'a message is not a JSON object');
+      this.#refuseLine(line, 'a message is not a JSON object');
       return;
     }
     const { id, call, beat, got, stop, told } = message;
     if (typeof id === 'number' && Number.isSafeInteger(id) && id >= 0)
-      void this.call(line, id, call, message.input);
-    else if (beat !== undefined) this.beat(line, beat, got);
+      void this.#call(line, id, call, message.input);
+    else if (beat !== undefined) this.#beat(line, beat, got);
     else if (typeof stop === 'number') line.streams.get(stop)?.abort();
-    else if (message.hello === true) this.hello(line, message.cluster, message.node);
+    else if (message.hello === true) this.#hello(line, message.cluster, message.node);
     else if (told !== undefined) {
-      const flaw = this.options.questions.told(line.wire, told, message.log);
-      if (flaw !== null) this.refuseLine(line, flaw);
-    } else this.refuseLine(line, 'a message is none of those that a worker may send');
+      const flaw = this.#options.questions.told(line.wire, told, message.log);
+      if (flaw !== null) this.#refuseLine(line, flaw);
+    } else this.#refuseLine(line, 'a message is none of those that a worker may send');
   }
 
-  private refuseLine({ wire }: Line, why: string): void {
-    this.log.log('line', 'warn', `a worker's line was closed: ${why}`);
+  #refuseLine({ wire }: Line, why: string): void {
+    this.#log.log('line', 'warn', `a worker's line was closed: ${why}`);
     wire.close();
   }
 
-  private hello(line: Line, cluster: unknown, node: unknown): void {
+  #hello(line: Line, cluster: unknown, node: unknown): void {
     const { id, era } = (cluster ?? {}) as Partial<ClusterMark>;
     try {
-      if (typeof id === 'string' && typeof era === 'string') this.options.meet({ id, era });
-      if (typeof node === 'string' && node !== line.node) this.serves(line, node);
+      if (typeof id === 'string' && typeof era === 'string') this.#options.meet({ id, era });
+      if (typeof node === 'string' && node !== line.node) this.#serves(line, node);
     } catch (error) {
-      this.refuseLine(line, (error as Error).message);
+      this.#refuseLine(line, (error as Error).message);
       return;
     }
-    if (this.word.ready && line.registeredTerm !== this.word.term) {
-      this.waiting.add(line);
-      this.tellSome();
+    if (this.#word.ready && line.registeredTerm !== this.#word.term) {
+      this.#waiting.add(line);
+      this.#tellSome();
       // It is not its turn yet. Without an answer it would give up the line, and stand at the end
       // of the queue with a new one.
-      if (this.waiting.has(line))
-        line.wire.send(JSON.stringify({ leader: { ...this.word, ready: false } }));
-    } else line.wire.send(JSON.stringify({ leader: this.word }));
+      if (this.#waiting.has(line))
+        line.wire.send(JSON.stringify({ leader: { ...this.#word, ready: false } }));
+    } else line.wire.send(JSON.stringify({ leader: this.#word }));
   }
 
   /**
    * Called only when the node of a line changes, because a worker that lost its node to another one
    * keeps naming it until it ends.
    */
-  private serves(line: Line, node: string): void {
+  #serves(line: Line, node: string): void {
     refuseOtherNode(line.visitor.caller, node);
-    const { questions } = this.options;
+    const { questions } = this.#options;
     if (line.node !== null) questions.closed(line.node, line.wire);
     line.node = node;
     questions.opened(node, line.wire);
   }
 
-  private beat(line: Line, value: unknown, got: unknown): void {
+  #beat(line: Line, value: unknown, got: unknown): void {
     const { nodeId, session, stillMs } = (value ?? {}) as Partial<Beat>;
     if (
       typeof nodeId !== 'string' ||
       !Number.isSafeInteger(session) ||
       typeof stillMs !== 'number'
     ) {
-      this.refuseLine(line, 'a heartbeat lacks nodeId, session or stillMs');
+      this.#refuseLine(line, 'a heartbeat lacks nodeId, session or stillMs');
       return;
     }
     if (typeof got === 'number') confirm(line, got);
     try {
       refuseOtherNode(line.visitor.caller, nodeId);
     } catch (error) {
-      this.refuseLine(line, (error as Error).message);
+      this.#refuseLine(line, (error as Error).message);
       return;
     }
-    if (this.options.isWitness === true) void this.recheck(line);
+    if (this.#options.isWitness === true) void this.#recheck(line);
     if (
-      this.beats.push({
+      this.#beats.push({
         nodeId,
         session: session as number,
         stillMs: Math.max(0, Math.round(stillMs)),
       }) > 1
     )
       return;
-    this.clock.after(BEATS_MS, () => {
-      const { beats } = this;
-      this.beats = [];
+    this.#clock.after(BEATS_MS, () => {
+      const beats = this.#beats;
+      this.#beats = [];
       // Without a leader nobody counts silence either.
-      this.options.handlers
+      this.#options.handlers
         .beatNodes(
           { params: {}, query: {}, body: { beats } },
-          contextOf(this.options.self ?? line.visitor.caller),
+          contextOf(this.#options.self ?? line.visitor.caller),
         )
         .catch(() => {});
     });
   }
 
-  private async call(line: Line, id: number, name: unknown, input: unknown): Promise<void> {
-    const validate = this.validators.get(name as LineRoute);
+  async #call(line: Line, id: number, name: unknown, input: unknown): Promise<void> {
+    const validate = this.#validators.get(name as LineRoute);
     const wrong =
       validate === undefined ? `call: expected one of ${LINE_ROUTES.join(', ')}` : validate(input);
     const registers = name === 'registerNode';
     if (registers) {
-      this.invited.delete(line);
-      this.registering.add(line);
+      this.#invited.delete(line);
+      this.#registering.add(line);
     }
     try {
       if (wrong !== null) throw new QuorateError('invalidRequest', wrong);
       const admitted = line.visitor.admit?.();
       if (admitted instanceof Promise) await admitted;
       if (name === 'watchAssignments') {
-        await this.stream(line, id, input as CallInput<'watchAssignments'>);
+        await this.#stream(line, id, input as CallInput<'watchAssignments'>);
         return;
       }
-      const handle = this.options.handlers[name as Exclude<LineRoute, 'watchAssignments'>] as (
+      const handle = this.#options.handlers[name as Exclude<LineRoute, 'watchAssignments'>] as (
         input: unknown,
         context: CallContext,
       ) => Promise<unknown>;
@@ -369,13 +369,15 @@ export class LineServer {
       } finally {
         line.calls -= 1;
       }
-      if (registers) this.registered(line);
+      if (registers) this.#registered(line);
       line.wire.send(`{"id":${id},"answer":${JSON.stringify(answer)}}`);
     } catch (error) {
-      line.wire.send(`{"id":${id},"problem":${JSON.stringify(this.problem(String(name), error))}}`);
-      if (error instanceof QuorateError && isLasting(error.code)) void this.recheck(line);
+      line.wire.send(
+        `{"id":${id},"problem":${JSON.stringify(this.#problem(String(name), error))}}`,
+      );
+      if (error instanceof QuorateError && isLasting(error.code)) void this.#recheck(line);
     } finally {
-      if (registers && this.registering.delete(line)) this.tellSome();
+      if (registers && this.#registering.delete(line)) this.#tellSome();
     }
   }
 
@@ -383,28 +385,24 @@ export class LineServer {
    * Closes the line if the worker's token was revoked or its certificate authority removed. The
    * worker learns the reason when it reconnects.
    */
-  private async recheck(line: Line): Promise<void> {
+  async #recheck(line: Line): Promise<void> {
     try {
       await line.visitor.admit?.();
     } catch (error) {
       if (error instanceof QuorateError && ERROR_STATUS[error.code] < 500)
-        this.refuseLine(line, error.message);
+        this.#refuseLine(line, error.message);
     }
   }
 
-  private registered(line: Line): void {
-    line.registeredTerm = this.word.term;
+  #registered(line: Line): void {
+    line.registeredTerm = this.#word.term;
     // The worker registered without an invitation, and may still believe that this leader is not
     // ready.
-    if (this.waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.word }));
+    if (this.#waiting.delete(line)) line.wire.send(JSON.stringify({ leader: this.#word }));
   }
 
-  private async stream(
-    line: Line,
-    id: number,
-    input: CallInput<'watchAssignments'>,
-  ): Promise<void> {
-    const { handlers, relay, leader } = this.options;
+  async #stream(line: Line, id: number, input: CallInput<'watchAssignments'>): Promise<void> {
+    const { handlers, relay, leader } = this.#options;
     const { caller } = line.visitor;
     const over = new AbortController();
     line.streams.get(id)?.abort();
@@ -437,11 +435,11 @@ export class LineServer {
     }
   }
 
-  private problem(name: string, error: unknown): object {
-    const known = problemOf(error, this.options.limits.bodyBytesMax);
+  #problem(name: string, error: unknown): object {
+    const known = problemOf(error, this.#options.limits.bodyBytesMax);
     if (known !== null) return known;
     const { message, stack } = error as Error;
-    this.log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });
+    this.#log.log(`internal:${name}`, 'error', `${name} failed: ${message}`, { stack });
     return problem(
       'internal',
       `${name} failed in a way that was not foreseen; the manager's log says more`,

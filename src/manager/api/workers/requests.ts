@@ -28,49 +28,49 @@ const validAnswer = compileValidator(LogAnswerSchema, 'body');
  * works without a leader.
  */
 export class Questions {
-  private readonly clock: Clock;
-  private readonly wires = new Map<string, Wire>();
-  private readonly asked = new Map<number, Asked>();
-  private lastId = 0;
+  readonly #clock: Clock;
+  readonly #wires = new Map<string, Wire>();
+  readonly #asked = new Map<number, Asked>();
+  #lastId = 0;
 
   constructor(clock: Clock) {
-    this.clock = clock;
+    this.#clock = clock;
   }
 
   /** Also resolves with `silent` when the signal aborts. Never rejects. */
   log(nodeId: string, log: LogQuestion, signal: AbortSignal): Promise<LogAnswer | Unanswered> {
-    const wire = this.wires.get(nodeId);
+    const wire = this.#wires.get(nodeId);
     if (wire === undefined) return Promise.resolve('unconnected');
     return new Promise((resolve) => {
-      const ask = ++this.lastId;
+      const ask = ++this.#lastId;
       const settle = (answer: LogAnswer | Unanswered): void => {
-        this.asked.delete(ask);
+        this.#asked.delete(ask);
         timer.cancel();
         signal.removeEventListener('abort', left);
         resolve(answer);
       };
       const left = (): void => settle('silent');
-      const timer = this.clock.after(log.waitMs + LATE_MS, left);
+      const timer = this.#clock.after(log.waitMs + LATE_MS, left);
       signal.addEventListener('abort', left);
-      this.asked.set(ask, { wire, timer, settle });
+      this.#asked.set(ask, { wire, timer, settle });
       wire.send(JSON.stringify({ ask, log } satisfies Ask));
     });
   }
 
   /** The worker at the other end of this line serves the node. */
   opened(nodeId: string, wire: Wire): void {
-    this.wires.set(nodeId, wire);
+    this.#wires.set(nodeId, wire);
   }
 
   closed(nodeId: string, wire: Wire): void {
-    if (this.wires.get(nodeId) === wire) this.wires.delete(nodeId);
-    for (const asked of [...this.asked.values()])
+    if (this.#wires.get(nodeId) === wire) this.#wires.delete(nodeId);
+    for (const asked of [...this.#asked.values()])
       if (asked.wire === wire) asked.settle('unconnected');
   }
 
   /** Returns why the answer is invalid, or null. */
   told(wire: Wire, id: unknown, log: unknown): string | null {
-    const asked = this.asked.get(id as number);
+    const asked = this.#asked.get(id as number);
     // It came too late.
     if (asked === undefined || asked.wire !== wire) return null;
     const flaw = validAnswer(log);

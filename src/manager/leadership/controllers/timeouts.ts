@@ -56,11 +56,11 @@ const soonerFirst = (a: Due, b: Due): boolean => a.atMs < b.atMs;
  * bounds the memory.
  */
 export class AttemptTimeouts {
-  private heap = new Heap(soonerFirst);
-  private sweepAt = SWEEP_MIN;
+  #heap = new Heap(soonerFirst);
+  #sweepAt = SWEEP_MIN;
 
   get size(): number {
-    return this.heap.items.length;
+    return this.#heap.items.length;
   }
 
   add(
@@ -72,8 +72,8 @@ export class AttemptTimeouts {
     state: ClusterState,
   ): void {
     if (timeoutMs === 0) return;
-    if (this.size >= this.sweepAt) this.sweep(state);
-    this.heap.push({ atMs: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
+    if (this.size >= this.#sweepAt) this.#sweep(state);
+    this.#heap.push({ atMs: nowMs + timeoutMs + graceMs + MARGIN_MS, taskId, epoch });
   }
 
   /**
@@ -81,28 +81,28 @@ export class AttemptTimeouts {
    * unread, so all deadlines move. Their order stays the same.
    */
   stalled(ms: number): void {
-    for (const due of this.heap.items) due.atMs += ms;
+    for (const due of this.#heap.items) due.atMs += ms;
   }
 
   /** Removes and returns at most `max` attempts that are still running after their deadline. */
   due(nowMs: MonotonicTime, max: number, state: ClusterState): { taskId: TaskId; epoch: Epoch }[] {
     const found: { taskId: TaskId; epoch: Epoch }[] = [];
     for (
-      let due = this.heap.first;
+      let due = this.#heap.first;
       found.length < max && due !== undefined && due.atMs <= nowMs;
-      due = this.heap.first
+      due = this.#heap.first
     ) {
-      this.heap.remove();
+      this.#heap.remove();
       if (runs(due, state)) found.push({ taskId: due.taskId, epoch: due.epoch });
     }
     return found;
   }
 
-  private sweep(state: ClusterState): void {
-    const { items } = this.heap;
-    this.heap = new Heap(soonerFirst);
-    for (const due of items) if (runs(due, state)) this.heap.push(due);
-    this.sweepAt = Math.max(SWEEP_MIN, this.size * 2);
+  #sweep(state: ClusterState): void {
+    const { items } = this.#heap;
+    this.#heap = new Heap(soonerFirst);
+    for (const due of items) if (runs(due, state)) this.#heap.push(due);
+    this.#sweepAt = Math.max(SWEEP_MIN, this.size * 2);
   }
 }
 

@@ -66,23 +66,23 @@ const LOG_CONFIG = { Type: 'json-file', Config: { 'max-size': '8m', 'max-file': 
  */
 export class ContainerAttempt implements RunningAttempt {
   readonly done: Promise<AttemptEnding>;
-  private readonly assignment: Assignment;
-  private readonly run: ContainerRun;
-  private readonly context: AttemptContext;
-  private readonly hooks: ExecutorHooks;
-  private readonly frames: LogFrames;
-  private readonly pulling = new AbortController();
-  private resolve!: (end: AttemptEnding) => void;
+  readonly #assignment: Assignment;
+  readonly #run: ContainerRun;
+  readonly #context: AttemptContext;
+  readonly #hooks: ExecutorHooks;
+  readonly #frames: LogFrames;
+  readonly #pulling = new AbortController();
+  #resolve!: (end: AttemptEnding) => void;
   /** The id of the container, or null while there is none. */
-  private id: string | null;
+  #id: string | null;
   /** The container ended while the worker did not watch it, so perhaps not by itself. */
-  private endedUnseen = false;
-  private pulled = false;
-  private ended = false;
-  private over = false;
-  private stopped: StopReason | null = null;
-  private killAtMs = Number.POSITIVE_INFINITY;
-  private timer: Timer | null = null;
+  #endedUnseen = false;
+  #pulled = false;
+  #ended = false;
+  #over = false;
+  #stopped: StopReason | null = null;
+  #killAtMs = Number.POSITIVE_INFINITY;
+  #timer: Timer | null = null;
 
   /**
    * `found` is the container of this attempt that an earlier process of the worker has left, or
@@ -95,84 +95,84 @@ export class ContainerAttempt implements RunningAttempt {
     hooks: ExecutorHooks,
     context: AttemptContext,
   ) {
-    this.assignment = assignment;
-    this.run = run;
-    this.id = found;
-    this.hooks = hooks;
-    this.context = context;
-    this.frames = new LogFrames((stream, piece) => hooks.output.write(stream, piece));
+    this.#assignment = assignment;
+    this.#run = run;
+    this.#id = found;
+    this.#hooks = hooks;
+    this.#context = context;
+    this.#frames = new LogFrames((stream, piece) => hooks.output.write(stream, piece));
     this.done = new Promise((resolve) => {
-      this.resolve = resolve;
+      this.#resolve = resolve;
     });
-    void this.runToEnd().then((end) => this.finish(end));
+    void this.#runToEnd().then((end) => this.#finish(end));
   }
 
   stop(reason: StopReason, graceMs: number): void {
     // A container that has ended by itself keeps its outcome.
-    if (this.over || this.ended) return;
-    this.stopped ??= reason;
-    this.pulling.abort();
-    const killAtMs = this.context.clock.nowMs() + graceMs;
-    if (killAtMs >= this.killAtMs) return;
-    this.killAtMs = killAtMs;
-    this.askToEnd();
-    this.timer?.cancel();
-    this.timer = this.context.clock.after(graceMs, () => {
-      if (this.id !== null) this.context.engine.kill(this.id).catch(() => {});
-      this.timer = this.context.clock.after(KILL_WAIT_MS, () => {
-        this.context.logger.log(
+    if (this.#over || this.#ended) return;
+    this.#stopped ??= reason;
+    this.#pulling.abort();
+    const killAtMs = this.#context.clock.nowMs() + graceMs;
+    if (killAtMs >= this.#killAtMs) return;
+    this.#killAtMs = killAtMs;
+    this.#askToEnd();
+    this.#timer?.cancel();
+    this.#timer = this.#context.clock.after(graceMs, () => {
+      if (this.#id !== null) this.#context.engine.kill(this.#id).catch(() => {});
+      this.#timer = this.#context.clock.after(KILL_WAIT_MS, () => {
+        this.#context.logger.log(
           'error',
           'a container could not be killed, or its engine does not answer: its attempt counts as ended',
-          this.names(),
+          this.#names(),
         );
-        this.finish(this.stoppedEnd());
+        this.#finish(this.#stoppedEnd());
       });
     });
   }
 
-  private names(): Record<string, unknown> {
-    return { taskId: this.assignment.taskId, epoch: this.assignment.epoch };
+  #names(): Record<string, unknown> {
+    return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
-  private askToEnd(): void {
-    if (this.id === null) return;
-    const leftS = Math.max(0, Math.ceil((this.killAtMs - this.context.clock.nowMs()) / 1000));
-    this.context.engine.stop(this.id, leftS).catch(() => {});
+  #askToEnd(): void {
+    if (this.#id === null) return;
+    const leftS = Math.max(0, Math.ceil((this.#killAtMs - this.#context.clock.nowMs()) / 1000));
+    this.#context.engine.stop(this.#id, leftS).catch(() => {});
   }
 
-  private finish(end: AttemptEnding): void {
-    if (this.over) return;
-    this.over = true;
-    this.timer?.cancel();
-    this.resolve(end);
+  #finish(end: AttemptEnding): void {
+    if (this.#over) return;
+    this.#over = true;
+    this.#timer?.cancel();
+    this.#resolve(end);
   }
 
   /** Never rejects. */
-  private async runToEnd(): Promise<AttemptEnding> {
+  async #runToEnd(): Promise<AttemptEnding> {
     for (;;) {
       try {
-        return await this.continue();
+        return await this.#continue();
       } catch (error) {
-        if (this.over) return this.stoppedEnd();
-        if (!(error instanceof EngineGone)) return this.refused(error as Error);
-        const back = this.context.engineBack();
-        if (this.id !== null) {
+        if (this.#over) return this.#stoppedEnd();
+        if (!(error instanceof EngineGone)) return this.#refused(error as Error);
+        const back = this.#context.engineBack();
+        if (this.#id !== null) {
           await back;
           continue;
         }
-        if (this.stopped !== null) return this.stoppedEnd();
-        if (!(await this.within(ENGINE_WAIT_MS, back)))
+        if (this.#stopped !== null) return this.#stoppedEnd();
+        if (!(await this.#within(ENGINE_WAIT_MS, back)))
           return ending('returned', { error: error.message });
       }
     }
   }
 
   /** Returns false if the promise takes longer. */
-  private async within(ms: number, promise: Promise<unknown>): Promise<boolean> {
+  async #within(ms: number, promise: Promise<unknown>): Promise<boolean> {
     const late = new AbortController();
     const inTime = await Promise.race([
       promise.then(() => true),
-      pause(this.context.clock, ms, late.signal).then(() => false),
+      pause(this.#context.clock, ms, late.signal).then(() => false),
     ]);
     late.abort();
     return inTime;
@@ -181,85 +181,85 @@ export class ContainerAttempt implements RunningAttempt {
   /**
    * Continues from the current state of the container to its end. Throws the errors of the engine.
    */
-  private async continue(): Promise<AttemptEnding> {
-    const { engine } = this.context;
+  async #continue(): Promise<AttemptEnding> {
+    const { engine } = this.#context;
     let state: ContainerState['Status'] = 'created';
-    if (this.id === null) this.id = await this.create();
+    if (this.#id === null) this.#id = await this.#create();
     else {
-      state = (await engine.inspect(this.id)).State.Status;
-      this.endedUnseen = state === 'exited';
+      state = (await engine.inspect(this.#id)).State.Status;
+      this.#endedUnseen = state === 'exited';
     }
-    const { id } = this;
-    if (id === null || (state === 'created' && this.stopped !== null)) return this.stoppedEnd();
+    const id = this.#id;
+    if (id === null || (state === 'created' && this.#stopped !== null)) return this.#stoppedEnd();
     if (state === 'created') await engine.start(id);
-    if (this.stopped !== null) this.askToEnd();
-    const log = this.followLog(id);
+    if (this.#stopped !== null) this.#askToEnd();
+    const log = this.#followLog(id);
     await engine.ended(id);
-    this.ended = true;
-    await this.within(LOG_WAIT_MS, log);
-    return this.outcome((await engine.inspect(id)).State);
+    this.#ended = true;
+    await this.#within(LOG_WAIT_MS, log);
+    return this.#outcome((await engine.inspect(id)).State);
   }
 
   /** Returns the id of the container, or null if the attempt was stopped meanwhile. */
-  private async create(): Promise<string | null> {
-    const { engine, rules, nameOf } = this.context;
-    const run = permitted(this.run, rules);
-    if (run.pull === 'always' && !this.pulled) await this.pull(run.image);
+  async #create(): Promise<string | null> {
+    const { engine, rules, nameOf } = this.#context;
+    const run = permitted(this.#run, rules);
+    if (run.pull === 'always' && !this.#pulled) await this.#pull(run.image);
     for (;;) {
-      if (this.stopped !== null) return null;
+      if (this.#stopped !== null) return null;
       try {
-        return await engine.create(nameOf(this.assignment.epoch), this.description(run));
+        return await engine.create(nameOf(this.#assignment.epoch), this.#description(run));
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
         // An earlier call created the container, and its answer was lost.
-        if (error.status === 409) return this.findCreated(nameOf(this.assignment.epoch), error);
-        if (error.status !== 404 || run.pull === 'never' || this.pulled) throw error;
-        await this.pull(run.image);
+        if (error.status === 409) return this.#findCreated(nameOf(this.#assignment.epoch), error);
+        if (error.status !== 404 || run.pull === 'never' || this.#pulled) throw error;
+        await this.#pull(run.image);
       }
     }
   }
 
-  private async findCreated(name: string, error: Error): Promise<string> {
-    const { Id, Config } = await this.context.engine.inspect(name);
-    if (Config.Labels['quorate.task'] !== this.assignment.taskId) throw error;
+  async #findCreated(name: string, error: Error): Promise<string> {
+    const { Id, Config } = await this.#context.engine.inspect(name);
+    if (Config.Labels['quorate.task'] !== this.#assignment.taskId) throw error;
     return Id;
   }
 
-  private async pull(image: string): Promise<void> {
-    this.hooks.progress(null, `pulling the image ${image}`.slice(0, 1000));
+  async #pull(image: string): Promise<void> {
+    this.#hooks.progress(null, `pulling the image ${image}`.slice(0, 1000));
     try {
-      await this.context.engine.pull(image, credentialsFor(image), this.pulling.signal);
+      await this.#context.engine.pull(image, credentialsFor(image), this.#pulling.signal);
     } catch (error) {
-      if (this.stopped !== null) return;
+      if (this.#stopped !== null) return;
       if (!(error instanceof EngineError)) throw error;
       throw new NotFetched(image, error);
     }
-    this.pulled = true;
-    this.hooks.progress(null, null);
+    this.#pulled = true;
+    this.#hooks.progress(null, null);
   }
 
-  private description(run: ContainerRun): object {
-    const { taskId, epoch, attempt, resources } = this.assignment;
+  #description(run: ContainerRun): object {
+    const { taskId, epoch, attempt, resources } = this.#assignment;
     const own = {
-      ...this.context.variables,
+      ...this.#context.variables,
       QUORATE_TASK_ID: taskId,
       QUORATE_EPOCH: epoch,
       QUORATE_ATTEMPT: attempt,
-      QUORATE_NODE_ID: this.context.nodeId(),
+      QUORATE_NODE_ID: this.#context.nodeId(),
     };
     const { memoryMiB = 0, cpuMillis = 0 } = resources ?? {};
     const memory =
-      Math.max(memoryMiB || this.context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
+      Math.max(memoryMiB || this.#context.limits.maxMemoryMiB, MEMORY_MIB_MIN) * 2 ** 20;
     return {
       Image: run.image,
       ...(run.command === undefined ? {} : { Cmd: run.command }),
-      Env: Object.entries({ ...this.context.defaults, ...run.env, ...own }).map(
+      Env: Object.entries({ ...this.#context.defaults, ...run.env, ...own }).map(
         ([name, value]) => `${name}=${value}`,
       ),
       WorkingDir: run.cwd ?? '',
       User: run.user ?? '',
       ...(run.stopSignal == null ? {} : { StopSignal: run.stopSignal }),
-      Labels: this.context.labels(this.assignment),
+      Labels: this.#context.labels(this.#assignment),
       HostConfig: {
         // Without an init, the program is process 1, and signals without a handler do not end it.
         Init: true,
@@ -268,7 +268,7 @@ export class ContainerAttempt implements RunningAttempt {
         Memory: memory,
         MemorySwap: memory,
         OomScoreAdj: oomScoreAdjFor(memoryMiB),
-        PidsLimit: this.context.limits.maxProcesses,
+        PidsLimit: this.#context.limits.maxProcesses,
         // Docker refuses more processors than the machine has.
         NanoCpus:
           cpuMillis === 0
@@ -287,43 +287,43 @@ export class ContainerAttempt implements RunningAttempt {
     };
   }
 
-  private async followLog(id: string): Promise<void> {
+  async #followLog(id: string): Promise<void> {
     try {
-      const log = await this.context.engine.logs(id);
-      for await (const bytes of log as AsyncIterable<Buffer>) this.frames.read(bytes);
+      const log = await this.#context.engine.logs(id);
+      for await (const bytes of log as AsyncIterable<Buffer>) this.#frames.read(bytes);
     } catch (error) {
       // Without the engine, continue() fails, too, and reads the log again later.
       if (!(error instanceof EngineGone))
-        this.context.logger.log('info', 'the log of a container could not be read to its end', {
-          ...this.names(),
+        this.#context.logger.log('info', 'the log of a container could not be read to its end', {
+          ...this.#names(),
           error: String(error),
         });
     }
   }
 
-  private stoppedEnd(): AttemptEnding {
-    const reason = this.stopped ?? 'superseded';
+  #stoppedEnd(): AttemptEnding {
+    const reason = this.#stopped ?? 'superseded';
     return ending(stoppedState(reason), {
-      ...this.hooks.output.result(),
-      error: stoppedText(reason, this.assignment.timeoutMs),
+      ...this.#hooks.output.result(),
+      error: stoppedText(reason, this.#assignment.timeoutMs),
     });
   }
 
-  private async outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<AttemptEnding> {
-    const what = { ...this.hooks.output.result(), exitCode };
-    if (this.stopped !== null)
-      return ending(stoppedState(this.stopped), {
+  async #outcome({ ExitCode: exitCode, OOMKilled }: ContainerState): Promise<AttemptEnding> {
+    const what = { ...this.#hooks.output.result(), exitCode };
+    if (this.#stopped !== null)
+      return ending(stoppedState(this.#stopped), {
         ...what,
-        error: stoppedText(this.stopped, this.assignment.timeoutMs),
+        error: stoppedText(this.#stopped, this.#assignment.timeoutMs),
       });
-    const { memoryMiB = 0 } = this.assignment.resources ?? {};
+    const { memoryMiB = 0 } = this.#assignment.resources ?? {};
     const events =
-      this.endedUnseen || (exitCode === KILLED && !OOMKilled)
-        ? await this.context.engine.events(this.id as string, this.context.clock.wallMs())
+      this.#endedUnseen || (exitCode === KILLED && !OOMKilled)
+        ? await this.#context.engine.events(this.#id as string, this.#context.clock.wallMs())
         : [];
     // An engine that restarts stops its containers, and many programs then exit with 0. If the
     // engine has events from the start on and no kill, the program ended by itself.
-    if (this.endedUnseen && (!events.includes('start') || events.includes('kill')))
+    if (this.#endedUnseen && (!events.includes('start') || events.includes('kill')))
       return ending('returned', {
         ...what,
         error: 'the container was stopped from outside: its engine was stopped or restarted',
@@ -340,9 +340,9 @@ export class ContainerAttempt implements RunningAttempt {
   }
 
   /** How the attempt ends after the engine or this worker refused to run it. */
-  private async refused(error: Error): Promise<AttemptEnding> {
-    const { image } = this.run;
-    if (this.stopped !== null) return this.stoppedEnd();
+  async #refused(error: Error): Promise<AttemptEnding> {
+    const { image } = this.#run;
+    if (this.#stopped !== null) return this.#stoppedEnd();
     if (error instanceof NotAllowed)
       return refusal(error.code, error.message, { final: error.code !== 'mountMissing' });
     if (error instanceof NotFetched)
@@ -373,7 +373,7 @@ export class ContainerAttempt implements RunningAttempt {
       );
     const exitCode =
       status === 400 || /executable|exec format|permission denied/i.test(message)
-        ? await this.startExitCode()
+        ? await this.#startExitCode()
         : null;
     return refusal(
       'containerNotStarted',
@@ -386,10 +386,10 @@ export class ContainerAttempt implements RunningAttempt {
    * Like a shell, the engine sets 127 if the program does not exist, and 126 if it cannot be
    * started.
    */
-  private async startExitCode(): Promise<number | null> {
-    const { id } = this;
+  async #startExitCode(): Promise<number | null> {
+    const id = this.#id;
     if (id === null) return null;
-    return this.context.engine.inspect(id).then(
+    return this.#context.engine.inspect(id).then(
       ({ State }) => (State.ExitCode > 0 ? State.ExitCode : null),
       () => null,
     );

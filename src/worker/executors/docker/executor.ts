@@ -63,28 +63,28 @@ const LAST_SWEEP_MS = 10_000;
  * to run containers.
  */
 export class ContainerExecutor implements Executor {
-  private readonly options: ContainerOptions;
-  private readonly engine: Engine;
-  private readonly context: Omit<AttemptContext, 'defaults' | 'variables'>;
+  readonly #options: ContainerOptions;
+  readonly #engine: Engine;
+  readonly #context: Omit<AttemptContext, 'defaults' | 'variables'>;
   /** Containers of an earlier process of this worker, by epoch. */
-  private readonly found = new Map<number, string>();
+  readonly #found = new Map<number, string>();
   /** null until the first container is started. */
-  private guard: Guard | null = null;
+  #guard: Guard | null = null;
   /** null until it was asked for the first time. */
-  private engineAnswers: boolean | null = null;
-  private timer: Timer | null = null;
-  private nextSweepMs = Number.POSITIVE_INFINITY;
-  private sweeping: Promise<void> = Promise.resolve();
+  #engineAnswers: boolean | null = null;
+  #timer: Timer | null = null;
+  #nextSweepMs = Number.POSITIVE_INFINITY;
+  #sweeping: Promise<void> = Promise.resolve();
   /** Attempts that wait until the engine answers. */
-  private engineWaiters: (() => void)[] = [];
-  private closed = false;
+  #engineWaiters: (() => void)[] = [];
+  #closed = false;
 
   constructor(options: ContainerOptions) {
-    this.options = options;
+    this.#options = options;
     const { rules, clock, logger, worker } = options;
-    this.engine = new Engine(options.socket);
-    this.context = {
-      engine: this.engine,
+    this.#engine = new Engine(options.socket);
+    this.#context = {
+      engine: this.#engine,
       rules,
       limits: options.limits,
       clock,
@@ -104,14 +104,14 @@ export class ContainerExecutor implements Executor {
           },
         }),
       }),
-      nameOf: (epoch) => this.nameOf(epoch),
-      engineBack: () => this.engineBack(),
+      nameOf: (epoch) => this.#nameOf(epoch),
+      engineBack: () => this.#engineBack(),
     };
   }
 
   /** Whether the engine answers. */
   get available(): boolean {
-    return this.engineAnswers === true;
+    return this.#engineAnswers === true;
   }
 
   /**
@@ -120,18 +120,22 @@ export class ContainerExecutor implements Executor {
    */
   async open(): Promise<Survivor[]> {
     const survivors: Survivor[] = [];
-    await this.sweep((listed) => {
-      const survivor = this.survivorOf(listed);
+    await this.#sweep((listed) => {
+      const survivor = this.#survivorOf(listed);
       if (survivor !== null) survivors.push(survivor);
       return survivor !== null;
     });
     if (survivors.length > 0)
-      this.guard ??= new Guard(this.options.socket, this.options.worker.start, this.options.logger);
+      this.#guard ??= new Guard(
+        this.#options.socket,
+        this.#options.worker.start,
+        this.#options.logger,
+      );
     // With the new name they belong to this process, and the guard of the earlier one does not
     // remove them.
     await Promise.all(
-      [...this.found].map(([epoch, id]) =>
-        this.engine.rename(id, this.nameOf(epoch)).catch(() => {}),
+      [...this.#found].map(([epoch, id]) =>
+        this.#engine.rename(id, this.#nameOf(epoch)).catch(() => {}),
       ),
     );
     // If a task has two attempts, the newer one must be started last.
@@ -149,91 +153,95 @@ export class ContainerExecutor implements Executor {
         stop() {},
         done: Promise.resolve(failure(`container executor: cannot run a task of type ${run.type}`)),
       };
-    this.guard ??= new Guard(this.options.socket, this.options.worker.start, this.options.logger);
-    const found = this.found.get(epoch) ?? null;
-    this.found.delete(epoch);
+    this.#guard ??= new Guard(
+      this.#options.socket,
+      this.#options.worker.start,
+      this.#options.logger,
+    );
+    const found = this.#found.get(epoch) ?? null;
+    this.#found.delete(epoch);
     const attempt = new ContainerAttempt(assignment, run, found, hooks, {
-      ...this.context,
-      defaults: this.options.hasGpus() ? NO_GPUS : {},
+      ...this.#context,
+      defaults: this.#options.hasGpus() ? NO_GPUS : {},
       variables: variablesOf(given),
     });
-    void attempt.done.then(() => this.sweepWithin(SWEEP_SOON_MS));
+    void attempt.done.then(() => this.#sweepWithin(SWEEP_SOON_MS));
     return attempt;
   }
 
   /** Removes the containers that are left. All attempts must have ended. */
   async close(): Promise<void> {
-    this.closed = true;
-    this.timer?.cancel();
-    await this.sweeping;
-    if (!this.engineAnswers) return;
+    this.#closed = true;
+    this.#timer?.cancel();
+    await this.#sweeping;
+    if (!this.#engineAnswers) return;
     const timeout = new Promise<void>((resolve) => {
-      this.timer = this.options.clock.after(LAST_SWEEP_MS, resolve);
+      this.#timer = this.#options.clock.after(LAST_SWEEP_MS, resolve);
     });
-    await Promise.race([this.sweep(() => false).then(() => this.guard?.dismiss()), timeout]);
-    this.timer?.cancel();
+    await Promise.race([this.#sweep(() => false).then(() => this.#guard?.dismiss()), timeout]);
+    this.#timer?.cancel();
   }
 
-  private nameOf(epoch: number): string {
-    return `quorate-${epoch}.${this.options.worker.start}`;
+  #nameOf(epoch: number): string {
+    return `quorate-${epoch}.${this.#options.worker.start}`;
   }
 
-  private engineBack(): Promise<void> {
+  #engineBack(): Promise<void> {
     return new Promise((resolve) => {
-      this.engineWaiters.push(resolve);
-      this.sweepWithin(0);
+      this.#engineWaiters.push(resolve);
+      this.#sweepWithin(0);
     });
   }
 
   /** Sweeps after `ms`, or earlier if a sweep is planned. */
-  private sweepWithin(ms: number): void {
-    const { clock, wanted } = this.options;
+  #sweepWithin(ms: number): void {
+    const { clock, wanted } = this.#options;
     const atMs = clock.nowMs() + ms;
-    if (this.closed || atMs >= this.nextSweepMs) return;
-    this.nextSweepMs = atMs;
-    this.timer?.cancel();
-    this.timer = clock.after(ms, () => {
-      this.nextSweepMs = Number.POSITIVE_INFINITY;
-      this.sweeping = this.sweeping.then(() =>
-        this.sweep(({ Labels }) => wanted(Number(Labels[EPOCH]))),
+    if (this.#closed || atMs >= this.#nextSweepMs) return;
+    this.#nextSweepMs = atMs;
+    this.#timer?.cancel();
+    this.#timer = clock.after(ms, () => {
+      this.#nextSweepMs = Number.POSITIVE_INFINITY;
+      this.#sweeping = this.#sweeping.then(() =>
+        this.#sweep(({ Labels }) => wanted(Number(Labels[EPOCH]))),
       );
     });
   }
 
   /** Removes the containers of this worker for which `stays` is false. Never rejects. */
-  private async sweep(stays: (listed: Listed) => boolean): Promise<void> {
-    const { worker, logger, onChange } = this.options;
+  async #sweep(stays: (listed: Listed) => boolean): Promise<void> {
+    const { worker, logger, onChange } = this.#options;
     let listed: Listed[] = [];
     let answers = true;
     try {
-      listed = await this.engine.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
+      listed = await this.#engine.list(`${WORKER}=${worker.key}`, LIST_TIMEOUT_MS);
     } catch (error) {
       answers = false;
       // Most machines have no engine, so its absence at the start is no warning.
-      if (this.engineAnswers !== false)
+      if (this.#engineAnswers !== false)
         logger.log(
-          this.engineAnswers === null ? 'info' : 'warn',
-          `the container engine at ${this.engine.socket} does not answer: no containers are started here until it does`,
+          this.#engineAnswers === null ? 'info' : 'warn',
+          `the container engine at ${this.#engine.socket} does not answer: no containers are started here until it does`,
           { error: (error as Error).message },
         );
     }
     const kept = listed.filter(stays);
     const unwanted = listed.filter((each) => !kept.includes(each));
-    const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.engine.remove(Id)));
+    const removed = await Promise.allSettled(unwanted.map(({ Id }) => this.#engine.remove(Id)));
     for (const each of removed)
       if (each.status === 'rejected')
         logger.log('warn', 'a container could not be removed: the worker will try again', {
           error: String(each.reason),
         });
-    if (answers) for (const resolve of this.engineWaiters.splice(0)) resolve();
-    const answered = this.engineAnswers === true;
-    this.engineAnswers = answers;
+    if (answers) for (const resolve of this.#engineWaiters.splice(0)) resolve();
+    const answered = this.#engineAnswers === true;
+    this.#engineAnswers = answers;
     if (answers !== answered) onChange();
-    const soon = kept.some(({ State }) => State === 'exited') || this.engineWaiters.length > 0;
-    this.sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
+    const soon = kept.some(({ State }) => State === 'exited') || this.#engineWaiters.length > 0;
+    this.#sweepWithin(soon ? SWEEP_SOON_MS : SWEEP_MS);
   }
 
-  private survivorOf({ Id, State, Created, Labels }: Listed): Survivor | null {
+  #survivorOf({ Id, State, Created, Labels }: Listed): Survivor | null {
     // A late call of the earlier process could still start this container, so it is removed.
     if (State === 'created') return null;
     try {
@@ -241,8 +249,8 @@ export class ContainerExecutor implements Executor {
       // This process does not know which devices the container uses. They are free when it is
       // removed.
       if (assignment.devices !== undefined) return null;
-      this.found.set(assignment.epoch, Id);
-      return { assignment, ranMs: Math.max(0, this.options.clock.wallMs() - Created * 1000) };
+      this.#found.set(assignment.epoch, Id);
+      return { assignment, ranMs: Math.max(0, this.#options.clock.wallMs() - Created * 1000) };
     } catch {
       return null;
     }

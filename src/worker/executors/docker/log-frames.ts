@@ -19,23 +19,23 @@ interface StreamPosition {
  * one, and are skipped.
  */
 export class LogFrames {
-  private readonly write: (stream: OutputStream, piece: Uint8Array) => void;
-  private readonly positions: { readonly [stream in OutputStream]: StreamPosition } = {
+  readonly #write: (stream: OutputStream, piece: Uint8Array) => void;
+  readonly #positions: { readonly [stream in OutputStream]: StreamPosition } = {
     stdout: { stamp: '', open: false },
     stderr: { stamp: '', open: false },
   };
   /** The beginning of an incomplete frame. */
-  private rest: Buffer = Buffer.alloc(0);
+  #rest: Buffer = Buffer.alloc(0);
 
   constructor(write: (stream: OutputStream, piece: Uint8Array) => void) {
-    this.write = write;
+    this.#write = write;
   }
 
   /**
    * Decodes the next bytes of the log, which can end anywhere. Throws an Error if they are no log.
    */
   read(bytes: Buffer): void {
-    const all = this.rest.length === 0 ? bytes : Buffer.concat([this.rest, bytes]);
+    const all = this.#rest.length === 0 ? bytes : Buffer.concat([this.#rest, bytes]);
     let at = 0;
     while (all.length - at >= HEADER_BYTES) {
       const length = all.readUInt32BE(at + 4);
@@ -44,22 +44,22 @@ export class LogFrames {
         throw new Error('the container engine sent a log in an unknown format');
       if (all.length - at - HEADER_BYTES < length) break;
       at += HEADER_BYTES;
-      this.piece(kind === 2 ? 'stderr' : 'stdout', all.subarray(at, at + length));
+      this.#piece(kind === 2 ? 'stderr' : 'stdout', all.subarray(at, at + length));
       at += length;
     }
-    this.rest = all.subarray(at);
+    this.#rest = all.subarray(at);
   }
 
-  private piece(stream: OutputStream, piece: Buffer): void {
+  #piece(stream: OutputStream, piece: Buffer): void {
     const space = piece.indexOf(0x20);
     const stamp = piece.toString('latin1', 0, space);
-    const last = this.positions[stream];
+    const last = this.#positions[stream];
     const repeated = isEarlier(stamp, last.stamp) || (stamp === last.stamp && !last.open);
     if (space < 0 || repeated) return;
     const text = piece.subarray(space + 1);
     last.stamp = stamp;
     last.open = text[text.length - 1] !== 0x0a;
-    this.write(stream, text);
+    this.#write(stream, text);
   }
 }
 

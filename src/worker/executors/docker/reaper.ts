@@ -14,15 +14,15 @@ const SCRIPT = fileURLToPath(new URL('./reaper.pl', import.meta.url));
 
 /** Removes the containers of a worker that was killed and does not restart. */
 export class Guard {
-  private readonly child: ChildProcess;
+  readonly #child: ChildProcess;
 
   constructor(socket: string, start: string, logger: Logger) {
     // In its own session: Ctrl-C in the worker's terminal must not end it.
-    this.child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], {
+    this.#child = spawn('perl', [SCRIPT, socket, start, String(RESTART_S), String(GRACE_S)], {
       detached: true,
       stdio: ['pipe', 'ignore', 'ignore'],
     });
-    this.child.on('error', ({ message }) =>
+    this.#child.on('error', ({ message }) =>
       logger.log(
         'warn',
         'perl cannot be started to guard containers: if this worker is killed and does not restart, its containers keep running',
@@ -31,14 +31,14 @@ export class Guard {
         },
       ),
     );
-    const { stdin } = this.child;
+    const { stdin } = this.#child;
     stdin?.on('error', () => {});
-    this.child.unref();
+    this.#child.unref();
     (stdin as { unref?(): void } | null)?.unref?.();
   }
 
   /** Ends the guard. Call it when no container is left. */
   dismiss(): void {
-    this.child.stdin?.end('bye\n');
+    this.#child.stdin?.end('bye\n');
   }
 }

@@ -212,29 +212,29 @@ const over = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promise
 
 class ExecAttempt implements RunningAttempt, ProgramEvents {
   readonly done: Promise<AttemptEnding>;
-  private readonly assignment: Assignment;
-  private readonly program: Program;
-  private readonly settings: ProgramOptions;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly hosts: Hosts;
-  private readonly onOver: () => void;
-  private readonly group: Group | null;
-  private readonly written: AttemptOutput;
-  private resolve!: (end: AttemptEnding) => void;
+  readonly #assignment: Assignment;
+  readonly #program: Program;
+  readonly #settings: ProgramOptions;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #hosts: Hosts;
+  readonly #onOver: () => void;
+  readonly #group: Group | null;
+  readonly #written: AttemptOutput;
+  #resolve!: (end: AttemptEnding) => void;
   /** null before the start and after the end. */
-  private host: ProgramHost | null = null;
-  private refusal: { readonly exitCode: number; readonly error: string } | null = null;
-  private exit: ProgramExit | null = null;
-  private over = false;
-  private stopped: StopReason | null = null;
-  private asked = false;
-  private killed = false;
+  #host: ProgramHost | null = null;
+  #refusal: { readonly exitCode: number; readonly error: string } | null = null;
+  #exit: ProgramExit | null = null;
+  #over = false;
+  #stopped: StopReason | null = null;
+  #asked = false;
+  #killed = false;
   /** A process of the attempt is left after SIGKILL. */
-  private survived = false;
-  private onGone: (() => void) | null = null;
-  private killAtMs = Number.POSITIVE_INFINITY;
-  private timer: Timer | null = null;
+  #survived = false;
+  #onGone: (() => void) | null = null;
+  #killAtMs = Number.POSITIVE_INFINITY;
+  #timer: Timer | null = null;
 
   constructor(
     assignment: Assignment,
@@ -245,163 +245,163 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     hosts: Hosts,
     onOver: () => void,
   ) {
-    this.assignment = assignment;
-    this.program = program;
-    this.settings = settings;
-    this.written = output;
-    this.clock = options.clock;
-    this.logger = options.logger;
-    this.hosts = hosts;
-    this.onOver = onOver;
-    this.group = group;
+    this.#assignment = assignment;
+    this.#program = program;
+    this.#settings = settings;
+    this.#written = output;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#hosts = hosts;
+    this.#onOver = onOver;
+    this.#group = group;
     this.done = new Promise((resolve) => {
-      this.resolve = resolve;
+      this.#resolve = resolve;
     });
     hosts.take().then(
-      (host) => this.begin(host),
-      (error: Error) => this.end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
+      (host) => this.#begin(host),
+      (error: Error) => this.#end(failure(`cannot start ${program.argv[0]}: ${error.message}`)),
     );
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.over) return;
+    if (this.#over) return;
     // A program that has ended keeps its outcome. Only the processes that it left are stopped.
-    if (this.exit === null) this.stopped ??= reason;
-    if (this.host === null) this.finish();
-    else this.endWithin(graceMs);
+    if (this.#exit === null) this.#stopped ??= reason;
+    if (this.#host === null) this.#finish();
+    else this.#endWithin(graceMs);
   }
 
   kill(): void {
-    if (this.host === null) this.finish();
-    else this.host.kill();
+    if (this.#host === null) this.#finish();
+    else this.#host.kill();
   }
 
   output(stream: 'stdout' | 'stderr', chunk: Uint8Array): void {
-    this.written.write(stream, chunk);
+    this.#written.write(stream, chunk);
   }
 
   notStarted(step: StartStep, errno: number): void {
-    this.refusal = notStarted(this.program, step, errno);
+    this.#refusal = notStarted(this.#program, step, errno);
   }
 
   exited(exit: ProgramExit): void {
-    this.exit = exit;
-    if (this.stopped !== null) return;
-    this.timer = this.clock.after(this.settings.finishMs, () => {
-      this.logger.log(
+    this.#exit = exit;
+    if (this.#stopped !== null) return;
+    this.#timer = this.#clock.after(this.#settings.finishMs, () => {
+      this.#logger.log(
         'info',
         'a program has ended, but processes that it started still run: they are stopped now',
-        this.names(),
+        this.#names(),
       );
-      this.endWithin(this.assignment.graceMs);
+      this.#endWithin(this.#assignment.graceMs);
     });
   }
 
   leftover(): Promise<void> | null {
-    if (!this.survived) return null;
+    if (!this.#survived) return null;
     return new Promise((resolve) => {
-      this.onGone = resolve;
+      this.#onGone = resolve;
     });
   }
 
   empty(): void {
-    this.onGone?.();
-    const { host } = this;
-    if (host !== null) this.hosts.putBack(host);
-    this.finish();
+    this.#onGone?.();
+    const host = this.#host;
+    if (host !== null) this.#hosts.putBack(host);
+    this.#finish();
   }
 
   lost(reason: string): void {
-    this.onGone?.();
-    if (!this.killed)
-      this.logger.log(
+    this.#onGone?.();
+    if (!this.#killed)
+      this.#logger.log(
         'warn',
         'the supervisor of a program was killed from outside, and the program with it',
-        { ...this.names(), reason },
+        { ...this.#names(), reason },
       );
-    this.finish();
+    this.#finish();
   }
 
-  private begin(host: ProgramHost): void {
-    if (this.over) {
-      this.hosts.putBack(host);
+  #begin(host: ProgramHost): void {
+    if (this.#over) {
+      this.#hosts.putBack(host);
       return;
     }
-    this.host = host;
-    host.run(this.program, this);
+    this.#host = host;
+    host.run(this.#program, this);
   }
 
   /**
    * Signals every process of the attempt once, and kills those that are left after `graceMs`. A
    * later call can only shorten the grace.
    */
-  private endWithin(graceMs: number): void {
-    if (!this.asked) {
-      this.asked = true;
-      this.host?.stop(signalNumber(this.settings.stopSignal) ?? 15);
+  #endWithin(graceMs: number): void {
+    if (!this.#asked) {
+      this.#asked = true;
+      this.#host?.stop(signalNumber(this.#settings.stopSignal) ?? 15);
     }
-    const killAtMs = this.clock.nowMs() + graceMs;
-    if (this.killed || killAtMs >= this.killAtMs) return;
-    this.killAtMs = killAtMs;
-    this.timer?.cancel();
-    this.timer = this.clock.after(graceMs / 2, () => {
-      this.host?.hurry();
-      this.timer = this.clock.after(graceMs / 2, () => this.killAll());
+    const killAtMs = this.#clock.nowMs() + graceMs;
+    if (this.#killed || killAtMs >= this.#killAtMs) return;
+    this.#killAtMs = killAtMs;
+    this.#timer?.cancel();
+    this.#timer = this.#clock.after(graceMs / 2, () => {
+      this.#host?.hurry();
+      this.#timer = this.#clock.after(graceMs / 2, () => this.#killAll());
     });
   }
 
-  private killAll(): void {
-    this.killed = true;
-    this.host?.kill();
-    this.timer = this.clock.after(KILL_WAIT_MS, () => {
-      this.logger.log(
+  #killAll(): void {
+    this.#killed = true;
+    this.#host?.kill();
+    this.#timer = this.#clock.after(KILL_WAIT_MS, () => {
+      this.#logger.log(
         'error',
         'a process survived SIGKILL: its attempt counts as ended',
-        this.names(),
+        this.#names(),
       );
-      this.survived = true;
-      this.host?.close();
-      this.finish();
+      this.#survived = true;
+      this.#host?.close();
+      this.#finish();
     });
   }
 
-  private names(): Record<string, unknown> {
-    return { taskId: this.assignment.taskId, epoch: this.assignment.epoch };
+  #names(): Record<string, unknown> {
+    return { taskId: this.#assignment.taskId, epoch: this.#assignment.epoch };
   }
 
-  private finish(): void {
-    if (this.over) return;
-    this.end(this.outcome());
+  #finish(): void {
+    if (this.#over) return;
+    this.#end(this.#outcome());
   }
 
-  private outcome(): AttemptEnding {
+  #outcome(): AttemptEnding {
     // Without an exit status the program was killed, or was stopped before it began.
-    const { code, signal } = this.exit ?? {
+    const { code, signal } = this.#exit ?? {
       code: null,
-      signal: this.host === null && this.stopped !== null ? null : 9,
+      signal: this.#host === null && this.#stopped !== null ? null : 9,
     };
     const name = signal === null ? null : signalName(signal);
     const what = {
       // Real-time signals have no names, so they are reported as shells do.
       exitCode: signal !== null && name === null ? 128 + signal : code,
       signal: name,
-      ...this.written.result(),
+      ...this.#written.result(),
     };
-    if (this.stopped !== null)
-      return ending(stoppedState(this.stopped), {
+    if (this.#stopped !== null)
+      return ending(stoppedState(this.#stopped), {
         ...what,
-        error: stoppedText(this.stopped, this.assignment.timeoutMs),
+        error: stoppedText(this.#stopped, this.#assignment.timeoutMs),
       });
-    if (this.refusal !== null) return ending('failed', this.refusal);
+    if (this.#refusal !== null) return ending('failed', this.#refusal);
     const how =
       signal === null ? `exited with code ${code}` : `killed by ${name ?? `signal ${signal}`}`;
     // Checked before the exit code, because a pipeline exits with 0 if only its first part was
     // killed.
-    const exhausted = this.group?.outOfMemory(signal === 9 || code === 137) ?? null;
+    const exhausted = this.#group?.outOfMemory(signal === 9 || code === 137) ?? null;
     if (exhausted === 'task')
       return refusal(
         'outOfMemory',
-        `it took more than the ${this.assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`,
+        `it took more than the ${this.#assignment.resources?.memoryMiB} MiB of memory that it asked for (${how})`,
         what,
       );
     if (exhausted === 'node')
@@ -413,13 +413,13 @@ class ExecAttempt implements RunningAttempt, ProgramEvents {
     return code === 0 ? ending('succeeded', what) : ending('failed', { ...what, error: how });
   }
 
-  private end(end: AttemptEnding): void {
-    if (this.over) return;
-    this.over = true;
-    this.host = null;
-    this.timer?.cancel();
-    this.group?.remove();
-    this.onOver();
-    this.resolve(end);
+  #end(end: AttemptEnding): void {
+    if (this.#over) return;
+    this.#over = true;
+    this.#host = null;
+    this.#timer?.cancel();
+    this.#group?.remove();
+    this.#onOver();
+    this.#resolve(end);
   }
 }

@@ -29,38 +29,38 @@ export interface HostsOptions {
 export class Hosts {
   /** Rejects if the requested containment does not work here. */
   readonly containment: Promise<Containment>;
-  private readonly options: HostsOptions;
-  private readonly guard: Guard;
-  private readonly idle: ProgramHost[] = [];
-  private closed = false;
+  readonly #options: HostsOptions;
+  readonly #guard: Guard;
+  readonly #idle: ProgramHost[] = [];
+  #closed = false;
 
   constructor(options: HostsOptions) {
-    this.options = options;
-    this.guard = new Guard(options.logger);
-    this.containment = this.find();
+    this.#options = options;
+    this.#guard = new Guard(options.logger);
+    this.containment = this.#find();
     this.containment.catch(() => {});
   }
 
   async take(): Promise<ProgramHost> {
-    return this.idle.pop() ?? (await this.make(await this.containment));
+    return this.#idle.pop() ?? (await this.#make(await this.containment));
   }
 
   /** The host must be idle: after `empty`, or never used. */
   putBack(host: ProgramHost): void {
-    if (!this.closed && host.reusable && this.idle.length < IDLE_MAX) this.idle.push(host);
+    if (!this.#closed && host.reusable && this.#idle.length < IDLE_MAX) this.#idle.push(host);
     else host.close();
   }
 
   close(): void {
-    this.closed = true;
-    for (const host of this.idle.splice(0)) host.close();
-    this.guard.close();
+    this.#closed = true;
+    for (const host of this.#idle.splice(0)) host.close();
+    this.#guard.close();
   }
 
-  private make(way: Containment): Promise<ProgramHost> {
-    const { clock, filesMax } = this.options;
+  #make(way: Containment): Promise<ProgramHost> {
+    const { clock, filesMax } = this.#options;
     return way === 'group'
-      ? ProcessGroup.start(this.guard, clock)
+      ? ProcessGroup.start(this.#guard, clock)
       : Supervisor.start({ namespace: way === 'namespace', filesMax, clock });
   }
 
@@ -68,8 +68,8 @@ export class Hosts {
    * Without root a process namespace needs a user namespace, in which sudo and other setuid
    * programs do not work. So it is used only on request.
    */
-  private async find(): Promise<Containment> {
-    const { containment, logger } = this.options;
+  async #find(): Promise<Containment> {
+    const { containment, logger } = this.#options;
     const ways: readonly Containment[] =
       containment !== null
         ? [containment]
@@ -79,7 +79,7 @@ export class Hosts {
     const refused: Record<string, string> = {};
     for (const way of ways) {
       try {
-        this.putBack(await this.make(way));
+        this.putBack(await this.#make(way));
         const weak = way === 'group' && containment === null;
         logger.log(weak ? 'warn' : 'info', MEANING[way], {
           containment: way,

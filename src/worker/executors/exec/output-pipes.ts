@@ -29,7 +29,7 @@ export interface WriteEnds {
 export class OutputPipes {
   /** The chunk is valid only during the call. */
   onChunk: (stream: OutputStream, chunk: Uint8Array) => void = () => {};
-  private readonly streams: readonly {
+  readonly #streams: readonly {
     readonly name: OutputStream;
     readonly fd: number;
     readonly socket: Socket;
@@ -71,7 +71,7 @@ export class OutputPipes {
       socket.on('error', () => {});
       return { name, fd, socket };
     };
-    this.streams = [read('stdout', stdout), read('stderr', stderr)];
+    this.#streams = [read('stdout', stdout), read('stderr', stderr)];
   }
 
   /**
@@ -79,7 +79,7 @@ export class OutputPipes {
    * and no event has to be awaited.
    */
   drain(): void {
-    for (const { name, fd, socket } of this.streams) {
+    for (const { name, fd, socket } of this.#streams) {
       if (socket.destroyed) continue;
       for (let reads = 0; reads < DRAIN_READS_MAX; reads++) {
         let length = 0;
@@ -96,13 +96,13 @@ export class OutputPipes {
 
   /** Sets whether the pipes keep this process alive. */
   hold(held: boolean): void {
-    for (const { socket } of this.streams) {
+    for (const { socket } of this.#streams) {
       if (held) socket.ref();
       else socket.unref();
     }
   }
 
   close(): void {
-    for (const { socket } of this.streams) socket.destroy();
+    for (const { socket } of this.#streams) socket.destroy();
   }
 }

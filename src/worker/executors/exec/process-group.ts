@@ -26,13 +26,13 @@ const AWAIT_GROUPS = 'read -r _ || exit 126; exec "$@" </dev/null';
  */
 export class ProcessGroup implements ProgramHost {
   readonly reusable = false;
-  private readonly guard: Guard;
-  private readonly clock: Clock;
-  private readonly pipes: OutputPipes;
-  private ends: WriteEnds | null;
-  private child: ChildProcess | null = null;
-  private timer: Timer | null = null;
-  private killed = false;
+  readonly #guard: Guard;
+  readonly #clock: Clock;
+  readonly #pipes: OutputPipes;
+  #ends: WriteEnds | null;
+  #child: ChildProcess | null = null;
+  #timer: Timer | null = null;
+  #killed = false;
 
   static async start(guard: Guard, clock: Clock): Promise<ProcessGroup> {
     const { pipes, ends } = await OutputPipes.make();
@@ -40,10 +40,10 @@ export class ProcessGroup implements ProgramHost {
   }
 
   private constructor(guard: Guard, clock: Clock, pipes: OutputPipes, ends: WriteEnds) {
-    this.guard = guard;
-    this.clock = clock;
-    this.pipes = pipes;
-    this.ends = ends;
+    this.#guard = guard;
+    this.#clock = clock;
+    this.#pipes = pipes;
+    this.#ends = ends;
   }
 
   run(program: Program, events: ProgramEvents): void {
@@ -52,8 +52,8 @@ export class ProcessGroup implements ProgramHost {
     // the shell.
     const argv =
       groups.length === 0 ? program.argv : ['/bin/sh', '-c', AWAIT_GROUPS, 'sh', ...program.argv];
-    const ends = this.ends as WriteEnds;
-    this.pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
+    const ends = this.#ends as WriteEnds;
+    this.#pipes.onChunk = (stream, chunk) => events.output(stream, chunk);
     const failed = (error: NodeJS.ErrnoException): void => {
       const errno = constants.errno[error.code as keyof typeof constants.errno] ?? 0;
       this.close();
@@ -73,30 +73,30 @@ export class ProcessGroup implements ProgramHost {
           mergeOutput ? ends.stdout : ends.stderr,
         ],
       });
-      this.child = child;
+      this.#child = child;
       child.on('error', (error) => {
         // A failed kill raises it, too. Only a program without a pid was not started.
         if (child.pid === undefined) failed(error);
       });
       if (child.pid === undefined) return;
-      this.guard.add(child.pid);
+      this.#guard.add(child.pid);
       confine(child, program, events);
       child.on('exit', (code, signal) => {
         events.exited({
           code: signal === null ? code : null,
           signal: signal === null ? null : constants.signals[signal],
         });
-        this.checkGroup(events);
+        this.#checkGroup(events);
       });
     } catch (error) {
       failed(error as NodeJS.ErrnoException);
     } finally {
-      this.closeEnds();
+      this.#closeEnds();
     }
   }
 
   stop(signal: number): void {
-    const pid = this.child?.pid;
+    const pid = this.#child?.pid;
     if (pid === undefined) return;
     try {
       process.kill(-pid, signal);
@@ -110,20 +110,20 @@ export class ProcessGroup implements ProgramHost {
   hurry(): void {}
 
   kill(): void {
-    this.killed = true;
+    this.#killed = true;
     this.stop(constants.signals.SIGKILL);
   }
 
   close(): void {
     this.kill();
-    this.timer?.cancel();
-    this.closeEnds();
-    this.pipes.close();
+    this.#timer?.cancel();
+    this.#closeEnds();
+    this.#pipes.close();
   }
 
   /** Repeats until no process is left in the group. */
-  private checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
-    const pid = this.child?.pid as number;
+  #checkGroup(events: ProgramEvents, sinceKillMs = 0): void {
+    const pid = this.#child?.pid as number;
     let left = sinceKillMs < KILL_WAIT_MS;
     try {
       process.kill(-pid, 0);
@@ -131,24 +131,24 @@ export class ProcessGroup implements ProgramHost {
       if ((error as NodeJS.ErrnoException).code === 'ESRCH') left = false;
     }
     if (left) {
-      this.timer = this.clock.after(CHECK_MS, () =>
-        this.checkGroup(events, this.killed ? sinceKillMs + CHECK_MS : 0),
+      this.#timer = this.#clock.after(CHECK_MS, () =>
+        this.#checkGroup(events, this.#killed ? sinceKillMs + CHECK_MS : 0),
       );
       return;
     }
-    this.guard.remove(pid);
+    this.#guard.remove(pid);
     // From now on the system can use the number for another group.
-    this.child = null;
-    this.pipes.drain();
-    this.pipes.close();
+    this.#child = null;
+    this.#pipes.drain();
+    this.#pipes.close();
     events.empty();
   }
 
-  private closeEnds(): void {
-    if (this.ends === null) return;
-    closeSync(this.ends.stdout);
-    closeSync(this.ends.stderr);
-    this.ends = null;
+  #closeEnds(): void {
+    if (this.#ends === null) return;
+    closeSync(this.#ends.stdout);
+    closeSync(this.#ends.stderr);
+    this.#ends = null;
   }
 }
 

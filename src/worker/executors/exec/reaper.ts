@@ -36,34 +36,34 @@ for group in $groups; do kill -s KILL -- "-$group" 2>/dev/null; done
  * is started with the first program.
  */
 export class Guard {
-  private readonly logger: Logger;
-  private readonly groups = new Set<number>();
-  private shell: ChildProcess | null = null;
-  private missing = false;
-  private warned = false;
+  readonly #logger: Logger;
+  readonly #groups = new Set<number>();
+  #shell: ChildProcess | null = null;
+  #missing = false;
+  #warned = false;
 
   constructor(logger: Logger) {
-    this.logger = logger;
+    this.#logger = logger;
   }
 
   add(group: number): void {
-    this.groups.add(group);
-    if (this.shell === null) this.open();
-    else this.send('+', group);
+    this.#groups.add(group);
+    if (this.#shell === null) this.#open();
+    else this.#send('+', group);
   }
 
   /** Call it when the group has ended, because the system can use its number again. */
   remove(group: number): void {
-    if (this.groups.delete(group)) this.send('-', group);
+    if (this.#groups.delete(group)) this.#send('-', group);
   }
 
   close(): void {
-    this.shell?.stdin?.end();
-    this.shell = null;
+    this.#shell?.stdin?.end();
+    this.#shell = null;
   }
 
-  private open(): void {
-    if (this.missing) return;
+  #open(): void {
+    if (this.#missing) return;
     let shell: ChildProcess;
     try {
       shell = spawn('/bin/sh', ['-c', SCRIPT], {
@@ -74,41 +74,41 @@ export class Guard {
       });
     } catch (error) {
       // ENOMEM and similar errors. A throw would fail an attempt whose program runs already.
-      this.failed(error as NodeJS.ErrnoException);
+      this.#failed(error as NodeJS.ErrnoException);
       return;
     }
     shell.on('error', (error) => {
-      if (this.shell === shell) this.shell = null;
-      this.failed(error);
+      if (this.#shell === shell) this.#shell = null;
+      this.#failed(error);
     });
     // If the guard was killed, the next program starts another one, which gets all groups.
     shell.on('exit', () => {
-      if (this.shell === shell) this.shell = null;
+      if (this.#shell === shell) this.#shell = null;
     });
     shell.on('spawn', () => {
-      this.warned = false;
+      this.#warned = false;
     });
     shell.stdin?.on('error', () => {});
     shell.unref();
     // Without a free file descriptor (EMFILE) there is no pipe.
     (shell.stdin as unknown as { unref(): void } | undefined)?.unref();
-    this.shell = shell;
-    for (const group of this.groups) this.send('+', group);
+    this.#shell = shell;
+    for (const group of this.#groups) this.#send('+', group);
   }
 
   /** The next program tries again, unless there is no usable shell. */
-  private failed(error: NodeJS.ErrnoException): void {
-    this.missing = error.code === 'ENOENT' || error.code === 'EACCES';
-    if (this.warned) return;
-    this.warned = true;
-    this.logger.log(
+  #failed(error: NodeJS.ErrnoException): void {
+    this.#missing = error.code === 'ENOENT' || error.code === 'EACCES';
+    if (this.#warned) return;
+    this.#warned = true;
+    this.#logger.log(
       'warn',
       '/bin/sh cannot be started to guard programs: if this worker is killed, its programs keep running',
       { error: error.message },
     );
   }
 
-  private send(change: '+' | '-', group: number): void {
-    this.shell?.stdin?.write(`${change} ${group}\n`);
+  #send(change: '+' | '-', group: number): void {
+    this.#shell?.stdin?.write(`${change} ${group}\n`);
   }
 }

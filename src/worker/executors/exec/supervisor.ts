@@ -67,16 +67,16 @@ let script: string | undefined;
 
 /** Starts a supervisor process and speaks its protocol, which supervisor.pl describes. */
 export class Supervisor implements ProgramHost {
-  private readonly child: ChildProcess;
-  private readonly orders: Writable;
-  private events: ProgramEvents | null = null;
+  readonly #child: ChildProcess;
+  readonly #orders: Writable;
+  #events: ProgramEvents | null = null;
   /** The received part of an incomplete line. */
-  private line = '';
+  #line = '';
   /** The output that the last line has announced, and that is still missing. */
-  private expected: { readonly stream: OutputStream; bytes: number } | null = null;
-  private over = false;
-  private notStarted = false;
-  private onReady: () => void = () => {};
+  #expected: { readonly stream: OutputStream; bytes: number } | null = null;
+  #over = false;
+  #notStarted = false;
+  #onReady: () => void = () => {};
 
   /** Rejects with a readable reason if this kind of supervisor does not work here. */
   static start(options: SupervisorOptions): Promise<Supervisor> {
@@ -105,134 +105,134 @@ export class Supervisor implements ProgramHost {
     });
     const fail = (reason: string): void => {
       timer.cancel();
-      this.over = true;
+      this.#over = true;
       child.kill('SIGKILL');
       reject(new Error(reason));
     };
     const timer = options.clock.after(READY_MS, () => fail(`no answer within ${READY_MS} ms`));
     child.on('error', (error) => fail(error.message));
-    this.child = child;
-    this.orders = child.stdin;
+    this.#child = child;
+    this.#orders = child.stdin;
     // Without a free file descriptor (EMFILE) there are no pipes, and 'error' follows.
-    if (this.orders == null) return;
-    this.orders.on('error', () => {});
+    if (this.#orders == null) return;
+    this.#orders.on('error', () => {});
     let words = '';
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       words = (words + text).slice(0, 1000);
     });
-    child.stdout.on('data', (chunk: Buffer) => this.onAnswers(chunk));
+    child.stdout.on('data', (chunk: Buffer) => this.#onAnswers(chunk));
     // 'close' comes after all output was read.
     child.on('close', (code, signal) => {
       const how = signal ?? `exit code ${code}`;
       fail(words.trim().replaceAll('\n', '; ') || how);
-      this.onClose(how);
+      this.#onClose(how);
     });
-    this.onReady = () => {
+    this.#onReady = () => {
       timer.cancel();
-      this.hold(false);
+      this.#hold(false);
       resolve(this);
     };
   }
 
   get reusable(): boolean {
-    return !this.over;
+    return !this.#over;
   }
 
   run(program: Program, events: ProgramEvents): void {
-    if (this.over) {
+    if (this.#over) {
       events.lost('it had ended before');
       return;
     }
-    this.events = events;
-    this.notStarted = false;
-    this.hold(true);
+    this.#events = events;
+    this.#notStarted = false;
+    this.#hold(true);
     const { argv, environment, cwd, scratch, user, oomScoreAdj, mergeOutput, groups } = program;
     const ids = user === null ? '' : [user.uid, user.gid, ...user.groups].join(' ');
     const variables = Object.entries(environment).map(([name, value]) => `${name}=${value}`);
     const body = `${[cwd ?? '', scratch, ids, oomScoreAdj, mergeOutput ? 1 : 0, groups.length, ...groups, variables.length, ...variables, ...argv].join('\0')}\0`;
-    this.orders.write(`run ${Buffer.byteLength(body)}\n${body}`);
+    this.#orders.write(`run ${Buffer.byteLength(body)}\n${body}`);
   }
 
   stop(signal: number): void {
-    this.orders.write(`stop ${signal}\n`);
+    this.#orders.write(`stop ${signal}\n`);
   }
 
   hurry(): void {
-    this.orders.write('hurry\n');
+    this.#orders.write('hurry\n');
   }
 
   kill(): void {
-    this.orders.write('kill\n');
+    this.#orders.write('kill\n');
   }
 
   close(): void {
-    if (this.over) return;
+    if (this.#over) return;
     this.kill();
-    this.orders.end();
+    this.#orders.end();
   }
 
-  private onAnswers(chunk: Buffer): void {
+  #onAnswers(chunk: Buffer): void {
     for (let at = 0; at < chunk.length; ) {
-      if (this.expected !== null) {
-        const part = chunk.subarray(at, at + this.expected.bytes);
-        this.events?.output(this.expected.stream, part);
-        this.expected.bytes -= part.length;
+      if (this.#expected !== null) {
+        const part = chunk.subarray(at, at + this.#expected.bytes);
+        this.#events?.output(this.#expected.stream, part);
+        this.#expected.bytes -= part.length;
         at += part.length;
-        if (this.expected.bytes === 0) this.expected = null;
+        if (this.#expected.bytes === 0) this.#expected = null;
         continue;
       }
       const end = chunk.indexOf(NEWLINE, at);
-      this.line += chunk.toString('latin1', at, end < 0 ? chunk.length : end);
+      this.#line += chunk.toString('latin1', at, end < 0 ? chunk.length : end);
       if (end < 0) return;
       at = end + 1;
-      const words = this.line.split(' ');
-      this.line = '';
-      this.onAnswer(words);
+      const words = this.#line.split(' ');
+      this.#line = '';
+      this.#onAnswer(words);
     }
   }
 
-  private onAnswer([answer, first, second]: string[]): void {
+  #onAnswer([answer, first, second]: string[]): void {
     switch (answer) {
       case 'ready':
-        this.onReady();
+        this.#onReady();
         break;
       case 'stdout':
       case 'stderr':
-        this.expected = { stream: answer, bytes: Number(first) };
+        this.#expected = { stream: answer, bytes: Number(first) };
         break;
       case 'failed':
-        this.notStarted = true;
-        this.events?.notStarted(first as StartStep, Number(second));
+        this.#notStarted = true;
+        this.#events?.notStarted(first as StartStep, Number(second));
         break;
       case 'exit': {
         // The program was not started: this is the status of the forked supervisor.
-        if (this.notStarted) break;
+        if (this.#notStarted) break;
         const status = Number(first);
         const signal = status & 0x7f;
-        this.events?.exited(
+        this.#events?.exited(
           signal === 0 ? { code: status >> 8, signal: null } : { code: null, signal },
         );
         break;
       }
       case 'empty': {
-        const { events } = this;
-        this.events = null;
-        this.hold(false);
+        const events = this.#events;
+        this.#events = null;
+        this.#hold(false);
         events?.empty();
         break;
       }
     }
   }
 
-  private onClose(how: string): void {
-    const { events } = this;
-    this.events = null;
+  #onClose(how: string): void {
+    const events = this.#events;
+    this.#events = null;
     events?.lost(how);
   }
 
   /** An idle supervisor does not keep the worker's process alive. */
-  private hold(held: boolean): void {
-    const { child } = this;
+  #hold(held: boolean): void {
+    const child = this.#child;
     for (const handle of [child, child.stdin, child.stdout, child.stderr] as unknown as {
       ref(): void;
       unref(): void;

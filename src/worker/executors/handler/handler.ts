@@ -147,21 +147,21 @@ const ended = (end: AttemptEnding): RunningAttempt => ({ stop() {}, done: Promis
  */
 class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
   readonly done: Promise<AttemptEnding>;
-  private readonly assignment: Assignment;
-  private readonly hooks: ExecutorHooks;
-  private readonly given: Given;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly maxBlockMs: number;
-  private readonly startedMs: number;
-  private resolve!: (end: AttemptEnding) => void;
-  private over = false;
+  readonly #assignment: Assignment;
+  readonly #hooks: ExecutorHooks;
+  readonly #given: Given;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #maxBlockMs: number;
+  readonly #startedMs: number;
+  #resolve!: (end: AttemptEnding) => void;
+  #over = false;
   /** The function itself has returned or thrown. */
-  private settled = false;
-  private onSettled: (() => void) | null = null;
-  private stopped: StopReason | null = null;
-  private controller: AbortController | null = null;
-  private timer: Timer | null = null;
+  #settled = false;
+  #onSettled: (() => void) | null = null;
+  #stopped: StopReason | null = null;
+  #controller: AbortController | null = null;
+  #timer: Timer | null = null;
 
   constructor(
     assignment: Assignment,
@@ -171,15 +171,15 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
     given: Given,
     options: Parameters<typeof createHandlerExecutor>[0],
   ) {
-    this.assignment = assignment;
-    this.hooks = hooks;
-    this.given = given;
-    this.clock = options.clock;
-    this.logger = options.logger;
-    this.maxBlockMs = options.maxBlockMs;
-    this.startedMs = options.clock.nowMs();
+    this.#assignment = assignment;
+    this.#hooks = hooks;
+    this.#given = given;
+    this.#clock = options.clock;
+    this.#logger = options.logger;
+    this.#maxBlockMs = options.maxBlockMs;
+    this.#startedMs = options.clock.nowMs();
     this.done = new Promise((resolve) => {
-      this.resolve = resolve;
+      this.#resolve = resolve;
     });
     // Even the check whether the result is a promise can run code of the handler, and throw: a
     // getter, a proxy or its own `then`.
@@ -187,52 +187,52 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
       const returned = runFor(this, () => handler(input, this));
       if (isThenable(returned))
         returned.then(
-          (value) => this.returned(value),
-          (error) => this.threw(error),
+          (value) => this.#returned(value),
+          (error) => this.#threw(error),
         );
-      else this.returned(returned);
+      else this.#returned(returned);
     } catch (error) {
-      this.threw(error);
+      this.#threw(error);
     }
   }
 
   get taskId(): string {
-    return this.assignment.taskId;
+    return this.#assignment.taskId;
   }
 
   get epoch(): number {
-    return this.assignment.epoch;
+    return this.#assignment.epoch;
   }
 
   get attempt(): number {
-    return this.assignment.attempt;
+    return this.#assignment.attempt;
   }
 
   get timeoutMs(): number {
-    return this.assignment.timeoutMs;
+    return this.#assignment.timeoutMs;
   }
 
   get devices(): Given['devices'] {
-    return this.given.devices;
+    return this.#given.devices;
   }
 
   get secrets(): Given['secrets'] {
-    return this.given.secrets;
+    return this.#given.secrets;
   }
 
   get signal(): AbortSignal {
-    if (this.controller === null) {
-      this.controller = new AbortController();
-      if (this.stopped !== null) this.controller.abort(this.stoppedError(this.stopped));
+    if (this.#controller === null) {
+      this.#controller = new AbortController();
+      if (this.#stopped !== null) this.#controller.abort(this.#stoppedError(this.#stopped));
     }
-    return this.controller.signal;
+    return this.#controller.signal;
   }
 
   get progress(): HandlerContext['progress'] {
     return (fraction, message) => {
-      if (this.over || this.stopped !== null) return;
+      if (this.#over || this.#stopped !== null) return;
       const valid = typeof fraction === 'number' && Number.isFinite(fraction);
-      this.hooks.progress(
+      this.#hooks.progress(
         valid ? Math.min(1, Math.max(0, fraction)) : null,
         message === undefined || message === null
           ? null
@@ -243,111 +243,111 @@ class HandlerAttempt implements RunningAttempt, HandlerContext, CodeOwner {
 
   get log(): HandlerContext['log'] {
     return (text) => {
-      if (!this.over) this.hooks.output.write('stdout', Buffer.from(`${thrownText(text)}\n`));
+      if (!this.#over) this.#hooks.output.write('stdout', Buffer.from(`${thrownText(text)}\n`));
     };
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.over) return;
-    if (this.stopped === null) {
-      this.stopped = reason;
-      this.abort(this.stoppedError(reason));
-    } else if (this.timer === null) return;
-    this.timer?.cancel();
-    this.timer = this.clock.after(graceMs, () => {
-      this.logger.log(
+    if (this.#over) return;
+    if (this.#stopped === null) {
+      this.#stopped = reason;
+      this.#abort(this.#stoppedError(reason));
+    } else if (this.#timer === null) return;
+    this.#timer?.cancel();
+    this.#timer = this.#clock.after(graceMs, () => {
+      this.#logger.log(
         'warn',
         'a handler ignores its signal: its attempt counts as ended, but its code may still run',
         {
           taskId: this.taskId,
           epoch: this.epoch,
-          reason: this.stopped,
+          reason: this.#stopped,
           graceMs,
         },
       );
-      this.end(this.stoppedEnding());
+      this.#end(this.#stoppedEnding());
     });
   }
 
   mayHoldMs(heldMs: number): number {
-    const { timeoutMs, graceMs } = this.assignment;
+    const { timeoutMs, graceMs } = this.#assignment;
     return timeoutMs === 0
-      ? this.maxBlockMs - heldMs
-      : this.startedMs + timeoutMs + graceMs - this.clock.nowMs();
+      ? this.#maxBlockMs - heldMs
+      : this.#startedMs + timeoutMs + graceMs - this.#clock.nowMs();
   }
 
   /** Fails the attempt, and aborts its signal to stop the rest of the handler. */
   threwAside(error: unknown): void {
-    if (this.over) {
+    if (this.#over) {
       const { taskId, epoch } = this;
-      const text = new Mask(this.given.secrets).text(describeThrown(error));
-      this.logger.log(
+      const text = new Mask(this.#given.secrets).text(describeThrown(error));
+      this.#logger.log(
         'error',
         'a handler threw after its attempt had ended: the result of the attempt does not change',
         { taskId, epoch, error: text },
       );
       return;
     }
-    this.threw(error);
-    this.abort(new StoppedError('superseded', 'the attempt has failed'));
+    this.#threw(error);
+    this.#abort(new StoppedError('superseded', 'the attempt has failed'));
   }
 
   /**
    * Listeners of the signal are code of the handler, so the handler is responsible for what they
    * throw.
    */
-  private abort(why: StoppedError): void {
-    const { controller } = this;
+  #abort(why: StoppedError): void {
+    const controller = this.#controller;
     if (controller !== null) runFor(this, () => controller.abort(why));
   }
 
   leftover(): Promise<void> | null {
-    if (this.settled) return null;
+    if (this.#settled) return null;
     return new Promise((resolve) => {
-      this.onSettled = resolve;
+      this.#onSettled = resolve;
     });
   }
 
-  private returned(value: unknown): void {
-    this.settled = true;
-    this.onSettled?.();
-    if (this.over) return;
-    this.checkTimeout();
-    if (this.stopped !== null) this.end(this.stoppedEnding());
-    else this.end(succeeded(value));
+  #returned(value: unknown): void {
+    this.#settled = true;
+    this.#onSettled?.();
+    if (this.#over) return;
+    this.#checkTimeout();
+    if (this.#stopped !== null) this.#end(this.#stoppedEnding());
+    else this.#end(succeeded(value));
   }
 
-  private threw(error: unknown): void {
-    this.settled = true;
-    this.onSettled?.();
-    if (this.over) return;
-    this.checkTimeout();
-    if (this.stopped !== null) this.end(this.stoppedEnding());
-    else this.end(threw(error));
+  #threw(error: unknown): void {
+    this.#settled = true;
+    this.#onSettled?.();
+    if (this.#over) return;
+    this.#checkTimeout();
+    if (this.#stopped !== null) this.#end(this.#stoppedEnding());
+    else this.#end(threw(error));
   }
 
   /** The timer of the timeout cannot run while a handler blocks the main loop. */
-  private checkTimeout(): void {
-    const { timeoutMs } = this.assignment;
+  #checkTimeout(): void {
+    const { timeoutMs } = this.#assignment;
     // PERF: most tasks have no timeout.
-    if (timeoutMs > 0 && this.clock.nowMs() - this.startedMs >= timeoutMs)
-      this.stopped ??= 'timeout';
+    if (timeoutMs > 0 && this.#clock.nowMs() - this.#startedMs >= timeoutMs)
+      this.#stopped ??= 'timeout';
   }
 
-  private end(end: AttemptEnding): void {
-    this.over = true;
-    this.timer?.cancel();
-    this.timer = null;
-    this.resolve(withOutput(end, this.hooks.output));
+  #end(end: AttemptEnding): void {
+    this.#over = true;
+    this.#timer?.cancel();
+    this.#timer = null;
+    this.#resolve(withOutput(end, this.#hooks.output));
   }
 
-  private stoppedEnding(): AttemptEnding {
-    const reason = this.stopped as StopReason;
-    return ending(stoppedState(reason), { error: stoppedText(reason, this.assignment.timeoutMs) });
+  #stoppedEnding(): AttemptEnding {
+    const reason = this.#stopped as StopReason;
+    return ending(stoppedState(reason), { error: stoppedText(reason, this.#assignment.timeoutMs) });
   }
 
-  private stoppedError(reason: StopReason): StoppedError {
-    return new StoppedError(reason, stoppedText(reason, this.assignment.timeoutMs));
+  #stoppedError(reason: StopReason): StoppedError {
+    return new StoppedError(reason, stoppedText(reason, this.#assignment.timeoutMs));
   }
 }
 

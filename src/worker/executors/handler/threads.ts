@@ -101,55 +101,55 @@ export function createHandlerThreads(options: {
 
 class HandlerThread {
   readonly handlers: Promise<readonly string[]>;
-  private readonly thread: Thread;
-  private readonly pool: { readonly free: () => void; readonly gone: () => void };
-  private attempt: ThreadAttempt | null = null;
-  private broken: Extract<ThreadWord, { readonly type: 'broken' }> | null = null;
-  private ending = false;
+  readonly #thread: Thread;
+  readonly #pool: { readonly free: () => void; readonly gone: () => void };
+  #attempt: ThreadAttempt | null = null;
+  #broken: Extract<ThreadWord, { readonly type: 'broken' }> | null = null;
+  #ending = false;
 
-  constructor(module: URL, logger: Logger, pool: HandlerThread['pool']) {
-    this.pool = pool;
-    this.thread = new Thread(new URL('./handler-thread.js', import.meta.url), {
+  constructor(module: URL, logger: Logger, pool: { free(): void; gone(): void }) {
+    this.#pool = pool;
+    this.#thread = new Thread(new URL('./handler-thread.js', import.meta.url), {
       workerData: module.href,
       name: 'quorate-handlers',
     });
     this.handlers = new Promise((resolve, reject) => {
-      this.thread.on('message', (word: ThreadWord) => {
+      this.#thread.on('message', (word: ThreadWord) => {
         switch (word.type) {
           case 'ready':
             resolve(word.handlers);
             return;
           case 'progress':
-            this.attempt?.hooks.progress(word.fraction, word.message);
+            this.#attempt?.hooks.progress(word.fraction, word.message);
             return;
           case 'output':
-            this.attempt?.hooks.output.write(word.stream, word.chunk);
+            this.#attempt?.hooks.output.write(word.stream, word.chunk);
             return;
           case 'log':
             logger.log(word.level, word.message, word.fields);
             return;
           case 'end':
-            this.ended(word.end);
+            this.#ended(word.end);
             return;
           case 'broken':
-            this.broken ??= word;
+            this.#broken ??= word;
             this.end();
         }
       });
       let fatal: string | null = null;
       // Raised when the thread could not report its end itself, for example without memory.
-      this.thread.on('error', (error) => {
+      this.#thread.on('error', (error) => {
         fatal = `the handler's thread ended: ${error.message}`;
       });
-      this.thread.on('exit', (code) => {
+      this.#thread.on('exit', (code) => {
         const why =
-          this.broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
+          this.#broken?.error ?? fatal ?? `the handler's thread ended with exit code ${code}`;
         reject(new Error(why));
-        this.attempt?.died(
+        this.#attempt?.died(
           why,
-          this.broken === null || this.broken.epoch === this.attempt.assignment.epoch,
+          this.#broken === null || this.#broken.epoch === this.#attempt.assignment.epoch,
         );
-        this.attempt = null;
+        this.#attempt = null;
         pool.gone();
       });
     });
@@ -158,30 +158,30 @@ class HandlerThread {
   }
 
   get isFree(): boolean {
-    return this.attempt === null && !this.ending;
+    return this.#attempt === null && !this.#ending;
   }
 
   run(attempt: ThreadAttempt): void {
-    this.attempt = attempt;
+    this.#attempt = attempt;
     attempt.thread = this;
     this.order({ type: 'start', assignment: attempt.assignment, given: attempt.given });
   }
 
   order(order: ThreadOrder): void {
-    this.thread.postMessage(order);
+    this.#thread.postMessage(order);
   }
 
   end(): void {
-    this.ending = true;
-    void this.thread.terminate();
+    this.#ending = true;
+    void this.#thread.terminate();
   }
 
-  private ended(end: AttemptEnding): void {
-    const { attempt } = this;
-    if (attempt === null || this.broken !== null) return;
-    this.attempt = null;
+  #ended(end: AttemptEnding): void {
+    const attempt = this.#attempt;
+    if (attempt === null || this.#broken !== null) return;
+    this.#attempt = null;
     attempt.end(end);
-    this.pool.free();
+    this.#pool.free();
   }
 }
 
@@ -191,13 +191,13 @@ class ThreadAttempt implements RunningAttempt {
   readonly given: Given;
   readonly done: Promise<AttemptEnding>;
   thread: HandlerThread | null = null;
-  private readonly clock: Clock;
-  private readonly logger: Logger;
-  private readonly leave: () => void;
-  private resolve!: (end: AttemptEnding) => void;
-  private over = false;
-  private stopped: StopReason | null = null;
-  private timer: Timer | null = null;
+  readonly #clock: Clock;
+  readonly #logger: Logger;
+  readonly #leave: () => void;
+  #resolve!: (end: AttemptEnding) => void;
+  #over = false;
+  #stopped: StopReason | null = null;
+  #timer: Timer | null = null;
 
   /** `leave` removes the attempt from the queue for a thread. */
   constructor(
@@ -211,19 +211,19 @@ class ThreadAttempt implements RunningAttempt {
     this.assignment = assignment;
     this.hooks = hooks;
     this.given = given;
-    this.clock = clock;
-    this.logger = logger;
-    this.leave = leave;
+    this.#clock = clock;
+    this.#logger = logger;
+    this.#leave = leave;
     this.done = new Promise((resolve) => {
-      this.resolve = resolve;
+      this.#resolve = resolve;
     });
   }
 
   stop(reason: StopReason, graceMs: number): void {
-    if (this.over) return;
+    if (this.#over) return;
     const { thread } = this;
     if (thread === null) {
-      this.leave();
+      this.#leave();
       // The attempt has not run, so the task must not lose a try.
       if (reason === 'timeout')
         this.end(
@@ -234,17 +234,17 @@ class ThreadAttempt implements RunningAttempt {
       else this.end(stoppedEnding(reason, this.assignment, ' before a thread was free'));
       return;
     }
-    if (this.stopped === null) {
-      this.stopped = reason;
+    if (this.#stopped === null) {
+      this.#stopped = reason;
       thread.order({ type: 'stop', reason });
     }
-    this.timer?.cancel();
-    this.timer = this.clock.after(graceMs, () => {
+    this.#timer?.cancel();
+    this.#timer = this.#clock.after(graceMs, () => {
       const { taskId, epoch } = this.assignment;
-      this.logger.log('warn', 'a handler did not stop within its grace: its thread is ended', {
+      this.#logger.log('warn', 'a handler did not stop within its grace: its thread is ended', {
         taskId,
         epoch,
-        reason: this.stopped,
+        reason: this.#stopped,
         graceMs,
       });
       thread.end();
@@ -256,8 +256,8 @@ class ThreadAttempt implements RunningAttempt {
    * attempt left in the thread ended it, and the task is tried again.
    */
   died(why: string, guilty: boolean): void {
-    if (this.stopped !== null)
-      this.end(stoppedEnding(this.stopped, this.assignment, ', and its thread was ended'));
+    if (this.#stopped !== null)
+      this.end(stoppedEnding(this.#stopped, this.assignment, ', and its thread was ended'));
     else
       this.end(
         guilty
@@ -267,9 +267,9 @@ class ThreadAttempt implements RunningAttempt {
   }
 
   end(end: AttemptEnding): void {
-    this.over = true;
-    this.timer?.cancel();
-    this.resolve(withOutput(end, this.hooks.output));
+    this.#over = true;
+    this.#timer?.cancel();
+    this.#resolve(withOutput(end, this.hooks.output));
   }
 }
 

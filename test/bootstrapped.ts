@@ -1,7 +1,7 @@
 import type { Configuration } from '../raft/entry.js';
 import { type LogIndex, serverId } from '../raft/ids.js';
 import { plainConfiguration } from '../raft/membership.js';
-import { bookText, type ManagerEntry } from '../src/manager/members/address-book.js';
+import { encodeAddressBook, type ManagerEntry } from '../src/manager/members/address-book.js';
 import { Members } from '../src/manager/members/members.js';
 import {
   DEFAULT_LIMITS,
@@ -45,10 +45,10 @@ export function founded(
       replaces: 0,
     };
   });
-  const book = bookText({
+  const book = encodeAddressBook({
     era: { number: 2, word: 'test' },
     nextId: serverId(count + 1),
-    votersWanted: 0,
+    minVoters: 0,
     managers,
   });
   const configuration = plainConfiguration(managers.map(({ id }) => id));

@@ -15,7 +15,7 @@ import { scheduleBackups } from './backup/schedule.js';
 import { Gate } from './api/access/authorizer.js';
 import { ANYBODY } from './api/access/roles.js';
 import { authorityWord } from './api/handlers/certificates.js';
-import { syncAuthorities } from './bootstrap/keyring.js';
+import { syncCas } from './bootstrap/keyring.js';
 import type { Keyring } from './keys/keyring.js';
 import { createHandlers } from './api/handlers/handlers.js';
 import { createHttpServer, type HttpServer } from './api/http/server.js';
@@ -27,15 +27,15 @@ import { lineSource } from './api/workers/relay.js';
 import { acceptLines } from './api/workers/websocket.js';
 import { createMetrics, createWriteHistogram, timedStorage } from './metrics.js';
 import { DiskWatch } from './disk-watch.js';
-import { findMoved } from './bootstrap/discovery.js';
+import { startDiscovery } from './bootstrap/discovery.js';
 import { commitInitialAccess } from './bootstrap/initial-access.js';
 import { newConsoleKey } from './keys/console.js';
-import { bookOf, hasJoined } from './members/address-book.js';
+import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { Members, type KnownBook } from './members/members.js';
-import type { FinalCode } from './peers/handshake.js';
-import { removalReason } from './peers/check-peer.js';
+import type { FatalCode } from './peers/handshake.js';
+import { explainRemoval } from './peers/check-peer.js';
 import { createTcpTransport } from './peers/peers.js';
-import { startAfter } from './peers/starts.js';
+import { nextBoot } from './peers/starts.js';
 import { Readiness } from './replica/readiness.js';
 import { Replica } from './replica/replica.js';
 import { listenError } from './shared/listen-error.js';
@@ -65,7 +65,7 @@ export interface RunningManager {
  * again as it is.
  */
 export class RetiredError extends Error {
-  readonly code: FinalCode;
+  readonly code: FatalCode;
   constructor(code: RetiredError['code'], text: string) {
     super(text);
     this.name = 'OutError';
@@ -127,7 +127,7 @@ export async function startManager(
       .then(() => settle(error));
   };
 
-  const retire = (code: FinalCode, text: string): void => {
+  const retire = (code: FatalCode, text: string): void => {
     if (fatal !== null) return;
     logger.log('error', `this manager stops for good: ${text}`, { code });
     fail(new RetiredError(code, text));
@@ -158,7 +158,7 @@ export async function startManager(
     const directory = new Members(book.book, (known) => book.saveBook(known), config.reach);
     // Its own address book may already say that it was removed, even if no other manager can be
     // reached.
-    const out = removalReason(directory, config.serverId, config.name);
+    const out = explainRemoval(directory, config.serverId, config.name);
     if (out !== null) throw new RetiredError('managerOut', out);
     if (book.rejection !== null) throw new RetiredError(book.rejection.code, book.rejection.text);
     const transport = createTcpTransport({
@@ -166,13 +166,13 @@ export async function startManager(
       serverId: config.serverId,
       name: config.name,
       start: nextStart(config.directory, (previous) =>
-        startAfter(previous, book.seen.get(config.serverId), wordOf(random, 12)),
+        nextBoot(previous, book.seen.get(config.serverId), wordOf(random, 12)),
       ),
       at: config.at,
       members: directory,
       listen: listen.peer,
       keys: ring,
-      startBook: book,
+      bootStore: book,
       onRetired: (code, text) => {
         try {
           // After a restart this disk might meet only a peer that does not know yet.
@@ -229,12 +229,12 @@ export async function startManager(
     closers.push(() => call.close());
     const addresses = (options.hints ?? []).filter((address) => address !== config.at.api);
     closers.push(
-      findMoved({
+      startDiscovery({
         addresses,
         clusterId: config.clusterId,
         members: directory,
-        silentMs: (server) => replica.membership.facts.silentMs(server),
-        call,
+        silentMs: (server) => replica.membership.health.silentMs(server),
+        transport: call,
         clock,
       }),
     );
@@ -297,7 +297,7 @@ export async function startManager(
       const context = { forwarded: false, signal: new AbortController().signal, caller };
       const record = (serial: string) =>
         handlers.recordCertificate({ params: {}, query: {}, body: { serial } }, context);
-      closers.push(syncAuthorities(ring, { replica, call, record, clock, logger }));
+      closers.push(syncCas(ring, { replica, transport: call, record, clock, logger }));
     }
     const guard = new HttpGuard(directory, config.allowHosts);
     const server = await createHttpServer({
@@ -389,7 +389,7 @@ async function closeAll(closers: (() => Promise<void> | void)[]): Promise<void> 
  * restore what a damaged disk has lost: then the storage must refuse to open it.
  */
 function laterStart(self: ServerId, { text }: KnownBook): Configuration {
-  return bookOf({ book: text }).managers.filter(hasJoined).length < 3
+  return parseAddressBook({ book: text }).managers.filter(hasJoined).length < 3
     ? plainConfiguration([self])
     : UNKNOWN_CLUSTER;
 }

@@ -185,12 +185,12 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   counter(
     'entries_applied_total',
     'Log entries with commands applied here',
-    () => replica.stats.blocksApplied,
+    () => replica.stats.entriesApplied,
   );
   counter(
     'proposals_rejected_total',
     'Proposals rejected because the queues were full',
-    () => replica.stats.proposals.refused,
+    () => replica.stats.proposals.rejected,
   );
   counter(
     'proposals_unknown_total',
@@ -215,7 +215,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   );
 
   // Work of leaders. Each manager counts its own, so queries must sum over all managers.
-  const { led } = replica;
+  const { leaderCounts: led } = replica;
   counter(
     'tasks_finished_total',
     'Tasks that finished while this manager led, by outcome and handler',
@@ -307,7 +307,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   gauge(
     'peers_connected',
     'Other managers that this one is connected to',
-    () => transport.peersLinked,
+    () => transport.peersConnected,
   );
   counter('peer_messages_total', 'Messages on the peer port', ['direction'], () =>
     each('direction', {
@@ -319,7 +319,7 @@ export function createMetrics(sources: MetricsSources): MetricsPage {
   counter(
     'peer_connections_total',
     'Connections that this manager made to other managers',
-    () => transport.stats.linksMade,
+    () => transport.stats.connectionsOpened,
   );
   counter(
     'peer_rejected_total',

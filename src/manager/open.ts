@@ -5,7 +5,7 @@ import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstr
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
 import { systemRandom } from '../random.js';
-import { bookOf, hasJoined } from './members/address-book.js';
+import { parseAddressBook, hasJoined } from './members/address-book.js';
 import { type RunningManager, startManager } from './manager.js';
 import { type ManagerOptions, managerSettings } from './options.js';
 import { packageVersion } from '../package.js';
@@ -48,9 +48,9 @@ export async function openManager(
     onWait: () => onWait?.(settings),
   });
   if (entered === null) return null;
-  const { config, first } = entered;
+  const { config, newIdentity: first } = entered;
   const others = (): string[] => {
-    const { managers } = bookOf({
+    const { managers } = parseAddressBook({
       book: first?.known.text ?? new PeerBook(config.directory).book.text,
     });
     return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter(

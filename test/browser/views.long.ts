@@ -11,7 +11,7 @@ import { readConsoleKey } from '../../src/manager/keys/console.js';
 import type { Overview } from '../../src/protocol/overview-schemas.js';
 import { TestCluster, waitFor } from '../e2e/cluster.js';
 import { packageRoot } from '../package-root.js';
-import { NO, Trio } from '../unit/manager/trio.js';
+import { EMPTY_INPUT, Trio } from '../unit/manager/trio.js';
 import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
@@ -244,14 +244,14 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   const made = await call.call(
     key.address,
     'makeToken',
-    { ...NO, body: { name: 'ann', role: 'read' } },
+    { ...EMPTY_INPUT, body: { name: 'ann', role: 'read' } },
     { timeoutMs: 60_000 },
   );
   if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
   await call.call(
     key.address,
     'submitTasks',
-    { ...NO, body: { id: 'a', run: { type: 'handler', name: 'x' } } },
+    { ...EMPTY_INPUT, body: { id: 'a', run: { type: 'handler', name: 'x' } } },
     { timeoutMs: 60_000 },
   );
   const { page, wrong } = await openPage(browser, `${trio.at(1).apiAddress}/#/tasks/a`);
@@ -307,7 +307,7 @@ t.test(
         const result = await call.call(
           address,
           'registerNode',
-          { ...NO, body },
+          { ...EMPTY_INPUT, body },
           { timeoutMs: 60_000 },
         );
         if (result.kind !== 'ok') throw new Error(JSON.stringify(result));

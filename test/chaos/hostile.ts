@@ -9,7 +9,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { Child } from '../../src/cli/lib/local/children.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
-import { FRAME_TYPES, frameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
+import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../seeded-random.js';
 import { type Dice, diceOf, hostileRequest, corrupted } from './hostile-requests.js';
 
@@ -194,7 +194,7 @@ function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer 
 }
 
 const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer =>
-  Buffer.concat([frameHeader(type, [payload]), payload]);
+  Buffer.concat([encodeFrameHeader(type, [payload]), payload]);
 
 if (process.argv[1] === import.meta.filename) {
   const seed = Number(process.argv[3] ?? Date.now() % 1_000_000);

@@ -487,7 +487,7 @@ t.test('unknown callers on the peer port', async (t) => {
         .on('close', () => resolve(text));
       socket.write(bytes);
     });
-  const { frameHeader, PREAMBLE } = await import('../../src/manager/peers/frames.js');
+  const { encodeFrameHeader, PREAMBLE } = await import('../../src/manager/peers/frames.js');
   const hello = (fields: object): Buffer => {
     const payload = Buffer.from(
       JSON.stringify({
@@ -502,7 +502,7 @@ t.test('unknown callers on the peer port', async (t) => {
         ...fields,
       }),
     );
-    return Buffer.concat([PREAMBLE, frameHeader('hello', [payload]), payload]);
+    return Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [payload]), payload]);
   };
   t.match(
     await knock(hello({})),

@@ -21,7 +21,7 @@ import type { ErrorCode } from '../../src/protocol/errors.js';
 import { LINE_PATH } from '../../src/protocol/worker-messages.js';
 import { type RouteName, routes } from '../../src/protocol/routes.js';
 import { systemRandom } from '../../src/random.js';
-import { MAY, WORK } from '../unit/manager/route-roles.js';
+import { ALLOWED_ROLES, WORK } from '../unit/manager/route-roles.js';
 import { until } from '../unit/manager/process-helpers.js';
 import { startTlsCluster } from '../unit/manager/tls-cluster.js';
 
@@ -167,7 +167,7 @@ function expected(
   route: RouteName,
   rejection?: ErrorCode,
 ): string {
-  const roles = MAY[route];
+  const roles = ALLOWED_ROLES[route];
   if (
     roles === 'anybody' ||
     (route === 'certify' && rejection === 'certificateTime' && holder !== '')

@@ -188,7 +188,7 @@ t.test('managers join, vote in odd numbers, hand over, leave and come back', asy
   t.match(await removed, { code: 0 }, 'the leader itself is removed, and may not answer any more');
   t.match(await operator.start('m1').done, {
     code: OUT,
-    stderr: /managerOut.*manager m1 has no place in the cluster any more: it was removed/,
+    stderr: /managerOut.*manager m1 is no longer a member of the cluster: it was removed/,
   });
   const second = (addresses[1] as string).replace('https://', '');
   t.match(await operator.run('join', second, '--data', operator.dataOf('m1')), {

@@ -1,15 +1,15 @@
 import type { LogIndex, ServerId } from '../../raft/ids.js';
-import type { Intent } from '../../src/manager/bootstrap/bootstrapper.js';
+import type { BootstrapIntent } from '../../src/manager/bootstrap/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
-import { type Start, type StartBook, startAfter } from '../../src/manager/peers/starts.js';
+import { type Start, type BootStore, nextBoot } from '../../src/manager/peers/starts.js';
 
 /**
  * The small files next to the database in a data directory: this disk's identity, and the peers it
  * has met.
  */
-export class Beside implements StartBook {
+export class Beside implements BootStore {
   /** The `joining` file. Exists only until the disk has joined. */
-  intent: Intent | null = null;
+  intent: BootstrapIntent | null = null;
   /** The `start` file. */
   start: Start = { number: 0, word: 'none' };
   /** The `peers` file. */
@@ -25,7 +25,7 @@ export class Beside implements StartBook {
   }
 
   recordStart(self: ServerId, word: string): void {
-    this.start = startAfter(this.start.number === 0 ? null : this.start, this.seen.get(self), word);
+    this.start = nextBoot(this.start.number === 0 ? null : this.start, this.seen.get(self), word);
   }
 
   copy(): Beside {

@@ -1,7 +1,7 @@
 import type { Configuration } from '../../raft/entry.js';
 import type { Handlers } from '../../src/manager/api/api.js';
 import { Bootstrapper } from '../../src/manager/bootstrap/bootstrapper.js';
-import { bookOf } from '../../src/manager/members/address-book.js';
+import { parseAddressBook } from '../../src/manager/members/address-book.js';
 import type { Logger } from '../../src/logger.js';
 import { QuorateError } from '../../src/protocol/errors.js';
 import { type CallInput, contracts } from '../../src/protocol/http.js';
@@ -28,14 +28,14 @@ export async function joinCluster(
     save: (intent) => {
       box.beside.intent = intent;
     },
-    call: world.callPort(process, box.endpoint),
+    transport: world.callPort(process, box.endpoint),
     clock: process.clock,
     random,
     logger,
     version: 'sim',
   });
   box.server.handlers = bootstrapHandlers(bootstrapper);
-  const place = await bootstrapper.findPlace();
+  const place = await bootstrapper.acquireIdentity();
   if (place === null) throw new Error('the bootstrapper was closed');
   box.server.handlers = null;
   world.belongs(box, place.clusterId);
@@ -51,7 +51,7 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
       if (route === 'getManager') return bootstrapper.identity;
       if (route === 'getLeader' && input.query.cluster !== undefined)
         bootstrapper.clusterRequested(input.query.cluster);
-      const { code, detail, retryAfterMs } = bootstrapper.refusal;
+      const { code, detail, retryAfterMs } = bootstrapper.rejection;
       throw new QuorateError(code, detail, retryAfterMs ?? null);
     };
   return Object.fromEntries(
@@ -77,7 +77,7 @@ export function incomplete({ managers, leader, leaving, survivor, copies }: Worl
     return `the membership is changing: ${now}`;
   if (managers.some(({ bootstrap, fate }) => bootstrap === null || fate !== 'fine'))
     return `a disk has not joined: ${now}`;
-  const inBook = bookOf(configuration).managers.map(({ id }) => id);
+  const inBook = parseAddressBook(configuration).managers.map(({ id }) => id);
   const same = [configuration.voters, inBook].every(
     (ids) => [...ids].sort((a, b) => a - b).join() === wanted.join(),
   );

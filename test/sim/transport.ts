@@ -3,14 +3,14 @@ import type { SnapshotMeta } from '../../raft/entry.js';
 import type { Message } from '../../raft/message.js';
 import { decodeMessage, encodeMessage } from '../../raft/codec.js';
 import type { SnapshotReader } from '../../storage/storage.js';
-import { type Handshake, isFinal } from '../../src/manager/peers/handshake.js';
+import { type Handshake, isFatal } from '../../src/manager/peers/handshake.js';
 import { type CheckContext, checkPeer } from '../../src/manager/peers/check-peer.js';
 import type { Start } from '../../src/manager/peers/starts.js';
 import type {
-  Briefing,
+  HandoffState,
   MachineStatus,
   IncomingChunks,
-  Transport,
+  PeerTransport,
   TransportEvents,
 } from '../../src/manager/peers/transport.js';
 import { deferred } from './deferred.js';
@@ -69,7 +69,7 @@ const DIAL_MS = 1000;
 const CONNECTED_MS = 4000;
 
 /** Messages between managers, as bytes through the real codec. */
-export class SimTransport implements Transport {
+export class SimTransport implements PeerTransport {
   readonly process: Process;
   readonly endpoint: string;
   readonly #network: Network;
@@ -104,10 +104,10 @@ export class SimTransport implements Transport {
     this.#table = table;
     this.#hooks = hooks;
     this.#briefings = new SimRandom(identity.self, 'briefings');
-    identity.starts.onChange(() => {
+    identity.boots.onChange(() => {
       for (const other of this.#met.values())
         if (!this.closed && other.process.alive && !network.isCut(endpoint, other.endpoint))
-          other.#identity.starts.learn(identity.starts.seen);
+          other.#identity.boots.learn(identity.boots.seen);
     });
   }
 
@@ -126,7 +126,7 @@ export class SimTransport implements Transport {
       if (id === self) continue;
       const known = this.#table.get(id);
       if (known !== undefined && this.#reaches(known)) this.#meets(known);
-      else this.#meetsAnother(members.addressesOf(id)?.peer);
+      else this.#meetsAnother(members.getAddresses(id)?.peer);
     }
   }
 
@@ -144,7 +144,7 @@ export class SimTransport implements Transport {
     for (const other of standing(this.#table)) {
       if (other.#identity.card().at.peer !== peer || !this.#reaches(other)) continue;
       const [code = '', text = ''] = checkPeer(other.#identity, this.#identity.card()) ?? [];
-      if (isFinal(code)) this.#identity.onRetired(code, text);
+      if (isFatal(code)) this.#identity.onRetired(code, text);
       return;
     }
   }
@@ -191,7 +191,7 @@ export class SimTransport implements Transport {
           'warn',
           `server ${host.self} refuses this manager: ${text}`,
         );
-        if (isFinal(code)) guest.onRetired(code, text);
+        if (isFatal(code)) guest.onRetired(code, text);
         return false;
       }
       host.members.learnAddresses(guest.self, guest.card().at);
@@ -199,8 +199,8 @@ export class SimTransport implements Transport {
     }
     this.#met.set(target.#id, target);
     target.#met.set(this.#id, this);
-    theirs.starts.learn(ours.starts.seen);
-    ours.starts.learn(theirs.starts.seen);
+    theirs.boots.learn(ours.boots.seen);
+    ours.boots.learn(theirs.boots.seen);
     return true;
   }
 
@@ -253,8 +253,8 @@ export class SimTransport implements Transport {
     }
   }
 
-  sendBriefing(to: ServerId, briefing: Briefing): void {
-    this.#sendJson(to, 'briefing', briefing, (events, text) => events.briefing(JSON.parse(text)));
+  sendHandoff(to: ServerId, briefing: HandoffState): void {
+    this.#sendJson(to, 'handoff', briefing, (events, text) => events.handoff(JSON.parse(text)));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {
@@ -267,7 +267,7 @@ export class SimTransport implements Transport {
   #sendJson(
     to: ServerId,
     label: string,
-    what: Briefing | MachineStatus,
+    what: HandoffState | MachineStatus,
     deliver: (events: TransportEvents, text: string) => void,
   ): void {
     const network = this.#network;
@@ -288,7 +288,7 @@ export class SimTransport implements Transport {
       if (network.isCut(this.endpoint, target.endpoint)) return;
       // A real link sends this when it reconnects after a partition. Simulated links never
       // reconnect.
-      target.#identity.starts.learn(this.#identity.starts.seen);
+      target.#identity.boots.learn(this.#identity.boots.seen);
       if (target.events !== null) deliver(target.events, text);
     });
   }
@@ -365,7 +365,7 @@ export class SimTransport implements Transport {
             if (ok) this.#hooks.snapshotTaken();
             this.process.at(
               network.latencyMs(target.endpoint, this.endpoint),
-              'snapshotAnswer',
+              'snapshotResult',
               () => {
                 if (!network.isCut(target.endpoint, this.endpoint)) answer.resolve(ok);
               },
@@ -421,7 +421,7 @@ export class SimTransport implements Transport {
 
 /** Whether an established connection may stay open. */
 const mayStayConnected = (host: Identity, guest: Identity): boolean =>
-  host.members.entry(guest.self) !== null && host.starts.check(guest.self, guest.start) === 'fine';
+  host.members.entry(guest.self) !== null && host.boots.check(guest.self, guest.start) === 'ok';
 
 /** The receiving end of a snapshot stream. */
 class ChunkInbox implements IncomingChunks {

@@ -4,7 +4,7 @@ import { UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { Members } from '../../src/manager/members/members.js';
 import { KnownVersions } from '../../src/manager/members/versions.js';
 import { TooOldError } from '../../src/manager/shared/too-old.js';
-import { Starts } from '../../src/manager/peers/starts.js';
+import { BootCounters } from '../../src/manager/peers/starts.js';
 import { LimitedLog } from '../../src/manager/shared/log-limit.js';
 import type { Configuration } from '../../raft/entry.js';
 import type { ManagerConfig } from '../../src/manager/shared/config.js';
@@ -494,7 +494,7 @@ export class World {
       self: id,
       start,
       members,
-      starts: new Starts(beside),
+      boots: new BootCounters(beside),
       log: new LimitedLog(logger, process.clock),
       onRetired: (code, text) => this.#stopForGood(box, process, code, text),
       card: () => ({
@@ -502,7 +502,7 @@ export class World {
         serverId: id,
         name: config.name,
         start,
-        knows: newestOf(members.versions.own),
+        maxVersion: newestOf(members.versions.own),
         at: config.at,
         book: members.known,
       }),

@@ -1,7 +1,7 @@
 import { Command } from 'commander';
 import { systemClock } from '../../clock.js';
-import { makeFirstAuthority } from '../../manager/bootstrap/keyring.js';
-import { intentToFound, prepare } from '../../manager/bootstrap/prepare.js';
+import { createInitialCa } from '../../manager/bootstrap/keyring.js';
+import { createInitIntent, prepareDirectory } from '../../manager/bootstrap/prepare.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { outOption } from '../lib/token-file.js';
@@ -40,12 +40,12 @@ async function init({ data, out, recoveryKeyFile, json }: Flags): Promise<void> 
     out,
     recoveryKeyFile,
     async () => {
-      const intent = intentToFound(systemRandom);
+      const intent = createInitIntent(systemRandom);
       const created = {
-        directory: await prepare(data, intent),
-        clusterId: intent.founds as string,
+        directory: await prepareDirectory(data, intent),
+        clusterId: intent.newClusterId as string,
       };
-      makeFirstAuthority(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
+      createInitialCa(systemRandom, created.directory, created.clusterId, systemClock.wallMs());
       return created;
     },
   );

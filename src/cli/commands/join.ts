@@ -1,8 +1,8 @@
 import { Command } from 'commander';
 import { createHttpCall } from '../../client/http-call.js';
 import { writeJoinToken } from '../../manager/bootstrap/enter.js';
-import { prepare, retire } from '../../manager/bootstrap/prepare.js';
-import { intentToJoin } from '../../manager/bootstrap/join-intent.js';
+import { prepareDirectory, retireDirectory } from '../../manager/bootstrap/prepare.js';
+import { createJoinIntent } from '../../manager/bootstrap/join-intent.js';
 import { systemRandom } from '../../random.js';
 import { jsonOption } from '../lib/command.js';
 import { announce } from '../lib/lifetime.js';
@@ -38,11 +38,11 @@ export const command = (): Command =>
       const call = createHttpCall(pass);
       try {
         const [first = ''] = managerAddresses(address, 'ADDRESS', baseUrlFor(pass));
-        const intent = await intentToJoin(call, first, witness === true, systemRandom);
-        const aside = again === true ? await retire(data) : null;
-        const directory = await prepare(data, intent);
+        const intent = await createJoinIntent(call, first, witness === true, systemRandom);
+        const aside = again === true ? await retireDirectory(data) : null;
+        const directory = await prepareDirectory(data, intent);
         if (pass.token !== undefined) writeJoinToken(directory, pass.token);
-        const cluster = intent.joins?.clusterId;
+        const cluster = intent.joinTarget?.clusterId;
         announce(
           json === true,
           { event: 'prepared', cluster, data: directory, aside },

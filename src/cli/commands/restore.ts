@@ -3,7 +3,7 @@ import { Command } from 'commander';
 import { systemClock } from '../../clock.js';
 import { type Backup, openBackup } from '../../manager/backup/file.js';
 import type { BackupHead } from '../../manager/backup/header.js';
-import { authoritiesOf, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
+import { decryptCas, type RestoreOptions, restore } from '../../manager/bootstrap/restore.js';
 import { systemRandom } from '../../random.js';
 import { withFirstCredentials } from '../lib/first-credentials.js';
 import { agreed } from '../lib/confirm.js';
@@ -63,7 +63,7 @@ async function run(
   );
   const { head, bytes } = backup;
   const authorities =
-    recoveryKeyFile === undefined ? null : authoritiesOf(head, readRecoveryKey(recoveryKeyFile));
+    recoveryKeyFile === undefined ? null : decryptCas(head, readRecoveryKey(recoveryKeyFile));
   if (json !== true) print(backupText(head, bytes));
   const fill = (mode: Pick<RestoreOptions, 'takeOver'>) =>
     withProgress('restoring', (onBytes) =>

@@ -1,7 +1,7 @@
 import type { StorageError } from '../../../storage/storage.js';
 import type { BackupError } from '../../manager/backup/header.js';
 import type { ConfigError } from '../../manager/shared/config.js';
-import type { FinalCode } from '../../manager/peers/handshake.js';
+import type { FatalCode } from '../../manager/peers/handshake.js';
 import type { ListenError } from '../../manager/shared/listen-error.js';
 import { ERROR_STATUS, type ErrorCode, QuorateError } from '../../protocol/errors.js';
 import { plain } from './text.js';
@@ -100,7 +100,7 @@ export function exitCodeOf(error: unknown): number {
 }
 
 /** The error codes after which a manager must not be restarted unchanged. */
-const OUT_CODES: ReadonlySet<string> = new Set<FinalCode>([
+const OUT_CODES: ReadonlySet<string> = new Set<FatalCode>([
   'managerOut',
   'eraOver',
   'diskRolledBack',

@@ -1,6 +1,6 @@
 import { fingerprintOf } from '../../client/fetch-ca.js';
 import { systemClock } from '../../clock.js';
-import { keepFirstRecoveryKey, makeFirstToken } from '../../manager/bootstrap/initial-access.js';
+import { saveInitialRecoveryKey, createInitialToken } from '../../manager/bootstrap/initial-access.js';
 import { readKeyring } from '../../manager/keys/keyring.js';
 import { makeRecoveryKey } from '../../manager/keys/recovery-key.js';
 import { systemRandom } from '../../random.js';
@@ -30,14 +30,14 @@ export async function withFirstCredentials<
   }
   const { directory, clusterId } = created;
   const authority = fingerprintOf(readKeyring(directory)?.authorities[0]?.certificate as string);
-  const token = makeFirstToken(
+  const token = createInitialToken(
     systemRandom,
     directory,
     { clusterId, authority },
     Math.round(systemClock.wallMs()),
   );
   const recovery = makeRecoveryKey();
-  keepFirstRecoveryKey(directory, recovery.publicKey);
+  saveInitialRecoveryKey(directory, recovery.publicKey);
   const [tokenFile, recoveryFile] = files;
   tokenFile?.write(token);
   recoveryFile?.write(recovery.text);

@@ -13,7 +13,7 @@ import { newState } from '../../cluster/state/state.js';
 import { eraText } from '../../protocol/timeline.js';
 import { QuorateError } from '../../protocol/errors.js';
 import { sealFor } from '../keys/recovery-key.js';
-import { bookOf } from '../members/address-book.js';
+import { parseAddressBook } from '../members/address-book.js';
 import type { Replica } from '../replica/replica.js';
 import { packBackup } from './file.js';
 import { BACKUP_FORMAT, type BackupHead } from './header.js';
@@ -79,7 +79,7 @@ function headOf(
     format: BACKUP_FORMAT,
     recordVersion: RECORD_VERSION,
     ...of,
-    era: eraText(bookOf(meta.configuration).era),
+    era: eraText(parseAddressBook(meta.configuration).era),
     meta,
     tasks: counts,
     ...(version === undefined ? {} : { clusterVersion: version.number }),

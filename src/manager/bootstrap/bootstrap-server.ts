@@ -15,7 +15,7 @@ export async function serveBootstrap(
   listen: Endpoint,
 ): Promise<() => Promise<void>> {
   const reject = (reply: FastifyReply): void =>
-    sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.refusal);
+    sendProblem(reply.headers({ 'retry-after': '1', connection: 'close' }), bootstrapper.rejection);
   const app = fastify({
     requestTimeout: 10_000,
     http: { headersTimeout: 5000 },

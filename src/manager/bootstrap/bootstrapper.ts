@@ -8,27 +8,27 @@ import { type Problem, problem } from '../../protocol/errors.js';
 import type { ManagerIdentity } from '../../protocol/manager-schemas.js';
 import { jitter, type Random, wordOf } from '../../random.js';
 import { joinKeyOf } from '../keys/token.js';
-import { bookText } from '../members/address-book.js';
+import { encodeAddressBook } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
-import { initialBook, type JoinRequest } from '../members/requests.js';
+import { createAddressBook, type JoinRequest } from '../members/requests.js';
 import type { ManagerSettings } from '../shared/config.js';
 import { LimitedLog } from '../shared/log-limit.js';
-import { type Answer, decide } from './decide.js';
+import { type PeerState, decideBootstrap } from './decide.js';
 
 /**
  * Which cluster a data directory is meant for, until it has its place there. Stored in the file
  * `joining`.
  */
-export interface Intent {
+export interface BootstrapIntent {
   /**
    * A secret. Its hash identifies this disk in requests to join, so that a repeated request gets
    * the same server id. The secret obtains that server's certificate.
    */
   readonly key: string;
   /** The id of the cluster that this manager founds alone (`quorate init`). */
-  readonly founds: string | null;
+  readonly newClusterId: string | null;
   /** The cluster to join, and the API addresses of its managers (`quorate join`). */
-  readonly joins: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
+  readonly joinTarget: { readonly clusterId: string; readonly addresses: readonly string[] } | null;
   /**
    * The name of the manager that founds the cluster. Once this is set, this manager never founds
    * one itself.
@@ -39,7 +39,7 @@ export interface Intent {
 }
 
 /** A disk's place in a cluster. */
-export interface Place {
+export interface ClusterIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
   /** The Raft configuration for the first start. */
@@ -55,18 +55,18 @@ export interface BootstrapperOptions {
    */
   readonly expected: readonly { readonly name: string; readonly api: string }[];
   /** Null for an empty directory. */
-  readonly intent: Intent | null;
+  readonly intent: BootstrapIntent | null;
   /** Must be durable when it returns. */
-  readonly save: (intent: Intent) => void;
-  readonly call: CallPort;
+  readonly save: (intent: BootstrapIntent) => void;
+  readonly transport: CallPort;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
   readonly version: string;
 }
 
-const ASK_MS = 300;
-const ASK_TIMEOUT_MS = 1000;
+const RETRY_MS = 300;
+const REQUEST_TIMEOUT_MS = 1000;
 const JOIN_TIMEOUT_MS = 12_000;
 
 /**
@@ -76,7 +76,7 @@ const JOIN_TIMEOUT_MS = 12_000;
 export class Bootstrapper {
   readonly #options: BootstrapperOptions;
   readonly #log: LimitedLog;
-  #intent: Intent;
+  #intent: BootstrapIntent;
   #requestedCluster: string | null = null;
   #waitsFor = 'the other managers';
   #closed = false;
@@ -87,8 +87,8 @@ export class Bootstrapper {
     this.#log = new LimitedLog(options.logger, options.clock);
     this.#intent = intent ?? {
       key: wordOf(random, 24),
-      founds: null,
-      joins: null,
+      newClusterId: null,
+      joinTarget: null,
       follows: null,
       witness: options.settings.witness,
     };
@@ -112,7 +112,7 @@ export class Bootstrapper {
   }
 
   /** The answer to every other request meanwhile. */
-  get refusal(): Problem {
+  get rejection(): Problem {
     return problem(
       'notFounded',
       `this manager belongs to no cluster yet: ${this.#waitsFor}. The request had no effect`,
@@ -133,74 +133,74 @@ export class Bootstrapper {
   }
 
   /** Resolves with null if it was closed before the disk had a place. */
-  async findPlace(): Promise<Place | null> {
+  async acquireIdentity(): Promise<ClusterIdentity | null> {
     const { clock, random } = this.#options;
     while (!this.#closed) {
-      const place = await this.#attempt();
-      if (place !== null) return place;
-      await sleep(clock, jitter(random, 2 * ASK_MS));
+      const identity = await this.#attempt();
+      if (identity !== null) return identity;
+      await sleep(clock, jitter(random, 2 * RETRY_MS));
     }
     return null;
   }
 
-  async #attempt(): Promise<Place | null> {
-    const { founds, joins } = this.#intent;
+  async #attempt(): Promise<ClusterIdentity | null> {
+    const { newClusterId, joinTarget } = this.#intent;
     const { settings, expected, random } = this.#options;
-    if (joins !== null) return this.#joinCluster(joins.addresses, joins.clusterId);
+    if (joinTarget !== null) return this.#joinCluster(joinTarget.addresses, joinTarget.clusterId);
     // With TLS, managers have no certificates before the cluster exists, so they cannot ask each
     // other: `quorate init` founds it alone.
-    if (founds !== null && (expected.length === 0 || settings.tls === true))
-      return this.#foundCluster(founds, []);
+    if (newClusterId !== null && (expected.length === 0 || settings.tls === true))
+      return this.#createCluster(newClusterId, []);
     const others = expected.filter(({ name }) => name !== settings.name);
-    const identities = await Promise.all(others.map(({ api }) => this.#identityAt(api)));
-    const answers = new Map(
-      others.map(({ name }, at) => [name, answerOf(name, identities[at] ?? null)]),
+    const identities = await Promise.all(others.map(({ api }) => this.#fetchIdentity(api)));
+    const responses = new Map(
+      others.map(({ name }, index) => [name, toPeerState(name, identities[index] ?? null)]),
     );
     const expects = expected.map(({ name }) => name);
-    const decision = decide(
+    const decision = decideBootstrap(
       {
         name: settings.name,
         expects,
         follows: this.#intent.follows,
         requestedCluster: this.#requestedCluster,
       },
-      answers,
+      responses,
     );
-    switch (decision.do) {
+    switch (decision.action) {
       case 'join': {
-        const through = others.findIndex(({ name }) => name === decision.through);
+        const via = others.findIndex(({ name }) => name === decision.via);
         return this.#joinCluster(
-          [others[through]?.api as string, ...others.map(({ api }) => api)],
-          identities[through]?.clusterId as string,
+          [others[via]?.api as string, ...others.map(({ api }) => api)],
+          identities[via]?.clusterId as string,
         );
       }
       case 'follow':
-        this.#save({ ...this.#intent, follows: decision.founder });
+        this.#save({ ...this.#intent, follows: decision.seed });
         return null;
-      case 'found':
+      case 'bootstrap':
         // After a crash during founding, continue with the same cluster id.
-        return this.#foundCluster(founds ?? wordOf(random, 20), identities as ManagerIdentity[]);
+        return this.#createCluster(newClusterId ?? wordOf(random, 20), identities as ManagerIdentity[]);
       case 'wait':
         this.#reportWait(decision.text);
         return null;
     }
   }
 
-  #foundCluster(clusterId: string, others: readonly ManagerIdentity[]): Place {
+  #createCluster(clusterId: string, others: readonly ManagerIdentity[]): ClusterIdentity {
     const { settings, random, logger } = this.#options;
-    this.#save({ ...this.#intent, founds: clusterId });
-    const everybody =
+    this.#save({ ...this.#intent, newClusterId: clusterId });
+    const initialManagers =
       others.length === 0
         ? []
         : [{ name: settings.name, ...settings.at }, ...others].sort((a, b) =>
             a.name < b.name ? -1 : 1,
           );
-    const book = initialBook({ number: 1, word: wordOf(random, 8) }, this.#request(), everybody);
+    const book = createAddressBook({ number: 1, word: wordOf(random, 8) }, this.#request(), initialManagers);
     logger.log('info', 'this manager founds a cluster', {
       cluster: clusterId,
-      expected: everybody.map(({ name }) => name),
+      expected: initialManagers.map(({ name }) => name),
     });
-    const text = bookText(book);
+    const text = encodeAddressBook(book);
     const self = serverId(1);
     return {
       clusterId,
@@ -210,15 +210,15 @@ export class Bootstrapper {
     };
   }
 
-  async #joinCluster(addresses: readonly string[], clusterId: string): Promise<Place | null> {
-    const { call } = this.#options;
+  async #joinCluster(addresses: readonly string[], clusterId: string): Promise<ClusterIdentity | null> {
+    const { transport } = this.#options;
     // An answer from a member of the cluster matters more than managers that wait too, or are
     // unreachable.
-    let refusal: Problem | null = null;
+    let rejection: Problem | null = null;
     const others: string[] = [];
     for (const address of new Set(addresses)) {
       const body = { ...this.#request(), clusterId };
-      const result = await call.call(
+      const result = await transport.call(
         address,
         'joinCluster',
         { params: {}, query: {}, body },
@@ -237,61 +237,61 @@ export class Bootstrapper {
         others.push(`${address} does not answer (${result.reason})`);
       else if (result.problem.code === 'notFounded')
         others.push(`${address} has not joined it yet either`);
-      else refusal = result.problem;
+      else rejection = result.problem;
     }
-    if (refusal?.code === 'noLeader') {
+    if (rejection?.code === 'noLeader') {
       this.#reportWait(
         `cluster ${clusterId} has no leader, so no manager can join. If that lasts, too few of its managers are running: start the others on their old disks, or recover from one that is left (quorate recover)`,
       );
       return null;
     }
-    const permanent = refusal !== null && refusal.retryAfterMs === undefined ? refusal.code : null;
+    const permanent = rejection !== null && rejection.retryAfterMs === undefined ? rejection.code : null;
     this.#reportWait(
-      `cluster ${clusterId} has not accepted it: ${refusal?.detail ?? others.join('; ')}`,
+      `cluster ${clusterId} has not accepted it: ${rejection?.detail ?? others.join('; ')}`,
       permanent,
     );
     return null;
   }
 
   #request(): JoinRequest {
-    const { name, at, labels } = this.#options.settings;
+    const { name, at: index, labels } = this.#options.settings;
     const { key, witness } = this.#intent;
-    return { name, ...at, labels, witness, key: joinKeyOf(key) };
+    return { name, ...index, labels, witness, key: joinKeyOf(key) };
   }
 
-  async #identityAt(address: string): Promise<ManagerIdentity | null> {
-    const result = await this.#options.call.call(
+  async #fetchIdentity(address: string): Promise<ManagerIdentity | null> {
+    const result = await this.#options.transport.call(
       address,
       'getManager',
       { params: {}, query: {}, body: null },
-      { timeoutMs: ASK_TIMEOUT_MS },
+      { timeoutMs: REQUEST_TIMEOUT_MS },
     );
     return result.kind === 'ok' ? result.answer : null;
   }
 
-  /** `refusal` is the error code if waiting does not help and a person must act, else null. */
-  #reportWait(text: string, refusal: string | null = null): void {
+  /** `rejection` is the error code if waiting does not help and a person must act, else null. */
+  #reportWait(text: string, rejection: string | null = null): void {
     this.#waitsFor = text;
     const [level, fields] =
-      refusal === null ? (['info', {}] as const) : (['warn', { code: refusal }] as const);
+      rejection === null ? (['info', {}] as const) : (['warn', { code: rejection }] as const);
     this.#log.log(
-      `founding:${refusal}`,
+      `bootstrap:${rejection}`,
       level,
       `this manager belongs to no cluster yet: ${text}`,
       fields,
     );
   }
 
-  #save(intent: Intent): void {
+  #save(intent: BootstrapIntent): void {
     this.#intent = intent;
     this.#options.save(intent);
   }
 }
 
-function answerOf(name: string, identity: ManagerIdentity | null): Answer {
-  if (identity === null) return { state: 'silent', why: 'no answer' };
+function toPeerState(name: string, identity: ManagerIdentity | null): PeerState {
+  if (identity === null) return { state: 'unreachable', reason: 'no answer' };
   if (identity.name !== name)
-    return { state: 'silent', why: `${identity.name} answers at its address` };
+    return { state: 'unreachable', reason: `${identity.name} answers at its address` };
   if (identity.clusterId !== null) return { state: 'member', clusterId: identity.clusterId };
-  return { state: 'blank', follows: identity.follows, expects: identity.expects };
+  return { state: 'empty', follows: identity.follows, expects: identity.expects };
 }

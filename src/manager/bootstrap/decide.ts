@@ -4,19 +4,19 @@
  */
 
 /** What another manager said when it was asked for its identity. */
-export type Answer =
+export type PeerState =
   | { readonly state: 'member'; readonly clusterId: string }
   /**
    * It belongs to no cluster yet. `follows`: the manager that it has accepted as founder, for good.
    */
   | {
-      readonly state: 'blank';
+      readonly state: 'empty';
       readonly follows: string | null;
       readonly expects: readonly string[];
     }
-  | { readonly state: 'silent'; readonly why: string };
+  | { readonly state: 'unreachable'; readonly reason: string };
 
-export interface Own {
+export interface LocalState {
   readonly name: string;
   /** The names in --expect, this manager's included. */
   readonly expects: readonly string[];
@@ -25,60 +25,60 @@ export interface Own {
   readonly requestedCluster: string | null;
 }
 
-export type Decision =
+export type BootstrapDecision =
   /** Join the existing cluster through this manager. */
-  | { readonly do: 'join'; readonly through: string }
-  /** Record durably that `founder` founds the cluster, then decide again. */
-  | { readonly do: 'follow'; readonly founder: string }
-  | { readonly do: 'found' }
+  | { readonly action: 'join'; readonly via: string }
+  /** Record durably that `seed` founds the cluster, then decide again. */
+  | { readonly action: 'follow'; readonly seed: string }
+  | { readonly action: 'bootstrap' }
   /** `text` tells people what this manager waits for. */
-  | { readonly do: 'wait'; readonly text: string };
+  | { readonly action: 'wait'; readonly text: string };
 
-/** `answers` has one entry for each other manager in --expect. */
-export function decide(own: Own, answers: ReadonlyMap<string, Answer>): Decision {
+/** `responses` has one entry for each other manager in --expect. */
+export function decideBootstrap(local: LocalState, responses: ReadonlyMap<string, PeerState>): BootstrapDecision {
   const clusters = new Set<string>();
-  let through: string | null = null;
-  for (const [name, answer] of answers)
-    if (answer.state === 'member') {
-      clusters.add(answer.clusterId);
-      through ??= name;
+  let via: string | null = null;
+  for (const [name, response] of responses)
+    if (response.state === 'member') {
+      clusters.add(response.clusterId);
+      via ??= name;
     }
   if (clusters.size > 1)
     return wait(
       `the managers in --expect belong to different clusters (${[...clusters].join(', ')}): choose one, and give the managers of the others empty data directories`,
     );
-  if (through !== null) return { do: 'join', through };
+  if (via !== null) return { action: 'join', via };
 
-  const silent = [...answers]
-    .filter(([, answer]) => answer.state === 'silent')
+  const silent = [...responses]
+    .filter(([, response]) => response.state === 'unreachable')
     .map(([name]) => name);
   if (silent.length > 0)
     return wait(
       `${silent.join(' and ')} must answer first, because the cluster may already exist there`,
     );
-  if (own.requestedCluster !== null)
+  if (local.requestedCluster !== null)
     return wait(
-      `a worker or client asked this manager for cluster ${own.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or found a new one (quorate init)`,
+      `a worker or client asked this manager for cluster ${local.requestedCluster}, so that cluster exists. Join it (quorate join ADDRESS), or found a new one (quorate init)`,
     );
-  for (const [name, answer] of answers)
-    if (answer.state === 'blank' && !sameNames(answer.expects, own.expects))
+  for (const [name, response] of responses)
+    if (response.state === 'empty' && !sameNames(response.expects, local.expects))
       return wait(
-        `${name} was started with --expect ${answer.expects.join(',') || 'missing'}, this manager with ${own.expects.join(',')}: give every manager the same list`,
+        `${name} was started with --expect ${response.expects.join(',') || 'missing'}, this manager with ${local.expects.join(',')}: give every manager the same list`,
       );
 
-  const founder = [...own.expects].sort()[0] as string;
-  if (own.name !== founder)
-    return own.follows === founder
-      ? wait(`${founder} will found the cluster`)
-      : { do: 'follow', founder };
-  const undecided = [...answers]
-    .filter(([, answer]) => answer.state === 'blank' && answer.follows !== founder)
+  const seed = [...local.expects].sort()[0] as string;
+  if (local.name !== seed)
+    return local.follows === seed
+      ? wait(`${seed} will found the cluster`)
+      : { action: 'follow', seed };
+  const undecided = [...responses]
+    .filter(([, response]) => response.state === 'empty' && response.follows !== seed)
     .map(([name]) => name);
   return undecided.length === 0
-    ? { do: 'found' }
+    ? { action: 'bootstrap' }
     : wait(`${undecided.join(' and ')} must first record that this manager founds the cluster`);
 }
 
-const wait = (text: string): Decision => ({ do: 'wait', text });
+const wait = (text: string): BootstrapDecision => ({ action: 'wait', text });
 const sameNames = (a: readonly string[], b: readonly string[]): boolean =>
   a.length === b.length && a.every((name) => b.includes(name));

@@ -4,9 +4,9 @@ import type { CallPort } from '../../protocol/transport.js';
 import type { Members } from '../members/members.js';
 
 const SEARCH_MS = 1000;
-const ASK_TIMEOUT_MS = 1000;
+const REQUEST_TIMEOUT_MS = 1000;
 
-export interface FinderOptions {
+export interface DiscoveryOptions {
   /**
    * API addresses from --expect, where managers may be found that are not at their address in the
    * address book.
@@ -15,7 +15,7 @@ export interface FinderOptions {
   readonly clusterId: string;
   readonly members: Members;
   readonly silentMs: (server: ReturnType<typeof serverId>) => number;
-  readonly call: CallPort;
+  readonly transport: CallPort;
   readonly clock: Clock;
 }
 
@@ -24,22 +24,22 @@ export interface FinderOptions {
  * reports its address; when several move at once, nobody can. Asks only addresses at which no
  * manager is connected. The returned function stops it.
  */
-export function findMoved({
+export function startDiscovery({
   addresses,
   clusterId,
   members,
   silentMs,
-  call,
+  transport,
   clock,
-}: FinderOptions): () => void {
+}: DiscoveryOptions): () => void {
   let timer: Timer | null = null;
   let closed = false;
-  const ask = async (address: string): Promise<void> => {
-    const result = await call.call(
+  const probe = async (address: string): Promise<void> => {
+    const result = await transport.call(
       address,
       'getManager',
       { params: {}, query: {}, body: null },
-      { timeoutMs: ASK_TIMEOUT_MS },
+      { timeoutMs: REQUEST_TIMEOUT_MS },
     );
     if (
       result.kind !== 'ok' ||
@@ -52,16 +52,16 @@ export function findMoved({
       api: result.answer.api,
     });
   };
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     const known = new Set(
       members.managers
         .filter(({ id }) => silentMs(id) === 0)
-        .map(({ id }) => members.addressesOf(id)?.api),
+        .map(({ id }) => members.getAddresses(id)?.api),
     );
-    await Promise.all(addresses.filter((address) => !known.has(address)).map(ask));
-    if (!closed) timer = clock.after(SEARCH_MS, () => void look());
+    await Promise.all(addresses.filter((address) => !known.has(address)).map(probe));
+    if (!closed) timer = clock.after(SEARCH_MS, () => void poll());
   };
-  if (addresses.length > 0) timer = clock.after(SEARCH_MS, () => void look());
+  if (addresses.length > 0) timer = clock.after(SEARCH_MS, () => void poll());
   return () => {
     closed = true;
     timer?.cancel();

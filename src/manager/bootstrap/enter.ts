@@ -11,19 +11,19 @@ import type { Logger } from '../../logger.js';
 import { systemRandom } from '../../random.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
 import { requireKeyring } from './keyring.js';
-import { bookOf, entryOf } from '../members/address-book.js';
+import { parseAddressBook, findManager } from '../members/address-book.js';
 import { ConfigError, type ManagerConfig, type ManagerSettings } from '../shared/config.js';
 import { listenError } from '../shared/listen-error.js';
-import { Bootstrapper, type BootstrapperOptions, type Intent, type Place } from './bootstrapper.js';
+import { Bootstrapper, type BootstrapperOptions, type BootstrapIntent, type ClusterIdentity } from './bootstrapper.js';
 import type { CallPort } from '../../protocol/transport.js';
 import { isLasting, QuorateError } from '../../protocol/errors.js';
-import { intentToJoin } from './join-intent.js';
+import { createJoinIntent } from './join-intent.js';
 import { serveBootstrap } from './bootstrap-server.js';
 
-export interface Entered {
+export interface EnterResult {
   readonly config: ManagerConfig;
   /** Null unless the disk has just got its place. */
-  readonly first: Place | null;
+  readonly newIdentity: ClusterIdentity | null;
 }
 
 type DiskOptions = Pick<BootstrapperOptions, 'expected'> & {
@@ -40,27 +40,27 @@ export async function inspectDirectory(
   { expected, token }: DiskOptions,
 ): Promise<
   | { readonly config: ManagerConfig }
-  | { readonly config: null; readonly intent: Intent | null; readonly token: string | undefined }
+  | { readonly config: null; readonly intent: BootstrapIntent | null; readonly token: string | undefined }
 > {
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
   if (identity !== null) {
-    const config = configWithPlace(settings, { ...identity, known: new PeerBook(directory).book });
+    const config = withIdentity(settings, { ...identity, known: new PeerBook(directory).book });
     if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
     return { config };
   }
   const intent = readIntent(directory);
-  refuseDowngrade(settings, intent?.joins?.addresses[0]);
-  if (intent === null && expected.length === 0) throw new ConfigError(unprepared(directory));
-  const given = intent?.founds == null ? (token() ?? readJoinToken(directory)) : undefined;
-  if (tls === true && namesNoCluster(intent) && given === undefined)
-    throw new ConfigError(tokenRequired(directory));
-  if (tls === true) requireKeyring(directory, () => given);
-  return { config: null, intent, token: given };
+  rejectDowngrade(settings, intent?.joinTarget?.addresses[0]);
+  if (intent === null && expected.length === 0) throw new ConfigError(formatUnprepared(directory));
+  const joinToken = intent?.newClusterId == null ? (token() ?? readJoinToken(directory)) : undefined;
+  if (tls === true && hasNoCluster(intent) && joinToken === undefined)
+    throw new ConfigError(formatTokenRequired(directory));
+  if (tls === true) requireKeyring(directory, () => joinToken);
+  return { config: null, intent, token: joinToken };
 }
 
-const namesNoCluster = (intent: Intent | null): boolean =>
-  intent === null || (intent.founds === null && intent.joins === null);
+const hasNoCluster = (intent: BootstrapIntent | null): boolean =>
+  intent === null || (intent.newClusterId === null && intent.joinTarget === null);
 
 /**
  * Returns the manager's configuration with its place in a cluster. A blank disk first gets a place,
@@ -75,30 +75,30 @@ export async function enterCluster(
       readonly stop: Promise<unknown>;
       readonly onWait?: () => void;
     },
-): Promise<Entered | null> {
-  const found = await inspectDirectory(settings, options);
-  if (found.config !== null) {
-    const { config } = found;
+): Promise<EnterResult | null> {
+  const inspected = await inspectDirectory(settings, options);
+  if (inspected.config !== null) {
+    const { config } = inspected;
     if (config.name !== settings.name)
       options.logger.log(
         'warn',
         `--name ${settings.name} is ignored: this disk belongs to manager ${config.name}`,
         { name: settings.name },
       );
-    return { config, first: null };
+    return { config, newIdentity: null };
   }
 
-  const { token } = found;
-  let { intent } = found;
+  const { token } = inspected;
+  let { intent } = inspected;
   await createDirectory(settings.directory).catch((error: unknown) => {
     throw openFailed(settings.directory, error);
   });
   options.onWait?.();
-  const call = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
+  const transport = createHttpCall({ clock: systemClock, ...(token === undefined ? {} : { token }) });
   // With TLS, blank managers cannot authenticate each other, so they do not found a cluster
   // together: they join one.
-  if (namesNoCluster(intent) && settings.tls === true) {
-    intent = await findCluster(call, settings, options);
+  if (hasNoCluster(intent) && settings.tls === true) {
+    intent = await findCluster(transport, settings, options);
     if (intent === null) return null;
   }
   const bootstrapper = new Bootstrapper({
@@ -107,7 +107,7 @@ export async function enterCluster(
     version: options.version,
     intent,
     save: (next) => writeIntent(settings.directory, next),
-    call,
+    transport,
     clock: systemClock,
     random: systemRandom,
     logger: options.logger,
@@ -121,16 +121,16 @@ export async function enterCluster(
         });
   void options.stop.then(() => bootstrapper.close());
   try {
-    const place = await bootstrapper.findPlace();
-    return place === null ? null : { config: configWithPlace(settings, place), first: place };
+    const identity = await bootstrapper.acquireIdentity();
+    return identity === null ? null : { config: withIdentity(settings, identity), newIdentity: identity };
   } finally {
     await closeServer();
-    await call.close();
+    await transport.close();
   }
 }
 
 /** A forgotten flag must not open a cluster that uses TLS to everybody. Throws ConfigError. */
-function refuseDowngrade(
+function rejectDowngrade(
   { tls, insecure, directory, listen }: ManagerSettings,
   api: string | undefined,
 ): void {
@@ -142,16 +142,16 @@ function refuseDowngrade(
 }
 
 /** The name and the role of a witness come from the address book, not from the flags. */
-function configWithPlace(
+function withIdentity(
   settings: ManagerSettings,
-  { clusterId, serverId, known }: Pick<Place, 'clusterId' | 'serverId' | 'known'>,
+  { clusterId, serverId, known }: Pick<ClusterIdentity, 'clusterId' | 'serverId' | 'known'>,
 ): ManagerConfig {
-  const own = entryOf(bookOf({ book: known.text }), serverId);
-  refuseDowngrade(settings, own?.api);
+  const local = findManager(parseAddressBook({ book: known.text }), serverId);
+  rejectDowngrade(settings, local?.api);
   return {
     ...settings,
-    name: own?.name ?? settings.name,
-    witness: own?.witness ?? settings.witness,
+    name: local?.name ?? settings.name,
+    witness: local?.witness ?? settings.witness,
     clusterId,
     serverId,
   };
@@ -162,7 +162,7 @@ function configWithPlace(
  * stopped before.
  */
 async function findCluster(
-  call: CallPort,
+  transport: CallPort,
   { name, directory, witness }: ManagerSettings,
   {
     expected,
@@ -172,25 +172,25 @@ async function findCluster(
     readonly logger: Logger;
     readonly stop: Promise<unknown>;
   },
-): Promise<Intent | null> {
+): Promise<BootstrapIntent | null> {
   let stopped = false;
   void stop.then(() => {
     stopped = true;
   });
   while (!stopped) {
     let reason = '';
-    let lasting: QuorateError | null = null;
-    for (const { api } of expected.filter((each) => each.name !== name)) {
+    let permanentError: QuorateError | null = null;
+    for (const { api } of expected.filter((other) => other.name !== name)) {
       try {
-        const intent = await intentToJoin(call, api, witness, systemRandom);
+        const intent = await createJoinIntent(transport, api, witness, systemRandom);
         writeIntent(directory, intent);
         return intent;
       } catch (error) {
-        if (error instanceof QuorateError && isLasting(error.code)) lasting = error;
+        if (error instanceof QuorateError && isLasting(error.code)) permanentError = error;
         reason = (error as Error).message;
       }
     }
-    if (lasting !== null) throw lasting;
+    if (permanentError !== null) throw permanentError;
     logger.log('info', `no manager in --expect could be asked for the cluster yet: ${reason}`);
     await sleep(systemClock, RETRY_MS);
   }
@@ -198,11 +198,11 @@ async function findCluster(
 }
 
 const RETRY_MS = 1000;
-const tokenRequired = (directory: string): string =>
+const formatTokenRequired = (directory: string): string =>
   `${directory} is empty, and this manager listens beyond this machine, which requires TLS. Found a cluster with \`quorate init --data ${directory}\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure on all managers instead';
 
-const unprepared = (directory: string): string =>
+const formatUnprepared = (directory: string): string =>
   `${directory} belongs to no cluster yet. Found one with \`quorate init --data ${directory}\`, join one with \`quorate join ADDRESS --data ${directory}\`, ` +
   'or start all managers with the same --expect. If its disk is not mounted, mount it';
 
@@ -220,17 +220,17 @@ export const readJoinToken = (directory: string): string | undefined =>
   (readSecret(directory, JOIN_TOKEN) as string | null | undefined) ?? undefined;
 
 /** Returns null if there is none. */
-export function readIntent(directory: string): Intent | null {
+export function readIntent(directory: string): BootstrapIntent | null {
   const path = join(directory, JOINING);
-  const found = readSealed(path);
-  if (found === null)
+  const inspected = readSealed(path);
+  if (inspected === null)
     throw new StorageError(
       'storageDamaged',
       `${path} is damaged. The directory holds no other data: remove the file, and prepare the directory again`,
     );
-  return (found as Intent | undefined) ?? null;
+  return (inspected as BootstrapIntent | undefined) ?? null;
 }
 
-export function writeIntent(directory: string, intent: Intent): void {
+export function writeIntent(directory: string, intent: BootstrapIntent): void {
   writeSealed(join(directory, JOINING), intent);
 }

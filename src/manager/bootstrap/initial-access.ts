@@ -17,7 +17,7 @@ const COMMAND_BYTES = 512;
  * Makes the first admin token of a cluster that is not founded yet. Returns its text; the directory
  * keeps only its hash.
  */
-export function makeFirstToken(
+export function createInitialToken(
   random: Random,
   directory: string,
   cluster: { readonly clusterId: string; readonly authority: string | null },
@@ -37,7 +37,7 @@ export function makeFirstToken(
  * Keeps the public recovery key for the cluster that this directory founds: backups seal the
  * certificate authority for it.
  */
-export const keepFirstRecoveryKey = (directory: string, publicKey: string): void =>
+export const saveInitialRecoveryKey = (directory: string, publicKey: string): void =>
   writeSecret(directory, FIRST_RECOVERY_KEY, publicKey);
 
 export interface InitialAccess {
@@ -63,7 +63,7 @@ export function commitInitialAccess(
   const commands: Command[] = [];
   if (token !== null) commands.push({ type: 'putToken', token });
   if (publicKey !== null) commands.push({ type: 'setRecoveryKey', publicKey });
-  const look = async (): Promise<void> => {
+  const poll = async (): Promise<void> => {
     if (replica.leadership !== null) {
       const outcomes = await replica.propose(commands, COMMAND_BYTES).catch(() => []);
       if (outcomes.length > 0) {
@@ -73,8 +73,8 @@ export function commitInitialAccess(
         return;
       }
     }
-    if (!replica.isStopping) timer = clock.after(RETRY_MS, () => void look());
+    if (!replica.isStopping) timer = clock.after(RETRY_MS, () => void poll());
   };
-  if (commands.length > 0) void look();
+  if (commands.length > 0) void poll();
   return { isPending: (id) => token?.id === id, close: () => timer?.cancel() };
 }

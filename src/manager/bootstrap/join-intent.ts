@@ -1,22 +1,22 @@
 import type { CallPort } from '../../protocol/transport.js';
 import { isLasting, QuorateError } from '../../protocol/errors.js';
 import { type Random, wordOf } from '../../random.js';
-import type { Intent } from './bootstrapper.js';
+import type { BootstrapIntent } from './bootstrapper.js';
 
-const ASK_MS = 5000;
+const REQUEST_TIMEOUT_MS = 5000;
 
 /**
  * The intent of a disk to join the cluster of the manager at `address`. Rejects with a
  * QuorateError.
  */
-export async function intentToJoin(
-  call: CallPort,
+export async function createJoinIntent(
+  transport: CallPort,
   address: string,
   witness: boolean,
   random: Random,
-): Promise<Intent> {
+): Promise<BootstrapIntent> {
   const input = { params: {}, query: {}, body: null };
-  const result = await call.call(address, 'getManager', input, { timeoutMs: ASK_MS });
+  const result = await transport.call(address, 'getManager', input, { timeoutMs: REQUEST_TIMEOUT_MS });
   if (result.kind === 'refused') throw new QuorateError(result.problem.code, result.problem.detail);
   if (result.kind === 'unreachable')
     throw new QuorateError(
@@ -29,14 +29,14 @@ export async function intentToJoin(
       'notFounded',
       `${name} at ${address} belongs to no cluster yet: give the address of a manager that does`,
     );
-  await checkToken(call, address);
+  await checkToken(transport, address);
   // This manager may be down when the new one starts.
-  const all = await call.call(address, 'listManagers', input, { timeoutMs: ASK_MS });
+  const all = await transport.call(address, 'listManagers', input, { timeoutMs: REQUEST_TIMEOUT_MS });
   const others = all.kind === 'ok' ? all.answer.managers.map(({ api }) => api) : [];
   return {
     key: wordOf(random, 24),
-    founds: null,
-    joins: { clusterId, addresses: [...new Set([address, ...others])] },
+    newClusterId: null,
+    joinTarget: { clusterId, addresses: [...new Set([address, ...others])] },
     follows: null,
     witness,
   };
@@ -46,12 +46,12 @@ export async function intentToJoin(
  * Rejects now if the token does not allow joining, rather than in the log of the new manager.
  * Without a leader this cannot be checked.
  */
-async function checkToken(call: CallPort, address: string): Promise<void> {
-  const result = await call.call(
+async function checkToken(transport: CallPort, address: string): Promise<void> {
+  const result = await transport.call(
     address,
     'getCaller',
     { params: {}, query: {}, body: null },
-    { timeoutMs: ASK_MS },
+    { timeoutMs: REQUEST_TIMEOUT_MS },
   );
   if (result.kind === 'refused' && isLasting(result.problem.code)) {
     const { code, detail } = result.problem;

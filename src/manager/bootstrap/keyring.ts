@@ -14,7 +14,7 @@ import type { Replica } from '../replica/replica.js';
 import { ConfigError, type ManagerConfig } from '../shared/config.js';
 import type { WallTime } from '../../model/time.js';
 
-const ASK_MS = 5000;
+const REQUEST_TIMEOUT_MS = 5000;
 const RETRY_MS = 1000;
 const SYNC_MS = 500;
 
@@ -22,15 +22,15 @@ const SYNC_MS = 500;
  * Makes the certificate authority of a cluster that is not founded yet. Returns its fingerprint,
  * which the cluster's tokens contain.
  */
-export function makeFirstAuthority(
+export function createInitialCa(
   random: Random,
   directory: string,
   clusterId: string,
   nowMs: WallTime,
 ): string {
-  const authority = makeAuthority(random, clusterId, nowMs, null);
-  writeKeyring(directory, { authorities: [authority], own: null });
-  return fingerprintOf(authority.certificate);
+  const ca = makeAuthority(random, clusterId, nowMs, null);
+  writeKeyring(directory, { authorities: [ca], own: null });
+  return fingerprintOf(ca.certificate);
 }
 
 export interface KeyringSource {
@@ -57,10 +57,10 @@ export function requireKeyring(
   directory: string,
   token: KeyringSource['token'],
 ): ReturnType<typeof readKeyring> {
-  const kept = readKeyring(directory);
-  if (kept === null && parseToken(token() ?? '')?.authority == null)
-    throw new ConfigError(keysMissing(directory));
-  return kept;
+  const stored = readKeyring(directory);
+  if (stored === null && parseToken(token() ?? '')?.authority == null)
+    throw new ConfigError(formatKeysMissing(directory));
+  return stored;
 }
 
 /** A certificate request has at most 16 hosts, and the manager's own addresses take six. */
@@ -79,7 +79,7 @@ export async function openKeyring(
   const { directory, clusterId, serverId, listen, at } = config;
   // The log, the state and the snapshots contain the authority's private key.
   chmodSync(directory, 0o700);
-  const kept = requireKeyring(directory, token);
+  const stored = requireKeyring(directory, token);
   const aliases = (config.allowHosts ?? [])
     .filter((host) => HOST_NAME.test(host))
     .slice(0, MAX_ALIASES);
@@ -108,21 +108,21 @@ export async function openKeyring(
     random,
     logger,
   } as const;
-  const ring = new Keyring(
+  const keyring = new Keyring(
     {
       ...options,
-      requestCertificate: async (own, publicKey) => {
-        const given = own.isCertified ? undefined : token();
-        const secret = own.isCertified ? undefined : joinSecret();
-        const call = createHttpCall({
+      requestCertificate: async (local, publicKey) => {
+        const joinToken = local.isCertified ? undefined : token();
+        const secret = local.isCertified ? undefined : joinSecret();
+        const transport = createHttpCall({
           clock,
-          trust: own.isCertified ? own.trust : trustOf(given),
-          ...(given === undefined ? {} : { token: given }),
+          trust: local.isCertified ? local.trust : trustOf(joinToken),
+          ...(joinToken === undefined ? {} : { token: joinToken }),
         });
         try {
           for (;;) {
-            let said = 'no other manager is known';
-            let lasting: Problem | null = null;
+            let reason = 'no other manager is known';
+            let permanentError: Problem | null = null;
             for (const address of addresses()) {
               const body = {
                 kind: 'manager',
@@ -131,40 +131,40 @@ export async function openKeyring(
                 hosts,
                 ...(secret === undefined ? {} : { joinSecret: secret }),
               } as const;
-              const result = await call.call(
+              const result = await transport.call(
                 address,
                 'certify',
                 { params: {}, query: {}, body },
-                { timeoutMs: ASK_MS },
+                { timeoutMs: REQUEST_TIMEOUT_MS },
               );
               if (result.kind === 'ok') return result.answer;
-              const refusal = result.kind === 'refused' ? result.problem : result.lasting;
-              if (refusal !== undefined && isLasting(refusal.code)) lasting = refusal;
-              said = `${address}: ${refusal?.detail ?? (result as Unreachable).reason}`;
+              const rejection = result.kind === 'refused' ? result.problem : result.lasting;
+              if (rejection !== undefined && isLasting(rejection.code)) permanentError = rejection;
+              reason = `${address}: ${rejection?.detail ?? (result as Unreachable).reason}`;
             }
-            if (lasting !== null) throw new QuorateError(lasting.code, lasting.detail);
-            if (stopped || own.isCertified) throw new Error(said);
-            logger.log('info', `no manager has signed this manager's certificate yet: ${said}`);
+            if (permanentError !== null) throw new QuorateError(permanentError.code, permanentError.detail);
+            if (stopped || local.isCertified) throw new Error(reason);
+            logger.log('info', `no manager has signed this manager's certificate yet: ${reason}`);
             await sleep(clock, RETRY_MS);
           }
         } finally {
-          await call.close();
+          await transport.close();
         }
       },
     },
-    kept ?? { authorities: [], own: null },
+    stored ?? { authorities: [], own: null },
   );
-  await ring.start();
-  return ring;
+  await keyring.start();
+  return keyring;
 }
 
-const keysMissing = (directory: string): string =>
+const formatKeysMissing = (directory: string): string =>
   `this manager listens beyond this machine, which requires TLS, but ${directory} holds no keys for it. Found a cluster with \`quorate init\`, or join one with a ` +
   'token of the role manager (--token-file). In a network that you trust, give --insecure instead';
 
 export interface KeyringSyncOptions {
   readonly replica: Replica;
-  readonly call: CallPort;
+  readonly transport: CallPort;
   /** Writes a certificate of this manager to the audit log. */
   readonly record: (serial: string) => Promise<unknown>;
   readonly clock: Clock;
@@ -175,23 +175,23 @@ export interface KeyringSyncOptions {
  * Copies the cluster's CAs into the keyring, puts the first CA into the state, and audits
  * self-issued certificates. The returned function stops it.
  */
-export function syncAuthorities(
-  ring: Keyring,
-  { replica, call, record, clock, logger }: KeyringSyncOptions,
+export function syncCas(
+  keyring: Keyring,
+  { replica, transport, record, clock, logger }: KeyringSyncOptions,
 ): () => void {
   let timer: Timer | null = null;
   let closed = false;
   const sync = async (): Promise<void> => {
-    const authorities = replica.isWitness
-      ? await fetchAuthorities(replica, call)
+    const cas = replica.isWitness
+      ? await fetchCas(replica, transport)
       : replica.state.access.authorities;
     if (closed) return;
-    const [first] = ring.authorities;
-    if (authorities.length > 0) await ring.learnAuthorities(authorities);
+    const [first] = keyring.authorities;
+    if (cas.length > 0) await keyring.learnAuthorities(cas);
     else if (replica.leadership !== null && first !== undefined && first.key !== '')
       await replica.propose([{ type: 'putAuthority', authority: first, after: null }], 4096);
     // This fails during every election, and the next pass tries again.
-    await ring
+    await keyring
       .audit(record)
       .catch((error: Error) =>
         logger.log('debug', `a certificate is not in the audit log yet: ${error.message}`),
@@ -218,16 +218,16 @@ export function syncAuthorities(
 }
 
 /** A witness has no state, so it asks the leader. Returns none if the leader does not respond. */
-async function fetchAuthorities(
+async function fetchCas(
   { leader }: Replica,
-  call: CallPort,
+  transport: CallPort,
 ): Promise<Keyring['authorities']> {
   if (leader === null) return [];
-  const result = await call.call(
+  const result = await transport.call(
     leader.api,
     'getAuthority',
     { params: {}, query: {}, body: null },
-    { timeoutMs: ASK_MS },
+    { timeoutMs: REQUEST_TIMEOUT_MS },
   );
   return result.kind === 'ok' ? result.answer.certificates.map(withoutKey) : [];
 }

@@ -8,7 +8,7 @@ import { callUnverified } from '../../client/fetch-ca.js';
 import { parseEndpoint } from '../../endpoint.js';
 import type { Logger } from '../../logger.js';
 import { readSecret, removeSecret, writeSecret } from '../keys/secrets.js';
-import { bookOf } from '../members/address-book.js';
+import { parseAddressBook } from '../members/address-book.js';
 import {
   ConfigError,
   type Endpoint,
@@ -51,7 +51,7 @@ export async function requireNoQuorum(
 ): Promise<void> {
   const { voters } = configuration;
   const all = await Promise.all(
-    bookOf(configuration).managers.map(async (entry) => ({
+    parseAddressBook(configuration).managers.map(async (entry) => ({
       ...entry,
       ...(await probe(entry.api, QUORUM_TIMEOUT_MS)),
     })),
@@ -69,14 +69,14 @@ export async function requireNoQuorum(
 }
 
 /** The cluster from whose backup an independent one was restored. */
-export interface Origin {
+export interface RestoreOrigin {
   readonly clusterId: string;
   readonly restoredClusterId: string;
   /** The API and peer addresses of its managers. */
   readonly addresses: readonly string[];
 }
 
-export function writeOrigin(directory: string, origin: Origin | null): void {
+export function writeOrigin(directory: string, origin: RestoreOrigin | null): void {
   if (origin === null) removeSecret(directory, ORIGIN_FILE);
   else writeSecret(directory, ORIGIN_FILE, origin);
 }
@@ -92,7 +92,7 @@ export async function isolateFromOrigin(
   hints: readonly string[],
   logger: Logger,
 ): Promise<{ readonly settings: ManagerSettings; readonly hints: readonly string[] }> {
-  const origin = readSecret(settings.directory, ORIGIN_FILE) as Origin | null | undefined;
+  const origin = readSecret(settings.directory, ORIGIN_FILE) as RestoreOrigin | null | undefined;
   if (origin == null) return { settings, hints };
   const isLive = (address: string): boolean =>
     origin.addresses.map(withoutScheme).includes(withoutScheme(address));

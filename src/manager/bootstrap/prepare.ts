@@ -17,7 +17,7 @@ import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { type Random, wordOf } from '../../random.js';
 import { ConfigError } from '../shared/config.js';
 import { readIntent, writeIntent } from './enter.js';
-import type { Intent } from './bootstrapper.js';
+import type { BootstrapIntent } from './bootstrapper.js';
 
 /**
  * `quorate init` and `quorate join` record in an empty data directory which cluster it is for,
@@ -25,10 +25,10 @@ import type { Intent } from './bootstrapper.js';
  */
 
 /** The intent of a disk to found a new cluster alone. */
-export const intentToFound = (random: Random): Intent => ({
+export const createInitIntent = (random: Random): BootstrapIntent => ({
   key: wordOf(random, 24),
-  founds: wordOf(random, 20),
-  joins: null,
+  newClusterId: wordOf(random, 20),
+  joinTarget: null,
   follows: null,
   witness: false,
 });
@@ -37,8 +37,8 @@ export const intentToFound = (random: Random): Intent => ({
  * Creates the directory if it is missing, and writes the intent into it. Rejects with ConfigError
  * or StorageError, having changed nothing.
  */
-export async function prepare(given: string, intent: Intent): Promise<string> {
-  const directory = await emptyDirectory(given);
+export async function prepareDirectory(path: string, intent: BootstrapIntent): Promise<string> {
+  const directory = await ensureEmptyDirectory(path);
   writeIntent(directory, intent);
   return directory;
 }
@@ -47,8 +47,8 @@ export async function prepare(given: string, intent: Intent): Promise<string> {
  * Creates the directory if it is missing, and returns its absolute path. Rejects with ConfigError
  * or StorageError if a manager's data or intent is in it.
  */
-export async function emptyDirectory(given: string): Promise<string> {
-  const directory = resolve(given);
+export async function ensureEmptyDirectory(path: string): Promise<string> {
+  const directory = resolve(path);
   const identity = await readIdentity(directory);
   if (identity !== null)
     throw new ConfigError(
@@ -68,25 +68,25 @@ export async function emptyDirectory(given: string): Promise<string> {
  * Moves the data and keys of a removed server into a subfolder, and returns the subfolder's path,
  * or null if there was no data.
  */
-export async function retire(given: string): Promise<string | null> {
-  const directory = resolve(given);
+export async function retireDirectory(path: string): Promise<string | null> {
+  const directory = resolve(path);
   const identity = await readIdentity(directory);
   if (identity === null) return null;
-  await refuseWhileInUse(directory, identity);
-  const aside = join(directory, `${RETIRED}${identity.serverId}`);
-  await fsp.mkdir(aside);
+  await requireUnlocked(directory, identity);
+  const retiredPath = join(directory, `${RETIRED}${identity.serverId}`);
+  await fsp.mkdir(retiredPath);
   const names = (await fsp.readdir(directory)).filter(
     (name) => !isIgnored(name) || [PEERS, START, KEYS].includes(name),
   );
   // The position file last, so that after an interrupted move the directory still says whose data
   // it holds.
   for (const name of names.sort((a, b) => Number(a === 'position') - Number(b === 'position')))
-    await fsp.rename(join(directory, name), join(aside, name));
-  return aside;
+    await fsp.rename(join(directory, name), join(retiredPath, name));
+  return retiredPath;
 }
 
 /** Rejects with storageLocked while a manager runs on this directory. */
-async function refuseWhileInUse(
+async function requireUnlocked(
   directory: string,
   identity: { readonly clusterId: string; readonly serverId: number },
 ): Promise<void> {

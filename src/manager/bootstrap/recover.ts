@@ -11,7 +11,7 @@ import type { Random } from '../../random.js';
 import { hasJoined, type ManagerEntry } from '../members/address-book.js';
 import { restoreState } from '../replica/snapshots.js';
 import { ConfigError } from '../shared/config.js';
-import { beginEra, recoverableFrom } from './timeline.js';
+import { beginEra, inspectRecoverable } from './timeline.js';
 import { requireNoQuorum } from './live-cluster.js';
 
 /**
@@ -69,12 +69,12 @@ export class Recovery {
       randomIncarnation: () => 'none',
     });
     try {
-      const found = recoverableFrom(storage);
-      if ('unfit' in found)
+      const inspected = inspectRecoverable(storage);
+      if ('error' in inspected)
         throw new ConfigError(
-          `${directory} ${found.unfit}: recover from another manager if there is one`,
+          `${directory} ${inspected.error}: recover from another manager if there is one`,
         );
-      const { configuration, book, self } = found;
+      const { configuration, book, self } = inspected;
       await requireNoQuorum(clusterId, configuration);
       const { tasks, nodes, counts } = await restoreState(storage, newState());
       return new Recovery(directory, storage, {

@@ -20,29 +20,29 @@ import type { Backup } from '../backup/file.js';
 import { BackupError, type BackupHead } from '../backup/header.js';
 import { unseal } from '../keys/recovery-key.js';
 import { writeKeyring } from '../keys/keyring.js';
-import { bookOf, bookText, type ManagerEntry } from '../members/address-book.js';
-import { firstEntriesOfEra } from './timeline.js';
-import { makeFirstAuthority } from './keyring.js';
+import { parseAddressBook, encodeAddressBook, type ManagerEntry } from '../members/address-book.js';
+import { createTimelineEntries } from './timeline.js';
+import { createInitialCa } from './keyring.js';
 import { requireNoQuorum, writeOrigin } from './live-cluster.js';
-import { emptyDirectory } from './prepare.js';
+import { ensureEmptyDirectory } from './prepare.js';
 
 /**
  * Server ids to skip: the cluster may have assigned some after the backup, and an id must never be
  * used again.
  */
 const ID_STEP = 1000;
-const WHY_LOST = 'the cluster was restored from a backup';
+const LOST_REASON = 'the cluster was restored from a backup';
 
 /**
  * Unseals the certificate authorities in a backup. Returns null if it has none. Throws a
  * BackupError if the recovery key is wrong.
  */
-export function authoritiesOf(
-  { authorities }: BackupHead,
+export function decryptCas(
+  { authorities: cas }: BackupHead,
   recoveryKey: string,
 ): readonly Authority[] | null {
-  if (authorities === null) return null;
-  const text = unseal(recoveryKey, authorities);
+  if (cas === null) return null;
+  const text = unseal(recoveryKey, cas);
   if (text === null)
     throw new BackupError(
       'recoveryKeyWrong',
@@ -57,7 +57,7 @@ export interface RestoreOptions {
   /** The name of the restored cluster's only manager. */
   readonly name: string;
   /**
-   * Continues the cluster of the backup, with its id, tokens and nodes. If `authorities` is null,
+   * Continues the cluster of the backup, with its id, tokens and nodes. If `cas` is null,
    * it gets a new CA. By default the result is an independent cluster with a new id, a new CA, and
    * no tokens or nodes.
    */
@@ -74,7 +74,7 @@ export interface RestoreOptions {
  */
 export async function restore(
   backup: Backup,
-  { directory: given, name, takeOver, random, wallMs }: RestoreOptions,
+  { directory: path, name, takeOver, random, wallMs }: RestoreOptions,
 ): Promise<{ directory: string; clusterId: string; era: string }> {
   const {
     clusterId: originId,
@@ -92,29 +92,29 @@ export async function restore(
   const isIndependent = takeOver === undefined;
   if (!isIndependent) await requireNoQuorum(originId, meta.configuration);
   const clusterId = isIndependent ? wordOf(random, 20) : originId;
-  const authorities = takeOver?.authorities ?? null;
-  const directory = await emptyDirectory(given);
-  const before = bookOf(meta.configuration);
-  const self = serverId(before.nextId + ID_STEP);
+  const cas = takeOver?.authorities ?? null;
+  const directory = await ensureEmptyDirectory(path);
+  const oldBook = parseAddressBook(meta.configuration);
+  const self = serverId(oldBook.nextId + ID_STEP);
   // The old cluster may have begun more eras since, and others may have restored this backup too.
   // The time makes the latest restore the newest era.
   const era = {
-    number: Math.max(before.era.number + 1, Math.floor(wallMs / 1000)),
+    number: Math.max(oldBook.era.number + 1, Math.floor(wallMs / 1000)),
     word: wordOf(random, 8),
   };
-  const book = bookText({
+  const book = encodeAddressBook({
     era,
     nextId: serverId(self + 1),
-    votersWanted: 0,
-    managers: [entryOf(self, name, tls, random)],
+    minVoters: 0,
+    managers: [createPlaceholderEntry(self, name, tls, random)],
   });
   const newTerm = term(meta.term + 1);
 
-  const first: Command[] = [{ type: 'pause', handler: null }];
-  let signed: string | null = null;
-  for (const authority of authorities ?? []) {
-    first.push({ type: 'putAuthority', authority, after: signed });
-    signed = authority.certificate;
+  const commands: Command[] = [{ type: 'pause', handler: null }];
+  let previousCa: string | null = null;
+  for (const ca of cas ?? []) {
+    commands.push({ type: 'putAuthority', authority: ca, after: previousCa });
+    previousCa = ca.certificate;
   }
   /** Also collects the commands for each node. */
   const filter = (key: string, value: Uint8Array): boolean => {
@@ -123,19 +123,19 @@ export async function restore(
     if (key < NODE_RANGE.gte || key >= NODE_RANGE.lt) return true;
     const { id, session, state } = decodeNode(value);
     // Its attempts belong to the old era. A worker that comes back registers again.
-    if (state !== 'lost') first.push({ type: 'loseNode', nodeId: id, session, reason: WHY_LOST });
-    if (isIndependent) first.push({ type: 'removeNode', nodeId: id });
+    if (state !== 'lost') commands.push({ type: 'loseNode', nodeId: id, session, reason: LOST_REASON });
+    if (isIndependent) commands.push({ type: 'removeNode', nodeId: id });
     return true;
   };
 
-  const addresses = before.managers.flatMap(({ api, peer }) => [api, peer]);
+  const addresses = oldBook.managers.flatMap(({ api, peer }) => [api, peer]);
   writeOrigin(
     directory,
     isIndependent ? { clusterId: originId, restoredClusterId: clusterId, addresses } : null,
   );
-  if (authorities === null) makeFirstAuthority(random, directory, clusterId, wallMs);
-  else writeKeyring(directory, { authorities, own: null });
-  const entries = () => firstEntriesOfEra({ after: meta.index, term: newTerm, self, book }, first);
+  if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
+  else writeKeyring(directory, { authorities: cas, own: null });
+  const entries = () => createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
   new PeerBook(directory).saveBook({ index: plus(meta.index, 1), text: book });
   await fillDirectory(
     {
@@ -165,7 +165,7 @@ export async function restore(
  * The addresses are placeholders at which no live manager listens: the manager reports its own at
  * its first start.
  */
-function entryOf(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
+function createPlaceholderEntry(id: ServerId, name: string, tls: boolean, random: Random): ManagerEntry {
   const api = `${tls ? 'https' : 'http'}://127.0.0.1:1`;
   return {
     id,

@@ -16,37 +16,37 @@ import type { Era } from '../../protocol/timeline.js';
 import { type Random, wordOf } from '../../random.js';
 import {
   type AddressBook,
-  bookOf,
-  bookText,
-  entryOf,
+  parseAddressBook,
+  encodeAddressBook,
+  findManager,
   type ManagerEntry,
 } from '../members/address-book.js';
 import type { KnownBook } from '../members/members.js';
 
 /**
  * A disk from which a cluster can be recovered: its manager, and the address book in its log. Else
- * `unfit` says why not; it completes a sentence about the disk.
+ * `error` says why not; it completes a sentence about the disk.
  */
-export type Recoverable =
+export type RecoveryCheck =
   | {
       readonly configuration: Configuration;
       readonly book: AddressBook;
       readonly self: ManagerEntry;
     }
-  | { readonly unfit: string };
+  | { readonly error: string };
 
-export function recoverableFrom({ recovered }: Pick<Storage, 'recovered'>): Recoverable {
+export function inspectRecoverable({ recovered }: Pick<Storage, 'recovered'>): RecoveryCheck {
   const { serverId } = recovered.identity;
   const newest = recovered.configurations.at(-1)?.configuration ?? recovered.base.configuration;
-  const book = bookOf(newest);
-  const self = entryOf(book, serverId);
+  const book = parseAddressBook(newest);
+  const self = findManager(book, serverId);
   if (self === null)
     return {
-      unfit: `has the server id ${serverId}, which is not in the address book of its own log`,
+      error: `has the server id ${serverId}, which is not in the address book of its own log`,
     };
-  if (self.witness) return { unfit: `belongs to ${self.name}, a witness, which holds no tasks` };
+  if (self.witness) return { error: `belongs to ${self.name}, a witness, which holds no tasks` };
   if (recovered.hardState.repair != null)
-    return { unfit: `has lost log entries (${recovered.damage ?? 'its log is incomplete'})` };
+    return { error: `has lost log entries (${recovered.damage ?? 'its log is incomplete'})` };
   return { configuration: newest, book, self };
 }
 
@@ -59,19 +59,19 @@ export async function beginEra(
   storage: Storage,
   random: Random,
 ): Promise<{ readonly era: Era; readonly known: KnownBook }> {
-  const found = recoverableFrom(storage);
-  if ('unfit' in found) throw new Error(`no era can begin from this disk: it ${found.unfit}`);
+  const inspected = inspectRecoverable(storage);
+  if ('error' in inspected) throw new Error(`no era can begin from this disk: it ${inspected.error}`);
   const { lastIndex, hardState } = storage.recovered;
-  const { self } = found;
-  const era = { number: found.book.era.number + 1, word: wordOf(random, 8) };
-  const book = bookText({
-    ...found.book,
+  const { self } = inspected;
+  const era = { number: inspected.book.era.number + 1, word: wordOf(random, 8) };
+  const book = encodeAddressBook({
+    ...inspected.book,
     era,
-    votersWanted: 0,
+    minVoters: 0,
     managers: [{ ...self, votes: true, replaces: 0 }],
   });
   const newTerm = term(hardState.term + 1);
-  const entries = firstEntriesOfEra({ after: lastIndex, term: newTerm, self: self.id, book }, []);
+  const entries = createTimelineEntries({ after: lastIndex, term: newTerm, self: self.id, book }, []);
   await storage.write({
     orders: [
       {
@@ -93,10 +93,10 @@ export async function beginEra(
  * The first entries of an era: a configuration with its only manager, and its first commands.
  * `after` is the last index of the log or state before it.
  */
-export function firstEntriesOfEra(
+export function createTimelineEntries(
   {
     after,
-    term: of,
+    term: entryTerm,
     self,
     book,
   }: {
@@ -108,15 +108,15 @@ export function firstEntriesOfEra(
   commands: readonly Command[],
 ): Entry[] {
   return [
-    entry(
+    createEntry(
       plus(after, 1),
-      of,
+      entryTerm,
       'configuration',
       encodeConfiguration({ ...plainConfiguration([self]), book }),
     ),
-    entry(
+    createEntry(
       plus(after, 2),
-      of,
+      entryTerm,
       'command',
       encodeBlock({ atMs: 0, commands: [{ type: 'beginEra', by: CONSOLE }, ...commands] }),
     ),
@@ -128,9 +128,9 @@ export function firstEntriesOfEra(
  */
 const CONSOLE = 'console';
 
-const entry = (index: LogIndex, of: Term, kind: Entry['kind'], data: Uint8Array): Entry => ({
+const createEntry = (index: LogIndex, entryTerm: Term, kind: Entry['kind'], data: Uint8Array): Entry => ({
   index,
-  term: of,
+  term: entryTerm,
   kind,
   data,
 });

@@ -1,6 +1,6 @@
 import type { Session } from '../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../model/time.js';
-import type { Briefing } from '../peers/transport.js';
+import type { HandoffState } from '../peers/transport.js';
 
 const NONE: ReadonlySet<Session> = new Set();
 
@@ -9,11 +9,11 @@ const NONE: ReadonlySet<Session> = new Set();
  * Times are milliseconds on this manager's monotonic clock, unless stated otherwise.
  */
 export class Inheritance {
-  #last: Briefing | null = null;
+  #last: HandoffState | null = null;
   #receivedMs: MonotonicTime = 0;
 
   /** A briefing of an older term than the last one is ignored. */
-  receive(briefing: Briefing, nowMs: MonotonicTime): void {
+  receive(briefing: HandoffState, nowMs: MonotonicTime): void {
     if (this.#last !== null && briefing.term < this.#last.term) return;
     this.#last = briefing;
     this.#receivedMs = nowMs;

@@ -15,7 +15,7 @@ export interface AddressBook {
    */
   readonly nextId: ServerId;
   /** Writes are refused until this many managers vote. 0 once the cluster is founded. */
-  readonly votersWanted: number;
+  readonly minVoters: number;
   /** In order of their ids. */
   readonly managers: readonly ManagerEntry[];
 }
@@ -42,35 +42,35 @@ export interface ManagerEntry {
   readonly replaces: ServerId | 0;
 }
 
-export const NO_ERA: Era = { number: 0, word: '' };
+export const NO_TIMELINE: Era = { number: 0, word: '' };
 export const EMPTY_BOOK: AddressBook = {
-  era: NO_ERA,
+  era: NO_TIMELINE,
   nextId: serverId(1),
-  votersWanted: 0,
+  minVoters: 0,
   managers: [],
 };
 
 let latest: { readonly text: string; readonly book: AddressBook } = { text: '', book: EMPTY_BOOK };
 
 /** PERF: caches the last book, because most calls have the same text. */
-export function bookOf({ book: text }: Pick<Configuration, 'book'>): AddressBook {
+export function parseAddressBook({ book: text }: Pick<Configuration, 'book'>): AddressBook {
   if (latest.text !== text)
     latest = { text, book: text === '' ? EMPTY_BOOK : (JSON.parse(text) as AddressBook) };
   return latest.book;
 }
 
-export const bookText = (book: AddressBook): string =>
+export const encodeAddressBook = (book: AddressBook): string =>
   JSON.stringify({ ...book, managers: [...book.managers].sort((a, b) => a.id - b.id) });
 
 export const hasJoined = ({ key }: ManagerEntry): boolean => key !== '';
 
-export const entryOf = ({ managers }: AddressBook, id: ServerId | 0): ManagerEntry | null =>
+export const findManager = ({ managers }: AddressBook, id: ServerId | 0): ManagerEntry | null =>
   managers.find((entry) => entry.id === id) ?? null;
 
 /** The newest entry with this name: while a disk is being replaced, two entries have it. */
-export const entryNamed = ({ managers }: AddressBook, name: string): ManagerEntry | null =>
+export const findManagerByName = ({ managers }: AddressBook, name: string): ManagerEntry | null =>
   managers.findLast((entry) => entry.name === name) ?? null;
 
 /** Whether this server was once in the cluster and is not any more. */
 export const wasRemoved = (book: AddressBook, id: ServerId): boolean =>
-  id < book.nextId && entryOf(book, id) === null;
+  id < book.nextId && findManager(book, id) === null;

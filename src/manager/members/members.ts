@@ -2,9 +2,9 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
 import {
   type AddressBook,
-  bookOf,
+  parseAddressBook,
   EMPTY_BOOK,
-  entryOf,
+  findManager,
   type ManagerEntry,
 } from './address-book.js';
 import { KnownVersions } from './versions.js';
@@ -40,19 +40,19 @@ export class Members {
   readonly versions: KnownVersions;
 
   /**
-   * `save` must make a newer book durable. `reach` maps names to peer addresses that override all
+   * `save` must make a newer book durable. `overrides` maps names to peer addresses that override all
    * others.
    */
   constructor(
     known: KnownBook | null,
     save: (known: KnownBook) => void,
-    reach: ReadonlyMap<string, string> = new Map(),
+    overrides: ReadonlyMap<string, string> = new Map(),
     versions = new KnownVersions(),
   ) {
     this.versions = versions;
-    this.#overrides = reach;
+    this.#overrides = overrides;
     this.#known = known ?? { index: 0 as LogIndex, text: '' };
-    this.#book = this.#known.text === '' ? EMPTY_BOOK : bookOf({ book: this.#known.text });
+    this.#book = this.#known.text === '' ? EMPTY_BOOK : parseAddressBook({ book: this.#known.text });
     this.#save = save;
   }
 
@@ -69,28 +69,28 @@ export class Members {
   }
 
   entry(id: ServerId): ManagerEntry | null {
-    return entryOf(this.#book, id);
+    return findManager(this.#book, id);
   }
 
   /**
    * The name for messages. Server ids follow the order of joining, so people would mistake server 3
    * for m3.
    */
-  nameOf(id: ServerId): string {
+  getName(id: ServerId): string {
     return this.entry(id)?.name ?? `(unknown, server id ${id})`;
   }
 
   /** Returns null if this manager is not known. */
-  addressesOf(id: ServerId): Addresses | null {
+  getAddresses(id: ServerId): Addresses | null {
     const entry = this.entry(id);
-    const at = (this.#useBook.has(id) ? undefined : this.#moved.get(id)) ?? entry;
+    const addresses = (this.#useBook.has(id) ? undefined : this.#moved.get(id)) ?? entry;
     const peer = entry === null ? undefined : this.#overrides.get(entry.name);
-    return at === null || peer === undefined ? at : { ...at, peer };
+    return addresses === null || peer === undefined ? addresses : { ...addresses, peer };
   }
 
-  /** `call` runs after each change of the book. */
-  onChange(call: () => void): void {
-    this.#listeners.push(call);
+  /** `listener` runs after each change of the book. */
+  onChange(listener: () => void): void {
+    this.#listeners.push(listener);
   }
 
   /** Takes the book of a configuration that was committed here. */
@@ -102,23 +102,23 @@ export class Members {
   learn(known: KnownBook): void {
     if (known.index <= this.#known.index || known.text === this.#known.text) return;
     this.#known = known;
-    this.#book = bookOf({ book: known.text });
-    for (const [id, at] of this.#moved) {
+    this.#book = parseAddressBook({ book: known.text });
+    for (const [id, addresses] of this.#moved) {
       const entry = this.entry(id);
-      if (entry === null || (entry.peer === at.peer && entry.api === at.api))
+      if (entry === null || (entry.peer === addresses.peer && entry.api === addresses.api))
         this.#moved.delete(id);
     }
     this.#save(known);
-    for (const call of this.#listeners) call();
+    for (const listener of this.#listeners) listener();
   }
 
   /** Takes the addresses that a manager reports of itself, which may be newer than the book. */
-  learnAddresses(id: ServerId, at: Addresses): void {
+  learnAddresses(id: ServerId, addresses: Addresses): void {
     const entry = this.entry(id);
     this.#useBook.delete(id);
     if (entry === null) return;
-    if (entry.peer === at.peer && entry.api === at.api) this.#moved.delete(id);
-    else this.#moved.set(id, at);
+    if (entry.peer === addresses.peer && entry.api === addresses.api) this.#moved.delete(id);
+    else this.#moved.set(id, addresses);
   }
 
   /**

@@ -1,12 +1,12 @@
 import type { Configuration, Target } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
-import { type AddressBook, bookOf, bookText, hasJoined } from './address-book.js';
+import { type AddressBook, parseAddressBook, encodeAddressBook, hasJoined } from './address-book.js';
 
 /** More voters only make every write slower. */
-export const VOTERS_MAX = 5;
+export const MAX_VOTERS = 5;
 
-export interface Presence {
+export interface Reachability {
   /** Whether the leader is connected to it. True for the leader itself. */
   isReachable(server: ServerId): boolean;
 }
@@ -19,12 +19,12 @@ export interface Presence {
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
  * 2. The number of voters stays odd: the second manager is a learner until there is a third.
  */
-export function reconcile(configuration: Configuration, presence: Presence): Target | null {
+export function reconcile(configuration: Configuration, reachability: Reachability): Target | null {
   if (configuration.outgoing !== null) return null;
-  const book = bookOf(configuration);
+  const book = parseAddressBook(configuration);
   if (book.managers.length === 0) return null;
-  const voters = withNewVoters(book, withReplacements(configuration, book, presence), presence);
-  const target = targetOf(withoutReplaced(configuration, book), voters);
+  const voters = withNewVoters(book, withReplacements(configuration, book, reachability), reachability);
+  const target = toTarget(withoutReplaced(configuration, book), voters);
   return isCurrent(configuration, target) ? null : target;
 }
 
@@ -35,12 +35,12 @@ export function reconcile(configuration: Configuration, presence: Presence): Tar
 function withReplacements(
   { voters }: Configuration,
   { managers }: AddressBook,
-  presence: Presence,
+  reachability: Reachability,
 ): ServerId[] {
   return voters.map(
     (voter) =>
       managers.find(
-        ({ id, replaces, votes }) => replaces === voter && votes && presence.isReachable(id),
+        ({ id, replaces, votes }) => replaces === voter && votes && reachability.isReachable(id),
       )?.id ?? voter,
   );
 }
@@ -48,7 +48,7 @@ function withReplacements(
 function withNewVoters(
   book: AddressBook,
   voters: readonly ServerId[],
-  presence: Presence,
+  reachability: Reachability,
 ): ServerId[] {
   const result = [...voters];
   const candidates = book.managers
@@ -58,7 +58,7 @@ function withNewVoters(
         entry.votes &&
         entry.replaces === 0 &&
         !result.includes(entry.id) &&
-        presence.isReachable(entry.id),
+        reachability.isReachable(entry.id),
     )
     // Full managers before witnesses.
     .sort((a, b) => Number(a.witness) - Number(b.witness) || a.id - b.id);
@@ -67,8 +67,8 @@ function withNewVoters(
     const more = candidates.slice(0, missing).map(({ id }) => id);
     if (
       more.length < missing ||
-      result.length + missing > VOTERS_MAX ||
-      tooManyWitnesses(book, [...result, ...more])
+      result.length + missing > MAX_VOTERS ||
+      hasTooManyWitnesses(book, [...result, ...more])
     )
       return result;
     result.push(...more);
@@ -76,7 +76,7 @@ function withNewVoters(
   }
 }
 
-export function tooManyWitnesses({ managers }: AddressBook, voters: readonly ServerId[]): boolean {
+export function hasTooManyWitnesses({ managers }: AddressBook, voters: readonly ServerId[]): boolean {
   return (
     managers.filter(({ id, witness }) => witness && voters.includes(id)).length >=
     majority(voters.length)
@@ -88,14 +88,14 @@ export function tooManyWitnesses({ managers }: AddressBook, voters: readonly Ser
  * that it waited for.
  */
 function withoutReplaced({ voters, next }: Configuration, book: AddressBook): AddressBook {
-  const { managers, votersWanted } = book;
+  const { managers, minVoters } = book;
   const isReplaced = (id: ServerId): boolean =>
     next === null && !voters.includes(id) && managers.some(({ replaces }) => replaces === id);
-  const stay = managers.filter(({ id }) => !isReplaced(id));
+  const remaining = managers.filter(({ id }) => !isReplaced(id));
   return {
     ...book,
-    votersWanted: voters.length >= votersWanted ? 0 : votersWanted,
-    managers: stay.map((entry) =>
+    minVoters: voters.length >= minVoters ? 0 : minVoters,
+    managers: remaining.map((entry) =>
       entry.replaces !== 0 && isReplaced(entry.replaces) ? { ...entry, replaces: 0 } : entry,
     ),
   };
@@ -105,21 +105,21 @@ function withoutReplaced({ voters, next }: Configuration, book: AddressBook): Ad
  * The membership with these voters. All other managers that have joined are learners, except
  * witnesses.
  */
-export function targetOf(book: AddressBook, voters: readonly ServerId[]): Target {
+export function toTarget(book: AddressBook, voters: readonly ServerId[]): Target {
   const learners = book.managers
     .filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id))
     .map(({ id }) => id);
   const witnesses = book.managers
     .filter(({ id, witness }) => witness && voters.includes(id))
     .map(({ id }) => id);
-  return { voters, learners, witnesses, book: bookText(book) };
+  return { voters, learners, witnesses, book: encodeAddressBook(book) };
 }
 
 function isCurrent({ voters, learners, next, book }: Configuration, target: Target): boolean {
-  const now = next ?? { voters, learners };
+  const current = next ?? { voters, learners };
   return (
-    sameSet(now.voters, target.voters) &&
-    sameSet(now.learners, target.learners) &&
+    sameSet(current.voters, target.voters) &&
+    sameSet(current.learners, target.learners) &&
     book === target.book
   );
 }

@@ -4,31 +4,31 @@ import { majority } from '../../../raft/quorum.js';
 import type { ErrorCode } from '../../protocol/errors.js';
 import {
   type AddressBook,
-  bookOf,
-  entryNamed,
+  parseAddressBook,
+  findManagerByName,
   hasJoined,
   type ManagerEntry,
 } from './address-book.js';
-import { type Presence, targetOf, tooManyWitnesses, VOTERS_MAX } from './reconcile.js';
+import { type Reachability, toTarget, hasTooManyWitnesses, MAX_VOTERS } from './reconcile.js';
 
 /**
  * A change of the membership that an operator or a new manager asks for. Takes the newest
  * configuration, and returns the target for the Raft core or a refusal that says what to do first.
  * Pure.
  */
-export type MembershipRequest<Facts = ServerFacts> = (
+export type MembershipRequest<Health = PeerHealth> = (
   configuration: Configuration,
-  facts: Facts,
+  health: Health,
 ) => MembershipDecision;
 
-export interface ServerFacts extends Presence {
+export interface PeerHealth extends Reachability {
   /** Milliseconds since this server was last connected to the leader; 0 while it is connected. */
   silentMs(server: ServerId): number;
   /** Milliseconds since it connected; 0 while it is not connected. */
   connectedMs(server: ServerId): number;
 }
 
-export interface ProbedFacts extends ServerFacts {
+export interface ProbedHealth extends PeerHealth {
   /** Whether it can vote, and has just synced and applied a new entry (replica/readiness.ts). */
   isCaughtUp(server: ServerId): boolean;
 }
@@ -38,30 +38,30 @@ export type MembershipDecision =
   | { readonly code: 'target'; readonly target: Target; readonly manager: ManagerEntry }
   /** Nothing needs to change. */
   | { readonly code: 'done'; readonly manager: ManagerEntry }
-  | Refused;
+  | MembershipRejection;
 
-export interface Refused {
-  readonly code: 'refused';
+export interface MembershipRejection {
+  readonly code: 'rejected';
   readonly reason: ErrorCode;
   readonly text: string;
   /** Whether the same request may succeed later by itself. */
   readonly isTemporary: boolean;
 }
 
-const refused = (reason: ErrorCode, text: string, isTemporary = false): Refused => ({
-  code: 'refused',
+const rejected = (reason: ErrorCode, text: string, isTemporary = false): MembershipRejection => ({
+  code: 'rejected',
   reason,
   text,
   isTemporary,
 });
-const notFound = (name: string, { managers }: AddressBook): Refused =>
-  refused(
+const notFound = (name: string, { managers }: AddressBook): MembershipRejection =>
+  rejected(
     'managerNotFound',
     `no manager has the name ${name}; the cluster has ${managers.map((entry) => entry.name).join(', ')}`,
   );
 
 /** A learner costs the leader as much as a voter. */
-const MANAGERS_MAX = 15;
+const MAX_MANAGERS = 15;
 
 /** What a disk sends when it asks for a place in the cluster. */
 export interface JoinRequest {
@@ -79,27 +79,27 @@ export interface JoinRequest {
  */
 export const join =
   (request: JoinRequest, replaceAfterMs: number): MembershipRequest =>
-  (configuration, facts) => {
-    const book = bookOf(configuration);
-    const again = book.managers.find((entry) => hasJoined(entry) && entry.key === request.key);
-    if (again !== undefined) return { code: 'done', manager: again };
-    const holder = entryNamed(book, request.name);
-    const place = book.managers.find(
+  (configuration, health) => {
+    const book = parseAddressBook(configuration);
+    const existing = book.managers.find((entry) => hasJoined(entry) && entry.key === request.key);
+    if (existing !== undefined) return { code: 'done', manager: existing };
+    const holder = findManagerByName(book, request.name);
+    const conflicting = book.managers.find(
       (entry) => entry !== holder && (entry.peer === request.peer || entry.api === request.api),
     );
-    if (place !== undefined)
-      return refused(
+    if (conflicting !== undefined)
+      return rejected(
         'addressTaken',
-        `${place.name} already uses the address ${place.peer === request.peer ? place.peer : place.api}: give ${request.name} another one`,
+        `${conflicting.name} already uses the address ${conflicting.peer === request.peer ? conflicting.peer : conflicting.api}: give ${request.name} another one`,
       );
-    if (holder === null && book.managers.length >= MANAGERS_MAX)
-      return refused(
+    if (holder === null && book.managers.length >= MAX_MANAGERS)
+      return rejected(
         'tooManyManagers',
         `the cluster has ${book.managers.length} managers already: remove one first (quorate managers remove NAME)`,
       );
     if (holder !== null && hasJoined(holder)) {
-      const refusal = refusalToReplace(configuration, book, holder, facts, replaceAfterMs);
-      if (refusal !== null) return refusal;
+      const rejection = checkReplace(configuration, book, holder, health, replaceAfterMs);
+      if (rejection !== null) return rejection;
     }
     const expected = holder !== null && !hasJoined(holder);
     const id = expected ? holder.id : book.nextId;
@@ -114,46 +114,46 @@ export const join =
     return {
       code: 'target',
       manager,
-      target: targetOf(
+      target: toTarget(
         { ...book, nextId: expected ? book.nextId : serverId(id + 1), managers },
         voters,
       ),
     };
   };
 
-function refusalToReplace(
+function checkReplace(
   configuration: Configuration,
   book: AddressBook,
   holder: ManagerEntry,
-  facts: ServerFacts,
+  health: PeerHealth,
   replaceAfterMs: number,
-): Refused | null {
+): MembershipRejection | null {
   const { name, id, api } = holder;
-  const silentMs = facts.silentMs(id);
+  const silentMs = health.silentMs(id);
   if (silentMs === 0)
-    return refused(
+    return rejected(
       'nameTaken',
-      `${name} is alive at ${api}, connected for ${seconds(facts.connectedMs(id))}. Give this manager another --name, or stop the other one for good first`,
+      `${name} is alive at ${api}, connected for ${formatSeconds(health.connectedMs(id))}. Give this manager another --name, or stop the other one for good first`,
     );
   const other = book.managers.find((entry) => entry.replaces !== 0);
   if (other !== undefined && other.name !== name)
-    return refused(
+    return rejected(
       'changeUnderWay',
       `the disk of ${other.name} is being replaced; ${name} must wait until that is done`,
       true,
     );
   if (silentMs < replaceAfterMs) {
-    return refused(
+    return rejected(
       'nameTaken',
-      `the manager at ${api} has the name ${name}. It has been silent for ${seconds(silentMs)}; in ${seconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
+      `the manager at ${api} has the name ${name}. It has been silent for ${formatSeconds(silentMs)}; in ${formatSeconds(replaceAfterMs - silentMs + 999)} it can be replaced`,
       true,
     );
   }
   const reachable = configuration.voters.filter(
-    (voter) => voter !== id && facts.isReachable(voter),
+    (voter) => voter !== id && health.isReachable(voter),
   ).length;
   if (configuration.voters.includes(id) && reachable < majority(configuration.voters.length))
-    return refused(
+    return rejected(
       'quorumAtRisk',
       `only ${reachable} of the ${configuration.voters.length} voters can be reached, too few to replace ${name}: start more of them first`,
       true,
@@ -163,52 +163,52 @@ function refusalToReplace(
 
 /** Removes a manager for good. */
 export const remove =
-  (name: string): MembershipRequest<ProbedFacts> =>
-  (configuration, facts) => {
-    const book = bookOf(configuration);
-    const manager = entryNamed(book, name);
+  (name: string): MembershipRequest<ProbedHealth> =>
+  (configuration, health) => {
+    const book = parseAddressBook(configuration);
+    const manager = findManagerByName(book, name);
     if (manager === null) return notFound(name, book);
     const voters = configuration.voters.filter((id) => id !== manager.id);
     if (configuration.voters.includes(manager.id)) {
-      const refusal = refusalForQuorum(`${name} cannot be removed`, book, voters, facts);
-      if (refusal !== null) return refusal;
+      const rejection = checkQuorum(`${name} cannot be removed`, book, voters, health);
+      if (rejection !== null) return rejection;
     }
     const managers = book.managers.filter(
       ({ id, replaces }) => id !== manager.id && replaces !== manager.id,
     );
-    return { code: 'target', manager, target: targetOf({ ...book, managers }, voters) };
+    return { code: 'target', manager, target: toTarget({ ...book, managers }, voters) };
   };
 
 /** Promotes a manager to voter, or demotes it to learner until it is promoted again. */
 export const setVotes =
-  (name: string, votes: boolean): MembershipRequest<ProbedFacts> =>
-  (configuration, facts) => {
-    const book = bookOf(configuration);
-    const entry = entryNamed(book, name);
+  (name: string, votes: boolean): MembershipRequest<ProbedHealth> =>
+  (configuration, health) => {
+    const book = parseAddressBook(configuration);
+    const entry = findManagerByName(book, name);
     if (entry === null) return notFound(name, book);
     if (entry.witness && !votes)
-      return refused(
+      return rejected(
         'invalidRequest',
         `${name} is a witness, which cannot be a learner: remove it instead`,
       );
     const isVoter = configuration.voters.includes(entry.id);
     if (entry.votes === votes && isVoter === votes) return { code: 'done', manager: entry };
     const manager = { ...entry, votes };
-    const managers = book.managers.map((each) => (each === entry ? manager : each));
+    const managers = book.managers.map((other) => (other === entry ? manager : other));
     const others = configuration.voters.filter((id) => id !== entry.id);
-    if (votes && !isVoter && configuration.voters.length >= VOTERS_MAX)
-      return refused(
+    if (votes && !isVoter && configuration.voters.length >= MAX_VOTERS)
+      return rejected(
         'invalidRequest',
-        `there are ${VOTERS_MAX} voters already: demote one first (quorate managers demote NAME)`,
+        `there are ${MAX_VOTERS} voters already: demote one first (quorate managers demote NAME)`,
       );
     if (!votes && isVoter) {
-      const refusal = refusalForQuorum(`${name} cannot be demoted`, book, others, facts);
-      if (refusal !== null) return refusal;
+      const rejection = checkQuorum(`${name} cannot be demoted`, book, others, health);
+      if (rejection !== null) return rejection;
     }
     return {
       code: 'target',
       manager,
-      target: targetOf({ ...book, managers }, votes ? [...others, entry.id] : others),
+      target: toTarget({ ...book, managers }, votes ? [...others, entry.id] : others),
     };
   };
 
@@ -218,13 +218,13 @@ export const setVotes =
  */
 export const moveDisconnected =
   (name: string, to: { readonly peer: string; readonly api: string }): MembershipRequest =>
-  (configuration, facts) => {
-    const book = bookOf(configuration);
-    const entry = entryNamed(book, name);
+  (configuration, health) => {
+    const book = parseAddressBook(configuration);
+    const entry = findManagerByName(book, name);
     if (entry === null) return notFound(name, book);
-    const ordered = move(entry.id, to)(configuration, facts);
-    if (ordered.code !== 'target' || facts.silentMs(entry.id) > 0) return ordered;
-    return refused(
+    const decision = move(entry.id, to)(configuration, health);
+    if (decision.code !== 'target' || health.silentMs(entry.id) > 0) return decision;
+    return rejected(
       'invalidRequest',
       `${name} is connected and reports its own addresses (${entry.api}, ${entry.peer}): to change them, start it with --advertise and --advertise-peer`,
     );
@@ -234,64 +234,64 @@ export const moveDisconnected =
 export const move =
   (id: ServerId, to: { readonly peer: string; readonly api: string }): MembershipRequest =>
   (configuration) => {
-    const book = bookOf(configuration);
-    const entry = book.managers.find((each) => each.id === id);
+    const book = parseAddressBook(configuration);
+    const entry = book.managers.find((other) => other.id === id);
     if (entry === undefined)
-      return refused('managerNotFound', `no manager has the server id ${id}`);
+      return rejected('managerNotFound', `no manager has the server id ${id}`);
     if (entry.peer === to.peer && entry.api === to.api) return { code: 'done', manager: entry };
-    const place = book.managers.find(
-      (each) => each.name !== entry.name && (each.peer === to.peer || each.api === to.api),
+    const conflicting = book.managers.find(
+      (other) => other.name !== entry.name && (other.peer === to.peer || other.api === to.api),
     );
-    if (place !== undefined)
-      return refused('addressTaken', `${place.name} already uses that address: choose another one`);
+    if (conflicting !== undefined)
+      return rejected('addressTaken', `${conflicting.name} already uses that address: choose another one`);
     const manager = { ...entry, peer: to.peer, api: to.api };
-    const managers = book.managers.map((each) => (each === entry ? manager : each));
+    const managers = book.managers.map((other) => (other === entry ? manager : other));
     return {
       code: 'target',
       manager,
-      target: targetOf({ ...book, managers }, (configuration.next ?? configuration).voters),
+      target: toTarget({ ...book, managers }, (configuration.next ?? configuration).voters),
     };
   };
 
-const seconds = (ms: number): string => `${Math.floor(ms / 1000)} s`;
+const formatSeconds = (ms: number): string => `${Math.floor(ms / 1000)} s`;
 
-function notCaughtUp(
+function formatLagging(
   { managers }: AddressBook,
   voters: readonly ServerId[],
-  facts: ProbedFacts,
+  health: ProbedHealth,
 ): string {
   return managers
-    .filter(({ id }) => voters.includes(id) && !facts.isCaughtUp(id))
+    .filter(({ id }) => voters.includes(id) && !health.isCaughtUp(id))
     .map(
       ({ id, name }) =>
-        `; ${name} ${facts.isReachable(id) ? 'is under repair, or has not synced a new entry in time' : 'cannot be reached'}`,
+        `; ${name} ${health.isReachable(id) ? 'is under repair, or has not synced a new entry in time' : 'cannot be reached'}`,
     )
     .join('');
 }
 
 /**
  * Returns a refusal if these voters could not continue alone: too few have caught up, or too many
- * are witnesses. `what` begins its text.
+ * are witnesses. `prefix` begins its text.
  */
-function refusalForQuorum(
-  what: string,
+function checkQuorum(
+  prefix: string,
   book: AddressBook,
   voters: readonly ServerId[],
-  facts: ProbedFacts,
-): Refused | null {
+  health: ProbedHealth,
+): MembershipRejection | null {
   if (voters.length === 0)
-    return refused('quorumAtRisk', `${what}: it is the only voter. Add another manager first`);
-  const level = voters.filter((id) => facts.isCaughtUp(id)).length;
+    return rejected('quorumAtRisk', `${prefix}: it is the only voter. Add another manager first`);
+  const caughtUp = voters.filter((id) => health.isCaughtUp(id)).length;
   const needed = majority(voters.length);
-  if (level < needed)
-    return refused(
+  if (caughtUp < needed)
+    return rejected(
       'quorumAtRisk',
-      `${what}: of the ${voters.length} remaining voters ${level} can be reached and have caught up, but ${needed} are needed${notCaughtUp(book, voters, facts)}. Start or replace the others first`,
+      `${prefix}: of the ${voters.length} remaining voters ${caughtUp} can be reached and have caught up, but ${needed} are needed${formatLagging(book, voters, health)}. Start or replace the others first`,
     );
-  if (tooManyWitnesses(book, voters))
-    return refused(
+  if (hasTooManyWitnesses(book, voters))
+    return rejected(
       'quorumAtRisk',
-      `${what}: most of the remaining voters would be witnesses, which hold no tasks. Add a full manager first`,
+      `${prefix}: most of the remaining voters would be witnesses, which hold no tasks. Add a full manager first`,
     );
   return null;
 }
@@ -300,41 +300,41 @@ function refusalForQuorum(
  * Returns the reason why the cluster cannot continue while this manager is stopped, or null if it
  * can.
  */
-export function refusalToStop(
+export function checkOkToStop(
   configuration: Configuration,
   name: string,
-  facts: ProbedFacts,
-): Refused | null {
-  const book = bookOf(configuration);
-  const entry = entryNamed(book, name);
+  health: ProbedHealth,
+): MembershipRejection | null {
+  const book = parseAddressBook(configuration);
+  const entry = findManagerByName(book, name);
   if (entry === null) return notFound(name, book);
   const busy =
     configuration.outgoing !== null ||
     configuration.next !== null ||
     book.managers.some(({ replaces }) => replaces !== 0);
   if (busy)
-    return refused(
+    return rejected(
       'changeUnderWay',
       'the membership is being changed: try again in a few seconds',
       true,
     );
   if (!configuration.voters.includes(entry.id)) return null;
-  const left = configuration.voters.filter((id) => id !== entry.id && facts.isCaughtUp(id));
+  const remaining = configuration.voters.filter((id) => id !== entry.id && health.isCaughtUp(id));
   const needed = majority(configuration.voters.length);
-  if (left.length < needed)
-    return refused(
+  if (remaining.length < needed)
+    return rejected(
       'quorumAtRisk',
-      `without ${name} only ${left.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${notCaughtUp(
+      `without ${name} only ${remaining.length} of ${configuration.voters.length} voters can be reached and have caught up, but ${needed} are needed${formatLagging(
         book,
         configuration.voters.filter((id) => id !== entry.id),
-        facts,
+        health,
       )}`,
       true,
     );
-  const full = left.some((id) => book.managers.some((each) => each.id === id && !each.witness));
+  const full = remaining.some((id) => book.managers.some((other) => other.id === id && !other.witness));
   return full
     ? null
-    : refused(
+    : rejected(
         'quorumAtRisk',
         `without ${name} only witnesses are running, and they hold no tasks`,
         true,
@@ -344,18 +344,18 @@ export function refusalToStop(
 /**
  * The address book of a new cluster. The expected managers have their ids in it before they join.
  */
-export function initialBook(
+export function createAddressBook(
   era: AddressBook['era'],
-  founder: JoinRequest,
+  seed: JoinRequest,
   expected: readonly Pick<ManagerEntry, 'name' | 'peer' | 'api'>[],
 ): AddressBook {
-  const others = expected.filter(({ name }) => name !== founder.name);
+  const others = expected.filter(({ name }) => name !== seed.name);
   const managers: ManagerEntry[] = [
-    { id: serverId(1), ...founder, votes: true, replaces: 0 },
+    { id: serverId(1), ...seed, votes: true, replaces: 0 },
     ...others.map(
-      (each, at): ManagerEntry => ({
-        id: serverId(at + 2),
-        ...each,
+      (other, index): ManagerEntry => ({
+        id: serverId(index + 2),
+        ...other,
         labels: {},
         witness: false,
         votes: true,
@@ -367,7 +367,7 @@ export function initialBook(
   return {
     era,
     nextId: serverId(managers.length + 1),
-    votersWanted: expected.length <= 1 ? 0 : Math.min(3, expected.length),
+    minVoters: expected.length <= 1 ? 0 : Math.min(3, expected.length),
     managers,
   };
 }

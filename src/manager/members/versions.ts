@@ -30,7 +30,7 @@ export class KnownVersions {
   }
 
   /** The newest version that each of these managers knows. `self` is this manager. */
-  of(
+  list(
     managers: readonly ManagerEntry[],
     self: ServerId,
     silentMs: (server: ServerId) => number,
@@ -48,13 +48,13 @@ export class KnownVersions {
    * Says why a manager whose newest version is `newest` is too old for this cluster. Returns null
    * if it is not.
    */
-  refusalFor(newest: number): string | null {
+  checkSupported(newest: number): string | null {
     const { number, release } = this.current();
-    return newest >= number ? null : tooOldText(newest, { number, release });
+    return newest >= number ? null : formatTooOld(newest, { number, release });
   }
 }
 
-export const tooOldText = (
+export const formatTooOld = (
   newest: number,
   { number, release }: Pick<ClusterVersion, 'number' | 'release'>,
 ): string =>

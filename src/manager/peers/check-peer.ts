@@ -1,14 +1,14 @@
 import type { ServerId } from '../../../raft/ids.js';
-import { bookOf, wasRemoved, NO_ERA } from '../members/address-book.js';
+import { parseAddressBook, wasRemoved, NO_TIMELINE } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import { compareEras, eraText } from '../../protocol/timeline.js';
-import type { Handshake, RefusalCode } from './handshake.js';
+import type { Handshake, RejectionCode } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 
 /** What this manager knows when it checks a peer. */
 export type CheckContext = Pick<
   PeerContext,
-  'clusterId' | 'self' | 'members' | 'starts' | 'log' | 'onRetired'
+  'clusterId' | 'self' | 'members' | 'boots' | 'log' | 'onRetired'
 >;
 
 /**
@@ -19,49 +19,49 @@ export type CheckContext = Pick<
 export function checkPeer(
   context: CheckContext,
   handshake: Handshake,
-): readonly [RefusalCode, string] | null {
-  const { clusterId, self, members, starts } = context;
+): readonly [RejectionCode, string] | null {
+  const { clusterId, self, members, boots } = context;
   const { serverId: server, name } = handshake;
   if (handshake.clusterId !== clusterId)
     return [
       'wrongCluster',
-      `this is manager ${members.nameOf(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
+      `this is manager ${members.getName(self)} of cluster ${clusterId}, not of ${handshake.clusterId}: check the addresses`,
     ];
   const { era } = members.book;
-  const theirs = handshake.book.text === '' ? NO_ERA : bookOf({ book: handshake.book.text }).era;
-  if (era.number > 0 && theirs.number > 0) {
-    const order = compareEras(era, theirs);
+  const peerTimeline = handshake.book.text === '' ? NO_TIMELINE : parseAddressBook({ book: handshake.book.text }).era;
+  if (era.number > 0 && peerTimeline.number > 0) {
+    const order = compareEras(era, peerTimeline);
     if (order === 'older')
       return [
         'eraOver',
-        `era ${eraText(theirs)} of this cluster is over: it was recovered or restored, and is now in era ${eraText(era)}. ${HOW_TO_REJOIN}`,
+        `era ${eraText(peerTimeline)} of this cluster is over: it was recovered or restored, and is now in era ${eraText(era)}. ${HOW_TO_REJOIN}`,
       ];
     if (order === 'stranger')
       return [
         'eraConflict',
-        `this cluster was recovered twice, into era ${eraText(era)} and era ${eraText(theirs)}. Keep one of them, and let the managers of the other join again`,
+        `this cluster was recovered twice, into era ${eraText(era)} and era ${eraText(peerTimeline)}. Keep one of them, and let the managers of the other join again`,
       ];
     if (order === 'newer') {
       context.onRetired(
         'eraOver',
-        `manager ${name} is in era ${eraText(theirs)}: era ${eraText(era)} is over. ${HOW_TO_REJOIN}`,
+        `manager ${name} is in era ${eraText(peerTimeline)}: era ${eraText(era)} is over. ${HOW_TO_REJOIN}`,
       );
       return [
         'eraConflict',
-        `manager ${members.nameOf(self)} is still in era ${eraText(era)}, and stops now`,
+        `manager ${members.getName(self)} is still in era ${eraText(era)}, and stops now`,
       ];
     }
   }
   if (handshake.book.text !== '') members.learn(handshake.book);
-  const old = members.versions.refusalFor(handshake.knows);
-  if (old !== null) return ['versionTooOld', old];
+  const versionError = members.versions.checkSupported(handshake.maxVersion);
+  if (versionError !== null) return ['versionTooOld', versionError];
   if (members.entry(server) === null) {
-    const out = removalReason(members, server, name);
-    return out === null
+    const removal = explainRemoval(members, server, name);
+    return removal === null
       ? ['unknownPeer', `manager ${name} is not in the address book of this manager yet`]
-      : ['managerOut', out];
+      : ['managerOut', removal];
   }
-  switch (starts.check(server, handshake.start)) {
+  switch (boots.check(server, handshake.start)) {
     case 'older':
       return [
         'diskRolledBack',
@@ -75,14 +75,14 @@ export function checkPeer(
     case 'unproven':
       return [
         'diskUnproven',
-        `manager ${name} has restarted too often since ${members.nameOf(self)} last saw it to prove that its disk is the same. Start the other managers; if they run, use \`quorate join --again\` on ${name}`,
+        `manager ${name} has restarted too often since ${members.getName(self)} last saw it to prove that its disk is the same. Start the other managers; if they run, use \`quorate join --again\` on ${name}`,
       ];
     case 'connected':
       return ['stillConnected', `an earlier start of manager ${name} is still connected here`];
-    case 'fine':
+    case 'ok':
   }
-  recordStarts(context, () => starts.record(server, handshake.start));
-  members.versions.record(server, handshake.knows);
+  recordBoots(context, () => boots.record(server, handshake.start));
+  members.versions.record(server, handshake.maxVersion);
   return null;
 }
 
@@ -90,9 +90,9 @@ export function checkPeer(
  * Records starts. If they cannot be saved, they still count until this process ends, so no peer is
  * refused for that.
  */
-export function recordStarts({ log }: Pick<CheckContext, 'log'>, note: () => void): void {
+export function recordBoots({ log }: Pick<CheckContext, 'log'>, record: () => void): void {
   try {
-    note();
+    record();
   } catch (error) {
     log.log(
       'peer-book',
@@ -106,7 +106,7 @@ export function recordStarts({ log }: Pick<CheckContext, 'log'>, note: () => voi
  * Says why a server has no place in the cluster any more. Returns null if it has one, or is not
  * known yet.
  */
-export function removalReason(
+export function explainRemoval(
   { book, managers }: Members,
   server: ServerId,
   name: string,

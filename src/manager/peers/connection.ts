@@ -1,15 +1,15 @@
 import type { Socket } from 'node:net';
 import {
-  FRAME_BYTES_MAX,
+  MAX_FRAME_BYTES,
   type FrameFault,
   FrameReader,
   type FrameType,
-  frameHeader,
-  HANDSHAKE_BYTES_MAX,
+  encodeFrameHeader,
+  MAX_HANDSHAKE_BYTES,
   PREAMBLE,
 } from './frames.js';
 
-export interface ConnectionEvents {
+export interface PeerConnectionEvents {
   frame(type: FrameType, payload: Uint8Array): void;
   /** The received bytes are not valid frames. The listener must close the connection. */
   fault(fault: FrameFault): void;
@@ -24,34 +24,34 @@ export interface ConnectionEvents {
  * After this many ticks without a received byte the peer counts as gone. The kernel would notice a
  * half-open connection much later.
  */
-const QUIET_TICKS_MAX = 4;
+const MAX_IDLE_TICKS = 4;
 /** Smaller chunks are copied together; larger ones are written as they are. */
-const COPY_BYTES_MAX = 4096;
+const MAX_COPY_BYTES = 4096;
 const NO_CHUNKS: readonly Uint8Array[] = [];
 
 /** Frames over one socket. PERF: all frames of one turn of the event loop leave in one writev. */
-export class Connection {
+export class PeerConnection {
   readonly #socket: Socket;
-  readonly #events: ConnectionEvents;
-  readonly #reader = new FrameReader(HANDSHAKE_BYTES_MAX);
+  readonly #events: PeerConnectionEvents;
+  readonly #reader = new FrameReader(MAX_HANDSHAKE_BYTES);
   #queue: Uint8Array[] = [PREAMBLE];
   #queueBytes = PREAMBLE.length;
   #flushing = false;
   #wroteSinceTick = false;
-  #quietTicks = 0;
+  #idleTicks = 0;
   #reason: string | null = null;
-  #over = false;
+  #closed = false;
 
-  constructor(socket: Socket, events: ConnectionEvents) {
+  constructor(socket: Socket, events: PeerConnectionEvents) {
     this.#socket = socket;
     this.#events = events;
     socket.setNoDelay(true);
-    socket.on('data', (bytes: Uint8Array) => this.#received(bytes));
+    socket.on('data', (bytes: Uint8Array) => this.#onData(bytes));
     socket.on('error', (error: NodeJS.ErrnoException) => {
       this.#reason ??= error.code ?? 'error';
     });
     socket.on('close', () => {
-      this.#over = true;
+      this.#closed = true;
       this.#reader.stop();
       this.#queue = [];
       this.#queueBytes = 0;
@@ -70,13 +70,13 @@ export class Connection {
 
   /** Accepts frames of full size. Called after the handshake. */
   allowLargeFrames(): void {
-    this.#reader.bytesMax = FRAME_BYTES_MAX;
+    this.#reader.maxBytes = MAX_FRAME_BYTES;
   }
 
   /** The caller must not change `chunks` afterwards. */
   write(type: FrameType, chunks: readonly Uint8Array[] = NO_CHUNKS): void {
-    if (this.#over || this.#reason !== null) return;
-    const header = frameHeader(type, chunks);
+    if (this.#closed || this.#reason !== null) return;
+    const header = encodeFrameHeader(type, chunks);
     this.#queue.push(header);
     this.#queueBytes += header.length;
     for (const chunk of chunks) {
@@ -93,9 +93,9 @@ export class Connection {
    * counted in ticks, so that a stall of this process does not count.
    */
   tick(): void {
-    if (this.#over) return;
-    this.#quietTicks += 1;
-    if (this.#quietTicks > QUIET_TICKS_MAX) {
+    if (this.#closed) return;
+    this.#idleTicks += 1;
+    if (this.#idleTicks > MAX_IDLE_TICKS) {
       this.close('silent');
       return;
     }
@@ -112,7 +112,7 @@ export class Connection {
 
   /** Sends queued frames, then closes. Ignores everything that is still received. */
   finish(reason: string): void {
-    if (this.#over || this.#reason !== null) return;
+    if (this.#closed || this.#reason !== null) return;
     this.flush();
     this.#reason = reason;
     this.#reader.stop();
@@ -128,7 +128,7 @@ export class Connection {
 
   flush(): void {
     this.#flushing = false;
-    if (this.#over || this.#reason !== null || this.#queue.length === 0) return;
+    if (this.#closed || this.#reason !== null || this.#queue.length === 0) return;
     const queue = this.#queue;
     this.#queue = [];
     this.#queueBytes = 0;
@@ -136,27 +136,27 @@ export class Connection {
     this.#socket.cork();
     let start = 0;
     let bytes = 0;
-    for (let at = 0; at <= queue.length; at += 1) {
-      const chunk = queue[at];
-      if (chunk !== undefined && chunk.length < COPY_BYTES_MAX && bytes < 16 * COPY_BYTES_MAX) {
+    for (let index = 0; index <= queue.length; index += 1) {
+      const chunk = queue[index];
+      if (chunk !== undefined && chunk.length < MAX_COPY_BYTES && bytes < 16 * MAX_COPY_BYTES) {
         bytes += chunk.length;
         continue;
       }
-      if (at > start)
+      if (index > start)
         this.#socket.write(
-          at - start === 1
+          index - start === 1
             ? (queue[start] as Uint8Array)
-            : Buffer.concat(queue.slice(start, at), bytes),
+            : Buffer.concat(queue.slice(start, index), bytes),
         );
       if (chunk !== undefined) this.#socket.write(chunk);
-      start = at + 1;
+      start = index + 1;
       bytes = 0;
     }
     this.#socket.uncork();
   }
 
-  #received(bytes: Uint8Array): void {
-    this.#quietTicks = 0;
+  #onData(bytes: Uint8Array): void {
+    this.#idleTicks = 0;
     const fault = this.#reader.push(bytes, this.#frame);
     if (fault !== null) this.#events.fault(fault);
   }
@@ -166,4 +166,4 @@ export class Connection {
   };
 }
 
-const flush = (connection: Connection): void => connection.flush();
+const flush = (connection: PeerConnection): void => connection.flush();

@@ -1,32 +1,32 @@
 import { connect, type Socket } from 'node:net';
 import { type TLSSocket, connect as connectTls } from 'node:tls';
 import type { ServerId } from '../../../raft/ids.js';
-import { Connection } from './connection.js';
+import { PeerConnection } from './connection.js';
 import type { FrameType } from './frames.js';
 import {
   type Handshake,
-  decodeRefusal,
+  decodeRejection,
   decodeWelcome,
   encodeJson,
   type Hello,
-  isFinal,
-  type Purpose,
+  isFatal,
+  type ConnectionPurpose,
 } from './handshake.js';
 import { checkPeer } from './check-peer.js';
 import type { Endpoint } from '../shared/config.js';
-import { certificateProblem, type PeerKeys, TLS_VERSION_MIN } from './tls.js';
+import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
 import { parseEndpoint } from '../../endpoint.js';
 import type { PeerContext } from './peer-context.js';
 
 export interface DialEvents {
   /** The handshake succeeded: the connection may be used. */
-  linked(connection: Connection): void;
+  connected(connection: PeerConnection): void;
   frame(type: FrameType, payload: Uint8Array): void;
   /**
-   * Called exactly once, even if the handshake failed. `refused` is true if one side refused the
+   * Called exactly once, even if the handshake failed. `rejected` is true if one side refused the
    * other.
    */
-  ended(reason: string, refused: boolean): void;
+  ended(reason: string, rejected: boolean): void;
 }
 
 /**
@@ -36,27 +36,27 @@ export interface DialEvents {
 export function dial(
   context: PeerContext,
   to: ServerId,
-  purpose: Purpose,
+  purpose: ConnectionPurpose,
   events: DialEvents,
-): Connection | null {
-  const endpoint = parseEndpoint(context.members.addressesOf(to)?.peer ?? '');
+): PeerConnection | null {
+  const endpoint = parseEndpoint(context.members.getAddresses(to)?.peer ?? '');
   if (endpoint === null) return null;
-  let linked = false;
-  let refused = false;
+  let connected = false;
+  let rejected = false;
   let release: (() => void) | null = null;
-  const where = `${endpoint.host}:${endpoint.port}`;
+  const address = `${endpoint.host}:${endpoint.port}`;
 
-  const refuse = (reason: string, text: string): void => {
+  const reject = (reason: string, text: string): void => {
     // 'stillConnected' passes in a moment, when the peer notices that the connections of an earlier
     // start are gone: no log line, no long pause.
-    refused = reason !== 'stillConnected';
-    if (refused)
+    rejected = reason !== 'stillConnected';
+    if (rejected)
       context.log.log(
         `dial:${to}:${reason}`,
         'warn',
-        `no connection to manager ${context.members.nameOf(to)} at ${where} (${reason}): ${text}`,
+        `no connection to manager ${context.members.getName(to)} at ${address} (${reason}): ${text}`,
         {
-          peer: context.members.nameOf(to),
+          peer: context.members.getName(to),
           code: reason,
         },
       );
@@ -64,25 +64,25 @@ export function dial(
   };
 
   /** Returns null if the peer is accepted, else a code and a text. */
-  const problemWith = (card: Handshake | null): readonly [string, string] | null => {
-    if (card === null) return ['badWelcome', 'its answer to the handshake is invalid'];
-    if (card.serverId !== to)
-      return ['wrongServer', `another disk answers there, of manager ${card.name}`];
-    const refusal = checkPeer(context, card);
-    if (refusal === null) release = context.starts.trackConnection(to);
-    return refusal;
+  const checkWelcome = (handshake: Handshake | null): readonly [string, string] | null => {
+    if (handshake === null) return ['badWelcome', 'its answer to the handshake is invalid'];
+    if (handshake.serverId !== to)
+      return ['wrongServer', `another disk answers there, of manager ${handshake.name}`];
+    const rejection = checkPeer(context, handshake);
+    if (rejection === null) release = context.boots.trackConnection(to);
+    return rejection;
   };
 
   const onWelcome = (payload: Uint8Array): void => {
-    const wrong = problemWith(decodeWelcome(payload));
-    if (wrong !== null) {
-      refuse(...wrong);
+    const problem = checkWelcome(decodeWelcome(payload));
+    if (problem !== null) {
+      reject(...problem);
       return;
     }
-    linked = true;
+    connected = true;
     deadline.cancel();
     connection.allowLargeFrames();
-    events.linked(connection);
+    events.connected(connection);
   };
 
   const { keys } = context;
@@ -90,24 +90,24 @@ export function dial(
     keys === null
       ? connect({ ...endpoint, noDelay: true })
       : connectSecurely(endpoint, keys, (socket) => {
-          const flaw = certificateProblem(socket, context.clusterId, to, context.clock);
-          if (flaw === null) return true;
-          refuse(...flaw);
+          const certificateError = checkCertificate(socket, context.clusterId, to, context.clock);
+          if (certificateError === null) return true;
+          reject(...certificateError);
           return false;
         });
-  const connection = new Connection(socket, {
+  const connection = new PeerConnection(socket, {
     frame: (type, payload) => {
-      if (linked) events.frame(type, payload);
+      if (connected) events.frame(type, payload);
       else if (type === 'welcome') onWelcome(payload);
-      else if (type === 'refusal') {
-        const { code, text } = decodeRefusal(payload);
-        refuse(code, text);
-        if (isFinal(code)) context.onRetired(code, text);
+      else if (type === 'rejection') {
+        const { code, text } = decodeRejection(payload);
+        reject(code, text);
+        if (isFatal(code)) context.onRetired(code, text);
       } else connection.close('badWelcome');
     },
     fault: (fault) => {
-      if (!linked)
-        refuse(
+      if (!connected)
+        reject(
           fault,
           'another program, or another version of Quorate, answers there: check the address and the versions',
         );
@@ -117,12 +117,12 @@ export function dial(
       deadline.cancel();
       release?.();
       context.connections.delete(connection);
-      if (!linked && NO_TLS.test(reason))
-        refuse(
+      if (!connected && NO_TLS.test(reason))
+        reject(
           'noTls',
           'only one of the two managers uses TLS: start all of them with the same options',
         );
-      events.ended(reason, refused);
+      events.ended(reason, rejected);
     },
   });
   context.connections.add(connection);
@@ -150,7 +150,7 @@ function connectSecurely(
     ...tls,
     rejectUnauthorized: false,
     checkServerIdentity,
-    minVersion: TLS_VERSION_MIN,
+    minVersion: MIN_TLS_VERSION,
   });
   socket.cork();
   socket.once('secureConnect', () => {

@@ -18,36 +18,36 @@ export const PREAMBLE: Uint8Array = Uint8Array.from([
 export const FRAME_TYPES = [
   'hello',
   'welcome',
-  'refusal',
+  'rejection',
   'message',
   'keepalive',
   'snapshotStart',
   'snapshotChunk',
   'snapshotEnd',
   'snapshotAck',
-  'snapshotAnswer',
-  'briefing',
-  'starts',
+  'snapshotResult',
+  'handoff',
+  'boots',
   'machineStatus',
 ] as const;
 export type FrameType = (typeof FRAME_TYPES)[number];
 
 export const HEADER_BYTES = 9;
 /** The maximum payload until the handshake is done. */
-export const HANDSHAKE_BYTES_MAX = 20_480;
-export const FRAME_BYTES_MAX = 64 << 20;
+export const MAX_HANDSHAKE_BYTES = 20_480;
+export const MAX_FRAME_BYTES = 64 << 20;
 
-const TYPE_NUMBER = Object.fromEntries(FRAME_TYPES.map((type, at) => [type, at + 1])) as Record<
+const TYPE_NUMBER = Object.fromEntries(FRAME_TYPES.map((type, offset) => [type, offset + 1])) as Record<
   FrameType,
   number
 >;
 /** The checksum of the type byte alone, with which the payload's checksum starts. */
-const TYPE_CRC = FRAME_TYPES.map((_, at) => crc32(Uint8Array.of(at + 1)));
+const TYPE_CRC = FRAME_TYPES.map((_, offset) => crc32(Uint8Array.of(offset + 1)));
 
 export type FrameFault = 'badMagic' | 'version' | 'frameType' | 'frameTooLarge' | 'frameChecksum';
 
 /** Returns the header of a frame whose payload is `chunks`. */
-export function frameHeader(type: FrameType, chunks: readonly Uint8Array[]): Uint8Array {
+export function encodeFrameHeader(type: FrameType, chunks: readonly Uint8Array[]): Uint8Array {
   const number = TYPE_NUMBER[type];
   let length = 0;
   let crc = TYPE_CRC[number - 1] as number;
@@ -65,7 +65,7 @@ export function frameHeader(type: FrameType, chunks: readonly Uint8Array[]): Uin
 /** Splits received bytes into checked frames. After a fault it ignores all further bytes. */
 export class FrameReader {
   /** The largest payload that is accepted. */
-  bytesMax: number;
+  maxBytes: number;
   #preambleSeen = 0;
   readonly #header = Buffer.alloc(HEADER_BYTES);
   #headerSeen = 0;
@@ -75,8 +75,8 @@ export class FrameReader {
   #payloadSeen = 0;
   #stopped = false;
 
-  constructor(bytesMax: number) {
-    this.bytesMax = bytesMax;
+  constructor(maxBytes: number) {
+    this.maxBytes = maxBytes;
   }
 
   /** Calls `onFrame` no more, not even for bytes that were already pushed. */
@@ -94,35 +94,35 @@ export class FrameReader {
     bytes: Uint8Array,
     onFrame: (type: FrameType, payload: Uint8Array) => void,
   ): FrameFault | null {
-    let at = 0;
-    while (this.#preambleSeen < PREAMBLE.length && at < bytes.length && !this.#stopped) {
-      if (bytes[at] !== PREAMBLE[this.#preambleSeen])
+    let offset = 0;
+    while (this.#preambleSeen < PREAMBLE.length && offset < bytes.length && !this.#stopped) {
+      if (bytes[offset] !== PREAMBLE[this.#preambleSeen])
         return this.#fault(this.#preambleSeen < MAGIC.length ? 'badMagic' : 'version');
       this.#preambleSeen += 1;
-      at += 1;
+      offset += 1;
     }
-    while (at < bytes.length && !this.#stopped) {
+    while (offset < bytes.length && !this.#stopped) {
       if (this.#payload === null) {
-        const take = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - at);
+        const take = Math.min(HEADER_BYTES - this.#headerSeen, bytes.length - offset);
         for (let i = 0; i < take; i += 1)
-          this.#header[this.#headerSeen + i] = bytes[at + i] as number;
+          this.#header[this.#headerSeen + i] = bytes[offset + i] as number;
         this.#headerSeen += take;
-        at += take;
+        offset += take;
         if (this.#headerSeen < HEADER_BYTES) return null;
         const length = this.#header.readUInt32BE(0);
         const type = FRAME_TYPES[(this.#header[8] as number) - 1];
         if (type === undefined) return this.#fault('frameType');
-        if (length > this.bytesMax) return this.#fault('frameTooLarge');
+        if (length > this.maxBytes) return this.#fault('frameTooLarge');
         this.#type = type;
         this.#crc = this.#header.readUInt32BE(4);
         this.#payload = new Uint8Array(length);
         this.#payloadSeen = 0;
       }
       const payload = this.#payload;
-      const take = Math.min(payload.length - this.#payloadSeen, bytes.length - at);
-      if (take > 0) payload.set(bytes.subarray(at, at + take), this.#payloadSeen);
+      const take = Math.min(payload.length - this.#payloadSeen, bytes.length - offset);
+      if (take > 0) payload.set(bytes.subarray(offset, offset + take), this.#payloadSeen);
       this.#payloadSeen += take;
-      at += take;
+      offset += take;
       if (this.#payloadSeen < payload.length) return null;
       this.#payload = null;
       this.#headerSeen = 0;

@@ -2,16 +2,16 @@ import type { Term } from '../../../raft/ids.js';
 import type { Session } from '../../model/ids.js';
 import type { DiskRoom } from '../shared/disk-space.js';
 import { decodeJson, encodeJson } from './handshake.js';
-import type { Briefing, MachineStatus } from './transport.js';
+import type { HandoffState, MachineStatus } from './transport.js';
 
-export const encodeBriefing = (briefing: Briefing): Uint8Array => encodeJson(briefing);
+export const encodeHandoff = (handoff: HandoffState): Uint8Array => encodeJson(handoff);
 export const encodeMachineStatus = (status: MachineStatus): Uint8Array => encodeJson(status);
 
 const isCount = (value: unknown): value is number =>
   Number.isSafeInteger(value) && (value as number) >= 0;
 
 /** Returns null if the bytes are invalid. */
-export function decodeBriefing(payload: Uint8Array): Briefing | null {
+export function decodeHandoff(payload: Uint8Array): HandoffState | null {
   const raw = decodeJson(payload);
   if (
     raw === null ||

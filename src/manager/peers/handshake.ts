@@ -1,11 +1,11 @@
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
-import { HANDSHAKE_BYTES_MAX } from './frames.js';
-import { MAX_EARLIER_STARTS, type SeenStarts, type Start } from './starts.js';
+import { MAX_HANDSHAKE_BYTES } from './frames.js';
+import { MAX_EARLIER_BOOTS, type SeenBoots, type Start } from './starts.js';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
-export type Purpose = 'messages' | 'snapshot';
+export type ConnectionPurpose = 'messages' | 'snapshot';
 
 /** What each side sends about itself. The other side checks it (check-peer.ts). */
 export interface Handshake {
@@ -14,7 +14,7 @@ export interface Handshake {
   readonly name: string;
   readonly start: Start;
   /** The newest cluster version that its build knows. */
-  readonly knows: number;
+  readonly maxVersion: number;
   /** Its current addresses, which may be newer than the address book. */
   readonly at: Addresses;
   /**
@@ -26,11 +26,11 @@ export interface Handshake {
 
 /** The first frame of the side that connects. */
 export interface Hello extends Handshake {
-  readonly purpose: Purpose;
+  readonly purpose: ConnectionPurpose;
   readonly to: ServerId;
 }
 
-export type RefusalCode =
+export type RejectionCode =
   | 'badMagic'
   | 'version'
   | 'badHello'
@@ -54,19 +54,19 @@ export type RefusalCode =
  * A manager that is refused with one of these codes stops for good. One such answer is enough:
  * other managers may not know that its disk is an old copy, and would count its votes.
  */
-const FINAL = [
+const FATAL_CODES = [
   'managerOut',
   'eraOver',
   'diskRolledBack',
   'diskCopied',
   'versionTooOld',
-] as const satisfies readonly RefusalCode[];
-export type FinalCode = (typeof FINAL)[number];
-export const isFinal = (code: string): code is FinalCode =>
-  (FINAL as readonly string[]).includes(code);
+] as const satisfies readonly RejectionCode[];
+export type FatalCode = (typeof FATAL_CODES)[number];
+export const isFatal = (code: string): code is FatalCode =>
+  (FATAL_CODES as readonly string[]).includes(code);
 
 /** The answer to a refused connection. `text` says what to do about it. */
-export interface Refusal {
+export interface HandshakeRejection {
   readonly code: string;
   readonly text: string;
 }
@@ -97,41 +97,41 @@ const asName = (value: unknown): string | null =>
   typeof value === 'string' && isId(value) ? value : null;
 const asCount = (value: unknown): number | null =>
   typeof value === 'number' && Number.isSafeInteger(value) && value >= 0 ? value : null;
-const asShort = (value: unknown): string | null =>
+const asShortString = (value: unknown): string | null =>
   typeof value === 'string' && value.length <= 300 ? value : null;
 const asText = (value: unknown): string =>
   typeof value === 'string'
-    ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, HANDSHAKE_BYTES_MAX)
+    ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, MAX_HANDSHAKE_BYTES)
     : '';
 
-function asStart(value: unknown, asWord: (value: unknown) => string | null): Start | null {
+function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Start | null {
   const raw = asObject(value);
   const number = asCount(raw?.number);
-  const word = asWord(raw?.word);
-  if (number === null || word === null) return null;
-  if (raw?.earlier === undefined) return { number, word };
+  const nonce = asNonce(raw?.word);
+  if (number === null || nonce === null) return null;
+  if (raw?.earlier === undefined) return { number, word: nonce };
   const earlier = asObject(raw.earlier);
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
   const isValid =
-    entries.length <= MAX_EARLIER_STARTS &&
+    entries.length <= MAX_EARLIER_BOOTS &&
     entries.every(
-      ([key, each]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(each) !== null,
+      ([key, other]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(other) !== null,
     );
-  return isValid ? { number, word, earlier: earlier as Record<number, string> } : null;
+  return isValid ? { number, word: nonce, earlier: earlier as Record<number, string> } : null;
 }
 
 /** Returns null if any field is missing or invalid. */
-function cardOf(raw: Raw | null): Handshake | null {
+function parseHandshake(raw: Raw | null): Handshake | null {
   const clusterId = asName(raw?.clusterId);
   const server = asServer(raw?.serverId);
   const name = asName(raw?.name);
-  const start = asStart(raw?.start, asName);
+  const start = asBoot(raw?.start, asName);
   // Builds without cluster versions omit it.
-  const knows = raw?.knows === undefined ? 1 : asCount(raw.knows);
+  const maxVersion = raw?.maxVersion === undefined ? 1 : asCount(raw.maxVersion);
   const at = asObject(raw?.at);
-  const peer = asShort(at?.peer);
-  const api = asShort(at?.api);
+  const peer = asShortString(at?.peer);
+  const api = asShortString(at?.api);
   const book = asObject(raw?.book);
   const index = asCount(book?.index);
   const text =
@@ -144,7 +144,7 @@ function cardOf(raw: Raw | null): Handshake | null {
     server === null ||
     name === null ||
     start === null ||
-    knows === null ||
+    maxVersion === null ||
     peer === null ||
     api === null
   )
@@ -155,7 +155,7 @@ function cardOf(raw: Raw | null): Handshake | null {
     serverId: server,
     name,
     start,
-    knows,
+    maxVersion,
     at: { peer, api },
     book: { index: index as LogIndex, text },
   };
@@ -163,31 +163,31 @@ function cardOf(raw: Raw | null): Handshake | null {
 
 export function decodeHello(payload: Uint8Array): Hello | null {
   const raw = decodeJson(payload);
-  const card = cardOf(raw);
+  const handshake = parseHandshake(raw);
   const to = asServer(raw?.to);
-  if (card === null || to === null || (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot'))
+  if (handshake === null || to === null || (raw?.purpose !== 'messages' && raw?.purpose !== 'snapshot'))
     return null;
-  return { ...card, purpose: raw.purpose, to };
+  return { ...handshake, purpose: raw.purpose, to };
 }
 
 /** Managers share the newest start that they have seen of each server. */
-export const encodeStarts = (met: SeenStarts): Uint8Array => encodeJson(Object.fromEntries(met));
+export const encodeBoots = (seen: SeenBoots): Uint8Array => encodeJson(Object.fromEntries(seen));
 
 /** Returns null if the bytes are invalid. */
-export function decodeStarts(payload: Uint8Array): SeenStarts | null {
-  const met = new Map<ServerId, Start>();
+export function decodeBoots(payload: Uint8Array): SeenBoots | null {
+  const seen = new Map<ServerId, Start>();
   for (const [key, value] of Object.entries(decodeJson(payload) ?? { none: null })) {
     const server = asServer(Number(key));
-    const start = asStart(value, asShort);
+    const start = asBoot(value, asShortString);
     if (server === null || start === null) return null;
-    met.set(server, start);
+    seen.set(server, start);
   }
-  return met;
+  return seen;
 }
 
-export const decodeWelcome = (payload: Uint8Array): Handshake | null => cardOf(decodeJson(payload));
+export const decodeWelcome = (payload: Uint8Array): Handshake | null => parseHandshake(decodeJson(payload));
 
-export function decodeRefusal(payload: Uint8Array): Refusal {
+export function decodeRejection(payload: Uint8Array): HandshakeRejection {
   const raw = decodeJson(payload);
   return { code: asText(raw?.code) || 'unknown', text: asText(raw?.text) };
 }

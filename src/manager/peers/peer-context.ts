@@ -1,11 +1,11 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
 import type { Random } from '../../random.js';
-import type { Connection } from './connection.js';
+import type { PeerConnection } from './connection.js';
 import type { Members } from '../members/members.js';
-import type { Handshake, FinalCode } from './handshake.js';
+import type { Handshake, FatalCode } from './handshake.js';
 import type { PeerKeys } from './tls.js';
-import type { Starts } from './starts.js';
+import type { BootCounters } from './starts.js';
 import type { LimitedLog } from '../shared/log-limit.js';
 import type { TransportEvents } from './transport.js';
 
@@ -15,7 +15,7 @@ export interface PeerStats {
   messagesReceived: number;
   messagesDropped: number;
   bytesReceived: number;
-  linksMade: number;
+  connectionsOpened: number;
   snapshotsSent: number;
   snapshotsReceived: number;
   snapshotsFailed: number;
@@ -23,12 +23,12 @@ export interface PeerStats {
   readonly rejected: { [reason: string]: number };
 }
 
-export const newPeerStats = (): PeerStats => ({
+export const createPeerStats = (): PeerStats => ({
   messagesSent: 0,
   messagesReceived: 0,
   messagesDropped: 0,
   bytesReceived: 0,
-  linksMade: 0,
+  connectionsOpened: 0,
   snapshotsSent: 0,
   snapshotsReceived: 0,
   snapshotsFailed: 0,
@@ -38,15 +38,15 @@ export const newPeerStats = (): PeerStats => ({
 export interface PeerLimits {
   /** How long connecting and the handshake may take. */
   readonly handshakeMs: number;
-  readonly backoffMinMs: number;
-  readonly backoffMaxMs: number;
+  readonly minBackoffMs: number;
+  readonly maxBackoffMs: number;
   /** The minimum pause after a refusal. */
-  readonly refusedBackoffMs: number;
+  readonly rejectedBackoffMs: number;
   readonly keepaliveMs: number;
   /** If more bytes wait for one peer, messages to it are dropped. */
-  readonly queueBytesMax: number;
+  readonly maxQueueBytes: number;
   /** Incoming connections whose handshake may be under way at once. */
-  readonly handshakesMax: number;
+  readonly maxHandshakes: number;
   /** How long a snapshot stream may make no progress. */
   readonly snapshotProgressMs: number;
   /** How long the receiver may take after the last chunk, to make the snapshot durable. */
@@ -57,12 +57,12 @@ export interface PeerLimits {
 
 export const DEFAULT_PEER_LIMITS: PeerLimits = {
   handshakeMs: 2000,
-  backoffMinMs: 20,
-  backoffMaxMs: 500,
-  refusedBackoffMs: 2000,
+  minBackoffMs: 20,
+  maxBackoffMs: 500,
+  rejectedBackoffMs: 2000,
   keepaliveMs: 1000,
-  queueBytesMax: 64 << 20,
-  handshakesMax: 64,
+  maxQueueBytes: 64 << 20,
+  maxHandshakes: 64,
   snapshotProgressMs: 10_000,
   snapshotFinishMs: 60_000,
   snapshotWindow: 16,
@@ -80,12 +80,12 @@ export interface PeerContext {
   readonly log: LimitedLog;
   readonly limits: PeerLimits;
   readonly stats: PeerStats;
-  readonly starts: Starts;
+  readonly boots: BootCounters;
   /** Null for plain TCP. */
   readonly keys: PeerKeys | null;
   /** Called if another manager says that this disk has no place in the cluster any more. */
-  onRetired(code: FinalCode, text: string): void;
+  onRetired(code: FatalCode, text: string): void;
   readonly events: TransportEvents;
   /** All open connections, in both directions. */
-  readonly connections: Set<Connection>;
+  readonly connections: Set<PeerConnection>;
 }

@@ -3,13 +3,13 @@ import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
 import type { Timer } from '../../clock.js';
 import { jitter } from '../../random.js';
-import { encodeBriefing, encodeMachineStatus } from './handoff.js';
-import type { Connection } from './connection.js';
+import { encodeHandoff, encodeMachineStatus } from './handoff.js';
+import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
-import { encodeStarts } from './handshake.js';
+import { encodeBoots } from './handshake.js';
 import type { PeerContext } from './peer-context.js';
 import type { FrameType } from './frames.js';
-import type { Briefing, MachineStatus } from './transport.js';
+import type { HandoffState, MachineStatus } from './transport.js';
 
 /**
  * The outgoing connection to one peer, made again whenever it breaks. Drops messages while there is
@@ -19,8 +19,8 @@ export class PeerLink {
   readonly #context: PeerContext;
   readonly server: ServerId;
   /** Null while waiting for the next attempt. */
-  #connection: Connection | null = null;
-  #linked = false;
+  #connection: PeerConnection | null = null;
+  #isConnected = false;
   #backoffMs: number;
   #redial: Timer | null = null;
   /** Messages to send after the handshake. */
@@ -28,18 +28,18 @@ export class PeerLink {
   #waitingBytes = 0;
   #unreachableDue = false;
   #closed = false;
-  connectedAtMs = 0;
+  connectedAt = 0;
   /** When the last connection broke; null if there was none. */
-  brokenAtMs: number | null = null;
+  disconnectedAt: number | null = null;
 
   constructor(context: PeerContext, server: ServerId) {
     this.#context = context;
     this.server = server;
-    this.#backoffMs = context.limits.backoffMinMs;
+    this.#backoffMs = context.limits.minBackoffMs;
   }
 
-  get linked(): boolean {
-    return this.#linked;
+  get connected(): boolean {
+    return this.#isConnected;
   }
 
   /** Connects now, unless a connection is open or being made. */
@@ -48,11 +48,11 @@ export class PeerLink {
     this.#redial?.cancel();
     this.#redial = null;
     this.#connection = dial(this.#context, this.server, 'messages', {
-      linked: (connection) => this.#connected(connection),
-      frame: (type) => this.#connection?.close(type === 'refusal' ? 'refused' : 'unexpectedFrame'),
-      ended: (reason, refused) => this.#ended(reason, refused),
+      connected: (connection) => this.#onConnected(connection),
+      frame: (type) => this.#connection?.close(type === 'rejection' ? 'rejected' : 'unexpectedFrame'),
+      ended: (reason, rejected) => this.#onClosed(reason, rejected),
     });
-    if (this.#connection === null) this.#ended('noAddress', false);
+    if (this.#connection === null) this.#onClosed('noAddress', false);
   }
 
   send(message: Message): void {
@@ -61,7 +61,7 @@ export class PeerLink {
     const connection = this.#connection;
     if (
       connection === null ||
-      (this.#linked ? connection.queuedBytes : this.#waitingBytes) > limits.queueBytesMax
+      (this.#isConnected ? connection.queuedBytes : this.#waitingBytes) > limits.maxQueueBytes
     ) {
       stats.messagesDropped += 1;
       this.#reportUnreachable();
@@ -69,7 +69,7 @@ export class PeerLink {
     }
     const chunks = encodeMessage(message);
     stats.messagesSent += 1;
-    if (this.#linked) {
+    if (this.#isConnected) {
       connection.write('message', chunks);
       return;
     }
@@ -77,8 +77,8 @@ export class PeerLink {
     for (const chunk of chunks) this.#waitingBytes += chunk.length;
   }
 
-  sendBriefing(briefing: Briefing): void {
-    this.#sendUnlessBusy('briefing', encodeBriefing(briefing));
+  sendHandoff(handoff: HandoffState): void {
+    this.#sendUnlessBusy('handoff', encodeHandoff(handoff));
   }
 
   sendMachineStatus(status: MachineStatus): void {
@@ -93,15 +93,15 @@ export class PeerLink {
     const connection = this.#connection;
     if (
       connection !== null &&
-      this.#linked &&
-      connection.queuedBytes <= this.#context.limits.queueBytesMax
+      this.#isConnected &&
+      connection.queuedBytes <= this.#context.limits.maxQueueBytes
     )
       connection.write(type, [payload]);
   }
 
   /** Sends the newest known start of each server. */
-  sendStarts(): void {
-    if (this.#linked) this.#connection?.write('starts', [encodeStarts(this.#context.starts.seen)]);
+  sendBoots(): void {
+    if (this.#isConnected) this.#connection?.write('boots', [encodeBoots(this.#context.boots.seen)]);
   }
 
   /** Closes the connection. The next handshake checks the peer again. */
@@ -110,7 +110,7 @@ export class PeerLink {
   }
 
   flush(): void {
-    if (this.#linked) this.#connection?.flush();
+    if (this.#isConnected) this.#connection?.flush();
   }
 
   close(): void {
@@ -119,36 +119,36 @@ export class PeerLink {
     this.#connection?.close('closed');
   }
 
-  #connected(connection: Connection): void {
-    this.#linked = true;
-    this.connectedAtMs = this.#context.clock.nowMs();
-    this.#backoffMs = this.#context.limits.backoffMinMs;
-    this.#context.stats.linksMade += 1;
+  #onConnected(connection: PeerConnection): void {
+    this.#isConnected = true;
+    this.connectedAt = this.#context.clock.nowMs();
+    this.#backoffMs = this.#context.limits.minBackoffMs;
+    this.#context.stats.connectionsOpened += 1;
     // Before any message, so that the peer does not grant its vote to an old copy of a disk.
-    this.sendStarts();
+    this.sendBoots();
     const waiting = this.#waiting;
     this.#waiting = [];
     this.#waitingBytes = 0;
     for (const chunks of waiting) connection.write('message', chunks);
   }
 
-  #ended(reason: string, refused: boolean): void {
+  #onClosed(reason: string, rejected: boolean): void {
     const { limits, log, clock, random, members } = this.#context;
-    const lost = this.#linked || this.#waiting.length > 0;
-    if (this.#linked && !this.#closed)
+    const lost = this.#isConnected || this.#waiting.length > 0;
+    if (this.#isConnected && !this.#closed)
       log.log(
         `link:${this.server}`,
         'info',
-        `the connection to manager ${members.nameOf(this.server)} broke (${reason}), and will be made again`,
+        `the connection to manager ${members.getName(this.server)} broke (${reason}), and will be made again`,
         {
-          peer: members.nameOf(this.server),
+          peer: members.getName(this.server),
           reason,
         },
       );
-    if (this.#linked) this.brokenAtMs = clock.nowMs();
+    if (this.#isConnected) this.disconnectedAt = clock.nowMs();
     else members.noteUnreachable(this.server);
     this.#connection = null;
-    this.#linked = false;
+    this.#isConnected = false;
     this.#context.stats.messagesDropped += this.#waiting.length;
     this.#waiting = [];
     this.#waitingBytes = 0;
@@ -156,9 +156,9 @@ export class PeerLink {
     if (lost) this.#reportUnreachable();
     const waitMs = jitter(
       random,
-      refused ? Math.max(this.#backoffMs, limits.refusedBackoffMs) : this.#backoffMs,
+      rejected ? Math.max(this.#backoffMs, limits.rejectedBackoffMs) : this.#backoffMs,
     );
-    this.#backoffMs = Math.min(this.#backoffMs * 2, limits.backoffMaxMs);
+    this.#backoffMs = Math.min(this.#backoffMs * 2, limits.maxBackoffMs);
     this.#redial = clock.after(waitMs, () => this.dial());
   }
 

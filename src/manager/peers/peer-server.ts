@@ -3,18 +3,18 @@ import { createServer as createTlsServer, type TLSSocket } from 'node:tls';
 import { decodeMessage } from '../../../raft/codec.js';
 import type { ServerId } from '../../../raft/ids.js';
 import type { Message } from '../../../raft/message.js';
-import { decodeBriefing, decodeMachineStatus } from './handoff.js';
-import { Connection } from './connection.js';
+import { decodeHandoff, decodeMachineStatus } from './handoff.js';
+import { PeerConnection } from './connection.js';
 import type { FrameType } from './frames.js';
-import { certificateProblem, type PeerKeys, TLS_VERSION_MIN } from './tls.js';
+import { checkCertificate, type PeerKeys, MIN_TLS_VERSION } from './tls.js';
 import {
   decodeHello,
-  decodeStarts,
+  decodeBoots,
   encodeJson,
   type Hello,
-  type RefusalCode,
+  type RejectionCode,
 } from './handshake.js';
-import { checkPeer, recordStarts } from './check-peer.js';
+import { checkPeer, recordBoots } from './check-peer.js';
 import type { Endpoint } from '../shared/config.js';
 import type { PeerContext } from './peer-context.js';
 import { SnapshotReceiver } from './snapshot-stream.js';
@@ -27,19 +27,19 @@ export class PeerServer {
   readonly #context: PeerContext;
   readonly #onPeer: (from: ServerId) => void;
   readonly #server: Server;
-  readonly #handshaking = new Set<Connection>();
+  readonly #handshaking = new Set<PeerConnection>();
   /**
    * The newest connection of each kind by peer. When a peer connects again, the older connection is
    * closed.
    */
-  readonly #messages = new Map<ServerId, Connection>();
-  readonly #snapshots = new Map<ServerId, Connection>();
+  readonly #messages = new Map<ServerId, PeerConnection>();
+  readonly #snapshots = new Map<ServerId, PeerConnection>();
   #closing = false;
 
   /** `onPeer` is called when a peer has connected, and so can probably be reached. */
-  constructor(context: PeerContext, heard: (from: ServerId) => void) {
+  constructor(context: PeerContext, onPeer: (from: ServerId) => void) {
     this.#context = context;
-    this.#onPeer = heard;
+    this.#onPeer = onPeer;
     this.#server =
       context.keys === null
         ? createServer({ noDelay: true }, (socket) => this.#accept(socket))
@@ -51,23 +51,23 @@ export class PeerServer {
     const options = {
       requestCert: true,
       rejectUnauthorized: false,
-      minVersion: TLS_VERSION_MIN,
+      minVersion: MIN_TLS_VERSION,
       handshakeTimeout: limits.handshakeMs,
     } as const;
     const server = createTlsServer({ ...options, ...keys.tls }, (socket) => this.#accept(socket));
-    keys.onChange(() => server.setSecureContext({ ...keys.tls, minVersion: TLS_VERSION_MIN }));
+    keys.onChange(() => server.setSecureContext({ ...keys.tls, minVersion: MIN_TLS_VERSION }));
     // TLS handshakes under way. Each costs a millisecond or two of CPU.
-    let shaking = 0;
+    let handshakes = 0;
     server.on('connection', (socket: Socket) => {
-      shaking += 1;
-      if (shaking > limits.handshakesMax) socket.destroy();
+      handshakes += 1;
+      if (handshakes > limits.maxHandshakes) socket.destroy();
     });
     // Exactly one of the next two events follows each connection.
     server.on('secureConnection', () => {
-      shaking -= 1;
+      handshakes -= 1;
     });
     server.on('tlsClientError', (error: NodeJS.ErrnoException, socket) => {
-      shaking -= 1;
+      handshakes -= 1;
       // A reset during the handshake is no fault of the protocol.
       if (error.code !== 'ECONNRESET')
         this.#count(
@@ -80,10 +80,10 @@ export class PeerServer {
   }
 
   /** Rejects with the socket's error (EADDRINUSE, EACCES, ...). */
-  listen(at: Endpoint): Promise<Endpoint> {
+  listen(endpoint: Endpoint): Promise<Endpoint> {
     return new Promise((resolve, reject) => {
       this.#server.once('error', reject);
-      this.#server.listen({ host: at.host, port: at.port, backlog: 128 }, () => {
+      this.#server.listen({ host: endpoint.host, port: endpoint.port, backlog: 128 }, () => {
         this.#server.off('error', reject);
         this.#server.on('error', (error) =>
           this.#context.log.log(
@@ -96,7 +96,7 @@ export class PeerServer {
         resolve(
           typeof address === 'object' && address !== null
             ? { host: address.address, port: address.port }
-            : at,
+            : endpoint,
         );
       });
     });
@@ -114,7 +114,7 @@ export class PeerServer {
    * Closes the connections of a peer that is no longer accepted. When it connects again, it is
    * refused with the reason.
    */
-  drop(from: ServerId, reason: RefusalCode): void {
+  drop(from: ServerId, reason: RejectionCode): void {
     this.#messages.get(from)?.close(reason);
     this.#snapshots.get(from)?.close(reason);
   }
@@ -125,7 +125,7 @@ export class PeerServer {
 
   #accept(socket: Socket): void {
     const context = this.#context;
-    if (this.#closing || this.#handshaking.size >= context.limits.handshakesMax) {
+    if (this.#closing || this.#handshaking.size >= context.limits.maxHandshakes) {
       socket.on('error', () => {});
       this.#count(
         'tooManyHandshakes',
@@ -138,27 +138,27 @@ export class PeerServer {
     let hello: Hello | null = null;
     let release: (() => void) | null = null;
     let receiver: SnapshotReceiver | null = null;
-    const connection: Connection = new Connection(socket, {
+    const connection: PeerConnection = new PeerConnection(socket, {
       frame: (type, payload) => {
         if (hello === null) {
-          hello = this.#greet(connection, socket, type, payload);
+          hello = this.#onHello(connection, socket, type, payload);
           if (hello === null) return;
           deadline.cancel();
-          release = context.starts.trackConnection(hello.serverId);
+          release = context.boots.trackConnection(hello.serverId);
           if (hello.purpose === 'snapshot')
             receiver = new SnapshotReceiver(context, hello.serverId, connection);
           this.#onPeer(hello.serverId);
         } else if (receiver !== null) receiver.frame(type, payload);
-        else if (type === 'message') this.#message(connection, hello.serverId, payload);
-        else if (type === 'briefing') this.#briefing(connection, hello.serverId, payload);
-        else if (type === 'machineStatus') this.#machineStatus(connection, hello.serverId, payload);
-        else if (type === 'starts') this.#starts(connection, hello.serverId, payload);
+        else if (type === 'message') this.#onMessage(connection, hello.serverId, payload);
+        else if (type === 'handoff') this.#onHandoff(connection, hello.serverId, payload);
+        else if (type === 'machineStatus') this.#onMachineStatus(connection, hello.serverId, payload);
+        else if (type === 'boots') this.#onBoots(connection, hello.serverId, payload);
         else
           this.#end(connection, 'unexpectedFrame', `a ${type} frame where messages are expected`);
       },
       fault: (fault) => {
         if (hello === null && (fault === 'badMagic' || fault === 'version')) {
-          this.#refuse(
+          this.#reject(
             connection,
             fault,
             fault === 'version'
@@ -191,28 +191,28 @@ export class PeerServer {
   }
 
   /** Checks the first frame. Returns null if the peer was refused. */
-  #greet(
-    connection: Connection,
+  #onHello(
+    connection: PeerConnection,
     socket: Socket,
     type: FrameType,
     payload: Uint8Array,
   ): Hello | null {
     const { self, keys, clusterId, clock } = this.#context;
     const hello = type === 'hello' ? decodeHello(payload) : null;
-    if (hello === null) return this.#refuse(connection, 'badHello', 'the handshake is invalid');
+    if (hello === null) return this.#reject(connection, 'badHello', 'the handshake is invalid');
     if (this.#closing)
-      return this.#refuse(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
-    const flaw =
+      return this.#reject(connection, 'shuttingDown', `${this.#describe(self)} is shutting down`);
+    const certificateError =
       keys === null
         ? null
-        : certificateProblem(socket as TLSSocket, clusterId, hello.serverId, clock);
-    const refusal = flaw ?? checkPeer(this.#context, hello);
-    if (refusal !== null) return this.#refuse(connection, ...refusal);
+        : checkCertificate(socket as TLSSocket, clusterId, hello.serverId, clock);
+    const rejection = certificateError ?? checkPeer(this.#context, hello);
+    if (rejection !== null) return this.#reject(connection, ...rejection);
     // Needed only for incoming connections: a manager that this one has reached is at the address
     // that was used.
     this.#context.members.learnAddresses(hello.serverId, hello.at);
     if (hello.to !== self)
-      return this.#refuse(
+      return this.#reject(
         connection,
         'wrongServer',
         `this is ${this.#describe(self)}, not the expected disk of ${this.#describe(hello.to)}`,
@@ -226,7 +226,7 @@ export class PeerServer {
     return hello;
   }
 
-  #message(connection: Connection, from: ServerId, payload: Uint8Array): void {
+  #onMessage(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const { stats, self, events } = this.#context;
     let message: Message;
     try {
@@ -252,14 +252,14 @@ export class PeerServer {
     events.message(message);
   }
 
-  #briefing(connection: Connection, from: ServerId, payload: Uint8Array): void {
-    const briefing = decodeBriefing(payload);
-    if (briefing === null)
+  #onHandoff(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
+    const handoff = decodeHandoff(payload);
+    if (handoff === null)
       this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid briefing`);
-    else this.#context.events.briefing(briefing);
+    else this.#context.events.handoff(handoff);
   }
 
-  #machineStatus(connection: Connection, from: ServerId, payload: Uint8Array): void {
+  #onMachineStatus(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
     const status = decodeMachineStatus(payload);
     if (status === null)
       this.#end(
@@ -270,25 +270,25 @@ export class PeerServer {
     else this.#context.events.machineStatus(from, status);
   }
 
-  #starts(connection: Connection, from: ServerId, payload: Uint8Array): void {
-    const told = decodeStarts(payload);
-    if (told === null)
+  #onBoots(connection: PeerConnection, from: ServerId, payload: Uint8Array): void {
+    const reported = decodeBoots(payload);
+    if (reported === null)
       this.#end(connection, 'badMessage', `${this.#describe(from)} sent an invalid list of starts`);
-    else recordStarts(this.#context, () => this.#context.starts.learn(told));
+    else recordBoots(this.#context, () => this.#context.boots.learn(reported));
   }
 
   #describe(server: ServerId): string {
-    return `manager ${this.#context.members.nameOf(server)}`;
+    return `manager ${this.#context.members.getName(server)}`;
   }
 
-  #refuse(connection: Connection, code: RefusalCode, text: string): null {
+  #reject(connection: PeerConnection, code: RejectionCode, text: string): null {
     this.#count(code, connection.remote, text);
-    connection.write('refusal', [encodeJson({ code, text })]);
+    connection.write('rejection', [encodeJson({ code, text })]);
     connection.finish(code);
     return null;
   }
 
-  #end(connection: Connection, reason: string, text: string): void {
+  #end(connection: PeerConnection, reason: string, text: string): void {
     this.#count(reason, connection.remote, text);
     connection.close(reason);
   }

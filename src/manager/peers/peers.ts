@@ -9,10 +9,10 @@ import { wasRemoved } from '../members/address-book.js';
 import type { Addresses, Members } from '../members/members.js';
 import { LimitedLog } from '../shared/log-limit.js';
 import type { Endpoint } from '../shared/config.js';
-import type { FinalCode } from './handshake.js';
+import type { FatalCode } from './handshake.js';
 import {
   DEFAULT_PEER_LIMITS,
-  newPeerStats,
+  createPeerStats,
   type PeerContext,
   type PeerLimits,
   type PeerStats,
@@ -21,8 +21,8 @@ import { PeerLink } from './peer-link.js';
 import { PeerServer } from './peer-server.js';
 import { sendSnapshotTo } from './snapshot-stream.js';
 import type { PeerKeys } from './tls.js';
-import { type Start, type StartBook, Starts } from './starts.js';
-import type { Briefing, MachineStatus, Transport, TransportEvents } from './transport.js';
+import { type Start, type BootStore, BootCounters } from './starts.js';
+import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
 
 export interface TcpTransportOptions {
   readonly clusterId: string;
@@ -36,21 +36,21 @@ export interface TcpTransportOptions {
   /** Null or absent for plain TCP. */
   readonly keys?: PeerKeys | null;
   /** Keeps the newest start of each server across restarts. */
-  readonly startBook?: StartBook;
+  readonly bootStore?: BootStore;
   /** Called if another manager says that this disk has no place in the cluster any more. */
-  readonly onRetired?: (code: FinalCode, text: string) => void;
+  readonly onRetired?: (code: FatalCode, text: string) => void;
   readonly logger: Logger;
   readonly clock?: Clock;
   readonly random?: Random;
   readonly limits?: Partial<PeerLimits>;
 }
 
-export interface TcpTransport extends Transport {
+export interface TcpTransport extends PeerTransport {
   /** The address of the peer port, once `start` has resolved. */
   readonly address: Endpoint | null;
   readonly stats: PeerStats;
   /** The number of open outgoing connections. */
-  readonly peersLinked: number;
+  readonly peersConnected: number;
 }
 
 /**
@@ -60,14 +60,14 @@ export interface TcpTransport extends Transport {
 export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
   const clock = options.clock ?? systemClock;
   const limits = { ...DEFAULT_PEER_LIMITS, ...options.limits };
-  const stats = newPeerStats();
+  const stats = createPeerStats();
   const links = new Map<ServerId, PeerLink>();
   let context: PeerContext | null = null;
   let server: PeerServer | null = null;
   let address: Endpoint | null = null;
   let keepalive: Timer | null = null;
   let closed = false;
-  let startedMs = 0;
+  let startedAt = 0;
 
   const sendKeepalives = (): void => {
     if (context === null || closed) return;
@@ -90,16 +90,16 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
       links.delete(id);
       server?.drop(id, 'managerOut');
     }
-    context.starts.forget((id) => wasRemoved(options.members.book, id));
+    context.boots.purge((id) => wasRemoved(options.members.book, id));
   };
 
   /** Closes connections of outdated disks, and sends the newest starts to all peers. */
-  const shareStarts = (outdated: readonly ServerId[]): void => {
+  const shareBoots = (outdated: readonly ServerId[]): void => {
     for (const id of outdated) {
       links.get(id)?.drop('diskRolledBack');
       server?.drop(id, 'diskRolledBack');
     }
-    for (const link of links.values()) link.sendStarts();
+    for (const link of links.values()) link.sendBoots();
   };
 
   // Certificates are checked in the handshake, so all peers must repeat it when a CA is no longer
@@ -117,15 +117,15 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
     get address() {
       return address;
     },
-    get peersLinked() {
+    get peersConnected() {
       let count = 0;
-      for (const link of links.values()) if (link.linked) count += 1;
+      for (const link of links.values()) if (link.connected) count += 1;
       return count;
     },
 
     async start(events: TransportEvents): Promise<void> {
       const { clusterId, serverId, name, start, at, members } = options;
-      startedMs = clock.nowMs();
+      startedAt = clock.nowMs();
       context = {
         self: serverId,
         handshake: () => ({
@@ -133,14 +133,14 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
           serverId,
           name,
           start,
-          knows: newestOf(members.versions.own),
+          maxVersion: newestOf(members.versions.own),
           at,
           book: members.known,
         }),
         clusterId,
         keys: options.keys ?? null,
-        members: members,
-        starts: new Starts(options.startBook),
+        members,
+        boots: new BootCounters(options.bootStore),
         onRetired: options.onRetired ?? (() => {}),
         clock,
         random: options.random ?? systemRandom,
@@ -150,7 +150,7 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
         events,
         connections: new Set(),
       };
-      context.starts.onChange(shareStarts);
+      context.boots.onChange(shareBoots);
       server = new PeerServer(context, (from) => links.get(from)?.dial());
       address = await server.listen(options.listen);
       keepalive = clock.after(limits.keepaliveMs, sendKeepalives);
@@ -162,20 +162,20 @@ export function createTcpTransport(options: TcpTransportOptions): TcpTransport {
 
     silentMs(server: ServerId): number {
       const link = links.get(server);
-      return link?.linked === true ? 0 : clock.nowMs() - (link?.brokenAtMs ?? startedMs);
+      return link?.connected === true ? 0 : clock.nowMs() - (link?.disconnectedAt ?? startedAt);
     },
 
     connectedMs(server: ServerId): number {
       const link = links.get(server);
-      return link?.linked === true ? clock.nowMs() - link.connectedAtMs : 0;
+      return link?.connected === true ? clock.nowMs() - link.connectedAt : 0;
     },
 
     send(message: Message): void {
       links.get(message.to)?.send(message);
     },
 
-    sendBriefing(to: ServerId, briefing: Briefing): void {
-      links.get(to)?.sendBriefing(briefing);
+    sendHandoff(to: ServerId, handoff: HandoffState): void {
+      links.get(to)?.sendHandoff(handoff);
     },
 
     sendMachineStatus(to: ServerId, status: MachineStatus): void {

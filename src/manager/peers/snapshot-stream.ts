@@ -3,7 +3,7 @@ import type { ServerId, Term } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import type { Timer } from '../../clock.js';
-import type { Connection } from './connection.js';
+import type { PeerConnection } from './connection.js';
 import { dial } from './dial.js';
 import type { FrameType } from './frames.js';
 import { decodeJson, encodeJson } from './handshake.js';
@@ -14,7 +14,7 @@ import type { IncomingChunks } from './transport.js';
  * Sends a snapshot over a connection of its own:
  *
  *   sender    snapshotStart (an InstallSnapshot message), snapshotChunk..., snapshotEnd {chunks}
- *   receiver  snapshotAck for each chunk, snapshotAnswer {ok} when the snapshot is durable
+ *   receiver  snapshotAck for each chunk, snapshotResult {ok} when the snapshot is durable
  *
  * With the first snapshotAck the receiver may name the chunk to resume at, {next}, if it has the
  * ones before from a broken stream. At most `snapshotWindow` chunks are unacknowledged, which
@@ -32,20 +32,20 @@ export async function sendSnapshotTo(
   const { limits, clock, stats, log } = context;
   let wake: () => void = () => {};
   let ended: string | null = null;
-  let linked = false;
+  let connected = false;
   let acked = 0;
   let next = 1;
-  let answer: boolean | null = null;
+  let response: boolean | null = null;
   const connection = dial(context, to, 'snapshot', {
-    linked: () => {
-      linked = true;
+    connected: () => {
+      connected = true;
       wake();
     },
     frame: (type, payload) => {
       if (type === 'snapshotAck') {
         acked += 1;
-        if (acked === 1 && payload.length > 0) next = resumeOf(payload);
-      } else if (type === 'snapshotAnswer') answer = decodeJson(payload)?.ok === true;
+        if (acked === 1 && payload.length > 0) next = parseResumeIndex(payload);
+      } else if (type === 'snapshotResult') response = decodeJson(payload)?.ok === true;
       else connection?.close('unexpectedFrame');
       wake();
     },
@@ -70,13 +70,13 @@ export async function sendSnapshotTo(
       (timer as Timer | null)?.cancel();
       wake = () => {};
     }
-    return ended === null || answer !== null;
+    return ended === null || response !== null;
   };
 
-  let taken = false;
+  let installed = false;
   try {
     let sent = 0;
-    if (await until(() => linked, limits.handshakeMs + limits.snapshotProgressMs)) {
+    if (await until(() => connected, limits.handshakeMs + limits.snapshotProgressMs)) {
       connection.write(
         'snapshotStart',
         encodeMessage({
@@ -95,8 +95,8 @@ export async function sendSnapshotTo(
         connection.write('snapshotChunk', [chunk]);
         sent += 1;
         return (
-          (await until(() => sent - acked < limit || answer !== null, limits.snapshotProgressMs)) &&
-          answer === null
+          (await until(() => sent - acked < limit || response !== null, limits.snapshotProgressMs)) &&
+          response === null
         );
       };
       let open = true;
@@ -110,35 +110,35 @@ export async function sendSnapshotTo(
       }
       if (open) {
         connection.write('snapshotEnd', [encodeJson({ chunks: sent })]);
-        await until(() => answer !== null, limits.snapshotFinishMs);
+        await until(() => response !== null, limits.snapshotFinishMs);
       }
     }
-    taken = answer === true;
+    installed = response === true;
   } catch (error) {
     log.log(
       `snapshotRead:${to}`,
       'error',
-      `the snapshot for manager ${context.members.nameOf(to)} could not be read from disk: ${(error as Error).message}`,
+      `the snapshot for manager ${context.members.getName(to)} could not be read from disk: ${(error as Error).message}`,
       {
-        peer: context.members.nameOf(to),
+        peer: context.members.getName(to),
       },
     );
   }
   connection.close('done');
-  if (taken) stats.snapshotsSent += 1;
+  if (installed) stats.snapshotsSent += 1;
   else {
     stats.snapshotsFailed += 1;
     log.log(
       `snapshotSend:${to}`,
       'warn',
-      `the snapshot at index ${reader.meta.index} was not installed on manager ${context.members.nameOf(to)} (${answer === false ? 'refused' : (ended ?? 'stopped')}), and will be sent again`,
-      { peer: context.members.nameOf(to) },
+      `the snapshot at index ${reader.meta.index} was not installed on manager ${context.members.getName(to)} (${response === false ? 'rejected' : (ended ?? 'stopped')}), and will be sent again`,
+      { peer: context.members.getName(to) },
     );
   }
-  return taken;
+  return installed;
 }
 
-function resumeOf(payload: Uint8Array): number {
+function parseResumeIndex(payload: Uint8Array): number {
   const next = decodeJson(payload)?.next;
   return typeof next === 'number' && Number.isSafeInteger(next) && next >= 1 ? next : 1;
 }
@@ -147,17 +147,17 @@ function resumeOf(payload: Uint8Array): number {
 export class SnapshotReceiver {
   readonly #context: PeerContext;
   readonly #from: ServerId;
-  readonly #connection: Connection;
+  readonly #connection: PeerConnection;
   #started = false;
   #chunks: Uint8Array[] = [];
-  #received = 0;
+  #receivedChunks = 0;
   #complete = false;
   #broken: string | null = null;
   #resume: number | null = null;
   #wake: () => void = () => {};
   #timer: Timer | null = null;
 
-  constructor(context: PeerContext, from: ServerId, connection: Connection) {
+  constructor(context: PeerContext, from: ServerId, connection: PeerConnection) {
     this.#context = context;
     this.#from = from;
     this.#connection = connection;
@@ -186,10 +186,10 @@ export class SnapshotReceiver {
     if (this.#complete) return false;
     if (type === 'snapshotChunk' && this.#chunks.length < this.#context.limits.snapshotWindow) {
       this.#chunks.push(payload);
-      this.#received += 1;
+      this.#receivedChunks += 1;
       return true;
     }
-    if (type !== 'snapshotEnd' || decodeJson(payload)?.chunks !== this.#received) return false;
+    if (type !== 'snapshotEnd' || decodeJson(payload)?.chunks !== this.#receivedChunks) return false;
     this.#complete = true;
     return true;
   }
@@ -232,16 +232,16 @@ export class SnapshotReceiver {
       log.log(
         `snapshotTake:${this.#from}`,
         'warn',
-        `the snapshot from manager ${this.#context.members.nameOf(this.#from)} could not be installed: ${(error as Error).message}`,
+        `the snapshot from manager ${this.#context.members.getName(this.#from)} could not be installed: ${(error as Error).message}`,
         {
-          peer: this.#context.members.nameOf(this.#from),
+          peer: this.#context.members.getName(this.#from),
         },
       );
     }
     if (ok) stats.snapshotsReceived += 1;
     else stats.snapshotsFailed += 1;
     this.#timer?.cancel();
-    this.#connection.write('snapshotAnswer', [encodeJson({ ok })]);
+    this.#connection.write('snapshotResult', [encodeJson({ ok })]);
     this.#connection.finish('done');
   }
 
@@ -266,7 +266,7 @@ export class SnapshotReceiver {
         this.#resume = null;
       } else if (this.#complete) return;
       else if (this.#broken !== null)
-        throw new Error(`the stream broke after ${this.#received} chunks (${this.#broken})`);
+        throw new Error(`the stream broke after ${this.#receivedChunks} chunks (${this.#broken})`);
       else
         await new Promise<void>((resolve) => {
           this.#wake = resolve;

@@ -9,145 +9,145 @@ import type { Start } from '../../../storage/peer-book.js';
 export type { Start };
 
 /** How many starts a history keeps up to the newest one that a peer has confirmed. */
-export const MAX_CONFIRMED_STARTS = 128;
+export const MAX_CONFIRMED_BOOTS = 128;
 /**
  * How many of the first, and of the last, starts it keeps after that one. So a crash loop does not
  * displace the starts that peers know.
  */
-const MAX_UNCONFIRMED_STARTS = 16;
-export const MAX_EARLIER_STARTS = MAX_CONFIRMED_STARTS + 2 * MAX_UNCONFIRMED_STARTS;
+const MAX_UNCONFIRMED_BOOTS = 16;
+export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS;
 
 /**
  * Returns the start that follows `previous`. `confirmed` is the newest start of this disk that a
  * peer has reported back.
  */
-export function startAfter(
+export function nextBoot(
   previous: Start | null,
   confirmed: Start | undefined,
-  word: string,
+  nonce: string,
 ): Start {
-  if (previous === null) return { number: 1, word };
-  const all = historyOf(previous);
+  if (previous === null) return { number: 1, word: nonce };
+  const all = listHistory(previous);
   const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
   const later = all.slice(known.length);
   const kept = [
-    ...known.slice(-MAX_CONFIRMED_STARTS),
-    ...later.slice(0, MAX_UNCONFIRMED_STARTS),
-    ...later.slice(-MAX_UNCONFIRMED_STARTS),
+    ...known.slice(-MAX_CONFIRMED_BOOTS),
+    ...later.slice(0, MAX_UNCONFIRMED_BOOTS),
+    ...later.slice(-MAX_UNCONFIRMED_BOOTS),
   ];
-  return { number: previous.number + 1, word, earlier: Object.fromEntries(kept) };
+  return { number: previous.number + 1, word: nonce, earlier: Object.fromEntries(kept) };
 }
 
-/** Oldest first, including `start` itself. */
-const historyOf = (start: Start): [number, string][] =>
-  Object.entries({ ...start.earlier, [start.number]: start.word }).map(([number, word]) => [
+/** Oldest first, including `boot` itself. */
+const listHistory = (boot: Start): [number, string][] =>
+  Object.entries({ ...boot.earlier, [boot.number]: boot.word }).map(([number, nonce]) => [
     Number(number),
-    word,
+    nonce,
   ]);
 
-const wordAt = (start: Start, number: number): string | undefined =>
-  number === start.number ? start.word : start.earlier?.[number];
+const getNonce = (boot: Start, number: number): string | undefined =>
+  number === boot.number ? boot.word : boot.earlier?.[number];
 
 /** Whether two histories cannot belong to the same disk. */
 function haveDiverged(a: Start, b: Start): boolean {
-  if (a.word === TWO_DISKS || b.word === TWO_DISKS) return true;
+  if (a.word === DIVERGED || b.word === DIVERGED) return true;
   // A shared start implies a shared history before it.
-  if (wordAt(b, a.number) === a.word) return false;
-  return historyOf(a).some(([number, word]) => (wordAt(b, number) ?? word) !== word);
+  if (getNonce(b, a.number) === a.word) return false;
+  return listHistory(a).some(([number, nonce]) => (getNonce(b, number) ?? nonce) !== nonce);
 }
 
 /** The newest start that was seen of each server. */
-export type SeenStarts = ReadonlyMap<ServerId, Start>;
+export type SeenBoots = ReadonlyMap<ServerId, Start>;
 
-export interface StartBook {
-  readonly seen: SeenStarts;
+export interface BootStore {
+  readonly seen: SeenBoots;
   /** Must be durable when it returns. */
-  save(met: SeenStarts): void;
+  save(seen: SeenBoots): void;
 }
 
 /**
  * Replaces the word once two copies of a disk were admitted. Each may lack what the other
  * acknowledged, so neither is accepted again.
  */
-const TWO_DISKS = '';
+const DIVERGED = '';
 
 /**
- * fine       the peer may connect
+ *   ok         the peer may connect
  *   older      its disk is an old copy: a newer start of this server was seen
  *   copied     its history differs from the one that was seen
  *   unproven its history no longer reaches the start that was seen: it may connect when another
  *     manager has reported a newer one
  *   connected  an earlier start still has a connection here: it may connect when that is closed
  */
-export type StartVerdict = 'fine' | 'older' | 'copied' | 'unproven' | 'connected';
+export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
 
-export class Starts {
+export class BootCounters {
   readonly #seen: Map<ServerId, Start>;
   readonly #connections = new Map<ServerId, number>();
-  readonly #book: StartBook | null;
+  readonly #store: BootStore | null;
   readonly #listeners: ((outdated: readonly ServerId[]) => void)[] = [];
 
-  constructor(book: StartBook | null = null) {
-    this.#book = book;
-    this.#seen = new Map(book?.seen);
+  constructor(store: BootStore | null = null) {
+    this.#store = store;
+    this.#seen = new Map(store?.seen);
   }
 
-  get seen(): SeenStarts {
+  get seen(): SeenBoots {
     return this.#seen;
   }
 
   /**
-   * `call` runs after each change. `outdated` are servers whose connections here belong to an old
+   * `listener` runs after each change. `outdated` are servers whose connections here belong to an old
    * disk, and must be closed.
    */
-  onChange(call: (outdated: readonly ServerId[]) => void): void {
-    this.#listeners.push(call);
+  onChange(listener: (outdated: readonly ServerId[]) => void): void {
+    this.#listeners.push(listener);
   }
 
-  check(server: ServerId, start: Start): StartVerdict {
+  check(server: ServerId, boot: Start): BootVerdict {
     const known = this.#seen.get(server);
-    if (known === undefined) return 'fine';
-    if (start.number < known.number) return 'older';
-    if (haveDiverged(known, start)) return 'copied';
-    if (wordAt(start, known.number) === undefined) return 'unproven';
-    if (start.number === known.number) return 'fine';
-    return (this.#connections.get(server) ?? 0) > 0 ? 'connected' : 'fine';
+    if (known === undefined) return 'ok';
+    if (boot.number < known.number) return 'older';
+    if (haveDiverged(known, boot)) return 'copied';
+    if (getNonce(boot, known.number) === undefined) return 'unproven';
+    if (boot.number === known.number) return 'ok';
+    return (this.#connections.get(server) ?? 0) > 0 ? 'connected' : 'ok';
   }
 
   /**
    * Records a start that `check` has accepted. Throws if the book cannot save it; it still counts
    * until the process ends.
    */
-  record(server: ServerId, start: Start): void {
-    if (this.#seen.get(server)?.number === start.number) return;
-    this.#seen.set(server, start);
+  record(server: ServerId, boot: Start): void {
+    if (this.#seen.get(server)?.number === boot.number) return;
+    this.#seen.set(server, boot);
     this.#changed([]);
   }
 
   /** Merges the starts that another manager has seen. Throws as `record` does. */
-  learn(told: SeenStarts): void {
-    const news: ServerId[] = [];
-    for (const [server, start] of told) {
+  learn(reported: SeenBoots): void {
+    const updated: ServerId[] = [];
+    for (const [server, boot] of reported) {
       const known = this.#seen.get(server);
-      if (known?.word === TWO_DISKS) continue;
-      const isNewer = known === undefined || start.number > known.number;
-      const isOther = known !== undefined && haveDiverged(known, start);
+      if (known?.word === DIVERGED) continue;
+      const isNewer = known === undefined || boot.number > known.number;
+      const isOther = known !== undefined && haveDiverged(known, boot);
       if (!isNewer && !isOther) continue;
-      this.#seen.set(server, isOther ? { number: 0, word: TWO_DISKS } : start);
-      news.push(server);
+      this.#seen.set(server, isOther ? { number: 0, word: DIVERGED } : boot);
+      updated.push(server);
     }
-    if (news.length > 0)
-      this.#changed(news.filter((server) => (this.#connections.get(server) ?? 0) > 0));
+    if (updated.length > 0)
+      this.#changed(updated.filter((server) => (this.#connections.get(server) ?? 0) > 0));
   }
 
   /** Forgets removed servers, which are refused anyway. */
-  forget(isOut: (server: ServerId) => boolean): void {
-    for (const server of this.#seen.keys()) if (isOut(server)) this.#seen.delete(server);
+  purge(isRemoved: (server: ServerId) => boolean): void {
+    for (const server of this.#seen.keys()) if (isRemoved(server)) this.#seen.delete(server);
   }
 
   #changed(outdated: readonly ServerId[]): void {
-    for (const call of this.#listeners) call(outdated);
-    this.#book?.save(this.#seen);
+    for (const listener of this.#listeners) listener(outdated);
+    this.#store?.save(this.#seen);
   }
 
   /**
@@ -155,8 +155,8 @@ export class Starts {
    * it closes.
    */
   trackConnection(server: ServerId): () => void {
-    const count = (by: number): void => {
-      this.#connections.set(server, (this.#connections.get(server) ?? 0) + by);
+    const count = (delta: number): void => {
+      this.#connections.set(server, (this.#connections.get(server) ?? 0) + delta);
     };
     count(1);
     let held = true;

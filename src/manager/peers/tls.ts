@@ -2,7 +2,7 @@ import type { TLSSocket } from 'node:tls';
 import type { Clock } from '../../clock.js';
 import { isTimeError, timeErrorText } from '../keys/certificate-time.js';
 import { certifiedAs } from '../../protocol/certificate-subject.js';
-import type { RefusalCode } from './handshake.js';
+import type { RejectionCode } from './handshake.js';
 
 /** Certificates for mutual TLS on the peer port. Servers and clients use the same ones. */
 export interface PeerKeys {
@@ -11,18 +11,18 @@ export interface PeerKeys {
   onChange(listener: () => void): void;
 }
 
-export const TLS_VERSION_MIN = 'TLSv1.3';
+export const MIN_TLS_VERSION = 'TLSv1.3';
 
 /**
  * Returns null if the peer's certificate proves that it is manager `serverId` of this cluster, else
  * a code and a text.
  */
-export function certificateProblem(
+export function checkCertificate(
   socket: TLSSocket,
   clusterId: string,
   serverId: number,
   clock: Pick<Clock, 'wallMs'>,
-): readonly [RefusalCode, string] | null {
+): readonly [RejectionCode, string] | null {
   const certificate = socket.getPeerX509Certificate();
   if (certificate === undefined)
     return ['certificateMissing', 'it has no certificate, which mutual TLS requires'];

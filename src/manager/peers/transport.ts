@@ -19,7 +19,7 @@ export interface IncomingChunks extends AsyncIterable<Uint8Array> {
  * State that a leader sends to the other managers outside of the log, so that the next leader
  * starts with it (docs/decisions/0013). Each briefing is complete, so losing one is harmless.
  */
-export interface Briefing {
+export interface HandoffState {
   /** The leader's term. */
   readonly term: Term;
   /** The cluster's time when it was sent, in milliseconds since 1970. */
@@ -51,7 +51,7 @@ export interface TransportEvents {
    */
   unreachable(server: ServerId): void;
   /** The sender was the leader, but may not be any more. */
-  briefing(briefing: Briefing): void;
+  handoff(handoff: HandoffState): void;
   machineStatus(from: ServerId, status: MachineStatus): void;
   /**
    * Receives a snapshot from a leader. Must resolve with true when it is durable and passed to the
@@ -69,7 +69,7 @@ export interface TransportEvents {
  * The port for communication between managers. peers.ts implements it over TCP; tests use a
  * simulated network.
  */
-export interface Transport {
+export interface PeerTransport {
   start(events: TransportEvents): Promise<void>;
   /**
    * Never throws and never blocks. Each peer has a bounded queue; a message that does not fit is
@@ -77,8 +77,8 @@ export interface Transport {
    */
   send(message: Message): void;
   /** Like `send`, but a dropped briefing is not reported. */
-  sendBriefing(to: ServerId, briefing: Briefing): void;
-  /** Like `sendBriefing`. */
+  sendHandoff(to: ServerId, handoff: HandoffState): void;
+  /** Like `sendHandoff`. */
   sendMachineStatus(to: ServerId, status: MachineStatus): void;
   /** Writes queued messages now, instead of at the end of this turn of the event loop. */
   flush(): void;

@@ -5,19 +5,19 @@ import { decodeConfiguration, type Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Logger } from '../../logger.js';
 import type { Members } from '../members/members.js';
-import type { Transport } from '../peers/transport.js';
+import type { PeerTransport } from '../peers/transport.js';
 import type { GroupCommit } from './group-commit.js';
 import type { LeaderRole } from './leader-role.js';
 import type { Proposals } from './proposals.js';
 import type { Reads } from './reads.js';
-import type { Counters } from './replica-stats.js';
+import type { ReplicaCounters } from './replica-stats.js';
 import type { Snapshots } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
 import type { Waiters } from './waiters.js';
 
 export interface EffectRunnerOptions {
   readonly storage: Storage;
-  readonly transport: Transport;
+  readonly transport: PeerTransport;
   readonly members: Members;
   readonly logger: Logger;
   readonly machine: StateMachine;
@@ -26,7 +26,7 @@ export interface EffectRunnerOptions {
   readonly reads: Reads;
   readonly snapshots: Snapshots;
   readonly waiters: Waiters;
-  readonly counters: Counters;
+  readonly counters: ReplicaCounters;
   readonly role: LeaderRole;
   readonly isAlive: () => boolean;
   /** False as soon as this manager is stopping. */
@@ -83,9 +83,9 @@ export class EffectRunner {
     }
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
-    for (const { id, from, to, bytesMax } of effects.fetch) {
+    for (const { id, from, to, bytesMax: maxBytes } of effects.fetch) {
       storage
-        .readEntries(from, to, bytesMax)
+        .readEntries(from, to, maxBytes)
         .then((entries) => step({ type: 'fetched', id, entries }), fail);
     }
   }
@@ -123,7 +123,7 @@ export class EffectRunner {
     const { machine, waiters } = this.#options;
     for (const entry of entries) this.#applyEntry(raft, entry);
     raft.step({ type: 'applied', index: machine.index });
-    waiters.changes.wake();
+    waiters.events.wake();
   }
 
   #applyEntry(raft: Raft, entry: Entry): void {
@@ -134,11 +134,11 @@ export class EffectRunner {
     if (entry.index <= machine.index) return;
     const inFlight = proposals.take(entry.index, entry.term);
     // PERF: the leader applies the very objects it encoded; followers decode.
-    const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.block);
+    const { outcomes, events } = machine.apply(entry, inFlight === null ? null : inFlight.batch);
     const { leadership } = role;
     if (inFlight !== null) {
-      leadership?.placement.applied(inFlight.block.commands);
-      proposals.answer(inFlight, outcomes);
+      leadership?.placement.applied(inFlight.batch.commands);
+      proposals.resolve(inFlight, outcomes);
     }
     for (const event of events) {
       waiters.event(event);

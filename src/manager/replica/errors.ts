@@ -16,10 +16,10 @@ export function noLeaderError(leader: ManagerEntry | null): QuorateError {
 }
 
 /** While the cluster is being founded, tasks would be on one or two disks only. */
-export const foundingError = (votersWanted: number): QuorateError =>
+export const bootstrappingError = (minVoters: number): QuorateError =>
   new QuorateError(
     'notFounded',
-    `the cluster is being founded, and accepts no work until ${votersWanted} managers vote. The request had no effect: send it again`,
+    `the cluster is being founded, and accepts no work until ${minVoters} managers vote. The request had no effect: send it again`,
     500,
   );
 

@@ -35,7 +35,7 @@ export interface GroupCommitHost {
 export interface WriteStats {
   writes: number;
   writeMs: number;
-  writeMsMax: number;
+  maxWriteMs: number;
   orders: number;
   entries: number;
   entryBytes: number;
@@ -50,7 +50,7 @@ export class GroupCommit {
   readonly stats: WriteStats = {
     writes: 0,
     writeMs: 0,
-    writeMsMax: 0,
+    maxWriteMs: 0,
     orders: 0,
     entries: 0,
     entryBytes: 0,
@@ -98,7 +98,7 @@ export class GroupCommit {
     const forced = this.#forced.splice(0);
     this.#queue = [];
     const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteOrder).seq;
-    const startedMs = this.#clock.nowMs();
+    const startedAt = this.#clock.nowMs();
     const batch = {
       orders,
       state: state === null ? [] : state.changes,
@@ -110,7 +110,7 @@ export class GroupCommit {
       () => {
         this.#writing = null;
         for (const resolve of forced) resolve();
-        this.#count(orders, state, this.#clock.nowMs() - startedMs);
+        this.#count(orders, state, this.#clock.nowMs() - startedAt);
         if (!this.#closed) this.#host.written(seq, snapshot, state, compact);
       },
       (error: unknown) => {
@@ -133,7 +133,7 @@ export class GroupCommit {
     const stats = this.stats;
     stats.writes += 1;
     stats.writeMs += elapsedMs;
-    if (elapsedMs > stats.writeMsMax) stats.writeMsMax = elapsedMs;
+    if (elapsedMs > stats.maxWriteMs) stats.maxWriteMs = elapsedMs;
     stats.orders += orders.length;
     for (const order of orders) {
       stats.entries += order.entries.length;

@@ -4,12 +4,12 @@ import type { Status } from '../../../raft/index.js';
 
 interface Peer {
   /** The peer has all entries that the log held at this time. */
-  caughtUpAtMs: MonotonicTime;
+  caughtUpAt: MonotonicTime;
   /**
-   * The last index of the log at `targetMs`. Once the peer has it, it has caught up to that time.
+   * The last index of the log at `targetAt`. Once the peer has it, it has caught up to that time.
    */
   target: number;
-  targetMs: number;
+  targetAt: number;
   behind: boolean;
 }
 
@@ -23,16 +23,16 @@ export class ReplicationLag {
     for (const { server, match } of status?.progress ?? []) {
       const target = status?.lastIndex as number;
       const peer = this.#peers.get(server) ?? {
-        caughtUpAtMs: nowMs,
+        caughtUpAt: nowMs,
         target,
-        targetMs: nowMs,
+        targetAt: nowMs,
         behind: false,
       };
       peer.behind = match < target;
       if (match >= peer.target) {
-        peer.caughtUpAtMs = peer.behind ? peer.targetMs : nowMs;
+        peer.caughtUpAt = peer.behind ? peer.targetAt : nowMs;
         peer.target = target;
-        peer.targetMs = nowMs;
+        peer.targetAt = nowMs;
       }
       peers.set(server, peer);
     }
@@ -41,7 +41,7 @@ export class ReplicationLag {
 
   /** Yields the lag of each manager in milliseconds. Yields nothing unless this manager leads. */
   *read(nowMs: MonotonicTime): Generator<readonly [ServerId, number]> {
-    for (const [server, { behind, caughtUpAtMs }] of this.#peers)
-      yield [server, behind ? nowMs - caughtUpAtMs : 0];
+    for (const [server, { behind, caughtUpAt }] of this.#peers)
+      yield [server, behind ? nowMs - caughtUpAt : 0];
   }
 }

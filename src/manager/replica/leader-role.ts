@@ -11,9 +11,9 @@ import { LeaderCounts } from '../leadership/leader-counts.js';
 import { Leadership } from '../leadership/leadership.js';
 import type { Members } from '../members/members.js';
 import type { ManagerVersion } from '../members/versions.js';
-import type { Briefing, Transport } from '../peers/transport.js';
+import type { HandoffState, PeerTransport } from '../peers/transport.js';
 import type { ManagerConfig } from '../shared/config.js';
-import type { Counters } from './replica-stats.js';
+import type { ReplicaCounters } from './replica-stats.js';
 import type { MachineMonitor } from './machine-monitor.js';
 import type { LeadershipHost } from '../leadership/controllers/controller.js';
 
@@ -22,10 +22,10 @@ export interface LeaderRoleOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly storage: Storage;
-  readonly transport: Transport;
+  readonly transport: PeerTransport;
   readonly members: Members;
   readonly monitor: MachineMonitor;
-  readonly counters: Counters;
+  readonly counters: ReplicaCounters;
   readonly state: () => ClusterState;
   readonly voters: () => readonly ServerId[];
   /** Proposes commands of the leader itself, which no limit refuses. */
@@ -40,7 +40,7 @@ export class LeaderRole {
    */
   leadership: Leadership | null = null;
   readonly counts = new LeaderCounts();
-  readonly #inheritance = new Inheritance();
+  readonly #handoffCache = new Inheritance();
   readonly #options: LeaderRoleOptions;
   readonly #host: LeadershipHost;
   #steppedAside = false;
@@ -62,12 +62,12 @@ export class LeaderRole {
         return options.state();
       },
       proposeInternal: options.propose,
-      sendBriefing: (briefing) => this.#brief(briefing),
+      sendHandoff: (handoff) => this.#broadcastHandoff(handoff),
       machines: monitor.machines,
       heaps,
       voters,
-      nameOf: (server) => members.nameOf(server),
-      stepAside: (why) => this.#stepAside(why),
+      nameOf: (server) => members.getName(server),
+      stepAside: (reason) => this.#stepAside(reason),
       versions: members.versions.own,
       versionsKnown: () => this.versionsKnown,
       counts: this.counts,
@@ -77,14 +77,14 @@ export class LeaderRole {
   /** The newest cluster version that each manager knows. */
   get versionsKnown(): readonly ManagerVersion[] {
     const { members, config, transport } = this.#options;
-    return members.versions.of(members.managers, config.serverId, (server) =>
+    return members.versions.list(members.managers, config.serverId, (server) =>
       transport.silentMs(server),
     );
   }
 
   begin(term: Term): void {
     const { logger, counters, state } = this.#options;
-    this.leadership = new Leadership(this.#host, term, this.#inheritance);
+    this.leadership = new Leadership(this.#host, term, this.#handoffCache);
     counters.leaderships += 1;
     logger.log('info', 'this manager is the leader', { term, revision: state().revision });
   }
@@ -106,8 +106,8 @@ export class LeaderRole {
   }
 
   /** Takes a briefing of the current leader, from which the next leadership here begins. */
-  receive(briefing: Briefing): void {
-    this.#inheritance.receive(briefing, this.#options.clock.nowMs());
+  receive(handoff: HandoffState): void {
+    this.#handoffCache.receive(handoff, this.#options.clock.nowMs());
   }
 
   /** A follower extrapolates from the last time that a leader sent. */
@@ -115,7 +115,7 @@ export class LeaderRole {
     const { state, clock } = this.#options;
     return (
       this.leadership?.time.nowMs() ??
-      Math.max(state().nowMs, this.#inheritance.clusterMs(clock.nowMs()) ?? 0)
+      Math.max(state().nowMs, this.#handoffCache.clusterMs(clock.nowMs()) ?? 0)
     );
   }
 
@@ -124,23 +124,23 @@ export class LeaderRole {
     this.leadership?.tick(nowMs);
   }
 
-  #brief(briefing: Briefing): void {
+  #broadcastHandoff(handoff: HandoffState): void {
     const { members, transport, config } = this.#options;
     // This manager may be the next leader too.
-    this.receive(briefing);
+    this.receive(handoff);
     for (const { id } of members.managers)
-      if (id !== config.serverId) transport.sendBriefing(id, briefing);
+      if (id !== config.serverId) transport.sendHandoff(id, handoff);
   }
 
   /**
    * Hands leadership over once, until this machine is well again. If the others elect this manager
    * again, there is no better one.
    */
-  #stepAside(why: string): void {
+  #stepAside(reason: string): void {
     const { voters, logger, handOver } = this.#options;
     if (this.#steppedAside || voters().length === 1) return;
     this.#steppedAside = true;
-    logger.log('warn', `this manager hands leadership over: ${why}`);
+    logger.log('warn', `this manager hands leadership over: ${reason}`);
     handOver();
   }
 }

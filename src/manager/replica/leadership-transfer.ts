@@ -3,7 +3,7 @@ import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { Logger } from '../../logger.js';
-import type { Counters } from './replica-stats.js';
+import type { ReplicaCounters } from './replica-stats.js';
 
 const POLL_MS = 2;
 
@@ -22,10 +22,10 @@ export class LeadershipTransfer {
   successor: ServerId = NO_SERVER;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  readonly #counters: Counters;
+  readonly #counters: ReplicaCounters;
   readonly #timeoutMs: number;
 
-  constructor(clock: Clock, logger: Logger, counters: Counters, timeoutMs: number) {
+  constructor(clock: Clock, logger: Logger, counters: ReplicaCounters, timeoutMs: number) {
     this.#clock = clock;
     this.#logger = logger;
     this.#counters = counters;
@@ -39,7 +39,7 @@ export class LeadershipTransfer {
   async run({ raft, step, alive }: TransferHost, to: ServerId = NO_SERVER): Promise<boolean> {
     const clock = this.#clock;
     const { term } = raft;
-    const startedMs = clock.nowMs();
+    const startedAt = clock.nowMs();
     if (step({ type: 'transferLeadership', to }).code !== 'ok') return false;
     this.successor = raft.transferringTo;
     this.#counters.transfers += 1;
@@ -47,7 +47,7 @@ export class LeadershipTransfer {
       raft.isLeader && raft.term === term
         ? raft.transferringTo !== NO_SERVER
         : raft.leader === NO_SERVER;
-    while (alive() && pending() && clock.nowMs() - startedMs < this.#timeoutMs)
+    while (alive() && pending() && clock.nowMs() - startedAt < this.#timeoutMs)
       await sleep(clock, POLL_MS);
     this.successor = NO_SERVER;
     if (!alive()) return true;
@@ -56,7 +56,7 @@ export class LeadershipTransfer {
     const fields = {
       leaderServerId: raft.leader,
       term: raft.term,
-      ms: Math.round(clock.nowMs() - startedMs),
+      ms: Math.round(clock.nowMs() - startedAt),
     };
     if (done) this.#logger.log('info', 'leadership was handed over', fields);
     else this.#logger.log('warn', 'leadership could not be handed over, and stays here', fields);

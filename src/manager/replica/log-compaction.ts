@@ -20,17 +20,17 @@ const MARKS = 8;
 const STREAMING_FACTOR = 4;
 
 /**
- * Decides up to which index the log may be compacted. Sets a mark after every `bytesKept / MARKS`
+ * Decides up to which index the log may be compacted. Sets a mark after every `retainedBytes / MARKS`
  * of applied entries, and compacts from mark to mark.
  */
 export class LogCompaction {
-  readonly #bytesKept: number;
+  readonly #retainedBytes: number;
   #marks = new Denque<Mark>();
   #bytes = 0;
   #markedBytes = 0;
 
-  constructor(bytesKept: number) {
-    this.#bytesKept = bytesKept;
+  constructor(retainedBytes: number) {
+    this.#retainedBytes = retainedBytes;
   }
 
   /**
@@ -46,7 +46,7 @@ export class LogCompaction {
 
   applied(entry: Entry, configuration: Configuration): void {
     this.#bytes += entry.data.length + ENTRY_OVERHEAD;
-    if (this.#bytes - this.#markedBytes < this.#bytesKept / MARKS) return;
+    if (this.#bytes - this.#markedBytes < this.#retainedBytes / MARKS) return;
     this.#markedBytes = this.#bytes;
     this.#marks.push({ index: entry.index, term: entry.term, bytes: this.#bytes, configuration });
   }
@@ -56,7 +56,7 @@ export class LogCompaction {
    * the position of the persisted state.
    */
   due(durable: SnapshotMeta, streaming: boolean): SnapshotMeta | null {
-    const kept = streaming ? this.#bytesKept * STREAMING_FACTOR : this.#bytesKept;
+    const kept = streaming ? this.#retainedBytes * STREAMING_FACTOR : this.#retainedBytes;
     let found: Mark | null = null;
     for (let head = this.#marks.peekFront(); head !== undefined; head = this.#marks.peekFront()) {
       if (this.#bytes - head.bytes < kept || head.index > durable.index) break;

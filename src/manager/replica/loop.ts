@@ -21,23 +21,23 @@ import { GroupCommit, type StateWrite } from './group-commit.js';
 import { LeaderRole } from './leader-role.js';
 import type { DiskRoom } from '../shared/disk-space.js';
 import type { Leadership } from '../leadership/leadership.js';
-import { type Placed, Proposals, type ProposalClass } from './proposals.js';
+import { type AppendResult, Proposals, type ProposalClass } from './proposals.js';
 import { Membership } from './membership.js';
-import { raftInit } from './raft-init.js';
+import { createRaftInit } from './raft-init.js';
 import { Reads } from './reads.js';
 import { noLeaderError, stoppingError } from './errors.js';
-import { newCounters } from './replica-stats.js';
+import { createCounters } from './replica-stats.js';
 import { Snapshots } from './snapshots.js';
 import { MachineMonitor } from './machine-monitor.js';
 import { StateMachine } from './state-machine.js';
 import { Ticker } from './ticker.js';
 import { Waiters } from './waiters.js';
-import type { Transport, TransportEvents } from '../peers/transport.js';
+import type { PeerTransport, TransportEvents } from '../peers/transport.js';
 
 export interface ReplicaOptions {
   readonly config: ManagerConfig;
   readonly storage: Storage;
-  readonly transport: Transport;
+  readonly transport: PeerTransport;
   readonly members: Members;
   readonly clock: Clock;
   readonly random: Random;
@@ -58,7 +58,7 @@ export interface ReplicaOptions {
 }
 
 /** The maximum length of a turn, so that timers and sockets are served too. */
-const TURN_MS_MAX = 20;
+const MAX_ITERATION_MS = 20;
 /** A witness keeps little of its log, because it never leads and so never sends it to others. */
 const WITNESS_LOG_BYTES = 1 << 20;
 /** A longer gap between ticks does not count against the leases of nodes. */
@@ -83,13 +83,13 @@ export class Loop {
   readonly reads: Reads;
   readonly snapshots: Snapshots;
   readonly ticker: Ticker;
-  readonly counters = newCounters();
+  readonly counters = createCounters();
   readonly waiters: Waiters;
   readonly members: Members;
   readonly membership: Membership;
   readonly #config: ManagerConfig;
   readonly #storage: Storage;
-  readonly #transport: Transport;
+  readonly #transport: PeerTransport;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #logger: Logger;
@@ -100,8 +100,8 @@ export class Loop {
   readonly #effects: Effects = newEffects();
   readonly #effectRunner: EffectRunner;
   #raft: Raft | null = null;
-  #turnScheduled = false;
-  #inTurn = false;
+  #iterationScheduled = false;
+  #iterating = false;
   #compactionScheduled = false;
   #repairing = false;
 
@@ -162,12 +162,12 @@ export class Loop {
     this.groupCommit = new GroupCommit(storage, clock, {
       takeState: () => this.machine.takeWrite(),
       takeCompaction: () => this.machine.takeCompaction(this.snapshots.sending),
-      written: (seq, snapshot, state, compacted) => this.#written(seq, snapshot, state, compacted),
+      written: (seq, snapshot, state, compacted) => this.#onWritten(seq, snapshot, state, compacted),
       writeFailed: (error) => this.#writeFailed(error),
     });
     this.proposals = new Proposals({
-      commandsMax: limits.pendingCommandsMax,
-      bytesMax: limits.pendingBytesMax,
+      maxCommands: limits.pendingCommandsMax,
+      maxBytes: limits.pendingBytesMax,
       timeoutMs: timing.writeTimeoutMs,
     });
     this.reads = new Reads(
@@ -180,7 +180,7 @@ export class Loop {
       clock,
       logger,
       self: config.serverId,
-      nameOf: (server) => this.members.nameOf(server),
+      getName: (server) => this.members.getName(server),
       witness,
       now: () => ({
         alive: this.alive,
@@ -244,7 +244,7 @@ export class Loop {
   start(): void {
     const { recovered } = this.#storage;
     this.#raft = new Raft(
-      raftInit(recovered, this.#config.witness, this.#random),
+      createRaftInit(recovered, this.#config.witness, this.#random),
       this.#raftOptions,
     );
     this.members.learnCommitted(recovered.applied.index, recovered.applied.configuration);
@@ -278,7 +278,7 @@ export class Loop {
       unreachable: (server) => {
         this.step({ type: 'unreachable', server });
       },
-      briefing: (briefing) => this.role.receive(briefing),
+      handoff: (handoff) => this.role.receive(handoff),
       machineStatus: (from, status) =>
         this.monitor.machines.record(from, status, this.#clock.nowMs()),
       snapshot: (from, term, meta, chunks) => this.snapshots.receive(from, term, meta, chunks),
@@ -355,8 +355,8 @@ export class Loop {
     this.phase = 'stopping';
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.waiters.wakeAll();
-    this.reads.refuseAll(stoppingError());
-    this.proposals.refuseQueued(stoppingError());
+    this.reads.rejectAll(stoppingError());
+    this.proposals.rejectQueued(stoppingError());
   }
 
   /** Resolves when no write is under way and the connections are closed. */
@@ -364,7 +364,7 @@ export class Loop {
     this.role.leadership = null;
     if (this.phase !== 'failed') this.phase = 'stopped';
     this.ticker.stop();
-    this.#refuseEverything();
+    this.#rejectAll();
     await this.groupCommit.close();
     await this.#transport.close();
     await this.snapshots.close();
@@ -385,22 +385,22 @@ export class Loop {
 
   /** Schedules a turn after the current work. */
   wake(): void {
-    if (this.#turnScheduled || this.#inTurn || !this.alive) return;
-    this.#turnScheduled = true;
-    this.#clock.soon(() => this.#turn());
+    if (this.#iterationScheduled || this.#iterating || !this.alive) return;
+    this.#iterationScheduled = true;
+    this.#clock.soon(() => this.#iterate());
   }
 
-  #turn(): void {
-    this.#turnScheduled = false;
+  #iterate(): void {
+    this.#iterationScheduled = false;
     if (!this.alive || this.#raft === null) return;
-    this.#inTurn = true;
+    this.#iterating = true;
     let more = false;
     try {
-      more = this.#runTurn(this.#raft);
+      more = this.#runIteration(this.#raft);
     } catch (error) {
       this.#fail(error);
     } finally {
-      this.#inTurn = false;
+      this.#iterating = false;
     }
     if (more) this.wake();
     this.#compactTasksSoon();
@@ -424,11 +424,11 @@ export class Loop {
    * PERF: one call serves everything that arrived in a pass of the event loop. Returns whether more
    * work is left.
    */
-  #runTurn(raft: Raft): boolean {
-    const startedMs = this.#clock.nowMs();
+  #runIteration(raft: Raft): boolean {
+    const startedAt = this.#clock.nowMs();
     const { role } = this;
-    this.counters.turns += 1;
-    this.reads.begin(startedMs, (context) => raft.step({ type: 'read', context }).code === 'ok');
+    this.counters.iterations += 1;
+    this.reads.begin(startedAt, (context) => raft.step({ type: 'read', context }).code === 'ok');
     let more = true;
     while (more) {
       const packed = role.leadership !== null && this.#proposeQueued(raft, role.leadership);
@@ -437,18 +437,18 @@ export class Loop {
       this.#checkRole(raft);
       role.leadership?.iterate();
       more = packed || drained || (role.leadership !== null && this.proposals.ready);
-      if (more && this.#clock.nowMs() - startedMs > TURN_MS_MAX) break;
+      if (more && this.#clock.nowMs() - startedAt > MAX_ITERATION_MS) break;
     }
-    const linesLeft = role.leadership?.watches.flush(this.#clock.nowMs()) ?? false;
+    const updatesLeft = role.leadership?.watches.flush(this.#clock.nowMs()) ?? false;
     this.groupCommit.startWrite();
-    return more || linesLeft;
+    return more || updatesLeft;
   }
 
   #proposeQueued(raft: Raft, leadership: Leadership): boolean {
     return this.proposals.pack(
       () => leadership.time.nowMs(),
       encodeBlock,
-      (data): Placed => {
+      (data): AppendResult => {
         const outcome = raft.step({ type: 'propose', commands: [data] });
         if (outcome.code === 'proposed') return { index: outcome.first, term: outcome.term };
         // During a leadership transfer the commands wait. They are proposed if it fails, else
@@ -457,9 +457,9 @@ export class Loop {
           outcome.code === 'transferring' ||
           this.#transfer.successor !== NO_SERVER
           ? 'busy'
-          : 'refused';
+          : 'rejected';
       },
-      (commands, bytesMax) => leadership.placement.complete(commands, bytesMax),
+      (commands, maxBytes) => leadership.placement.complete(commands, maxBytes),
     );
   }
 
@@ -489,10 +489,10 @@ export class Loop {
     // During a leadership transfer, callers wait until the new leader is known, so that they can be
     // sent there.
     if (this.#transfer.successor === NO_SERVER || raft.leader !== NO_SERVER)
-      this.proposals.refuseQueued(this.noLeader());
+      this.proposals.rejectQueued(this.noLeader());
   }
 
-  #written(
+  #onWritten(
     seq: WriteSeq | null,
     snapshot: SnapshotMeta | null,
     state: StateWrite | null,
@@ -519,7 +519,7 @@ export class Loop {
   #install(message: InstallSnapshot): boolean {
     this.step({ type: 'message', message });
     if (!this.alive || this.#raft === null) return false;
-    this.#turn();
+    this.#iterate();
     return this.machine.replacing?.index === message.snapshot.index;
   }
 
@@ -546,11 +546,11 @@ export class Loop {
     this.wake();
   }
 
-  #refuseEverything(): void {
-    this.proposals.refuseAll(stoppingError());
-    this.reads.refuseAll(stoppingError());
+  #rejectAll(): void {
+    this.proposals.rejectAll(stoppingError());
+    this.reads.rejectAll(stoppingError());
     this.waiters.wakeAll();
-    this.machine.writer.refuseAll(stoppingError());
+    this.machine.writer.rejectAll(stoppingError());
   }
 
   /** Stops at once after a fatal error. Sends and writes nothing more. */
@@ -564,7 +564,7 @@ export class Loop {
     });
     this.role.leadership?.end({ type: 'end', reason: 'shuttingDown', leader: null });
     this.role.leadership = null;
-    this.#refuseEverything();
+    this.#rejectAll();
     this.groupCommit.close().catch(() => undefined);
     this.#transport.close().catch(() => undefined);
     this.#onFatal(error);

@@ -24,7 +24,7 @@ export interface MachineMonitorOptions {
   readonly heapCapacityBytes?: number | undefined;
   readyIndex(): number;
   voters(): readonly ServerId[];
-  broadcast(condition: MachineStatus): void;
+  broadcast(status: MachineStatus): void;
 }
 
 /**
@@ -41,7 +41,7 @@ export class MachineMonitor {
   /** The bytes per second that those disks can take. */
   writeRate = safeWriteRate(null);
   readonly #options: MachineMonitorOptions;
-  #broadcastAtMs: MonotonicTime = 0;
+  #nextBroadcastAt: MonotonicTime = 0;
 
   constructor(options: MachineMonitorOptions) {
     this.#options = options;
@@ -49,19 +49,19 @@ export class MachineMonitor {
   }
 
   tick(nowMs: MonotonicTime): void {
-    if (nowMs < this.#broadcastAtMs) return;
-    this.#broadcastAtMs = nowMs + BROADCAST_MS;
+    if (nowMs < this.#nextBroadcastAt) return;
+    this.#nextBroadcastAt = nowMs + BROADCAST_MS;
     const { self, clock, broadcast, heapCapacityBytes } = this.#options;
-    const condition: MachineStatus = {
+    const status: MachineStatus = {
       wallMs: Math.round(clock.wallMs()),
       disk: this.disk(),
       readyIndex: this.#options.readyIndex(),
       ...(heapCapacityBytes === undefined ? null : { heapCapacityBytes }),
     };
-    broadcast(condition);
-    this.machines.record(self, condition, nowMs);
+    broadcast(status);
+    this.machines.record(self, status, nowMs);
     const voters = this.#options.voters();
-    this.#compareClock(this.machines.clocks.date(voters, nowMs), condition.wallMs);
+    this.#compareClock(this.machines.clocks.date(voters, nowMs), status.wallMs);
     this.diskLevel = this.machines.diskLevel(voters, nowMs);
     this.writeRate = this.machines.writeRate(voters, nowMs);
   }

@@ -9,7 +9,7 @@ import { QuorateError } from '../../protocol/errors.js';
 import type { ManagerEntry } from '../members/address-book.js';
 import type { Members } from '../members/members.js';
 import {
-  type ServerFacts,
+  type PeerHealth,
   move,
   type MembershipRequest,
   type MembershipDecision,
@@ -31,7 +31,7 @@ export interface MembershipHost {
 
 interface PendingRequest {
   readonly request: MembershipRequest;
-  readonly untilMs: number;
+  readonly deadline: number;
   readonly resolve: (entry: ManagerEntry) => void;
   readonly reject: (error: QuorateError) => void;
   /** The log index of its configuration; null if it is not proposed yet. */
@@ -53,12 +53,12 @@ export class Membership {
   readonly lag = new ReplicationLag();
   readonly #host: MembershipHost;
   readonly #pending: PendingRequest[] = [];
-  readonly #startedMs: MonotonicTime;
-  #checkedAtMs: MonotonicTime = Number.NEGATIVE_INFINITY;
+  readonly #startedAt: MonotonicTime;
+  #checkedAt: MonotonicTime = Number.NEGATIVE_INFINITY;
 
   constructor(host: MembershipHost) {
     this.#host = host;
-    this.#startedMs = host.clock.nowMs();
+    this.#startedAt = host.clock.nowMs();
   }
 
   /**
@@ -66,27 +66,27 @@ export class Membership {
    * follow by themselves. Rejects with a QuorateError: the reason of the refusal, or noLeader and
    * outcomeUnknown as for every write.
    */
-  request(order: MembershipRequest): Promise<ManagerEntry> {
+  request(request: MembershipRequest): Promise<ManagerEntry> {
     return new Promise((resolve, reject) => {
       this.#pending.push({
-        request: order,
-        untilMs: this.#host.clock.nowMs() + REQUEST_MS,
+        request,
+        deadline: this.#host.clock.nowMs() + REQUEST_MS,
         resolve,
         reject,
         proposed: null,
       });
-      this.#checkedAtMs = Number.NEGATIVE_INFINITY;
+      this.#checkedAt = Number.NEGATIVE_INFINITY;
     });
   }
 
-  get facts(): ServerFacts {
+  get health(): PeerHealth {
     const { self, clock } = this.#host;
     const silentMs = (server: ServerId): number =>
       server === self ? 0 : this.#host.silentMs(server);
     return {
       silentMs,
       connectedMs: (server) =>
-        server === self ? clock.nowMs() - this.#startedMs : this.#host.connectedMs(server),
+        server === self ? clock.nowMs() - this.#startedAt : this.#host.connectedMs(server),
       isReachable: (server) => silentMs(server) === 0,
     };
   }
@@ -94,38 +94,38 @@ export class Membership {
   /** Called once for each tick. */
   tick(): void {
     const nowMs = this.#host.clock.nowMs();
-    if (nowMs - this.#checkedAtMs < CHECK_MS) return;
-    this.#checkedAtMs = nowMs;
+    if (nowMs - this.#checkedAt < CHECK_MS) return;
+    this.#checkedAt = nowMs;
     const status = this.#host.status();
     this.lag.observe(status, nowMs);
     if (status === null) {
-      this.#refuseAll();
+      this.#rejectAll();
       return;
     }
     this.#settleDone(status, nowMs);
     if (status.configurationIndex > status.commit) return;
     const next = this.#pending.find(({ proposed }) => proposed === null);
     if (next === undefined) this.#reconcile(status.configuration);
-    else this.#carryOut(next, status.configuration);
+    else this.#execute(next, status.configuration);
   }
 
-  #carryOut(waiting: PendingRequest, configuration: Configuration): void {
-    const ordered = waiting.request(configuration, this.facts);
-    if (ordered.code !== 'target') {
-      this.#settle(waiting, ordered);
+  #execute(pending: PendingRequest, configuration: Configuration): void {
+    const decision = pending.request(configuration, this.health);
+    if (decision.code !== 'target') {
+      this.#settle(pending, decision);
       return;
     }
-    const outcome = this.#host.step({ type: 'changeMembership', target: ordered.target });
+    const outcome = this.#host.step({ type: 'changeMembership', target: decision.target });
     if (outcome.code === 'proposed')
-      waiting.proposed = { index: outcome.first, manager: ordered.manager };
+      pending.proposed = { index: outcome.first, manager: decision.manager };
     else if (outcome.code === 'refused' && outcome.reason === 'nothingChanges')
-      this.#settle(waiting, { code: 'done', manager: ordered.manager });
+      this.#settle(pending, { code: 'done', manager: decision.manager });
     else if (
       outcome.code === 'refused' &&
       (outcome.reason === 'badTarget' || outcome.reason === 'roleFixed')
     )
-      this.#settle(waiting, {
-        code: 'refused',
+      this.#settle(pending, {
+        code: 'rejected',
         reason: 'invalidRequest',
         text: outcome.text,
         isTemporary: false,
@@ -134,29 +134,29 @@ export class Membership {
     // is new.
   }
 
-  #settle(waiting: PendingRequest, ordered: Exclude<MembershipDecision, { code: 'target' }>): void {
-    this.#pending.splice(this.#pending.indexOf(waiting), 1);
-    if (ordered.code === 'done') waiting.resolve(ordered.manager);
+  #settle(pending: PendingRequest, decision: Exclude<MembershipDecision, { code: 'target' }>): void {
+    this.#pending.splice(this.#pending.indexOf(pending), 1);
+    if (decision.code === 'done') pending.resolve(decision.manager);
     else
-      waiting.reject(
-        new QuorateError(ordered.reason, ordered.text, ordered.isTemporary ? 1000 : null),
+      pending.reject(
+        new QuorateError(decision.reason, decision.text, decision.isTemporary ? 1000 : null),
       );
   }
 
   #reconcile(configuration: Configuration): void {
     const { members, logger, step } = this.#host;
-    for (const [id, at] of members.moved) {
-      const ordered = move(id, at)(configuration, this.facts);
-      if (ordered.code !== 'target') continue;
+    for (const [id, addresses] of members.moved) {
+      const decision = move(id, addresses)(configuration, this.health);
+      if (decision.code !== 'target') continue;
       logger.log('info', 'a manager has moved to another address', {
-        name: ordered.manager.name,
+        name: decision.manager.name,
         server: id,
-        ...at,
+        ...addresses,
       });
-      step({ type: 'changeMembership', target: ordered.target });
+      step({ type: 'changeMembership', target: decision.target });
       return;
     }
-    const target = reconcile(configuration, this.facts);
+    const target = reconcile(configuration, this.health);
     if (target === null) return;
     const outcome = step({ type: 'changeMembership', target });
     if (outcome.code === 'proposed')
@@ -167,15 +167,15 @@ export class Membership {
   }
 
   #settleDone({ commit }: Status, nowMs: MonotonicTime): void {
-    for (const waiting of [...this.#pending]) {
-      if (waiting.proposed !== null && waiting.proposed.index <= commit)
-        this.#settle(waiting, { code: 'done', manager: waiting.proposed.manager });
-      else if (nowMs > waiting.untilMs) {
+    for (const pending of [...this.#pending]) {
+      if (pending.proposed !== null && pending.proposed.index <= commit)
+        this.#settle(pending, { code: 'done', manager: pending.proposed.manager });
+      else if (nowMs > pending.deadline) {
         const text =
           'the membership could not be changed in time, because another change is under way or too few managers can be reached: try again';
-        this.#settle(waiting, {
-          code: 'refused',
-          reason: waiting.proposed === null ? 'changeUnderWay' : 'outcomeUnknown',
+        this.#settle(pending, {
+          code: 'rejected',
+          reason: pending.proposed === null ? 'changeUnderWay' : 'outcomeUnknown',
           text,
           isTemporary: true,
         });
@@ -183,12 +183,12 @@ export class Membership {
     }
   }
 
-  #refuseAll(): void {
-    for (const waiting of [...this.#pending]) {
+  #rejectAll(): void {
+    for (const pending of [...this.#pending]) {
       const text = 'this manager is no longer the leader: send the request again';
-      this.#settle(waiting, {
-        code: 'refused',
-        reason: waiting.proposed === null ? 'noLeader' : 'outcomeUnknown',
+      this.#settle(pending, {
+        code: 'rejected',
+        reason: pending.proposed === null ? 'noLeader' : 'outcomeUnknown',
         text,
         isTemporary: true,
       });

@@ -8,24 +8,24 @@ import { QuorateError } from '../../protocol/errors.js';
 interface Proposal {
   readonly commands: readonly Command[];
   readonly bytes: number;
-  readonly deadlineMs: MonotonicTime;
+  readonly deadline: MonotonicTime;
   readonly resolve: (outcomes: Outcome[]) => void;
   readonly reject: (error: QuorateError) => void;
   settled: boolean;
 }
 
 /** A block in this leader's log that is not applied yet. */
-export interface InFlight {
+export interface InFlightBatch {
   readonly index: LogIndex;
   readonly term: Term;
-  readonly block: Block;
+  readonly batch: Block;
   readonly proposals: readonly Proposal[];
-  dead: boolean;
+  abandoned: boolean;
 }
 
 export interface ProposalLimits {
-  readonly commandsMax: number;
-  readonly bytesMax: number;
+  readonly maxCommands: number;
+  readonly maxBytes: number;
   readonly timeoutMs: number;
 }
 
@@ -39,28 +39,28 @@ export type ProposalClass = 'client' | 'worker' | 'internal';
 export interface ProposalStats {
   proposals: number;
   commands: number;
-  blocks: number;
-  blockBytes: number;
-  refused: number;
+  batches: number;
+  batchBytes: number;
+  rejected: number;
   unknown: number;
   timedOut: number;
 }
 
 /** The limits of a block, which is one value on disk and one part of a message. */
-const BLOCK_BYTES_MAX = 1 << 20;
-const BLOCK_COMMANDS_MAX = 4096;
+const MAX_BATCH_BYTES = 1 << 20;
+const MAX_BATCH_COMMANDS = 4096;
 
 /**
  * The result of proposing a block: its position in the log, `busy` to try again later, or
- * `refused`.
+ * `rejected`.
  */
-export type Placed = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'refused';
+export type AppendResult = { readonly index: LogIndex; readonly term: Term } | 'busy' | 'rejected';
 
 /**
- * Returns a command that the leader adds to a block with these commands, of at most `bytesMax`, or
+ * Returns a command that the leader adds to a block with these commands, of at most `maxBytes`, or
  * null.
  */
-export type Complete = (commands: readonly Command[], bytesMax: number) => Command | null;
+export type BatchCompleter = (commands: readonly Command[], maxBytes: number) => Command | null;
 
 /**
  * Commands from their proposal until they are applied: first in a queue, then in blocks in the log.
@@ -70,9 +70,9 @@ export class Proposals {
   readonly stats: ProposalStats = {
     proposals: 0,
     commands: 0,
-    blocks: 0,
-    blockBytes: 0,
-    refused: 0,
+    batches: 0,
+    batchBytes: 0,
+    rejected: 0,
     unknown: 0,
     timedOut: 0,
   };
@@ -80,9 +80,9 @@ export class Proposals {
   pendingBytes = 0;
   readonly #limits: ProposalLimits;
   readonly #queue = new Denque<Proposal>();
-  readonly #inFlight = new Denque<InFlight>();
+  readonly #inFlight = new Denque<InFlightBatch>();
   /** A block that the log was too busy for. It must be proposed before all others. */
-  #deferred: { block: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
+  #deferred: { batch: Block; data: Uint8Array; proposals: Proposal[] } | null = null;
 
   constructor(limits: ProposalLimits) {
     this.#limits = limits;
@@ -97,7 +97,7 @@ export class Proposals {
     return this.#deferred === null && this.#queue.length > 0;
   }
 
-  get blocksInFlight(): number {
+  get batchesInFlight(): number {
     return this.#inFlight.length;
   }
 
@@ -108,16 +108,16 @@ export class Proposals {
     kind: ProposalClass,
     nowMs: MonotonicTime,
   ): Promise<Outcome[]> {
-    const { commandsMax, bytesMax, timeoutMs } = this.#limits;
+    const { maxCommands, maxBytes, timeoutMs } = this.#limits;
     if (kind !== 'internal') {
       const factor = kind === 'worker' ? 2 : 1;
       // A proposal above the limits is accepted if nothing else waits, or it could never be.
       if (
         this.pendingCommands > 0 &&
-        (this.pendingCommands + commands.length > commandsMax * factor ||
-          this.pendingBytes + bytes > bytesMax * factor)
+        (this.pendingCommands + commands.length > maxCommands * factor ||
+          this.pendingBytes + bytes > maxBytes * factor)
       ) {
-        this.stats.refused += 1;
+        this.stats.rejected += 1;
         return Promise.reject(
           new QuorateError(
             'overloaded',
@@ -136,7 +136,7 @@ export class Proposals {
       this.#queue.push({
         commands,
         bytes,
-        deadlineMs: nowMs + timeoutMs,
+        deadline: nowMs + timeoutMs,
         resolve,
         reject,
         settled: false,
@@ -149,44 +149,44 @@ export class Proposals {
    * Returns whether any was proposed.
    */
   pack(
-    atMs: () => ClusterTime,
-    encode: (block: Block) => Uint8Array,
-    place: (data: Uint8Array) => Placed,
-    complete: Complete,
+    now: () => ClusterTime,
+    encode: (batch: Block) => Uint8Array,
+    append: (data: Uint8Array) => AppendResult,
+    complete: BatchCompleter,
   ): boolean {
-    let placedAny = false;
+    let appendedAny = false;
     for (;;) {
-      const packed = this.#deferred ?? this.#nextBlock(atMs, encode, complete);
+      const packed = this.#deferred ?? this.#nextBatch(now, encode, complete);
       this.#deferred = null;
-      if (packed === null) return placedAny;
-      const placed = place(packed.data);
-      if (placed === 'busy') {
+      if (packed === null) return appendedAny;
+      const appended = append(packed.data);
+      if (appended === 'busy') {
         this.#deferred = packed;
-        return placedAny;
+        return appendedAny;
       }
-      if (placed === 'refused') {
-        for (const proposal of packed.proposals) this.#refuse(proposal, notProposed());
-        return placedAny;
+      if (appended === 'rejected') {
+        for (const proposal of packed.proposals) this.#reject(proposal, notProposed());
+        return appendedAny;
       }
-      placedAny = true;
-      this.stats.blocks += 1;
-      this.stats.blockBytes += packed.data.length;
-      this.#abandonFrom(placed.index);
+      appendedAny = true;
+      this.stats.batches += 1;
+      this.stats.batchBytes += packed.data.length;
+      this.#abandonFrom(appended.index);
       this.#inFlight.push({
-        index: placed.index,
-        term: placed.term,
-        block: packed.block,
+        index: appended.index,
+        term: appended.term,
+        batch: packed.batch,
         proposals: packed.proposals,
-        dead: false,
+        abandoned: false,
       });
     }
   }
 
-  #nextBlock(
-    atMs: () => ClusterTime,
-    encode: (block: Block) => Uint8Array,
-    complete: Complete,
-  ): { block: Block; data: Uint8Array; proposals: Proposal[] } | null {
+  #nextBatch(
+    now: () => ClusterTime,
+    encode: (batch: Block) => Uint8Array,
+    complete: BatchCompleter,
+  ): { batch: Block; data: Uint8Array; proposals: Proposal[] } | null {
     const proposals: Proposal[] = [];
     let bytes = 0;
     let count = 0;
@@ -197,7 +197,7 @@ export class Proposals {
       }
       if (
         proposals.length > 0 &&
-        (bytes + head.bytes > BLOCK_BYTES_MAX || count + head.commands.length > BLOCK_COMMANDS_MAX)
+        (bytes + head.bytes > MAX_BATCH_BYTES || count + head.commands.length > MAX_BATCH_COMMANDS)
       )
         break;
       this.#queue.shift();
@@ -209,13 +209,13 @@ export class Proposals {
     const commands: Command[] = [];
     for (const proposal of proposals)
       for (const command of proposal.commands) commands.push(command);
-    const last = complete(commands, BLOCK_BYTES_MAX - bytes);
+    const last = complete(commands, MAX_BATCH_BYTES - bytes);
     if (last !== null) {
       commands.push(last);
       proposals.push(this.#leaderProposal(last));
     }
-    const block: Block = { atMs: atMs(), commands };
-    return { block, data: encode(block), proposals };
+    const batch: Block = { atMs: now(), commands };
+    return { batch, data: encode(batch), proposals };
   }
 
   /** A command that the leader adds to a block. Nobody waits for its outcome. */
@@ -226,7 +226,7 @@ export class Proposals {
     return {
       commands: [command],
       bytes: 0,
-      deadlineMs: Number.POSITIVE_INFINITY,
+      deadline: Number.POSITIVE_INFINITY,
       resolve: () => {},
       reject: () => {},
       settled: false,
@@ -237,42 +237,42 @@ export class Proposals {
    * Removes and returns the block of an entry that is being applied, or null if this manager did
    * not propose it. Abandons older blocks.
    */
-  take(index: LogIndex, term: Term): InFlight | null {
+  take(index: LogIndex, term: Term): InFlightBatch | null {
     for (
       let head = this.#inFlight.peekFront();
       head !== undefined && head.index <= index;
       head = this.#inFlight.peekFront()
     ) {
       this.#inFlight.shift();
-      if (head.index === index && head.term === term && !head.dead) return head;
+      if (head.index === index && head.term === term && !head.abandoned) return head;
       this.#abandon(head);
     }
     return null;
   }
 
   /** Answers the callers of an applied block. `outcomes` has one outcome for each command. */
-  answer(inFlight: InFlight, outcomes: Outcome[]): void {
-    let at = 0;
+  resolve(inFlight: InFlightBatch, outcomes: Outcome[]): void {
+    let i = 0;
     const whole = inFlight.proposals.length === 1;
     for (const proposal of inFlight.proposals) {
       const count = proposal.commands.length;
       this.#release(proposal);
       if (!proposal.settled) {
         proposal.settled = true;
-        proposal.resolve(whole ? outcomes : outcomes.slice(at, at + count));
+        proposal.resolve(whole ? outcomes : outcomes.slice(i, i + count));
       }
-      at += count;
+      i += count;
     }
   }
 
   /** The entry will never be committed. */
   rejected(index: LogIndex, term: Term): void {
-    for (let at = 0; at < this.#inFlight.length; at += 1) {
-      const candidate = this.#inFlight.peekAt(at) as InFlight;
+    for (let i = 0; i < this.#inFlight.length; i += 1) {
+      const candidate = this.#inFlight.peekAt(i) as InFlightBatch;
       if (candidate.index > index) break;
       if (candidate.index === index && candidate.term === term) this.#abandon(candidate);
     }
-    while (this.#inFlight.peekFront()?.dead === true) this.#inFlight.shift();
+    while (this.#inFlight.peekFront()?.abandoned === true) this.#inFlight.shift();
   }
 
   /**
@@ -290,17 +290,17 @@ export class Proposals {
   }
 
   /** Refuses commands that are not in the log yet, which certainly had no effect. */
-  refuseQueued(error: QuorateError): void {
+  rejectQueued(error: QuorateError): void {
     if (this.#deferred !== null)
-      for (const proposal of this.#deferred.proposals) this.#refuse(proposal, error);
+      for (const proposal of this.#deferred.proposals) this.#reject(proposal, error);
     this.#deferred = null;
     for (let head = this.#queue.shift(); head !== undefined; head = this.#queue.shift())
-      this.#refuse(head, error);
+      this.#reject(head, error);
   }
 
   /** Answers all callers, because nothing more will be applied here. */
-  refuseAll(error: QuorateError): void {
-    this.refuseQueued(error);
+  rejectAll(error: QuorateError): void {
+    this.rejectQueued(error);
     for (let head = this.#inFlight.shift(); head !== undefined; head = this.#inFlight.shift())
       this.#abandon(head);
   }
@@ -312,23 +312,23 @@ export class Proposals {
   expire(nowMs: MonotonicTime): void {
     for (
       let head = this.#queue.peekFront();
-      head !== undefined && head.deadlineMs <= nowMs;
+      head !== undefined && head.deadline <= nowMs;
       head = this.#queue.peekFront()
     ) {
       this.#queue.shift();
       if (!head.settled) this.stats.timedOut += 1;
-      this.#refuse(head, notProposed());
+      this.#reject(head, notProposed());
     }
     // The deferred block will still be proposed with all its commands, so their outcome is unknown.
     if (this.#deferred !== null) this.#expireIn(this.#deferred.proposals, nowMs);
-    for (let at = 0; at < this.#inFlight.length; at += 1)
-      if (!this.#expireIn((this.#inFlight.peekAt(at) as InFlight).proposals, nowMs)) break;
+    for (let i = 0; i < this.#inFlight.length; i += 1)
+      if (!this.#expireIn((this.#inFlight.peekAt(i) as InFlightBatch).proposals, nowMs)) break;
   }
 
   /** Returns false if the deadline of the first has not passed. */
   #expireIn(proposals: readonly Proposal[], nowMs: MonotonicTime): boolean {
     for (const proposal of proposals) {
-      if (proposal.deadlineMs > nowMs) return proposal !== proposals[0];
+      if (proposal.deadline > nowMs) return proposal !== proposals[0];
       if (proposal.settled) continue;
       this.stats.timedOut += 1;
       this.#rejectUnknown(proposal);
@@ -350,10 +350,10 @@ export class Proposals {
     }
   }
 
-  #abandon(block: InFlight): void {
-    if (block.dead) return;
-    block.dead = true;
-    for (const proposal of block.proposals) {
+  #abandon(batch: InFlightBatch): void {
+    if (batch.abandoned) return;
+    batch.abandoned = true;
+    for (const proposal of batch.proposals) {
       this.#release(proposal);
       this.#rejectUnknown(proposal);
     }
@@ -372,7 +372,7 @@ export class Proposals {
     );
   }
 
-  #refuse(proposal: Proposal, error: QuorateError): void {
+  #reject(proposal: Proposal, error: QuorateError): void {
     this.#release(proposal);
     if (proposal.settled) return;
     proposal.settled = true;

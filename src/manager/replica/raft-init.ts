@@ -3,7 +3,7 @@ import type { Recovered } from '../../../storage/storage.js';
 import type { Random } from '../../random.js';
 
 /** The initial state of the Raft core: the recovered storage, and a random seed of 53 bits. */
-export function raftInit(recovered: Recovered, witness: boolean, random: Random): RaftInit {
+export function createRaftInit(recovered: Recovered, witness: boolean, random: Random): RaftInit {
   return {
     id: recovered.identity.serverId,
     hardState: recovered.hardState,

@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import { type Clock, sleep } from '../../clock.js';
-import type { ProbedFacts } from '../members/requests.js';
+import type { ProbedHealth } from '../members/requests.js';
 import { isAtLeast, levelOf } from '../shared/disk-space.js';
 import type { Replica } from './replica.js';
 
@@ -43,9 +43,9 @@ export class Readiness {
       return `its data directory was damaged (${repair.damage.slice(0, 200)}): it will vote and be ready when the other managers have restored its log up to ${repair.until}`;
     if (leaderId === 0)
       return 'no leader is known: an election is under way, or fewer than a majority of the managers can reach each other';
-    const { votersWanted } = members.book;
-    return votersWanted > 0
-      ? `the cluster is being founded: it accepts no work until ${votersWanted} managers vote`
+    const { minVoters } = members.book;
+    return minVoters > 0
+      ? `the cluster is being founded: it accepts no work until ${minVoters} managers vote`
       : null;
   }
 
@@ -79,8 +79,8 @@ export class Readiness {
     const replica = this.#replica;
     if (!replica.isWitness) return replica.read();
     // A witness gets no read index, so it goes by the leader's last report.
-    const target = replica.readyIndexOf(replica.leaderId);
-    while (!replica.isStopping && replica.readyIndexOf(replica.config.serverId) < target)
+    const target = replica.getReadyIndex(replica.leaderId);
+    while (!replica.isStopping && replica.getReadyIndex(replica.config.serverId) < target)
       await sleep(this.#clock, POLL_MS);
   }
 
@@ -102,20 +102,20 @@ export class Readiness {
 export async function probeVoters(
   replica: Replica,
   clock: Clock,
-  suffices: (facts: ProbedFacts) => boolean,
-): Promise<ProbedFacts> {
-  const { facts } = replica.membership;
+  suffices: (health: ProbedHealth) => boolean,
+): Promise<ProbedHealth> {
+  const { health } = replica.membership;
   const { lastIndex, term } = replica.status();
   const probed = {
-    ...facts,
+    ...health,
     isCaughtUp: (server: ServerId) =>
-      facts.isReachable(server) && replica.readyIndexOf(server) > lastIndex,
+      health.isReachable(server) && replica.getReadyIndex(server) > lastIndex,
   };
   const isSettled = (): boolean =>
     suffices(probed) ||
     replica
       .status()
-      .configuration.voters.every((id) => probed.isCaughtUp(id) || !facts.isReachable(id));
+      .configuration.voters.every((id) => probed.isCaughtUp(id) || !health.isReachable(id));
   if (!suffices(probed)) replica.appendEmptyEntry();
   const deadline = clock.nowMs() + PROBE_TIMEOUT_MS;
   while (replica.isLeader && !isSettled() && clock.nowMs() < deadline) await sleep(clock, POLL_MS);

@@ -3,13 +3,13 @@ import type { MonotonicTime } from '../../model/time.js';
 import { QuorateError } from '../../protocol/errors.js';
 
 interface Reader {
-  readonly deadlineMs: MonotonicTime;
+  readonly deadline: MonotonicTime;
   readonly resolve: () => void;
   readonly reject: (error: QuorateError) => void;
 }
 interface Round {
   readonly context: number;
-  readonly startedMs: MonotonicTime;
+  readonly startedAt: MonotonicTime;
   readonly readers: readonly Reader[];
   index: LogIndex | null;
 }
@@ -18,7 +18,7 @@ interface Round {
  * Rounds that may be under way at once, so that new readers do not wait for a whole round before
  * theirs.
  */
-const ROUNDS_MAX = 4;
+const MAX_ROUNDS = 4;
 
 /**
  * Linearizable reads (ReadIndex; thesis, section 6.4). All readers that wait when a round begins
@@ -45,47 +45,47 @@ export class Reads {
 
   add(nowMs: MonotonicTime): Promise<void> {
     return new Promise((resolve, reject) => {
-      this.#waiting.push({ deadlineMs: nowMs + this.#timeoutMs, resolve, reject });
+      this.#waiting.push({ deadline: nowMs + this.#timeoutMs, resolve, reject });
     });
   }
 
-  /** Starts a round for all waiting readers. `ask` returns false if no leader is known. */
-  begin(nowMs: MonotonicTime, ask: (context: number) => boolean): void {
-    if (this.#waiting.length === 0 || this.#open.length >= ROUNDS_MAX) return;
+  /** Starts a round for all waiting readers. `requestIndex` returns false if no leader is known. */
+  begin(nowMs: MonotonicTime, requestIndex: (context: number) => boolean): void {
+    if (this.#waiting.length === 0 || this.#open.length >= MAX_ROUNDS) return;
     const round: Round = {
       context: this.#nextContext,
-      startedMs: nowMs,
+      startedAt: nowMs,
       readers: this.#waiting,
       index: null,
     };
     this.#nextContext += 1;
     this.#waiting = [];
     this.rounds += 1;
-    if (ask(round.context)) this.#open.push(round);
+    if (requestIndex(round.context)) this.#open.push(round);
     else for (const reader of round.readers) reader.reject(noLeader());
   }
 
   granted(context: number, granted: boolean, index: LogIndex): void {
-    const at = this.#open.findIndex((round) => round.context === context);
-    if (at < 0) return;
-    const round = this.#open[at] as Round;
+    const i = this.#open.findIndex((round) => round.context === context);
+    if (i < 0) return;
+    const round = this.#open[i] as Round;
     if (granted) {
       round.index = index;
       return;
     }
-    this.#open.splice(at, 1);
+    this.#open.splice(i, 1);
     for (const reader of round.readers) reader.reject(noLeader());
   }
 
   /** Serves every round whose index is applied. */
   applied(index: LogIndex): void {
-    for (let at = 0; at < this.#open.length; ) {
-      const round = this.#open[at] as Round;
+    for (let i = 0; i < this.#open.length; ) {
+      const round = this.#open[i] as Round;
       if (round.index === null || round.index > index) {
-        at += 1;
+        i += 1;
         continue;
       }
-      this.#open.splice(at, 1);
+      this.#open.splice(i, 1);
       this.served += round.readers.length;
       for (const reader of round.readers) reader.resolve();
     }
@@ -96,25 +96,25 @@ export class Reads {
    * queue.
    */
   expire(nowMs: MonotonicTime): void {
-    for (let at = 0; at < this.#open.length; ) {
-      const round = this.#open[at] as Round;
-      const late = (round.readers[0] as Reader).deadlineMs <= nowMs;
-      if (!late && (round.index !== null || nowMs - round.startedMs < this.#roundMs)) {
-        at += 1;
+    for (let i = 0; i < this.#open.length; ) {
+      const round = this.#open[i] as Round;
+      const late = (round.readers[0] as Reader).deadline <= nowMs;
+      if (!late && (round.index !== null || nowMs - round.startedAt < this.#roundMs)) {
+        i += 1;
         continue;
       }
-      this.#open.splice(at, 1);
+      this.#open.splice(i, 1);
       this.#waiting = [...round.readers, ...this.#waiting];
     }
     let kept = 0;
     for (const reader of this.#waiting) {
-      if (reader.deadlineMs <= nowMs) reader.reject(noLeader());
+      if (reader.deadline <= nowMs) reader.reject(noLeader());
       else this.#waiting[kept++] = reader;
     }
     this.#waiting.length = kept;
   }
 
-  refuseAll(error: QuorateError): void {
+  rejectAll(error: QuorateError): void {
     for (const round of this.#open) for (const reader of round.readers) reader.reject(error);
     for (const reader of this.#waiting) reader.reject(error);
     this.#open.length = 0;

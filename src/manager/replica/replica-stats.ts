@@ -7,8 +7,8 @@ import type { SnapshotStats } from './snapshots.js';
 import type { StateMachine } from './state-machine.js';
 import type { LeadershipStats } from '../leadership/controllers/controller.js';
 
-export interface Counters {
-  turns: number;
+export interface ReplicaCounters {
+  iterations: number;
   ticks: number;
   stalls: number;
   stallMs: number;
@@ -20,8 +20,8 @@ export interface Counters {
   transfersDone: number;
 }
 
-export const newCounters = (): Counters => ({
-  turns: 0,
+export const createCounters = (): ReplicaCounters => ({
+  iterations: 0,
   ticks: 0,
   stalls: 0,
   stallMs: 0,
@@ -36,7 +36,7 @@ export const newCounters = (): Counters => ({
  * For metrics, made at each scrape. Counts since the process started, except `leadership`, which
  * counts since this leadership began.
  */
-export interface ReplicaStats extends Counters {
+export interface ReplicaStats extends ReplicaCounters {
   readonly storage: WriteStats;
   readonly proposals: ProposalStats;
   readonly snapshots: SnapshotStats;
@@ -45,7 +45,7 @@ export interface ReplicaStats extends Counters {
   readonly pendingBytes: number;
   readonly readsServed: number;
   readonly readRounds: number;
-  readonly blocksApplied: number;
+  readonly entriesApplied: number;
   readonly commandsApplied: number;
   readonly appliedIndex: number;
   readonly durableAppliedIndex: number;
@@ -55,8 +55,8 @@ export interface ReplicaStats extends Counters {
   readonly leases: number;
 }
 
-export function statsOf(
-  counters: Counters,
+export function collectStats(
+  counters: ReplicaCounters,
   parts: {
     readonly storage: WriteStats;
     readonly proposals: Proposals;
@@ -79,7 +79,7 @@ export function statsOf(
     pendingBytes: proposals.pendingBytes,
     readsServed: reads.served,
     readRounds: reads.rounds,
-    blocksApplied: machine.blocksApplied,
+    entriesApplied: machine.entriesApplied,
     commandsApplied: machine.commandsApplied,
     appliedIndex: machine.index,
     durableAppliedIndex: machine.writer.durable.index,

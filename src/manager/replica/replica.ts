@@ -16,15 +16,15 @@ import type { LeaderCounts } from '../leadership/leader-counts.js';
 import { Loop, type ReplicaOptions } from './loop.js';
 import type { ProposalClass } from './proposals.js';
 import type { Membership } from './membership.js';
-import { foundingError, nearlyFullError, stoppingError } from './errors.js';
-import { type ReplicaStats, statsOf } from './replica-stats.js';
-import type { Transport } from '../peers/transport.js';
+import { bootstrappingError, nearlyFullError, stoppingError } from './errors.js';
+import { type ReplicaStats, collectStats } from './replica-stats.js';
+import type { PeerTransport } from '../peers/transport.js';
 import type { Waiters } from './waiters.js';
 import { WritePacer } from './write-pacer.js';
 
 const STOP_WAIT_MS = 1000;
 /** Commands that need more disk space, and are refused while most disks are nearly full. */
-const GROWS: ReadonlySet<Command['type']> = new Set(['submit', 'retry', 'putToken']);
+const GROWING_COMMANDS: ReadonlySet<Command['type']> = new Set(['submit', 'retry', 'putToken']);
 
 /**
  * One manager's copy of the cluster's state. The interface for the rest of the manager; the loop
@@ -38,7 +38,7 @@ export class Replica {
    */
   readonly isWitness: boolean;
   readonly #storage: Storage;
-  readonly #transport: Transport;
+  readonly #transport: PeerTransport;
   readonly #clock: Clock;
   readonly #loop: Loop;
   #stopped: Promise<void> | null = null;
@@ -142,7 +142,7 @@ export class Replica {
   }
 
   /** Counts over all leaderships of this process. */
-  get led(): LeaderCounts {
+  get leaderCounts(): LeaderCounts {
     return this.#loop.role.counts;
   }
 
@@ -185,7 +185,7 @@ export class Replica {
     const { tickMs, electionTicks } = this.config.timing;
     return (
       this.#loop.role.leadership !== null &&
-      this.#clock.nowMs() - this.#loop.ticker.lastMs < tickMs * electionTicks
+      this.#clock.nowMs() - this.#loop.ticker.lastTickAt < tickMs * electionTicks
     );
   }
 
@@ -200,7 +200,7 @@ export class Replica {
 
   get stats(): ReplicaStats {
     const loop = this.#loop;
-    return statsOf(loop.counters, {
+    return collectStats(loop.counters, {
       storage: loop.groupCommit.stats,
       proposals: loop.proposals,
       reads: loop.reads,
@@ -222,9 +222,9 @@ export class Replica {
     bytes: number,
     kind: ProposalClass = 'client',
   ): Promise<Outcome[]> {
-    const { votersWanted } = this.members.book;
-    if (votersWanted > 0) return Promise.reject(foundingError(votersWanted));
-    const grows = kind === 'client' && commands.some(({ type }) => GROWS.has(type));
+    const { minVoters } = this.members.book;
+    if (minVoters > 0) return Promise.reject(bootstrappingError(minVoters));
+    const grows = kind === 'client' && commands.some(({ type }) => GROWING_COMMANDS.has(type));
     const send = (): Promise<Outcome[]> =>
       grows && this.disksNearlyFull
         ? Promise.reject(nearlyFullError())
@@ -255,13 +255,13 @@ export class Replica {
    * The last log entry that a manager is known to have synced and applied while it could vote.
    * Other managers report it once a second.
    */
-  readyIndexOf(server: ServerId): number {
+  getReadyIndex(server: ServerId): number {
     return server === this.config.serverId
       ? this.#loop.readyIndex
       : this.#loop.monitor.machines.readyIndexOf(server);
   }
 
-  /** Proposes an entry without commands. `readyIndexOf` shows whether it arrived. */
+  /** Proposes an entry without commands. `getReadyIndex` shows whether it arrived. */
   appendEmptyEntry(): void {
     this.#loop.propose([], 0, 'internal').catch(() => undefined);
   }
@@ -329,19 +329,19 @@ export class Replica {
   async #drain(): Promise<void> {
     const clock = this.#clock;
     const loop = this.#loop;
-    const untilMs = clock.nowMs() + STOP_WAIT_MS;
+    const deadline = clock.nowMs() + STOP_WAIT_MS;
     while (
       loop.alive &&
-      loop.proposals.blocksInFlight > 0 &&
+      loop.proposals.batchesInFlight > 0 &&
       loop.isLeader &&
-      clock.nowMs() < untilMs
+      clock.nowMs() < deadline
     )
       await sleep(clock, 5);
     loop.machine.writer.writeSoon();
     while (
       loop.alive &&
       (loop.groupCommit.busy || !loop.machine.writer.clean) &&
-      clock.nowMs() < untilMs
+      clock.nowMs() < deadline
     ) {
       loop.wake();
       // A real pause, because the turn that starts the write needs the event loop.

@@ -12,17 +12,17 @@ import { Restore, RESTORE_RANGES } from '../../cluster/state/restore.js';
 import { newestOf, VERSIONS, type Versions } from '../../model/versions.js';
 import type { ClusterState } from '../../cluster/state/state.js';
 import type { Logger } from '../../logger.js';
-import { tooOldText } from '../members/versions.js';
-import type { IncomingChunks, Transport } from '../peers/transport.js';
+import { formatTooOld } from '../members/versions.js';
+import type { IncomingChunks, PeerTransport } from '../peers/transport.js';
 import { asTooOld, TooOldError } from '../shared/too-old.js';
 
 export interface SnapshotHost {
   readonly storage: Storage;
-  readonly transport: Transport;
+  readonly transport: PeerTransport;
   readonly clock: Clock;
   readonly logger: Logger;
   readonly self: ServerId;
-  nameOf(server: ServerId): string;
+  getName(server: ServerId): string;
   /** Whether this manager is a witness, which accepts only snapshots without records. */
   readonly witness: boolean;
   /**
@@ -65,12 +65,12 @@ export interface SnapshotStats {
  * How long the sender keeps the snapshot of a broken stream, to continue it. It keeps deleted
  * records on the disk.
  */
-const READER_KEPT_MS = 30_000;
+const READER_TTL_MS = 30_000;
 /** How long the receiver keeps what it has staged of a broken stream. */
-const STAGE_KEPT_MS = 60_000;
+const STAGE_TTL_MS = 60_000;
 /** The pause after the first failure, which doubles with each further one. */
-const BACKOFF_MIN_MS = 100;
-const BACKOFF_MAX_MS = 5000;
+const MIN_BACKOFF_MS = 100;
+const MAX_BACKOFF_MS = 5000;
 
 interface Outgoing {
   readonly term: Term;
@@ -89,7 +89,7 @@ const BARE_FOR_FULL =
 const FULL_FOR_WITNESS =
   'this manager is a witness, but the leader takes it for a full manager. Start this manager with the role it has in the cluster';
 
-interface KeptStage {
+interface ResumableStage {
   readonly stage: SnapshotStage;
   readonly first: Uint8Array;
   readonly timer: Timer;
@@ -108,7 +108,7 @@ export class Snapshots {
   readonly #host: SnapshotHost;
   readonly #outgoing = new Map<ServerId, Outgoing>();
   #incoming = false;
-  #kept: KeptStage | null = null;
+  #kept: ResumableStage | null = null;
 
   constructor(host: SnapshotHost) {
     this.#host = host;
@@ -134,21 +134,21 @@ export class Snapshots {
       this.#outgoing.set(to, peer);
     }
     const { failures } = peer;
-    const begun = peer;
-    begun.busy = true;
+    const current = peer;
+    current.busy = true;
     const start = (): void => {
-      begun.timer = null;
-      this.#stream(to, begun).then(
-        (ok) => this.#sendEnded(to, begun, ok, null),
-        (error: unknown) => this.#sendEnded(to, begun, false, error),
+      current.timer = null;
+      this.#stream(to, current).then(
+        (ok) => this.#sendEnded(to, current, ok, null),
+        (error: unknown) => this.#sendEnded(to, current, false, error),
       );
     };
-    begun.timer?.cancel();
-    begun.timer = null;
+    current.timer?.cancel();
+    current.timer = null;
     if (failures === 0) start();
     else
-      begun.timer = this.#host.clock.after(
-        Math.min(BACKOFF_MIN_MS * 2 ** (failures - 1), BACKOFF_MAX_MS),
+      current.timer = this.#host.clock.after(
+        Math.min(MIN_BACKOFF_MS * 2 ** (failures - 1), MAX_BACKOFF_MS),
         start,
       );
   }
@@ -201,9 +201,9 @@ export class Snapshots {
       peer.failures += 1;
       if (host.now().term !== peer.term) this.#closeReader(peer);
       else if (peer.reader !== null)
-        peer.timer = host.clock.after(READER_KEPT_MS, () => this.#closeReader(peer));
+        peer.timer = host.clock.after(READER_TTL_MS, () => this.#closeReader(peer));
       host.logger.log('warn', 'a snapshot could not be sent to a manager, and will be sent again', {
-        to: host.nameOf(to),
+        to: host.getName(to),
         failures: peer.failures,
         ...(error === null ? {} : { error: String(error) }),
       });
@@ -233,8 +233,8 @@ export class Snapshots {
     chunks: IncomingChunks,
   ): Promise<boolean> {
     const host = this.#host;
-    const begun = host.now();
-    if (!begun.alive || this.#incoming || begun.installing || term < begun.term) return false;
+    const current = host.now();
+    if (!current.alive || this.#incoming || current.installing || term < current.term) return false;
     const message: InstallSnapshot = {
       type: 'installSnapshot',
       from,
@@ -242,7 +242,7 @@ export class Snapshots {
       term,
       snapshot: meta,
     };
-    if (meta.index <= begun.commit) {
+    if (meta.index <= current.commit) {
       // The snapshot has nothing new. The core answers with its own position.
       host.install(message);
       for await (const _ of chunks) break;
@@ -254,7 +254,7 @@ export class Snapshots {
     try {
       for await (const chunk of chunks) {
         const { alive, term: newest } = host.now();
-        if (!alive || term < newest) throw new Obsolete();
+        if (!alive || term < newest) throw new ObsoleteStreamError();
         if (stage === null || first === null) {
           first = chunk;
           stage = await this.#openStage(meta, chunk, chunks);
@@ -272,7 +272,7 @@ export class Snapshots {
     } catch (error) {
       this.stats.receiveFailures += 1;
       host.logger.log('warn', 'a snapshot from the leader could not be installed', {
-        from: host.nameOf(from),
+        from: host.getName(from),
         index: meta.index,
         chunks: stage?.next ?? 0,
         error: String(error),
@@ -283,7 +283,7 @@ export class Snapshots {
         stage !== null &&
         first !== null &&
         !(error instanceof StorageError) &&
-        !(error instanceof Obsolete)
+        !(error instanceof ObsoleteStreamError)
       ) {
         // The connection broke. The chunks received so far are checked and on disk, so the same
         // stream may continue after them.
@@ -331,7 +331,7 @@ export class Snapshots {
   }
 
   #keepStage(stage: SnapshotStage, first: Uint8Array): void {
-    const timer = this.#host.clock.after(STAGE_KEPT_MS, () => {
+    const timer = this.#host.clock.after(STAGE_TTL_MS, () => {
       void this.#dropStage();
     });
     this.#kept = { stage, first, timer };
@@ -347,7 +347,7 @@ export class Snapshots {
 }
 
 /** The stream must not be continued. */
-class Obsolete extends Error {
+class ObsoleteStreamError extends Error {
   constructor() {
     super('the sender is no longer the leader, or this manager is stopping');
   }
@@ -375,7 +375,7 @@ export async function restoreState(
         reverse: false,
       }))
         restore.add(key, value);
-      refuseNewer(state, versions);
+      requireSupportedVersion(state, versions);
     }
   } catch (error) {
     throw asTooOld(error);
@@ -384,7 +384,7 @@ export async function restoreState(
 }
 
 /** Throws TooOldError if this build does not know what counts in the cluster. */
-export function refuseNewer({ version }: ClusterState, versions: Versions): void {
+export function requireSupportedVersion({ version }: ClusterState, versions: Versions): void {
   if (version.number > newestOf(versions))
-    throw new TooOldError(tooOldText(newestOf(versions), version));
+    throw new TooOldError(formatTooOld(newestOf(versions), version));
 }

@@ -17,7 +17,7 @@ import {
 import type { Random } from '../../random.js';
 import type { StateWrite } from './group-commit.js';
 import { asTooOld } from '../shared/too-old.js';
-import { refuseNewer, restoreState } from './snapshots.js';
+import { requireSupportedVersion, restoreState } from './snapshots.js';
 import { StateWriter } from './state-writer.js';
 
 const NOTHING: Applied = { outcomes: [], events: [] };
@@ -27,7 +27,7 @@ export class StateMachine {
   state: ClusterState;
   index: LogIndex;
   term: Term;
-  blocksApplied = 0;
+  entriesApplied = 0;
   commandsApplied = 0;
   /**
    * The snapshot that is replacing the state, from the order to install it until it is in memory.
@@ -75,23 +75,23 @@ export class StateMachine {
   }
 
   /**
-   * Applies the next entry. `block` is its decoded content, or null to decode it. Returns no
+   * Applies the next entry. `batch` is its decoded content, or null to decode it. Returns no
    * outcomes and events unless it has commands. Throws TooOldError if a newer build wrote the
    * entry.
    */
-  apply(entry: Entry, block: Block | null): Applied {
+  apply(entry: Entry, batch: Block | null): Applied {
     if (entry.index !== this.index + 1)
       throw new Error(`entries are applied in order: applied ${this.index}, got ${entry.index}`);
     this.index = entry.index;
     this.term = entry.term;
     this.writer.applied(entry);
     if (entry.kind !== 'command') return NOTHING;
-    const commands = block ?? readBlock(entry.data);
-    this.blocksApplied += 1;
+    const commands = batch ?? readBatch(entry.data);
+    this.entriesApplied += 1;
     this.commandsApplied += commands.commands.length;
     const { version } = this.state;
     const applied = applyBlock(this.state, commands, revision(entry.index), this.finished);
-    if (this.state.version !== version) refuseNewer(this.state, this.#versions);
+    if (this.state.version !== version) requireSupportedVersion(this.state, this.#versions);
     return applied;
   }
 
@@ -126,7 +126,7 @@ export class StateMachine {
   }
 }
 
-function readBlock(data: Uint8Array): Block {
+function readBatch(data: Uint8Array): Block {
   try {
     return decodeBlock(data);
   } catch (error) {

@@ -9,13 +9,13 @@ import type { StateWrite } from './group-commit.js';
 import { LogCompaction } from './log-compaction.js';
 
 /** If more tasks have changed, they are written without waiting for flushMs. */
-const DIRTY_MAX = 30_000;
+const MAX_DIRTY = 30_000;
 /**
  * The same limit while the backlog grows. It is lower, because encoding these tasks blocks the
  * event loop. If tasks finish as fast as they arrive, waiting pays off: most finish before they are
  * ever written as pending.
  */
-const BACKLOG_MAX = 6000;
+const MAX_BACKLOG = 6000;
 
 /** From two thirds to one. */
 const randomShare = (random: Random): number => (2 + fraction(random)) / 3;
@@ -51,7 +51,7 @@ export class StateWriter {
   #share: number;
   readonly #logCompaction: LogCompaction;
   /** When the first unwritten change was applied; null if all are written. */
-  #unwrittenSinceMs: number | null = null;
+  #firstUnwrittenAt: number | null = null;
   #urgent = false;
   readonly #waiters: Waiter[] = [];
 
@@ -74,7 +74,7 @@ export class StateWriter {
   }
 
   get clean(): boolean {
-    return this.#unwrittenSinceMs === null;
+    return this.#firstUnwrittenAt === null;
   }
 
   applied(entry: Entry): void {
@@ -84,19 +84,19 @@ export class StateWriter {
     // compacted.
     if (entry.kind === 'noop') return;
     this.#changedIndex = entry.index;
-    this.#unwrittenSinceMs ??= this.#clock.nowMs();
+    this.#firstUnwrittenAt ??= this.#clock.nowMs();
   }
 
   /** Returns the changes to write now, or null if no write is due. */
   take(state: ClusterState, index: LogIndex, term: Term): StateWrite | null {
-    if (this.#unwrittenSinceMs === null) return null;
+    if (this.#firstUnwrittenAt === null) return null;
     const due =
       this.#urgent ||
-      this.#clock.nowMs() - this.#unwrittenSinceMs >= this.#flushMs * this.#share ||
+      this.#clock.nowMs() - this.#firstUnwrittenAt >= this.#flushMs * this.#share ||
       this.#overBudget(state);
     if (!due) return null;
     const { changes, mark } = takeChanges(state);
-    this.#unwrittenSinceMs = null;
+    this.#firstUnwrittenAt = null;
     this.#urgent = false;
     this.#share = randomShare(this.#random);
     return {
@@ -107,10 +107,10 @@ export class StateWriter {
   }
 
   #overBudget(state: ClusterState): boolean {
-    const { alive, finished } = dirtyCount(state);
+    const { alive: unfinished, finished } = dirtyCount(state);
     return (
-      alive + finished > DIRTY_MAX * this.#share ||
-      (alive > BACKLOG_MAX * this.#share && finished * 2 < alive)
+      unfinished + finished > MAX_DIRTY * this.#share ||
+      (unfinished > MAX_BACKLOG * this.#share && finished * 2 < unfinished)
     );
   }
 
@@ -129,7 +129,7 @@ export class StateWriter {
     this.durable = meta;
     this.#configuration = meta.configuration;
     this.#changedIndex = meta.index;
-    this.#unwrittenSinceMs = null;
+    this.#firstUnwrittenAt = null;
     this.#logCompaction.begin(meta);
     this.#resolveWaiters();
   }
@@ -148,7 +148,7 @@ export class StateWriter {
     });
   }
 
-  refuseAll(error: Error): void {
+  rejectAll(error: Error): void {
     for (const waiter of this.#waiters.splice(0)) waiter.reject(error);
   }
 

@@ -5,7 +5,7 @@ import type { MonotonicTime } from '../../model/time.js';
  * After a short delay, missed ticks are made up for. A longer gap is a stall, and counts as one
  * tick (docs/raft-traps.md, A50).
  */
-const CATCH_UP_TICKS_MAX = 4;
+const MAX_CATCH_UP_TICKS = 4;
 
 /**
  * Ticks by the monotonic clock. After a stall of the event loop, messages from other managers are
@@ -14,7 +14,7 @@ const CATCH_UP_TICKS_MAX = 4;
  */
 export class Ticker {
   /** When the last tick was due. */
-  lastMs: number;
+  lastTickAt: number;
   readonly #clock: Clock;
   readonly #tickMs: number;
   readonly #onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void;
@@ -23,16 +23,16 @@ export class Ticker {
   constructor(
     clock: Clock,
     tickMs: number,
-    call: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void,
+    onTicks: (ticks: number, nowMs: MonotonicTime, stalledMs: number) => void,
   ) {
     this.#clock = clock;
     this.#tickMs = tickMs;
-    this.#onTicks = call;
-    this.lastMs = clock.nowMs();
+    this.#onTicks = onTicks;
+    this.lastTickAt = clock.nowMs();
   }
 
   start(): void {
-    this.lastMs = this.#clock.nowMs();
+    this.lastTickAt = this.#clock.nowMs();
     this.#arm();
   }
 
@@ -48,13 +48,13 @@ export class Ticker {
   #fire(): void {
     this.#arm();
     const nowMs = this.#clock.nowMs();
-    const elapsedMs = nowMs - this.lastMs;
+    const elapsedMs = nowMs - this.lastTickAt;
     const ticks = Math.floor(elapsedMs / this.#tickMs);
-    if (ticks > CATCH_UP_TICKS_MAX) {
-      this.lastMs = nowMs;
+    if (ticks > MAX_CATCH_UP_TICKS) {
+      this.lastTickAt = nowMs;
       this.#onTicks(1, nowMs, elapsedMs);
     } else {
-      this.lastMs += ticks * this.#tickMs;
+      this.lastTickAt += ticks * this.#tickMs;
       this.#onTicks(ticks, nowMs, 0);
     }
   }

@@ -69,7 +69,7 @@ export class TaskWaiters {
 }
 
 /** Callers that wait for further entries in the record of changes. */
-export class ChangeWaiters {
+export class EventWaiters {
   readonly #clock: Clock;
   readonly #waiting = new Set<() => void>();
 
@@ -108,13 +108,13 @@ export class Waiters {
   readonly finished: TaskWaiters;
   /** Woken when a task starts an attempt, or finishes. */
   readonly attempts: TaskWaiters;
-  readonly changes: ChangeWaiters;
+  readonly events: EventWaiters;
 
   /** At most `max` callers should wait for each kind of event. */
   constructor(clock: Clock, max: number) {
     this.finished = new TaskWaiters(clock, max);
     this.attempts = new TaskWaiters(clock, max);
-    this.changes = new ChangeWaiters(clock);
+    this.events = new EventWaiters(clock);
   }
 
   event(event: ClusterEvent): void {
@@ -126,12 +126,12 @@ export class Waiters {
   stateReplaced(state: ClusterState): void {
     this.finished.wakeFinished(state);
     this.attempts.wakeAll();
-    this.changes.wake();
+    this.events.wake();
   }
 
   wakeAll(): void {
     this.finished.wakeAll();
     this.attempts.wakeAll();
-    this.changes.wake();
+    this.events.wake();
   }
 }

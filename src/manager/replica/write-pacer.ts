@@ -8,7 +8,7 @@ const MAX_WAIT_MS = 4000;
 export class WritePacer {
   readonly #clock: Clock;
   /** When the admitted writes have used up their share of the rate. */
-  #freeAtMs = Number.NEGATIVE_INFINITY;
+  #freeAt = Number.NEGATIVE_INFINITY;
   #last: Promise<void> | null = null;
 
   constructor(clock: Clock) {
@@ -21,7 +21,7 @@ export class WritePacer {
    */
   admit(bytes: number, bytesPerSecond: number): Promise<void> | null {
     const nowMs = this.#clock.nowMs();
-    const waitMs = this.#freeAtMs - nowMs - BURST_MS;
+    const waitMs = this.#freeAt - nowMs - BURST_MS;
     if (waitMs > MAX_WAIT_MS)
       return Promise.reject(
         new QuorateError(
@@ -30,14 +30,14 @@ export class WritePacer {
           1000,
         ),
       );
-    this.#freeAtMs = Math.max(this.#freeAtMs, nowMs) + (1000 * bytes) / bytesPerSecond;
+    this.#freeAt = Math.max(this.#freeAt, nowMs) + (1000 * bytes) / bytesPerSecond;
     if (waitMs <= 0 && this.#last === null) return null;
-    const turn = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(
+    const admitted = Promise.all([this.#last, waitMs > 0 ? sleep(this.#clock, waitMs) : null]).then(
       () => {
-        if (this.#last === turn) this.#last = null;
+        if (this.#last === admitted) this.#last = null;
       },
     );
-    this.#last = turn;
-    return turn;
+    this.#last = admitted;
+    return admitted;
   }
 }

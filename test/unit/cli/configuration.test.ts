@@ -18,7 +18,7 @@ import {
   settingsOf,
 } from '../../../src/cli/lib/config/configuration.js';
 import { readSettings } from '../../../src/cli/lib/config/file.js';
-import { prepare } from '../../../src/manager/bootstrap/prepare.js';
+import { prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { nearest } from '../../../src/protocol/nearest.js';
 import { packageRoot } from '../../package-root.js';
 
@@ -215,10 +215,10 @@ t.test(
   'quorate config check refuses what the manager refuses before it touches the network',
   async (t) => {
     const prepared = (name: string, api: string): Promise<string> =>
-      prepare(join(folder, name), {
+      prepareDirectory(join(folder, name), {
         key: 'k',
-        founds: null,
-        joins: { clusterId: 'c', addresses: [api] },
+        newClusterId: null,
+        joinTarget: { clusterId: 'c', addresses: [api] },
         follows: null,
         witness: false,
       });

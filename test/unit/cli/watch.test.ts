@@ -7,9 +7,9 @@ import { createHttpCall } from '../../../src/client/http-call.js';
 import { Doorway } from '../../../src/cli/lib/dashboard-proxy.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import type { Overview } from '../../../src/protocol/overview-schemas.js';
-import { ask, isProblem, serve } from '../manager/http-helpers.js';
+import { sendRequest, isProblem, serve } from '../manager/http-helpers.js';
 import { until } from '../manager/process-helpers.js';
-import { NO, Trio } from '../manager/trio.js';
+import { EMPTY_INPUT, Trio } from '../manager/trio.js';
 
 t.setTimeout(300_000);
 
@@ -25,7 +25,7 @@ t.test(
     const made = await call.call(
       key.address,
       'makeToken',
-      { ...NO, body: { name: 'ann', role: 'submit' } },
+      { ...EMPTY_INPUT, body: { name: 'ann', role: 'submit' } },
       { timeoutMs: 60_000 },
     );
     if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
@@ -37,8 +37,8 @@ t.test(
     t.teardown(() => doorway.close());
     const [lasting, once] = [doorway.address('lasting'), doorway.address('once')];
     const base = new URL(lasting).origin;
-    const enter = (address: string) => ask(base, 'GET', new URL(address).pathname);
-    isProblem(t, await ask(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
+    const enter = (address: string) => sendRequest(base, 'GET', new URL(address).pathname);
+    isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /open the address/);
     isProblem(t, await enter(`${base}/enter/letmein`), 'tokenUnknown', /earlier start/);
     const entered = await enter(once);
     t.match(entered, { status: 303, headers: { location: '/' } });
@@ -50,29 +50,29 @@ t.test(
     const headers = { cookie: set.split(';')[0] as string };
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, host: 'evil.example' }),
       'invalidRequest',
       /header host/,
     );
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, origin: 'http://127.0.0.1:1' }),
       'tokenMissing',
       /./,
     );
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, { ...headers, 'sec-fetch-site': 'same-site' }),
       'tokenMissing',
       /./,
     );
     t.match(
-      await ask(base, 'GET', '/', undefined, headers),
+      await sendRequest(base, 'GET', '/', undefined, headers),
       { status: 200, text: /<title>Quorate/ },
       'it works although the first address in its list is not a manager',
     );
     const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
-    t.match(await ask(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), {
+    t.match(await sendRequest(base, 'POST', '/v1/tasks', task, { ...headers, origin: base }), {
       status: 200,
     });
     const other = await serve();
@@ -80,7 +80,7 @@ t.test(
     for (const prefix of ['http://', '//', '/\\'])
       isProblem(
         t,
-        await ask(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers),
+        await sendRequest(base, 'GET', `${prefix}127.0.0.1:${other.port}/v1/tasks`, undefined, headers),
         'invalidRequest',
         /must be a path/,
         prefix,
@@ -90,21 +90,21 @@ t.test(
     await trio.leads();
     // During an election, no manager can answer.
     await until(
-      async () => (await ask(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
+      async () => (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, headers)).status === 200,
       'the task, from another manager',
     );
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers),
+      await sendRequest(base, 'GET', '/v1/tasks/b?consistency=stale', undefined, headers),
       'taskNotFound',
       /./,
     );
-    t.match(await ask(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), {
+    t.match(await sendRequest(base, 'DELETE', '/session', undefined, { ...headers, origin: base }), {
       status: 200,
     });
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/tasks', undefined, headers),
+      await sendRequest(base, 'GET', '/v1/tasks', undefined, headers),
       'tokenMissing',
       /open the address/,
       'after a logout',

@@ -110,7 +110,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     ),
   );
   const steps = STEPS(() => [...leader.replica.state.access.tokens.keys()][0] as string);
-  for (const [route, { input, told }] of Object.entries(steps) as [ByPeople, Step][]) {
+  for (const [route, { input, told: reported }] of Object.entries(steps) as [ByPeople, Step][]) {
     // It does not matter whether the membership change is allowed now: the request is recorded
     // before it is carried out.
     const code = await sim.codeOf(sim.call(leader, route, input, { caller: boss }));
@@ -118,7 +118,7 @@ t.test('each route that changes something is recorded with its caller', async (t
     const { changes } = await sim.wait(
       sim.call(leader, 'listChanges', { query: { by: 'boss', limit: 1 } }, { caller: boss }),
     );
-    t.equal(changes.map(({ verb, type, id }) => `${verb} ${type} ${id}`)[0], told, route);
+    t.equal(changes.map(({ verb, type, id }) => `${verb} ${type} ${id}`)[0], reported, route);
   }
   const { changes } = await sim.wait(
     sim.call(leader, 'listChanges', { query: { of: 'people' } }, { caller: boss }),

@@ -130,7 +130,7 @@ t.test(
       },
       close: async () => void closed.push(name),
     });
-    const backupOf = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
+    const createTestBackup = async (name: string): Promise<AsyncIterator<Uint8Array>> => {
       const replica = {
         isWitness: false,
         config: { clusterId: 'c', name: 'm1' },
@@ -142,13 +142,13 @@ t.test(
         Symbol.asyncIterator
       ]();
     };
-    const left = await backupOf('left');
+    const left = await createTestBackup('left');
     await left.next();
     await left.return?.();
     await until(() => closed.length === 2, 'both are closed');
     t.same(closed.splice(0), ['left: what reads', 'left']);
-    await backupOf('unread');
-    const slow = await backupOf('slow');
+    await createTestBackup('unread');
+    const slow = await createTestBackup('slow');
     await slow.next();
     await clock.advance(HELD_MS_MAX - 1);
     t.same(closed, []);
@@ -169,10 +169,10 @@ t.test('a backup from any manager contains everything acknowledged before it', a
   const directory = await folder(t);
   await trio.submit(await trio.leads(), tasks('t', 300, 'x'.repeat(1000)));
   for (const id of [trio.leader as number, trio.follower]) {
-    const answer = await download(trio.addressOf(id), 'getBackup', 60_000);
-    if (answer.kind !== 'ok') throw new Error(JSON.stringify(answer));
+    const response = await download(trio.addressOf(id), 'getBackup', 60_000);
+    if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
     const file = join(directory, `b${id}`);
-    await saveBackup(file, answer.bytes);
+    await saveBackup(file, response.bytes);
     const { head, chunks } = await openBackup(file);
     t.match(head, {
       clusterId: trio.at(id).config.clusterId,
@@ -229,12 +229,12 @@ t.test(
     replica.leadership = {};
     const names: string[] = [];
     const times: number[] = [];
-    for (let made = 1; made <= 3; made += 1) {
+    for (let created = 1; created <= 3; created += 1) {
       const due = async (): Promise<boolean> => {
         await clock.advance(10_000);
-        return first.stats.made === made;
+        return first.stats.made === created;
       };
-      await until(due, `backup ${made}`);
+      await until(due, `backup ${created}`);
       names.push((await readdir(directory)).sort().at(-1) as string);
       times.push(first.stats.newestMs as number);
     }

@@ -4,69 +4,69 @@
  */
 import fc from 'fast-check';
 import t from 'tap';
-import { intentToJoin } from '../../../src/manager/bootstrap/join-intent.js';
+import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
 import type { CallPort } from '../../../src/protocol/transport.js';
 import { systemRandom } from '../../../src/random.js';
 import {
-  type Answer,
-  decide,
-  type Decision,
-  type Own,
+  type PeerState,
+  decideBootstrap,
+  type BootstrapDecision,
+  type LocalState,
 } from '../../../src/manager/bootstrap/decide.js';
 
 const NAMES = ['m1', 'm2', 'm3'];
-const blank = (follows: string | null = null, expects = NAMES): Answer => ({
-  state: 'blank',
+const blank = (follows: string | null = null, expects = NAMES): PeerState => ({
+  state: 'empty',
   follows,
   expects,
 });
-const silent: Answer = { state: 'silent', why: 'no answer' };
-const member = (clusterId = 'c'): Answer => ({ state: 'member', clusterId });
-const own = (name: string, more: Partial<Own> = {}): Own => ({
+const silent: PeerState = { state: 'unreachable', reason: 'no answer' };
+const member = (clusterId = 'c'): PeerState => ({ state: 'member', clusterId });
+const own = (name: string, more: Partial<LocalState> = {}): LocalState => ({
   name,
   expects: NAMES,
   follows: null,
   requestedCluster: null,
   ...more,
 });
-const ask = (who: Own, ...answers: [string, Answer][]): Decision => decide(who, new Map(answers));
+const sendRequest = (who: LocalState, ...responses: [string, PeerState][]): BootstrapDecision => decideBootstrap(who, new Map(responses));
 
 t.test(
   'the manager with the smallest name founds the cluster, once all others have durably agreed',
   async (t) => {
-    t.match(ask(own('m1'), ['m2', blank()], ['m3', blank('m1')]), {
-      do: 'wait',
+    t.match(sendRequest(own('m1'), ['m2', blank()], ['m3', blank('m1')]), {
+      action: 'wait',
       text: /^m2 must first record/,
     });
-    t.same(ask(own('m2'), ['m1', blank()], ['m3', blank()]), { do: 'follow', founder: 'm1' });
-    t.match(ask(own('m2', { follows: 'm1' }), ['m1', blank()], ['m3', blank()]), {
-      do: 'wait',
+    t.same(sendRequest(own('m2'), ['m1', blank()], ['m3', blank()]), { action: 'follow', seed: 'm1' });
+    t.match(sendRequest(own('m2', { follows: 'm1' }), ['m1', blank()], ['m3', blank()]), {
+      action: 'wait',
       text: /m1 will found/,
     });
-    t.same(ask(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), { do: 'found' });
-    t.same(ask(own('m1', { expects: ['m1'] })), { do: 'found' }, 'alone');
+    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', blank('m1')]), { action: 'bootstrap' });
+    t.same(sendRequest(own('m1', { expects: ['m1'] })), { action: 'bootstrap' }, 'alone');
   },
 );
 
 t.test(
   'no cluster is founded while some manager may remember an existing one (trap A59)',
   async (t) => {
-    t.match(ask(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
-      do: 'wait',
-      text: /^m3 must answer.*may already exist/,
+    t.match(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', silent]), {
+      action: 'wait',
+      text: /^m3 must respond.*may already exist/,
     });
-    t.same(ask(own('m1'), ['m2', blank('m1')], ['m3', member()]), { do: 'join', through: 'm3' });
-    t.same(ask(own('m1'), ['m2', silent], ['m3', member()]), { do: 'join', through: 'm3' });
-    t.match(ask(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
-      do: 'wait',
+    t.same(sendRequest(own('m1'), ['m2', blank('m1')], ['m3', member()]), { action: 'join', via: 'm3' });
+    t.same(sendRequest(own('m1'), ['m2', silent], ['m3', member()]), { action: 'join', via: 'm3' });
+    t.match(sendRequest(own('m1'), ['m2', member('a')], ['m3', member('b')]), {
+      action: 'wait',
       text: /different clusters \(a, b\)/,
     });
-    t.match(ask(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]), {
-      do: 'wait',
+    t.match(sendRequest(own('m1', { requestedCluster: 'c' }), ['m2', blank('m1')], ['m3', blank('m1')]), {
+      action: 'wait',
       text: /asked this manager for cluster c/,
     });
-    t.match(ask(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
-      do: 'wait',
+    t.match(sendRequest(own('m1'), ['m2', blank('m1', ['m1', 'm2'])], ['m3', blank('m1')]), {
+      action: 'wait',
       text: /m2 was started with --expect m1,m2.*same list/,
     });
   },
@@ -75,28 +75,28 @@ t.test(
 t.test(
   "a disk prepared to join stores every manager's address, in case the one it asked is gone when it starts",
   async (t) => {
-    const answers: Record<string, object> = {
+    const responses: Record<string, object> = {
       getManager: { name: 'm1', clusterId: 'c' },
       listManagers: { managers: [{ api: 'http://m1' }, { api: 'http://m2' }] },
     };
     const call = {
       call: async (_address: string, route: string) =>
-        answers[route] === undefined
+        responses[route] === undefined
           ? { kind: 'unreachable', sent: false, reason: 'gone' }
-          : { kind: 'ok', answer: answers[route] },
+          : { kind: 'ok', answer: responses[route] },
     } as unknown as CallPort;
-    t.match(await intentToJoin(call, 'http://m1', false, systemRandom), {
+    t.match(await createJoinIntent(call, 'http://m1', false, systemRandom), {
       joins: { clusterId: 'c', addresses: ['http://m1', 'http://m2'] },
       witness: false,
     });
-    delete answers['listManagers'];
+    delete responses['listManagers'];
     t.same(
-      (await intentToJoin(call, 'http://m1', true, systemRandom)).joins,
+      (await createJoinIntent(call, 'http://m1', true, systemRandom)).joinTarget,
       { clusterId: 'c', addresses: ['http://m1'] },
       'without a leader there is no list',
     );
-    Object.assign(answers, { getManager: { name: 'm1', clusterId: null } });
-    await t.rejects(intentToJoin(call, 'http://m1', false, systemRandom), { code: 'notFounded' });
+    Object.assign(responses, { getManager: { name: 'm1', clusterId: null } });
+    await t.rejects(createJoinIntent(call, 'http://m1', false, systemRandom), { code: 'notFounded' });
   },
 );
 
@@ -115,7 +115,7 @@ t.test(
           follows: null as string | null,
           cluster: null as string | null,
         }));
-        let founded = 0;
+        let bootstrapped = 0;
         /** Clusters that had three members at once, and so may have accepted work. */
         const open = new Set<string>();
         for (const { who, what } of steps) {
@@ -127,9 +127,9 @@ t.test(
             if (disks.some((other) => other !== disk && other.cluster !== null) || open.size === 0)
               Object.assign(disk, { follows: null, cluster: null });
           } else if (disk.up && disk.cluster === null) {
-            const answers = disks
+            const responses = disks
               .filter((other) => other !== disk)
-              .map((other): [string, Answer] => [
+              .map((other): [string, PeerState] => [
                 other.name,
                 !other.up
                   ? silent
@@ -137,14 +137,14 @@ t.test(
                     ? blank(other.follows)
                     : member(other.cluster),
               ]);
-            const decision = decide(own(disk.name, { follows: disk.follows }), new Map(answers));
-            if (decision.do === 'follow') disk.follows = decision.founder;
-            else if (decision.do === 'join')
-              disk.cluster = disks.find(({ name }) => name === decision.through)?.cluster ?? null;
-            else if (decision.do === 'found') {
+            const decision = decideBootstrap(own(disk.name, { follows: disk.follows }), new Map(responses));
+            if (decision.action === 'follow') disk.follows = decision.seed;
+            else if (decision.action === 'join')
+              disk.cluster = disks.find(({ name }) => name === decision.via)?.cluster ?? null;
+            else if (decision.action === 'bootstrap') {
               if (open.size > 0) throw new Error(`${disk.name} founds beside ${[...open]}`);
-              founded += 1;
-              disk.cluster = `c${founded}`;
+              bootstrapped += 1;
+              disk.cluster = `c${bootstrapped}`;
             }
           }
           const [first] = disks;

@@ -17,8 +17,8 @@ const keys = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 const holder = { clusterId: 'c1', kind: 'manager', name: '3', token: '' } as const;
-const by = (authority: Authority): string =>
-  certify(systemRandom, authority, {
+const by = (ca: Authority): string =>
+  certify(systemRandom, ca, {
     holder,
     publicKey: keys.publicKey,
     hosts: ['m3.example', '10.0.0.3'],

@@ -6,13 +6,13 @@ import { createHttpCall } from '../../../src/client/http-call.js';
 import { MAX_LOGINS_PER_TOKEN } from '../../../src/model/access.js';
 import { sessionOf } from '../../../src/manager/api/http/session.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
-import { ask, isProblem, serve } from './http-helpers.js';
+import { sendRequest, isProblem, serve } from './http-helpers.js';
 import { Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
 const PATHS = ['/', '/app.js', '/app.css', '/icon.svg'];
-const BYTES_MAX = 150_000;
+const MAX_BYTES = 150_000;
 
 t.test(
   'the dashboard is four files, under 150 kB compressed, and runs only its own scripts',
@@ -21,43 +21,43 @@ t.test(
     t.teardown(() => server.close());
     let bytes = 0;
     for (const path of PATHS) {
-      const answer = await ask(base, 'GET', path);
-      t.equal(answer.status, 200, path);
-      const { 'content-security-policy': policy = '', etag = '' } = answer.headers;
+      const response = await sendRequest(base, 'GET', path);
+      t.equal(response.status, 200, path);
+      const { 'content-security-policy': policy = '', etag = '' } = response.headers;
       t.match(
         policy,
         /default-src 'none'; script-src 'self'; style-src 'self';.*connect-src 'self'.*frame-ancestors 'none'/,
         path,
       );
       t.notMatch(policy, /unsafe|\*|http/);
-      const again = await ask(base, 'GET', path, undefined, { 'if-none-match': etag });
+      const again = await sendRequest(base, 'GET', path, undefined, { 'if-none-match': etag });
       t.match(again, { status: 304, text: '' }, 'a cached file is not sent again');
-      bytes += await compressed(base, path, answer.text);
+      bytes += await compressed(base, path, response.text);
     }
-    t.ok(bytes > 5000 && bytes < BYTES_MAX, `${bytes} bytes`);
-    const page = (await ask(base, 'GET', '/')).text;
+    t.ok(bytes > 5000 && bytes < MAX_BYTES, `${bytes} bytes`);
+    const page = (await sendRequest(base, 'GET', '/')).text;
     t.notMatch(
       page,
       /<script(?![^>]*src=)|<style|\son\w+=|style=|https?:/,
       'no inline or external resources',
     );
-    isProblem(t, await ask(base, 'POST', '/'), 'methodNotAllowed', /use GET, HEAD/);
+    isProblem(t, await sendRequest(base, 'POST', '/'), 'methodNotAllowed', /use GET, HEAD/);
   },
 );
 
 async function compressed(base: string, path: string, text: string): Promise<number> {
   const zipped = await new Promise<Buffer>((resolve, reject) => {
-    const asked = get(
+    const requested = get(
       base + path,
       { headers: { 'accept-encoding': 'gzip' }, agent: false },
-      (answer) => {
+      (response) => {
         const parts: Buffer[] = [];
-        answer
+        response
           .on('data', (part: Buffer) => parts.push(part))
           .on('end', () => resolve(Buffer.concat(parts)));
       },
     );
-    asked.on('error', reject);
+    requested.on('error', reject);
   });
   if (gunzipSync(zipped).toString() !== text)
     throw new Error(`${path} is not the same when it is compressed`);
@@ -71,25 +71,25 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   if (key === null) throw new Error('the manager left no key');
   const call = createHttpCall({ token: key.token });
   t.teardown(() => call.close());
-  const made = await call.call(
+  const created = await call.call(
     key.address,
     'makeToken',
     { params: {}, query: {}, body: { name: 'ann', role: 'submit' } },
     { timeoutMs: 60_000 },
   );
-  if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
+  if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
   const base = trio.at(1).apiAddress;
-  const { token } = made.answer;
-  isProblem(t, await ask(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
+  const { token } = created.answer;
+  isProblem(t, await sendRequest(base, 'GET', '/v1/overview'), 'tokenMissing', /requires a token/);
   isProblem(
     t,
-    await ask(base, 'POST', '/session', '{"token":"letmein"}', { origin: base }),
+    await sendRequest(base, 'POST', '/session', '{"token":"letmein"}', { origin: base }),
     'invalidRequest',
     /not a valid token/,
   );
   isProblem(
     t,
-    await ask(
+    await sendRequest(
       base,
       'POST',
       '/session',
@@ -98,7 +98,7 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
     'tokenUnknown',
     /./,
   );
-  const entered = await ask(base, 'POST', '/session', JSON.stringify({ token }), { origin: base });
+  const entered = await sendRequest(base, 'POST', '/session', JSON.stringify({ token }), { origin: base });
   t.match(entered, { status: 200, text: '{"name":"ann","role":"submit"}' });
   const [set = ''] = entered.headers['set-cookie'] ?? [];
   t.match(set, /; Path=\/; HttpOnly; SameSite=Strict$/);
@@ -106,13 +106,13 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   t.notMatch(cookie, token.slice(-40), "the cookie does not contain the token's secret");
   isProblem(
     t,
-    await ask(base, 'POST', '/v1/login', '{}', { cookie, origin: base }),
+    await sendRequest(base, 'POST', '/v1/login', '{}', { cookie, origin: base }),
     'invalidRequest',
     /use a token/,
     'a login cannot extend itself',
   );
   t.match(
-    await ask(base, 'GET', '/v1/overview', undefined, {
+    await sendRequest(base, 'GET', '/v1/overview', undefined, {
       cookie: `other=1; ${cookie}`,
       'sec-fetch-site': 'same-origin',
     }),
@@ -121,27 +121,27 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   const task = '{"id":"a","run":{"type":"handler","name":"x"}}';
   isProblem(
     t,
-    await ask(base, 'POST', '/v1/tasks', task, { cookie }),
+    await sendRequest(base, 'POST', '/v1/tasks', task, { cookie }),
     'tokenMissing',
     /./,
     'no word of which page asks',
   );
   isProblem(
     t,
-    await ask(base, 'POST', '/v1/tasks', task, { cookie, origin: 'http://127.0.0.1:1' }),
+    await sendRequest(base, 'POST', '/v1/tasks', task, { cookie, origin: 'http://127.0.0.1:1' }),
     'invalidRequest',
     /web pages/,
     'another port of this host',
   );
   isProblem(
     t,
-    await ask(base, 'GET', '/v1/tasks', undefined, { cookie, 'sec-fetch-site': 'same-site' }),
+    await sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie, 'sec-fetch-site': 'same-site' }),
     'tokenMissing',
     /./,
     'the same',
   );
   t.match(
-    await ask(base, 'POST', '/v1/tasks', task, {
+    await sendRequest(base, 'POST', '/v1/tasks', task, {
       cookie,
       origin: base,
       'sec-fetch-site': 'same-origin',
@@ -149,20 +149,20 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
     { status: 200 },
   );
   t.match(
-    (await ask(base, 'GET', '/v1/tasks/a', undefined, { cookie })).text,
+    (await sendRequest(base, 'GET', '/v1/tasks/a', undefined, { cookie })).text,
     /"submittedBy":"ann"/,
   );
-  const left = await ask(base, 'DELETE', '/session', undefined, { cookie, origin: base });
+  const left = await sendRequest(base, 'DELETE', '/session', undefined, { cookie, origin: base });
   t.match(left.headers['set-cookie'], [/=; .*Max-Age=0/]);
   isProblem(
     t,
-    await ask(base, 'GET', '/v1/tasks', undefined, { cookie }),
+    await sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie }),
     'tokenUnknown',
     /login has ended/,
     'a copy of the cookie',
   );
   t.match(
-    await ask(base, 'DELETE', '/session', undefined, { cookie }),
+    await sendRequest(base, 'DELETE', '/session', undefined, { cookie }),
     { status: 200 },
     'a second logout',
   );
@@ -171,15 +171,15 @@ t.test('a browser logs in with a token, and other sites cannot use its session',
   while (cookies.length <= MAX_LOGINS_PER_TOKEN)
     cookies.push(
       String(
-        (await ask(base, 'POST', '/session', JSON.stringify({ token }))).headers['set-cookie'],
+        (await sendRequest(base, 'POST', '/session', JSON.stringify({ token }))).headers['set-cookie'],
       ).split(';')[0] as string,
     );
-  await ask(base, 'DELETE', '/session', undefined, { cookie: cookies[1] as string });
+  await sendRequest(base, 'DELETE', '/session', undefined, { cookie: cookies[1] as string });
   await trio.stop(1);
   await trio.start(1);
   await trio.leads();
   const responses = await Promise.all(
-    cookies.slice(0, 3).map((each) => ask(base, 'GET', '/v1/tasks', undefined, { cookie: each })),
+    cookies.slice(0, 3).map((each) => sendRequest(base, 'GET', '/v1/tasks', undefined, { cookie: each })),
   );
   t.match(
     responses,

@@ -39,22 +39,22 @@ t.test('the date is the median of the clocks when most of them agree', async (t)
 t.test(
   'cluster times and dates are converted correctly before and after a clock change',
   async (t) => {
-    const stretches = [
+    const segments = [
       { fromMs: 0, offMs: 0, aheadMs: 5 },
       { fromMs: 1000, offMs: 400, aheadMs: -7 },
     ];
     t.same(
-      [0, 999, 1000, 5000].map((timeMs) => dateOf(stretches, timeMs)),
+      [0, 999, 1000, 5000].map((timeMs) => dateOf(segments, timeMs)),
       [5, 1004, 993, 4993],
     );
     t.same(
-      [5, 1004, 993, 4993].map((dateMs) => timeOf(stretches, dateMs)),
+      [5, 1004, 993, 4993].map((dateMs) => timeOf(segments, dateMs)),
       [0, 1011, 1000, 5000],
       'a date that occurred twice maps to the later time',
     );
     t.equal(dateOf([], 42), 42);
     t.same(
-      [500, 1000].map((timeMs) => offSince(stretches, timeMs)),
+      [500, 1000].map((timeMs) => offSince(segments, timeMs)),
       [400, 0],
     );
   },
@@ -151,7 +151,7 @@ t.test(
       const old = { id: 'old', notBefore: sim.leader.process.clock.wallMs() + 3_600_000 };
       await sim.wait(sim.submit(sim.leader, old));
       const timeMs = sim.leader.replica.state.nowMs;
-      const startedMs = sim.scheduler.nowMs;
+      const startedAt = sim.scheduler.nowMs;
       for (const manager of sim.managers) manager.process.jumpWall(byMs);
       await sim.elapse(10_000);
       t.equal(
@@ -177,7 +177,7 @@ t.test(
       t.ok(Math.abs(dueInMs - 60_000) < 2500, `it is due in ${dueInMs} ms`);
       const passedMs = sim.leader.replica.state.nowMs - timeMs;
       t.ok(
-        Math.abs(passedMs - (sim.scheduler.nowMs - startedMs)) < 1500,
+        Math.abs(passedMs - (sim.scheduler.nowMs - startedAt)) < 1500,
         `the cluster's time moved by ${passedMs} ms`,
       );
     }

@@ -55,10 +55,10 @@ t.test(
   'as disks fill, submits stop and then starts; cancels, reports and retention continue; all resumes when space is freed',
   async (t) => {
     const sim = await VirtualCluster.open({ managers: 3 });
-    const notices = async (): Promise<string> =>
+    const warnings = async (): Promise<string> =>
       (await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices.join(' ');
     const { session } = await sim.wait(sim.register(sim.leader, 'n1', { slots: 1 }));
-    const beats = async (ms: number): Promise<void> => {
+    const heartbeats = async (ms: number): Promise<void> => {
       for (let at = 0; at < ms; at += 1000) {
         await sim.elapse(1000);
         await sim.wait(sim.report(sim.leader, 'n1', session));
@@ -66,7 +66,7 @@ t.test(
     };
     const fill = async (freeBytes: number): Promise<void> => {
       for (const manager of sim.followers) manager.freeBytes = freeBytes;
-      await beats(3000);
+      await heartbeats(3000);
     };
     for (const id of ['runs', 'waits', 'cancelled']) await sim.wait(sim.submit(sim.leader, { id }));
     const schedule = {
@@ -77,12 +77,12 @@ t.test(
     await sim.wait(sim.call(sim.leader, 'putSchedule', { body: schedule }));
     const scheduled = (): number =>
       sim.leader.replica.state.schedules.get('often' as never)?.submitted ?? 0;
-    const stateOf = (id: string): string | undefined =>
+    const getState = (id: string): string | undefined =>
       sim.leader.replica.state.tasks.get(id as never)?.state;
-    await sim.until(() => stateOf('runs') === 'assigned', 'assigned');
+    await sim.until(() => getState('runs') === 'assigned', 'assigned');
 
     await fill(1 * GB);
-    t.match(await notices(), /disk of manager m\d has only 953 MiB of free space/);
+    t.match(await warnings(), /disk of manager m\d has only 953 MiB of free space/);
     t.equal(
       await sim.codeOf(sim.submit(sim.leader, { id: 'low' })),
       'ok',
@@ -92,7 +92,7 @@ t.test(
     await fill(0.4 * GB);
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'short' })), 'storageNearlyFull');
     t.match(
-      await notices(),
+      await warnings(),
       /No tasks are accepted until the disks have free space again: use quorate forget --older 2d/,
     );
     t.equal(
@@ -103,7 +103,7 @@ t.test(
     );
 
     const before = scheduled();
-    await beats(3000);
+    await heartbeats(3000);
     t.equal(scheduled(), before, 'schedules submit nothing either');
 
     await fill(0.1 * GB);
@@ -112,8 +112,8 @@ t.test(
       await sim.codeOf(sim.report(sim.leader, 'n1', session, [succeeded('runs', epoch)])),
       'ok',
     );
-    await beats(5000);
-    t.equal(stateOf('waits'), 'pending', 'nothing is started');
+    await heartbeats(5000);
+    t.equal(getState('waits'), 'pending', 'nothing is started');
     t.match(
       await sim.wait(sim.call(sim.leader, 'getTask', { params: { id: 'waits' } })),
       { state: 'pending' },
@@ -129,11 +129,11 @@ t.test(
     });
 
     for (const manager of sim.managers) manager.freeBytes = 50 * GB;
-    await beats(3000);
-    t.equal(stateOf('waits'), 'assigned');
+    await heartbeats(3000);
+    t.equal(getState('waits'), 'assigned');
     t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'after' })), 'ok');
     t.ok(scheduled() > before);
-    t.notMatch(await notices(), /disk/);
+    t.notMatch(await warnings(), /disk/);
   },
 );
 

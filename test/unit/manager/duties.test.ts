@@ -68,7 +68,7 @@ t.test(
           for (const { type } of commands) written.push({ type, atMs: nowMs });
           throw new Error('the log takes nothing');
         },
-        sendBriefing: () => {},
+        sendHandoff: () => {},
         machines: new Machines(),
         heaps: () => [],
         voters: () => [],
@@ -175,7 +175,7 @@ for (const [name, hours] of [
       const { leader } = sim;
       await sim.watch(leader, 'n1', session);
       let beating = true;
-      const beats = (async () => {
+      const heartbeats = (async () => {
         while (beating) {
           await sim.report(leader, 'n1', session);
           await sim.scheduler.sleep(1000);
@@ -195,6 +195,6 @@ for (const [name, hours] of [
         `a retention of ${ageMs} ms took ${keptMs} ms`,
       );
       beating = false;
-      await sim.wait(beats);
+      await sim.wait(heartbeats);
     },
   );

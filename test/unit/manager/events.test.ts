@@ -5,13 +5,13 @@ import { QuorateClient } from '../../../src/client/index.js';
 import type { EventLine, EventView } from '../../../src/protocol/events.js';
 import type { Problem } from '../../../src/protocol/errors.js';
 import { ManualClock } from '../../manual-clock.js';
-import { ask, serve } from './http-helpers.js';
+import { sendRequest, serve } from './http-helpers.js';
 import { until } from './process-helpers.js';
 import { tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
-const linesOf = (text: string): EventLine[] =>
+const getLines = (text: string): EventLine[] =>
   text
     .split('\n')
     .filter((line) => line !== '')
@@ -28,7 +28,7 @@ t.test(
     t.teardown(() => client.close());
     await client.cancel('a-1');
 
-    const all = linesOf((await ask(base, 'GET', '/v1/events?sinceMs=0&follow=no')).text);
+    const all = getLines((await sendRequest(base, 'GET', '/v1/events?sinceMs=0&follow=no')).text);
     t.match(all, [
       { type: 'beat' },
       {
@@ -49,7 +49,7 @@ t.test(
     const path = (query: Record<string, string>): string =>
       `/v1/events?${new URLSearchParams({ follow: 'no', ...query })}`;
     const read = async (query: Record<string, string>): Promise<string[]> =>
-      linesOf((await ask(base, 'GET', path(query))).text).flatMap((line) =>
+      getLines((await sendRequest(base, 'GET', path(query))).text).flatMap((line) =>
         'id' in line ? [`${line.id} ${line.type}`] : [],
       );
     for (const [at, line] of all.entries()) {
@@ -63,7 +63,7 @@ t.test(
     t.strictSame(await read({ sinceMs: '0', handler: 'other' }), []);
     t.strictSame(await read({}), [], 'without a cursor, only new events are sent');
 
-    const sse = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+    const sse = await sendRequest(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
     });
     t.match(sse.headers['content-type'], 'text/event-stream');
@@ -77,7 +77,7 @@ t.test(
       );
     t.match(JSON.parse(messages[1]?.['data'] as string), { id: 'a-1', type: 'task.pending' });
     t.match(messages[3], { event: 'end' });
-    const again = await ask(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
+    const again = await sendRequest(base, 'GET', path({ sinceMs: '0', task: 'a-1' }), undefined, {
       accept: 'text/event-stream',
       'last-event-id': messages[1]?.['id'] as string,
     });
@@ -88,21 +88,21 @@ t.test(
       'a browser that reconnects resumes where it was',
     );
 
-    t.match(JSON.parse((await ask(base, 'GET', path({ after: 'nonsense' }))).text), {
+    t.match(JSON.parse((await sendRequest(base, 'GET', path({ after: 'nonsense' }))).text), {
       code: 'invalidRequest',
     });
-    const refused = async (route: string): Promise<string> =>
-      (JSON.parse((await ask(base, 'GET', route)).text) as Problem).detail;
+    const rejected = async (route: string): Promise<string> =>
+      (JSON.parse((await sendRequest(base, 'GET', route)).text) as Problem).detail;
     t.match(
-      await refused(path({ type: 'node,task.sucseeded' })),
+      await rejected(path({ type: 'node,task.sucseeded' })),
       /"task.sucseeded" is unknown. Did you mean task.succeeded\?/,
     );
-    t.match(await refused('/v1/changes?verb=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
-    t.match(await refused('/v1/changes?verb=xyz'), /There are submit, cancel/);
+    t.match(await rejected('/v1/changes?verb=sumbit'), /"sumbit" is unknown. Did you mean submit\?/);
+    t.match(await rejected('/v1/changes?verb=xyz'), /There are submit, cancel/);
     const [era] = (all[0] as EventLine).cursor.split(':') as [string];
-    const [number, word] = era.split('.') as [string, string];
+    const [number, nonce] = era.split('.') as [string, string];
     const old = JSON.parse(
-      (await ask(base, 'GET', path({ after: `${Number(number) - 1}.${word}:1.0` }))).text,
+      (await sendRequest(base, 'GET', path({ after: `${Number(number) - 1}.${nonce}:1.0` }))).text,
     ) as Problem;
     t.match(old, { code: 'compacted', status: 410 });
     t.strictSame(
@@ -119,20 +119,20 @@ t.test(
         if (seen.length === 5) break;
       }
     })();
-    await until(() => trio.at(1).replica.waiters.changes.size > 0, 'the reader');
+    await until(() => trio.at(1).replica.waiters.events.size > 0, 'the reader');
     await trio.submit(1, tasks('b', 5));
     await reading;
     t.strictSame(
       seen.map(({ id }) => id),
       ['b-0', 'b-1', 'b-2', 'b-3', 'b-4'],
     );
-    await until(() => trio.at(1).replica.waiters.changes.size === 0, 'the reader to be gone');
+    await until(() => trio.at(1).replica.waiters.events.size === 0, 'the reader to be gone');
   },
 );
 
 t.test('a stalled reader is disconnected with a reason, and memory does not grow', async (t) => {
   const clock = new ManualClock();
-  let told = 0;
+  let reported = 0;
   let ended = false;
   const line = { revision: 1, place: 0, cursor: '', text: 'x'.repeat(100_000) };
   const { server, base } = await serve(
@@ -140,7 +140,7 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
       watchEvents: async () =>
         (async function* () {
           try {
-            for (;;) yield [{ ...line, cursor: `1.a:${++told}.0` } as unknown as EventLine];
+            for (;;) yield [{ ...line, cursor: `1.a:${++reported}.0` } as unknown as EventLine];
           } finally {
             ended = true;
           }
@@ -154,13 +154,13 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
    */
   const open = async (): Promise<IncomingMessage> => {
     ended = false;
-    told = 0;
+    reported = 0;
     const response = await new Promise<IncomingMessage>((resolve, reject) =>
       get(`${base}/v1/events`, { agent: false }, resolve).on('error', reject),
     );
     for (let seconds = 0; !ended && seconds < 1000; seconds++) await clock.advance(1000);
     t.ok(ended, 'the stream ended');
-    t.ok(told < 500, `${told} lines of 100 kB were produced`);
+    t.ok(reported < 500, `${reported} lines of 100 kB were produced`);
     await until(() => server.stats.readers === 0, 'its place to be free');
     return response;
   };
@@ -178,8 +178,8 @@ t.test('a stalled reader is disconnected with a reason, and memory does not grow
     text += chunk;
   });
   await new Promise((resolve) => response.once('end', resolve));
-  t.match(linesOf(text.slice(-300).split('\n').slice(-2).join('\n')), [
-    { type: 'end', reason: 'slow', cursor: `1.a:${told}.0` },
+  t.match(getLines(text.slice(-300).split('\n').slice(-2).join('\n')), [
+    { type: 'end', reason: 'slow', cursor: `1.a:${reported}.0` },
   ]);
   const closing = server.close();
   await clock.advance(10_000);

@@ -15,7 +15,7 @@ import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { ManualClock, settle } from '../../manual-clock.js';
 import { memoryLogger } from './process-helpers.js';
 
-const BEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
+const HEARTBEAT: AssignmentLine = { type: 'beat', term: 1, revision: 2 };
 
 function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
   const clock = new ManualClock();
@@ -37,12 +37,12 @@ function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
   });
   t.teardown(() => server.close());
   const connect = (visitor = ANYWAY) => {
-    const heard: Record<string, unknown>[] = [];
+    const received: Record<string, unknown>[] = [];
     const state = { closed: false, flushes: 0 };
     const line = server.accept(
       {
         send: (text, written) => {
-          heard.push(JSON.parse(text) as Record<string, unknown>);
+          received.push(JSON.parse(text) as Record<string, unknown>);
           written?.();
         },
         flush: () => {
@@ -55,7 +55,7 @@ function setUp(handlers: object = {}, options: Partial<LinesOptions> = {}) {
       },
       visitor,
     );
-    return { heard, state, say: (message: unknown) => line.heard(JSON.stringify(message)), line };
+    return { heard: received, state, say: (message: unknown) => line.heard(JSON.stringify(message)), line };
   };
   return { clock, server, leading, connect, logger };
 }
@@ -74,11 +74,11 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
   const workers = Array.from({ length: FLEET }, connect);
   await clock.advance(200);
   t.ok(
-    workers.every(({ heard }) => heard.length === 0),
+    workers.every(({ heard: received }) => received.length === 0),
     'nothing has changed',
   );
   leading.word = { term: 4, address: 'http://a:1', ready: true };
-  const invited = () => workers.filter(({ heard }) => heard.length > 0);
+  const invited = () => workers.filter(({ heard: received }) => received.length > 0);
   await clock.until(() => invited().length > 0, 'the first are invited', 100);
   const registered = new Set<unknown>();
   let rounds = 0;
@@ -102,7 +102,7 @@ t.test('a new leader invites its workers a few at a time, over their open lines'
   // A busy worker does not delay the others.
   leading.word = { term: 5, address: 'http://a:1', ready: true };
   await clock.until(
-    () => invited().filter(({ heard }) => heard.length === 3).length === FLEET,
+    () => invited().filter(({ heard: received }) => received.length === 3).length === FLEET,
     'all are invited though none registers',
     30_000,
   );
@@ -116,15 +116,15 @@ t.test(
     await clock.advance(100);
     const workers = Array.from({ length: INVITED_MAX + 36 }, () => connect());
     for (const { say } of workers) say({ hello: true });
-    const told = (ready: boolean) =>
+    const reported = (ready: boolean) =>
       workers.filter(
-        ({ heard }) =>
-          heard.length === 1 &&
-          (heard[0] as { readonly leader: LeaderWord }).leader.ready === ready,
+        ({ heard: received }) =>
+          received.length === 1 &&
+          (received[0] as { readonly leader: LeaderWord }).leader.ready === ready,
       );
-    t.same([told(true).length, told(false).length], [INVITED_MAX, 36]);
-    const [waiting] = told(false);
-    for (const { say } of told(true)) say({ id: 1, call: 'registerNode', input: register });
+    t.same([reported(true).length, reported(false).length], [INVITED_MAX, 36]);
+    const [waiting] = reported(false);
+    for (const { say } of reported(true)) say({ id: 1, call: 'registerNode', input: register });
     await settle();
     t.match(
       waiting?.heard,
@@ -150,10 +150,10 @@ t.test(
 t.test(
   'slow registrations do not let more workers in, and workers waiting for their turn count as alive',
   async (t) => {
-    const answers: (() => void)[] = [];
+    const responses: (() => void)[] = [];
     const waited: string[] = [];
     const registerNode = () =>
-      new Promise((resolve) => answers.push(() => resolve({ session: 1 })));
+      new Promise((resolve) => responses.push(() => resolve({ session: 1 })));
     const { clock, leading, connect } = setUp(
       { registerNode },
       { waits: (node) => waited.push(node) },
@@ -165,7 +165,7 @@ t.test(
       return worker;
     });
     leading.word = { term: 4, address: 'http://a:1', ready: true };
-    const invited = () => workers.filter(({ heard }) => heard.length > 0);
+    const invited = () => workers.filter(({ heard: received }) => received.length > 0);
     await clock.until(() => invited().length > 0, 'the first are invited', 100);
     for (const { say } of invited()) say({ id: 1, call: 'registerNode', input: register });
     await clock.advance(5000);
@@ -174,7 +174,7 @@ t.test(
       waited.slice(-36),
       workers.flatMap((worker, at) => (worker.heard.length === 0 ? [`n${at}`] : [])),
     );
-    for (const answer of answers) answer();
+    for (const response of responses) response();
     await settle();
     t.equal(invited().length, INVITED_MAX + 36);
     waited.length = 0;
@@ -196,7 +196,7 @@ t.test(
         throw new Error('a bug');
       },
     });
-    const { heard, say, state, line } = connect();
+    const { heard: received, say, state, line } = connect();
     say({ id: 1, call: 'getNode', input: { params: { id: 'n' } } });
     say({ id: 2, call: 'submitTasks', input: {} });
     say({ id: 3, call: 'registerNode', input: { params: {}, query: {}, body: { id: 'n' } } });
@@ -208,7 +208,7 @@ t.test(
     say({ hello: true });
     await settle();
     const problems = Object.fromEntries(
-      heard
+      received
         .filter(({ id }) => id !== undefined)
         .map(({ id, problem }) => [id, (problem as { code: string }).code]),
     );
@@ -219,7 +219,7 @@ t.test(
       4: 'internal',
     });
     t.match(
-      heard.find(({ leader }) => leader !== undefined),
+      received.find(({ leader }) => leader !== undefined),
       { leader: { term: 0, address: null, ready: false } },
     );
     t.match(logger.lines, [{ level: 'error', message: /reportNode failed: a bug/ }]);
@@ -234,22 +234,22 @@ t.test(
 
 t.test('a worker that is no longer authorized is told so, and its line is closed', async (t) => {
   const { connect } = setUp({ registerNode: async () => ({ session: 1 }) });
-  let refusal: QuorateError | null = null;
+  let rejection: QuorateError | null = null;
   const admit = (): Caller => {
-    if (refusal !== null) throw refusal;
+    if (rejection !== null) throw rejection;
     return ANYBODY;
   };
-  const { heard, say, state } = connect({ caller: ANYBODY, admit });
+  const { heard: received, say, state } = connect({ caller: ANYBODY, admit });
   say({ id: 1, call: 'registerNode', input: register });
   await settle();
-  refusal = new QuorateError('noLeader', 'nobody can tell');
+  rejection = new QuorateError('noLeader', 'nobody can tell');
   say({ id: 2, call: 'registerNode', input: register });
   await settle();
   t.notOk(state.closed);
-  refusal = new QuorateError('certificateForeign', 'the authority was dropped');
+  rejection = new QuorateError('certificateForeign', 'the authority was dropped');
   say({ id: 3, call: 'registerNode', input: register });
   await settle();
-  t.match(heard, [
+  t.match(received, [
     { id: 1, answer: { session: 1 } },
     { id: 2, problem: { code: 'noLeader' } },
     { id: 3, problem: { code: 'certificateForeign' } },
@@ -260,12 +260,12 @@ t.test('a worker that is no longer authorized is told so, and its line is closed
 t.test(
   'a worker of another cluster is not served, and the cluster that it names is passed on',
   async (t) => {
-    const met: unknown[] = [];
+    const seen: unknown[] = [];
     const { connect } = setUp(
       {},
       {
         meet: (cluster) => {
-          met.push(cluster);
+          seen.push(cluster);
           if (cluster.id !== 'c') throw new QuorateError('wrongCluster', 'this is cluster c');
         },
       },
@@ -274,12 +274,12 @@ t.test(
     ours.say({ hello: true, cluster: { id: 'c', era: '2.x' } });
     ours.say({ hello: true, cluster: 'c' });
     other.say({ hello: true, cluster: { id: 'd', era: '1.y' } });
-    t.same(met, [
+    t.same(seen, [
       { id: 'c', era: '2.x' },
       { id: 'd', era: '1.y' },
     ]);
     t.match(
-      [ours, other].map(({ state, heard }) => [state.closed, heard.length]),
+      [ours, other].map(({ state, heard: received }) => [state.closed, received.length]),
       [
         [false, 2],
         [true, 0],
@@ -293,7 +293,7 @@ t.test(
   async (t) => {
     let signal: AbortSignal | null = null;
     async function* endless(): AsyncGenerator<AssignmentLine> {
-      for (let at = 0; at < 3; at += 1) yield BEAT;
+      for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
     }
     const relayed: unknown[] = [];
     const { connect, leading } = setUp(
@@ -321,9 +321,9 @@ t.test(
     await settle();
     t.same(first.heard, [
       { id: 9, answer: null },
-      { id: 9, line: BEAT },
-      { id: 9, line: BEAT },
-      { id: 9, line: BEAT },
+      { id: 9, line: HEARTBEAT },
+      { id: 9, line: HEARTBEAT },
+      { id: 9, line: HEARTBEAT },
       { id: 9, end: true },
     ]);
     t.same(relayed, []);
@@ -344,7 +344,7 @@ t.test(
   'an assignment is sent at once, or with the answer to the report that caused it',
   async (t) => {
     let give: (line: AssignmentLine) => void = () => {};
-    let answer: (verdicts: object) => void = () => {};
+    let response: (verdicts: object) => void = () => {};
     async function* stream() {
       for (;;)
         yield await new Promise<AssignmentLine>((resolve) => {
@@ -353,36 +353,36 @@ t.test(
     }
     const reportNode = () =>
       new Promise((resolve) => {
-        answer = resolve;
+        response = resolve;
       });
     const { connect } = setUp({ watchAssignments: async () => stream(), reportNode });
-    const { heard, state, say } = connect();
+    const { heard: received, state, say } = connect();
     say({ id: 1, call: 'watchAssignments', input: { params: { id: 'n' }, query: { session: 1 } } });
     await settle();
-    give(BEAT);
+    give(HEARTBEAT);
     await settle();
-    t.match([heard.length, state.flushes], [2, 1]);
+    t.match([received.length, state.flushes], [2, 1]);
     say({
       id: 2,
       call: 'reportNode',
       input: { params: { id: 'n' }, body: { session: 1, items: [] } },
     });
     await settle();
-    give(BEAT);
+    give(HEARTBEAT);
     await settle();
-    t.match([heard.length, state.flushes], [3, 1], 'the answer is due');
-    answer({});
+    t.match([received.length, state.flushes], [3, 1], 'the answer is due');
+    response({});
     await settle();
-    give(BEAT);
+    give(HEARTBEAT);
     await settle();
-    t.match([heard.length, state.flushes], [5, 2]);
+    t.match([received.length, state.flushes], [5, 2]);
   },
 );
 
 t.test('a heartbeat confirms received messages, but never more than were sent', async (t) => {
   let received = 0;
   async function* three(): AsyncGenerator<AssignmentLine> {
-    for (let at = 0; at < 3; at += 1) yield BEAT;
+    for (let at = 0; at < 3; at += 1) yield HEARTBEAT;
   }
   const { connect, leading } = setUp({
     watchAssignments: async () => Object.assign(three(), { received: () => (received += 1) }),
@@ -396,13 +396,13 @@ t.test('a heartbeat confirms received messages, but never more than were sent', 
     input: { params: { id: 'n' }, query: { session: 3 }, body: null },
   });
   await settle();
-  for (const [got, expected] of [
+  for (const [actual, expected] of [
     [0, 0],
     [2, 2],
     [2, 2],
     [9, 3],
   ]) {
-    say({ beat: { nodeId: 'n', session: 3, stillMs: 0 }, got });
+    say({ beat: { nodeId: 'n', session: 3, stillMs: 0 }, got: actual });
     t.equal(received, expected);
   }
 });

@@ -10,9 +10,9 @@ import { createHandlers } from '../../../src/manager/api/handlers/handlers.js';
 import { Questions } from '../../../src/manager/api/workers/requests.js';
 import { Replica } from '../../../src/manager/replica/replica.js';
 import type {
-  Briefing,
+  HandoffState,
   MachineStatus,
-  Transport,
+  PeerTransport,
   TransportEvents,
 } from '../../../src/manager/peers/transport.js';
 import type { CallPort } from '../../../src/protocol/transport.js';
@@ -234,15 +234,15 @@ export class VirtualCluster {
   }
 
   async elapse(ms: number): Promise<void> {
-    const untilMs = this.scheduler.nowMs + ms;
+    const deadline = this.scheduler.nowMs + ms;
     // Paused managers have no events that would advance time.
     void this.scheduler.sleep(ms);
-    await this.scheduler.run(() => this.scheduler.nowMs >= untilMs);
+    await this.scheduler.run(() => this.scheduler.nowMs >= deadline);
   }
 
   async until(condition: () => boolean, what: string, withinMs = 10_000): Promise<void> {
-    const untilMs = this.scheduler.nowMs + withinMs;
-    await this.scheduler.run(() => condition() || this.scheduler.nowMs >= untilMs);
+    const deadline = this.scheduler.nowMs + withinMs;
+    await this.scheduler.run(() => condition() || this.scheduler.nowMs >= deadline);
     if (!condition()) throw new Error(`not within ${withinMs} ms: ${what}`);
   }
 
@@ -257,8 +257,8 @@ export class VirtualCluster {
         settled = true;
       },
     );
-    const untilMs = this.scheduler.nowMs + withinMs;
-    await this.scheduler.run(() => settled || this.scheduler.nowMs >= untilMs);
+    const deadline = this.scheduler.nowMs + withinMs;
+    await this.scheduler.run(() => settled || this.scheduler.nowMs >= deadline);
     if (!settled) throw new Error(`a promise has not settled within ${withinMs} ms`);
     return promise;
   }
@@ -303,7 +303,7 @@ export class VirtualCluster {
     id: string,
     more: { slots?: number; incarnation?: string; held?: unknown[]; reads?: boolean } = {},
   ): Promise<RegisterAnswer> {
-    const answer = await this.call(manager, 'registerNode', {
+    const response = await this.call(manager, 'registerNode', {
       body: {
         id,
         capacity: { cpuMillis: 0, memoryMiB: 0, slots: more.slots ?? 10 },
@@ -313,8 +313,8 @@ export class VirtualCluster {
     });
     const leading = this.managers.find((each) => each.up && each.replica.leadership !== null);
     if (more.reads !== false && leading !== undefined)
-      void drain(leading.replica.leadership?.watch(nodeId(id), session(answer.session)));
-    return answer;
+      void drain(leading.replica.leadership?.watch(nodeId(id), session(response.session)));
+    return response;
   }
 
   report(
@@ -408,7 +408,7 @@ const LATENCY_MS = 0.5;
  * One manager's transport. Messages pass through the real codec, and arrive in order half a
  * millisecond later.
  */
-class Link implements Transport {
+class Link implements PeerTransport {
   readonly #network: Network;
   readonly #process: Process;
   readonly #name: string;
@@ -460,11 +460,11 @@ class Link implements Transport {
     );
   }
 
-  sendBriefing(to: ServerId, briefing: Briefing): void {
+  sendHandoff(to: ServerId, handoff: HandoffState): void {
     const target = this.#network.links.get(`m${to}`);
     if (target === undefined || !target.#process.alive || this.#network.isCut(this.#name, `m${to}`))
       return;
-    target.#process.at(LATENCY_MS, 'briefing', () => target.#events?.briefing(briefing));
+    target.#process.at(LATENCY_MS, 'handoff', () => target.#events?.handoff(handoff));
   }
 
   sendMachineStatus(to: ServerId, condition: MachineStatus): void {

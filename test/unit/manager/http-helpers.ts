@@ -21,7 +21,7 @@ export interface Call {
   readonly input: { params: unknown; query: unknown; body: unknown };
   readonly context: CallContext;
 }
-export interface Answer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly text: string;
@@ -53,10 +53,10 @@ export async function serve(
       name,
       async (input: Call['input'], context: CallContext) => {
         calls.push({ name: name as RouteName, input, context });
-        const given = overrides[name as RouteName] as
+        const provided = overrides[name as RouteName] as
           | ((input: unknown, context: CallContext) => Promise<unknown>)
           | undefined;
-        if (given !== undefined) return given(input, context);
+        if (provided !== undefined) return provided(input, context);
         if (name === 'submitTasks')
           return Array.isArray(input.body)
             ? { results: (input.body as TaskRequest[]).map((task) => taken(task.id)) }
@@ -83,13 +83,13 @@ export async function serve(
 }
 
 /** Uses node:http, which sends headers as given. fetch would set Host and Origin itself. */
-export function ask(
+export function sendRequest(
   base: string,
   method: string,
   path: string,
   body?: string | Buffer,
   headers: Record<string, string> = {},
-): Promise<Answer> {
+): Promise<HttpResponse> {
   return new Promise((resolve, reject) => {
     const request = httpRequest(
       base,
@@ -124,14 +124,14 @@ export function ask(
 
 export function isProblem(
   t: Tap.Test,
-  answer: Answer,
+  response: HttpResponse,
   code: ErrorCode,
   detail: RegExp,
   name = '',
 ): void {
-  t.equal(answer.status, ERROR_STATUS[code], `${name}: status`);
-  t.match(answer.headers['content-type'], /^application\/problem\+json/, `${name}: content type`);
-  const problem = JSON.parse(answer.text) as Problem;
+  t.equal(response.status, ERROR_STATUS[code], `${name}: status`);
+  t.match(response.headers['content-type'], /^application\/problem\+json/, `${name}: content type`);
+  const problem = JSON.parse(response.text) as Problem;
   t.equal(problem.code, code, `${name}: code`);
   t.match(problem.detail, detail, `${name}: detail`);
   t.match(problem, { type: `urn:quorate:error:${code}`, status: ERROR_STATUS[code], title: /./ });
@@ -176,4 +176,4 @@ export function pushed(): {
   };
 }
 
-export const beat = (revision: number): AssignmentLine => ({ type: 'beat', term: 1, revision });
+export const heartbeat = (revision: number): AssignmentLine => ({ type: 'beat', term: 1, revision });

@@ -15,7 +15,7 @@ import { type Route, type RouteName, routes } from '../../../src/protocol/routes
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { until } from './process-helpers.js';
-import { ask, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
+import { sendRequest, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -66,7 +66,7 @@ t.test(
     };
     for (const [name, route] of Object.entries(routes) as [RouteName, Route][]) {
       if (name === 'watchAssignments' || name === 'watchEvents' || name === 'getBackup') continue;
-      const given = {
+      const provided = {
         params: route.path.includes(':id') ? input.params : {},
         query:
           name === 'getTask'
@@ -76,14 +76,14 @@ t.test(
               : {},
         body: input.body[name] ?? null,
       };
-      const result = await call.call(base, name, given as never, {
+      const result = await call.call(base, name, provided as never, {
         timeoutMs: 60_000,
         forwarded: name === 'submitTasks',
       });
-      const got = calls.at(-1);
-      t.equal(got?.name, name);
-      t.same(got?.input, given, `${name}: input`);
-      t.equal(got?.context.forwarded, name === 'submitTasks', `${name}: forwarded`);
+      const actual = calls.at(-1);
+      t.equal(actual?.name, name);
+      t.same(actual?.input, provided, `${name}: input`);
+      t.equal(actual?.context.forwarded, name === 'submitTasks', `${name}: forwarded`);
       if (name === 'getTask')
         t.match(result, { kind: 'refused', problem: { code: 'taskNotFound', status: 404 } });
       else
@@ -438,11 +438,11 @@ t.test('a request refused before its handler gets a problem with a precise detai
     ],
   ];
   for (const [name, method, path, body, headers, code, detail] of cases)
-    isProblem(t, await ask(base, method, path, body, headers), code, detail, name);
+    isProblem(t, await sendRequest(base, method, path, body, headers), code, detail, name);
   t.same(calls, [], 'no handler was called');
-  t.equal((await ask(base, 'PUT', '/v1/tasks')).headers['allow'], 'POST, GET');
+  t.equal((await sendRequest(base, 'PUT', '/v1/tasks')).headers['allow'], 'POST, GET');
   t.match(
-    await ask(base, 'HEAD', '/v1/leader'),
+    await sendRequest(base, 'HEAD', '/v1/leader'),
     { status: 405, headers: { allow: 'GET' } },
     'a route accepts only its own method',
   );
@@ -454,15 +454,15 @@ t.test('a request refused before its handler gets a problem with a precise detai
     ['IPv6', { host: '[::1]:80' }],
     ['its own page', { host: 'localhost:5', origin: 'http://localhost:5' }],
   ] as [string, Record<string, string>][])
-    t.equal((await ask(base, 'GET', '/v1/leader', undefined, headers)).status, 200, what);
+    t.equal((await sendRequest(base, 'GET', '/v1/leader', undefined, headers)).status, 200, what);
   t.equal(
-    (await ask(base, 'POST', '/v1/tasks/a/cancel')).status,
+    (await sendRequest(base, 'POST', '/v1/tasks/a/cancel')).status,
     200,
     'a body without required fields may be omitted',
   );
   t.equal(
     (
-      await ask(base, 'POST', '/v1/tasks', json(TASK), {
+      await sendRequest(base, 'POST', '/v1/tasks', json(TASK), {
         'content-type': 'application/json; charset=utf-8',
       })
     ).status,
@@ -470,7 +470,7 @@ t.test('a request refused before its handler gets a problem with a precise detai
   );
   t.equal(
     (
-      await ask(base, 'POST', '/v1/tasks', json(TASK), {
+      await sendRequest(base, 'POST', '/v1/tasks', json(TASK), {
         'content-type': 'application/json;charset="UTF-8"',
         'content-encoding': 'identity',
       })
@@ -478,15 +478,15 @@ t.test('a request refused before its handler gets a problem with a precise detai
     200,
   );
   t.equal(
-    (await ask(base, 'POST', '/v1/tasks', `\ufeff${json(TASK)}`)).status,
+    (await sendRequest(base, 'POST', '/v1/tasks', `\ufeff${json(TASK)}`)).status,
     200,
     'a byte order mark is ignored',
   );
   t.equal(
-    (await ask(base, 'POST', '/v1/tasks', json(TASK), { expect: '100-continue' })).status,
+    (await sendRequest(base, 'POST', '/v1/tasks', json(TASK), { expect: '100-continue' })).status,
     200,
   );
-  t.equal((await ask(base, 'POST', '/v1/nodes/n/drain', '{}')).status, 200);
+  t.equal((await sendRequest(base, 'POST', '/v1/nodes/n/drain', '{}')).status, 200);
   await server.close();
 });
 
@@ -503,7 +503,7 @@ t.test(
       failure = new QuorateError(code, `about ${code}`);
       isProblem(
         t,
-        await ask(base, 'GET', '/v1/nodes/n'),
+        await sendRequest(base, 'GET', '/v1/nodes/n'),
         code,
         new RegExp(`^about ${code}$`),
         code,
@@ -516,15 +516,15 @@ t.test(
       [30_000, '30'],
     ] as const) {
       failure = new QuorateError('overloaded', 'full', ms);
-      const answer = await ask(base, 'GET', '/v1/nodes/n');
-      t.equal(answer.headers['retry-after'], seconds);
-      t.equal((JSON.parse(answer.text) as Problem).retryAfterMs, ms);
+      const response = await sendRequest(base, 'GET', '/v1/nodes/n');
+      t.equal(response.headers['retry-after'], seconds);
+      t.equal((JSON.parse(response.text) as Problem).retryAfterMs, ms);
     }
     t.equal(logger.lines.length, 0, 'refusals are not logged');
     failure = new TypeError('secret of the inside');
-    const answer = await ask(base, 'GET', '/v1/nodes/n');
-    isProblem(t, answer, 'internal', /getNode failed/);
-    t.notMatch(answer.text, /secret/);
+    const response = await sendRequest(base, 'GET', '/v1/nodes/n');
+    isProblem(t, response, 'internal', /getNode failed/);
+    t.notMatch(response.text, /secret/);
     t.ok(
       logger.lines.some(
         (line) => line.level === 'error' && line.message.includes('secret of the inside'),
@@ -560,10 +560,10 @@ t.test(
       { params: { id: 'n' }, query: { session: 1 }, body: null },
       { silenceMs: 60_000, signal: new AbortController().signal },
     );
-    const submitting = ask(base, 'POST', '/v1/tasks', JSON.stringify(TASK), {
+    const submitting = sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(TASK), {
       connection: 'keep-alive',
     });
-    const polling = ask(base, 'GET', '/v1/tasks/a?waitMs=60000');
+    const polling = sendRequest(base, 'GET', '/v1/tasks/a?waitMs=60000');
     const idle = connect(port, '127.0.0.1');
     let idleEnded = false;
     idle
@@ -585,11 +585,11 @@ t.test(
     t.same(lines, [{ type: 'end', reason: 'shuttingDown', leader: null }]);
     release();
     t.equal((await submitting).status, 200, 'the write in flight is answered');
-    const startedMs = performance.now();
+    const startedAt = performance.now();
     await closing;
-    t.ok(performance.now() - startedMs < graceMs / 2, 'no waiting for the idle connection');
+    t.ok(performance.now() - startedAt < graceMs / 2, 'no waiting for the idle connection');
     await until(() => idleEnded, 'the idle connection is closed');
-    await t.rejects(ask(base, 'GET', '/v1/leader'), 'the port is closed');
+    await t.rejects(sendRequest(base, 'GET', '/v1/leader'), 'the port is closed');
     await call.close();
   },
 );
@@ -612,58 +612,58 @@ t.test(
       );
       return socket;
     };
-    const refused = async (): Promise<boolean> =>
-      (await ask(base, 'POST', '/v1/tasks', large)).status === 429;
-    const eventually = async (what: string, wanted: boolean): Promise<void> => {
-      const untilMs = performance.now() + 20_000;
-      while ((await refused()) !== wanted)
-        if (performance.now() > untilMs) throw new Error(`not within 20 s: ${what}`);
+    const rejected = async (): Promise<boolean> =>
+      (await sendRequest(base, 'POST', '/v1/tasks', large)).status === 429;
+    const eventually = async (what: string, expected: boolean): Promise<void> => {
+      const deadline = performance.now() + 20_000;
+      while ((await rejected()) !== expected)
+        if (performance.now() > deadline) throw new Error(`not within 20 s: ${what}`);
     };
     // These bodies have not arrived yet. Their declared length counts.
-    const said = Array.from({ length: LARGEST_AT_ONCE - 1 }, () =>
+    const reply = Array.from({ length: LARGEST_AT_ONCE - 1 }, () =>
       slow(`content-length: ${bodyBytesMax}`),
     );
     const chunked = slow('transfer-encoding: chunked');
     chunked.write(`${(bodyBytesMax - 10).toString(16)}\r\n${'x'.repeat(bodyBytesMax - 10)}\r\n`);
     await eventually('the next large body is refused', true);
-    const answer = await ask(base, 'POST', '/v1/tasks', large);
-    isProblem(t, answer, 'overloaded', /too many large bodies in memory: 10 bytes are left/);
-    t.equal(answer.headers['retry-after'], '1');
-    const pieces = await ask(base, 'POST', '/v1/tasks', large, {
+    const response = await sendRequest(base, 'POST', '/v1/tasks', large);
+    isProblem(t, response, 'overloaded', /too many large bodies in memory: 10 bytes are left/);
+    t.equal(response.headers['retry-after'], '1');
+    const pieces = await sendRequest(base, 'POST', '/v1/tasks', large, {
       'transfer-encoding': 'chunked',
       'content-type': 'application/json',
     });
     isProblem(t, pieces, 'overloaded', /large bodies/);
     isProblem(
       t,
-      await ask(base, 'POST', '/v1/tasks', 'x'.repeat(bodyBytesMax + 1)),
+      await sendRequest(base, 'POST', '/v1/tasks', 'x'.repeat(bodyBytesMax + 1)),
       'bodyTooLarge',
       /./,
     );
     t.equal(
-      (await ask(base, 'POST', '/v1/tasks', JSON.stringify(TASK))).status,
+      (await sendRequest(base, 'POST', '/v1/tasks', JSON.stringify(TASK))).status,
       200,
       'a small body passes',
     );
     t.equal(
       (
-        await ask(base, 'POST', '/v1/tasks', `${large}\n`, {
+        await sendRequest(base, 'POST', '/v1/tasks', `${large}\n`, {
           'content-type': 'application/x-ndjson',
         })
       ).status,
       200,
       'lines',
     );
-    said[0]?.destroy();
+    reply[0]?.destroy();
     await eventually('what the first held is free', false);
-    for (const each of said.slice(1)) each.destroy();
+    for (const each of reply.slice(1)) each.destroy();
     chunked.destroy();
     await eventually('all is free', false);
     calls.length = 0;
     const whole = JSON.stringify({ run: { ...TASK.run, input: 'y'.repeat(500_000) } });
     t.equal(
       (
-        await ask(base, 'POST', '/v1/tasks', whole, {
+        await sendRequest(base, 'POST', '/v1/tasks', whole, {
           'transfer-encoding': 'chunked',
           'content-type': 'application/json',
         })
@@ -684,12 +684,12 @@ t.test('an unread body that breaks off does no harm', async (t) => {
   await until(() => calls.length === 1, 'it is asked');
   socket.resetAndDestroy();
   await until(() => server.stats.connections() === 0, 'the manager sees it');
-  t.equal((await ask(base, 'GET', '/v1/leader')).status, 200);
+  t.equal((await sendRequest(base, 'GET', '/v1/leader')).status, 200);
 });
 
 t.test('a handler that never answers delays closing only by the grace period', async (t) => {
   const { server, base, calls } = await serve({ getNode: () => new Promise(() => {}) });
-  const hanging = ask(base, 'GET', '/v1/nodes/n');
+  const hanging = sendRequest(base, 'GET', '/v1/nodes/n');
   hanging.catch(() => {});
   await until(() => calls.length === 1, 'it hangs');
   await server.close(100);
@@ -763,25 +763,25 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
   let alive: string | null = null;
   let ready: string | null = null;
   const { server, base } = await serve({}, { health: { alive: () => alive, ready: () => ready } });
-  t.match(await ask(base, 'GET', '/healthz'), { status: 200, text: '{"status":"ok"}' });
+  t.match(await sendRequest(base, 'GET', '/healthz'), { status: 200, text: '{"status":"ok"}' });
   for (const path of ['/healthz', '/readyz', '/metrics', '/v1/openapi.json'])
-    t.match(await ask(base, 'HEAD', path), { status: 200, text: '' }, `HEAD ${path}`);
+    t.match(await sendRequest(base, 'HEAD', path), { status: 200, text: '' }, `HEAD ${path}`);
   ready = 'no leader is known';
-  isProblem(t, await ask(base, 'GET', '/readyz'), 'noLeader', /no leader is known/);
+  isProblem(t, await sendRequest(base, 'GET', '/readyz'), 'noLeader', /no leader is known/);
   t.equal(
-    (await ask(base, 'GET', '/healthz')).status,
+    (await sendRequest(base, 'GET', '/healthz')).status,
     200,
     'a manager that is not ready is still healthy',
   );
   alive = 'the disk failed';
-  isProblem(t, await ask(base, 'GET', '/healthz'), 'internal', /the disk failed/);
-  t.match(await ask(base, 'GET', '/metrics'), {
+  isProblem(t, await sendRequest(base, 'GET', '/healthz'), 'internal', /the disk failed/);
+  t.match(await sendRequest(base, 'GET', '/metrics'), {
     status: 200,
     text: 'quorate_up 1\n',
     headers: { 'content-type': /^text\/plain/ },
   });
 
-  const page = JSON.parse((await ask(base, 'GET', '/v1/openapi.json')).text) as {
+  const page = JSON.parse((await sendRequest(base, 'GET', '/v1/openapi.json')).text) as {
     openapi: string;
     info: unknown;
     paths: Record<
@@ -846,13 +846,13 @@ t.test('health, readiness, metrics and the OpenAPI document are served', async (
     '"patternProperties":{"^[A-Za-z0-9][A-Za-z0-9._/-]{0,127}$":',
     'the pattern of label names',
   );
-  const { ok, refused, failed } = server.stats.answers['other'] as {
+  const { ok, refused: rejected, failed } = server.stats.answers['other'] as {
     ok: number;
     refused: number;
     failed: number;
   };
   t.same(
-    { ok, refused, failed },
+    { ok, refused: rejected, failed },
     { ok: 8, refused: 0, failed: 2 },
     'these requests are counted too',
   );

@@ -17,7 +17,7 @@ type Ask = () => Promise<unknown>;
 const SOON_MS = 250;
 
 /** The requests for each read route. Omitting a route is a compile error. */
-const asksOf = (
+const getRequests = (
   sim: VirtualCluster,
   manager: VirtualManager,
   session: number,
@@ -83,12 +83,12 @@ const asksOf = (
 });
 
 function eachConsistency(
-  ask: (query: { consistency?: 'linearizable' | 'stale' }) => Promise<unknown>,
+  sendRequest: (query: { consistency?: 'linearizable' | 'stale' }) => Promise<unknown>,
 ): Ask[] {
   return [
-    () => ask({}),
-    () => ask({ consistency: 'linearizable' }),
-    () => ask({ consistency: 'stale' }),
+    () => sendRequest({}),
+    () => sendRequest({ consistency: 'linearizable' }),
+    () => sendRequest({ consistency: 'stale' }),
   ];
 }
 
@@ -105,11 +105,11 @@ async function readAll(
   };
   for (const manager of sim.managers.filter(({ up }) => up)) {
     const leads = manager === sim.leading;
-    for (const [route, asks] of Object.entries(asksOf(sim, manager, session))) {
-      for (const [at, ask] of asks.entries()) {
+    for (const [route, asks] of Object.entries(getRequests(sim, manager, session))) {
+      for (const [at, sendRequest] of asks.entries()) {
         const who = `${route} (${at + 1}) on ${leads ? 'the leader' : 'a follower'}`;
-        const startedMs = sim.scheduler.nowMs;
-        const code = await sim.codeOf(ask());
+        const startedAt = sim.scheduler.nowMs;
+        const code = await sim.codeOf(sendRequest());
         // Only the leader streams assignments. A follower names the leader.
         t.equal(
           code,
@@ -119,8 +119,8 @@ async function readAll(
           who,
         );
         t.ok(
-          sim.scheduler.nowMs - startedMs < SOON_MS,
-          `${who} took ${sim.scheduler.nowMs - startedMs} ms`,
+          sim.scheduler.nowMs - startedAt < SOON_MS,
+          `${who} took ${sim.scheduler.nowMs - startedAt} ms`,
         );
       }
     }

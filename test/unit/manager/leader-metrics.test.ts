@@ -43,17 +43,17 @@ t.test(
       'the others know it too',
     );
     t.same(
-      [...leader.replica.led.ends.byHandler.values()],
+      [...leader.replica.leaderCounts.ends.byHandler.values()],
       [{ succeeded: 1, failed: 0, cancelled: 0 }],
     );
-    t.ok((await read(leader.replica.led.runSeconds, 'sum')) >= 5, 'the run time');
-    for (const { replica } of others) t.equal(replica.led.ends.byHandler.size, 0);
+    t.ok((await read(leader.replica.leaderCounts.runSeconds, 'sum')) >= 5, 'the run time');
+    for (const { replica } of others) t.equal(replica.leaderCounts.ends.byHandler.size, 0);
     await sim.until(
       () => leader.replica.state.counts.pending === 0,
       'the next one is given to the node',
     );
-    t.equal(await read(leader.replica.led.waitSeconds, 'count'), 2);
-    t.ok((await read(leader.replica.led.waitSeconds, 'sum')) >= 2, 'the wait time of both');
+    t.equal(await read(leader.replica.leaderCounts.waitSeconds, 'count'), 2);
+    t.ok((await read(leader.replica.leaderCounts.waitSeconds, 'sum')) >= 2, 'the wait time of both');
     t.equal(longestWaitSinceMs(state.queues, state.paused), null);
 
     const lags = () =>

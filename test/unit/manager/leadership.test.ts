@@ -132,12 +132,12 @@ t.test(
     await sim.until(() => taken.length > 100, 'writes continue');
 
     const { electionTicks, tickMs } = first.config.timing;
-    const startedMs = sim.scheduler.nowMs;
-    const over = first.replica.handOver();
+    const startedAt = sim.scheduler.nowMs;
+    const overrides = first.replica.handOver();
     const waiting = sim.submit(first, { id: 'asked-meanwhile' });
     waiting.catch(() => undefined);
-    t.equal(await sim.wait(over), true);
-    const ms = sim.scheduler.nowMs - startedMs;
+    t.equal(await sim.wait(overrides), true);
+    const ms = sim.scheduler.nowMs - startedAt;
     t.ok(
       ms < (electionTicks * tickMs) / 10,
       `another one leads after ${ms} ms of virtual time; an election timeout is ${electionTicks * tickMs} ms at least`,
@@ -146,9 +146,9 @@ t.test(
     t.not(first.replica.leaderId, 0, 'it knows its successor');
     t.equal(first.replica.status().term, term + 1, 'one election');
     t.match(first.replica.stats, { transfers: 1, transfersDone: 1 });
-    const told = await sim.wait(waiting.catch((error: unknown) => error));
+    const reported = await sim.wait(waiting.catch((error: unknown) => error));
     t.match(
-      told,
+      reported,
       {
         code: 'noLeader',
         message: `the leader is m${first.replica.leaderId} at http://m${first.replica.leaderId}`,
@@ -208,9 +208,9 @@ t.test(
     const waiting = sim.submit(first, { id: 'lost' });
     waiting.catch(() => undefined);
     const { electionTicks, tickMs } = first.config.timing;
-    const startedMs = sim.scheduler.nowMs;
+    const startedAt = sim.scheduler.nowMs;
     t.equal(await sim.codeOf(first.replica.stop()), 'ok');
-    t.ok(sim.scheduler.nowMs - startedMs < 2 * electionTicks * tickMs + 1500);
+    t.ok(sim.scheduler.nowMs - startedAt < 2 * electionTicks * tickMs + 1500);
     t.equal(await sim.codeOf(waiting), 'shuttingDown', 'the waiting write was refused');
     t.equal(first.replica.stats.transfers, 1);
     sim.network.heal();
@@ -239,11 +239,11 @@ t.test(
     const logged = sim.submit(leader, { id: 'logged' });
     logged.catch(() => undefined);
     await sim.elapse(50);
-    const startedMs = sim.scheduler.nowMs;
+    const startedAt = sim.scheduler.nowMs;
     const stop = leader.replica.stop();
     t.equal(await sim.codeOf(logged), 'outcomeUnknown', 'it may yet commit');
     t.equal(await sim.codeOf(flushed), 'shuttingDown', 'callers waiting for records get an error');
-    t.ok(sim.scheduler.nowMs - startedMs <= 1100);
+    t.ok(sim.scheduler.nowMs - startedAt <= 1100);
     t.equal(await sim.codeOf(stop), 'ok');
     t.equal(leader.fatal, null);
   },
@@ -273,13 +273,13 @@ t.test(
     void stop.then(() => {
       gone = true;
     });
-    const over = first.replica.handOver();
+    const overrides = first.replica.handOver();
     await sim.elapse(10);
     t.notOk(gone, 'it is still persisting its state');
     t.equal(one.replica.status().term, term, 'it was told to campaign, and did not');
     writeMs = 1;
     sim.network.heal();
-    t.equal(await sim.wait(over), false);
+    t.equal(await sim.wait(overrides), false);
     t.match(first.replica.stats, { transfers: 1, transfersDone: 0 });
     await sim.wait(stop);
     one.up = false;
@@ -293,9 +293,9 @@ t.test('a write without a quorum is answered at its timeout', async (t) => {
   const sim = await VirtualCluster.open({ managers: 3, timing: { writeTimeoutMs: 300 } });
   const { leader } = sim;
   for (const manager of sim.followers) sim.network.cutBoth(`m${leader.id}`, `m${manager.id}`);
-  const startedMs = sim.scheduler.nowMs;
+  const startedAt = sim.scheduler.nowMs;
   t.equal(await sim.codeOf(sim.submit(leader, { id: 'lost' })), 'outcomeUnknown');
-  const tookMs = sim.scheduler.nowMs - startedMs;
+  const tookMs = sim.scheduler.nowMs - startedAt;
   t.ok(tookMs >= 300 && tookMs < 450, `after ${tookMs} ms`);
   t.equal(await sim.codeOf(leader.replica.read()), 'noLeader', 'a read fails too');
 });
@@ -316,7 +316,7 @@ t.test(
     await sim.wait(sim.submit(sim.leader, { id: 'meanwhile' }));
     old.process.resume();
     t.equal(old.replica.isLeader, true, 'it still believes that it leads');
-    const beat = sim.report(old, 'n1', session);
+    const heartbeat = sim.report(old, 'n1', session);
     const reads = [
       sim.call(old, 'getTask', { params: { id: 'meanwhile' } }),
       sim.call(old, 'explainTask', { params: { id: 'meanwhile' } }),
@@ -324,7 +324,7 @@ t.test(
         .call(old, 'listTasks', { query: { limit: 1, cursor: '2.test:a:1:1' } })
         .then(({ tasks }) => t.equal(tasks[0]?.id, 'meanwhile')),
     ];
-    t.equal(await sim.codeOf(beat), 'noLeader', 'it renews no lease');
+    t.equal(await sim.codeOf(heartbeat), 'noLeader', 'it renews no lease');
     for (const read of reads)
       t.equal(await sim.codeOf(read), 'ok', 'the read sees the write made meanwhile');
   },

@@ -96,8 +96,8 @@ t.test('every filter matches a full scan, in every order and across pages', asyn
     [{ text: '"quoted" \u00e9' }, ({ spec }) => spec.id === 't7'],
   ];
   const numbers = { oldest: 1, newest: -1 };
-  for (const [query, wanted] of cases) {
-    const found = tasks.filter(wanted);
+  for (const [query, expected] of cases) {
+    const found = tasks.filter(expected);
     for (const order of [undefined, 'newest', 'oldest'] as const) {
       const alive = found
         .filter(({ finishedSeq }) => finishedSeq === 0)
@@ -159,7 +159,7 @@ t.test(
       nowMs: () => (nowMs += stepMs),
       yieldLoop: async () => {},
     };
-    const wanted = (filter: Partial<Wanted['filter']>): Wanted => ({
+    const expected = (filter: Partial<Wanted['filter']>): Wanted => ({
       filter: { ...ANY_TASK, state: 'succeeded', ...filter },
       limit: 1000,
       order: null,
@@ -168,7 +168,7 @@ t.test(
     t.ok(packs >= 4, `${packs} packs`);
     const readFor = async (filter: Partial<Wanted['filter']>): Promise<number> => {
       read.length = 0;
-      t.equal((await pageOfTasks(source, wanted(filter), null, MANY)).next, null);
+      t.equal((await pageOfTasks(source, expected(filter), null, MANY)).next, null);
       return new Set(read).size;
     };
     t.equal(await readFor({}), packs);
@@ -182,7 +182,7 @@ t.test(
     for (let place: string | null = null; ; pages += 1) {
       const page: Awaited<ReturnType<typeof pageOfTasks>> = await pageOfTasks(
         source,
-        wanted({}),
+        expected({}),
         place,
         MANY,
       );
@@ -204,9 +204,9 @@ t.test('a task retried after the alive tasks were read is listed exactly once', 
     const { sim, leader } = await filled();
     const { storagePort: storage } = leader.replica;
     const scan = storage.scanState.bind(storage);
-    let goOn = (): void => {};
+    let resume = (): void => {};
     const held = new Promise<void>((resolve) => {
-      goOn = resolve;
+      resume = resolve;
     });
     storage.scanState = async function* (range) {
       yield* scan(range);
@@ -215,7 +215,7 @@ t.test('a task retried after the alive tasks were read is listed exactly once', 
     const list = sim.call(leader, 'listTasks', { query: { limit: 1000, order } });
     await sim.elapse(10);
     await sim.wait(sim.call(leader, 'retryTask', { params: { id: 't4' } }));
-    goOn();
+    resume();
     const ids = (await sim.wait(list)).tasks.map(({ id }) => id);
     t.equal(ids.length, MANY);
     t.equal(new Set(ids).size, MANY);

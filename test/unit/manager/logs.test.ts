@@ -20,21 +20,21 @@ class FakeWorker {
 
   /** Opens its line to this manager. */
   connect(manager: VirtualManager, node = 'n1'): void {
-    const wire: Wire = {
+    const socket: Wire = {
       send: (text) => {
-        const { ask, log } = JSON.parse(text) as { ask: number; log: LogQuestion };
+        const { ask: sendRequest, log } = JSON.parse(text) as { ask: number; log: LogQuestion };
         this.asked.push(log);
-        const answer = this.#answer(log);
+        const response = this.#answer(log);
         // Without new output, it answers at the timeout.
         const waitMs =
-          answer !== null && answer.to === answer.from && !answer.over ? log.waitMs : 0;
+          response !== null && response.to === response.from && !response.over ? log.waitMs : 0;
         manager.process.at(waitMs + 0.5, 'told', () =>
-          manager.questions.told(wire, ask, this.#answer(log)),
+          manager.questions.told(socket, sendRequest, this.#answer(log)),
         );
       },
       close() {},
     };
-    manager.questions.opened(node, wire);
+    manager.questions.opened(node, socket);
   }
 
   #answer({ epoch, from }: LogQuestion): LogAnswer {
@@ -268,14 +268,14 @@ t.test(
       { output: '', missing, next: { epoch, from: 0 } },
       'reported without waiting',
     );
-    const wire: Wire = {
+    const socket: Wire = {
       send: (text) =>
-        leader.questions.told(wire, (JSON.parse(text) as { ask: number }).ask, { from: 'far' }),
+        leader.questions.told(socket, (JSON.parse(text) as { ask: number }).ask, { from: 'far' }),
       close() {},
     };
-    leader.questions.opened('n1', wire);
+    leader.questions.opened('n1', socket);
     t.match(await log(sim, leader, 'a'), { missing });
-    leader.questions.closed('n1', wire);
+    leader.questions.closed('n1', socket);
     await sim.wait(
       sim.report(leader, 'n1', session, [
         ended('a', epoch, 'failed', { exitCode: 1, output: 'its last words' }),

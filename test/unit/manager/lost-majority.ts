@@ -11,9 +11,9 @@ import type { RunningManager } from '../../../src/manager/manager.js';
 import { silentLogger } from '../../../src/logger.js';
 import { systemRandom } from '../../../src/random.js';
 import { until } from './process-helpers.js';
-import { NO, tasks, Trio } from './trio.js';
+import { EMPTY_INPUT, tasks, Trio } from './trio.js';
 
-const ORDERS = [
+const COMMANDS = [
   [1, 2, 3],
   [1, 3, 2],
   [2, 1, 3],
@@ -25,7 +25,7 @@ const ORDERS = [
 export async function lostMajority(t: Test, rounds: number): Promise<void> {
   for (let round = 0; round < rounds; round += 1) {
     const survivor = (round % 3) + 1;
-    const order = ORDERS[Math.floor(round / 3) % ORDERS.length] as readonly number[];
+    const order = COMMANDS[Math.floor(round / 3) % COMMANDS.length] as readonly number[];
     const what = `round ${round}: m${survivor} survives, started in the order ${order.join(', ')}`;
     const trio = await Trio.make(3);
     await trio.submit(await trio.leads(), tasks('kept', 20));
@@ -44,22 +44,22 @@ export async function lostMajority(t: Test, rounds: number): Promise<void> {
       else blank.push(trio.start(id));
     }
     for (const id of lost) {
-      let said = '';
+      let reply = '';
       const waits = async (): Promise<boolean> => {
-        const answer = await trio.call.call(trio.addressOf(id), 'getManager', NO, {
+        const response = await trio.call.call(trio.addressOf(id), 'getManager', EMPTY_INPUT, {
           timeoutMs: 1000,
         });
-        said =
-          answer.kind === 'ok'
-            ? `${answer.answer.clusterId} ${answer.answer.waitsFor}`
-            : JSON.stringify(answer);
+        reply =
+          response.kind === 'ok'
+            ? `${response.answer.clusterId} ${response.answer.waitsFor}`
+            : JSON.stringify(response);
         return (
-          answer.kind === 'ok' &&
-          answer.answer.clusterId === null &&
-          answer.answer.waitsFor?.includes(clusterId) === true
+          response.kind === 'ok' &&
+          response.answer.clusterId === null &&
+          response.answer.waitsFor?.includes(clusterId) === true
         );
       };
-      await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${said}`);
+      await until(waits, () => `${what}: m${id} to wait for cluster ${clusterId}: ${reply}`);
     }
     t.equal(trio.leader, null, `${what}: there is no leader, and no cluster is founded`);
 

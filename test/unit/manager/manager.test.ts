@@ -11,7 +11,7 @@ import { WorkerKeys } from '../../../src/worker/connection/keys.js';
 import { dialWith } from '../../../src/worker/connection/websocket.js';
 import { StorageError } from '../../../storage/storage.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
-import { CALL_MS, NO, tasks, Trio } from './trio.js';
+import { CALL_MS, EMPTY_INPUT, tasks, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
@@ -31,7 +31,7 @@ t.test(
     const where = await trio.ask(
       follower,
       'getLeader',
-      NO,
+      EMPTY_INPUT,
       ({ leader }) => leader !== null && leader.serverId === trio.leader,
     );
     t.equal(where.leader?.address, trio.at(where.leader?.serverId as number).apiAddress);
@@ -106,8 +106,8 @@ t.test(
         },
         { logger: () => silentLogger, stop: stopped },
       );
-    const addressOf = (at: number): string => `http://127.0.0.1:${ports[at]}`;
-    const ask = (at: number) => call.call(addressOf(at), 'getManager', NO, { timeoutMs: 1000 });
+    const getAddress = (at: number): string => `http://127.0.0.1:${ports[at]}`;
+    const sendRequest = (at: number) => call.call(getAddress(at), 'getManager', EMPTY_INPUT, { timeoutMs: 1000 });
     const managers = [start(0), start(1)];
     t.teardown(async () => {
       stop();
@@ -116,37 +116,37 @@ t.test(
       await rm(directory, { recursive: true, force: true });
     });
     await until(
-      async () => (await ask(0)).kind === 'ok' && (await ask(1)).kind === 'ok',
+      async () => (await sendRequest(0)).kind === 'ok' && (await sendRequest(1)).kind === 'ok',
       'two of them to wait',
     );
     const keys = new WorkerKeys({ nodeId: 'n', token: null, file: null }, systemClock);
     t.teardown(() => keys.close());
-    const refused = await new Promise<string>((resolve) => {
+    const rejected = await new Promise<string>((resolve) => {
       dialWith(keys, null)(
-        addressOf(0),
+        getAddress(0),
         { onOpen: () => resolve('opened'), onText: () => {}, onClosed: resolve },
         'older',
       );
     });
-    t.match(refused, /^notFounded: /, 'a worker gets no line, and is told why');
+    t.match(rejected, /^notFounded: /, 'a worker gets no line, and is told why');
     await call.call(
-      addressOf(1),
+      getAddress(1),
       'getLeader',
       { params: {}, query: { cluster: 'older' }, body: null },
       { timeoutMs: 1000 },
     );
     managers.push(start(2));
     for (const at of [0, 1]) {
-      let said = '';
+      let reply = '';
       await until(
         async () => {
-          said = JSON.stringify(await ask(at));
-          return /asked this manager for|must first record|"clusterId":"/.test(said);
+          reply = JSON.stringify(await sendRequest(at));
+          return /asked this manager for|must first record|"clusterId":"/.test(reply);
         },
-        () => `m${at} to say why it waits: ${said}`,
+        () => `m${at} to say why it waits: ${reply}`,
       );
       t.match(
-        said,
+        reply,
         /a worker or client asked this manager for cluster older, so that cluster exists/,
       );
     }
@@ -167,7 +167,7 @@ t.test(
     const fresh = await trio.start(follower);
     t.equal(fresh.config.serverId, 4, 'it gets a new server id');
     const votes = async (): Promise<boolean> => {
-      const { managers } = await trio.ask(follower, 'listManagers', NO, () => true);
+      const { managers } = await trio.ask(follower, 'listManagers', EMPTY_INPUT, () => true);
       return (
         managers.length === 3 && managers.every(({ role }) => role === 'voter' || role === 'leader')
       );

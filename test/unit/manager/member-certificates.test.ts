@@ -51,7 +51,7 @@ const request = (kind: string, name: string, key = newKey()) => ({
   publicKey: publicOf(key),
 });
 type Keys = { readonly key: string; readonly certificate: string };
-const keysOf = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
+const getKeys = (name: string): Keys => readKeyring(join(root, name))?.own as Keys;
 const withKeys = ({ key, certificate: cert }: Keys): CallPort =>
   closing(
     createHttpCall({
@@ -148,7 +148,7 @@ t.test('only current members forward and renew', async (t) => {
     () => managers.every(({ replica }) => replica.members.managers.length === 4),
     'everybody to know m4',
   );
-  const removed = withKeys(keysOf('m4'));
+  const removed = withKeys(getKeys('m4'));
   t.equal(await results(removed, 'listTokens', null, AS_ADMIN), 'ok');
   t.equal(await results(removed, 'certify', request('manager', '4')), 'ok');
   await admin.removeManager('m4');
@@ -325,15 +325,15 @@ t.test(
 
 t.test("managers' certificates are audited, and all managers follow a rotation", async (t) => {
   const names = ['m1', 'm2', 'm3'];
-  const requesters = () => Promise.all(names.map((name) => requesterOf(keysOf(name))));
+  const requesters = () => Promise.all(names.map((name) => requesterOf(getKeys(name))));
   t.same(await requesters(), ['manager 1', 'managers', 'managers']);
-  const old = withKeys(keysOf('m2'));
+  const old = withKeys(getKeys('m2'));
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'ok');
   const { publicKey } = new X509Certificate(
     (await admin.changeAuthority()).certificates.at(-1) as string,
   );
   await until(
-    () => names.every((name) => new X509Certificate(keysOf(name).certificate).verify(publicKey)),
+    () => names.every((name) => new X509Certificate(getKeys(name).certificate).verify(publicKey)),
     'new certificates',
   );
   t.same(await requesters(), ['manager 1', 'manager 2', 'manager 3']);
@@ -345,7 +345,7 @@ t.test("managers' certificates are audited, and all managers follow a rotation",
   t.equal(await results(old, 'listTokens', null, AS_ADMIN), 'certificateForeign');
   t.equal(await results(old, 'certify', request('manager', '2')), 'certificateForeign');
   t.equal(
-    await results(withKeys(keysOf('m2')), 'certify', request('manager', '2')),
+    await results(withKeys(getKeys('m2')), 'certify', request('manager', '2')),
     'ok',
     'managers still forward and replicate',
   );

@@ -8,19 +8,19 @@ import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import {
   type AddressBook,
-  bookOf,
-  bookText,
+  parseAddressBook,
+  encodeAddressBook,
   wasRemoved,
   type ManagerEntry,
 } from '../../../src/manager/members/address-book.js';
 import { Members } from '../../../src/manager/members/members.js';
 import { compareEras, parseEra } from '../../../src/protocol/timeline.js';
 import {
-  type ProbedFacts,
-  initialBook,
+  type ProbedHealth,
+  createAddressBook,
   join,
   type JoinRequest,
-  refusalToStop,
+  checkOkToStop,
   move,
   moveDisconnected,
   type MembershipDecision,
@@ -50,7 +50,7 @@ const entry = (id: number, more: Partial<ManagerEntry> = {}): ManagerEntry => ({
 const book = (managers: ManagerEntry[], more: Partial<AddressBook> = {}): AddressBook => ({
   era: ERA,
   nextId: serverId(Math.max(...managers.map(({ id }) => id)) + 1),
-  votersWanted: 0,
+  minVoters: 0,
   managers,
   ...more,
 });
@@ -63,14 +63,14 @@ const configuration = (
   witnesses: of.managers
     .filter(({ id, witness }) => witness && voters.includes(id))
     .map(({ id }) => id),
-  book: bookText(of),
+  book: encodeAddressBook(of),
   ...more,
 });
 /**
  * All managers are up, except the given ones, which have been silent for `silentMs`. All have
  * caught up, except those in `behind`.
  */
-const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedFacts => ({
+const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): ProbedHealth => ({
   isReachable: (server) => !away.includes(server),
   isCaughtUp: (server) => !away.includes(server) && !behind.includes(server),
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
@@ -86,7 +86,7 @@ t.test(
   async (t) => {
     const two = book([entry(1), entry(2)]);
     t.equal(reconcile(configuration([1], two, { learners: ids(2) }), facts()), null);
-    const three = book([entry(1), entry(2), entry(3)], { votersWanted: 3 });
+    const three = book([entry(1), entry(2), entry(3)], { minVoters: 3 });
     t.match(
       reconcile(configuration([1], three, { learners: ids(2, 3) }), facts()),
       { voters: [1, 2, 3], learners: [] },
@@ -99,7 +99,7 @@ t.test(
     );
     const opened = reconcile(configuration([1, 2, 3], three), facts());
     t.equal(
-      bookOf({ book: opened?.book ?? '' }).votersWanted,
+      parseAddressBook({ book: opened?.book ?? '' }).minVoters,
       0,
       'with three voters the cluster accepts work',
     );
@@ -154,7 +154,7 @@ t.test('a new disk replaces its predecessor, which is then removed', async (t) =
   );
   const done = reconcile(configuration([1, 2, 4], replacing, { learners: ids(3) }), facts([3]));
   t.match(done, { voters: [1, 2, 4], learners: [] });
-  const after = bookOf({ book: done?.book ?? '' });
+  const after = parseAddressBook({ book: done?.book ?? '' });
   t.same(
     after.managers.map(({ id, replaces }) => [id, replaces]),
     [
@@ -191,20 +191,20 @@ t.test(
       'the id of a server that was removed is never used again',
     );
     t.match(join(request('m4', { key: 'other' }), 60_000)(next, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'nameTaken',
       text: /m4 is alive at http:\/\/m4:7101, connected for 90 s/,
       isTemporary: false,
     });
     t.match(join(request('m5', { peer: 'm2:7201' }), 0)(now, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'addressTaken',
       text: /m2/,
     });
 
     const fresh = request('m3', { key: 'new disk' });
     t.match(join(fresh, 60_000)(now, facts([3], 20_000)), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'nameTaken',
       text: /silent for 20 s; in 40 s/,
       isTemporary: true,
@@ -216,7 +216,7 @@ t.test(
     });
     t.match(
       join(fresh, 60_000)(now, facts([2, 3])),
-      { code: 'refused', reason: 'quorumAtRisk', isTemporary: true },
+      { code: 'rejected', reason: 'quorumAtRisk', isTemporary: true },
       'never when too few voters are left to agree',
     );
     const busy = book([
@@ -227,7 +227,7 @@ t.test(
     ]);
     t.match(
       join(fresh, 60_000)(configuration([1, 2, 3], busy, { learners: ids(4) }), facts([3])),
-      { code: 'refused', reason: 'changeUnderWay' },
+      { code: 'rejected', reason: 'changeUnderWay' },
       'one at a time',
     );
   },
@@ -239,22 +239,22 @@ t.test('expected managers get their ids before they join', async (t) => {
     peer: `${name}:7201`,
     api: `http://${name}:7101`,
   }));
-  const first = initialBook(ERA, request('m1'), places);
+  const first = createAddressBook(ERA, request('m1'), places);
   t.match(first, {
     nextId: 4,
-    votersWanted: 3,
+    minVoters: 3,
     managers: [{ id: 1 }, { id: 2, key: '' }, { id: 3, key: '' }],
   });
-  const founded = configuration([1], first);
-  t.match(join(request('m3'), 60_000)(founded, facts()), {
+  const bootstrapped = configuration([1], first);
+  t.match(join(request('m3'), 60_000)(bootstrapped, facts()), {
     code: 'target',
     manager: { id: 3, replaces: 0 },
     target: { voters: [1], learners: [3] },
   });
-  t.match(join(request('m9'), 60_000)(founded, facts()), { manager: { id: 4 } });
+  t.match(join(request('m9'), 60_000)(bootstrapped, facts()), { manager: { id: 4 } });
   for (const alone of [[], places.slice(0, 1)])
     t.equal(
-      initialBook(ERA, request('m1'), alone).votersWanted,
+      createAddressBook(ERA, request('m1'), alone).minVoters,
       0,
       'a single manager accepts work at once',
     );
@@ -269,22 +269,22 @@ t.test(
       target: { voters: [1, 2], learners: [] },
     });
     t.match(remove('m3')(now, facts([2])), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'quorumAtRisk',
       text: /1 can be reached and have caught up, but 2 are needed; m2 cannot be reached. Start/,
     });
     t.match(
       remove('m3')(now, facts([], 0, [2])),
-      { code: 'refused', reason: 'quorumAtRisk' },
+      { code: 'rejected', reason: 'quorumAtRisk' },
       'a manager that is still copying the state does not count',
     );
     t.match(remove('m9')(now, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'managerNotFound',
       text: /the cluster has m1, m2, m3/,
     });
     t.match(remove('m1')(configuration([1], book([entry(1)])), facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'quorumAtRisk',
       text: /the only voter/,
     });
@@ -293,14 +293,14 @@ t.test(
       target: { voters: [1, 3], learners: [2] },
     });
     t.match(setVotes('m2', true)(now, facts()), { code: 'done' });
-    t.match(setVotes('m2', false)(now, facts([3])), { code: 'refused', reason: 'quorumAtRisk' });
+    t.match(setVotes('m2', false)(now, facts([3])), { code: 'rejected', reason: 'quorumAtRisk' });
     t.match(move(serverId(2), { peer: 'b:1', api: 'http://b:2' })(now, facts()), {
       code: 'target',
       manager: { peer: 'b:1' },
       target: { voters: [1, 2, 3] },
     });
     t.match(move(serverId(2), { peer: 'm3:7201', api: 'http://b:2' })(now, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'addressTaken',
     });
 
@@ -310,38 +310,38 @@ t.test(
       manager: { peer: 'b:1' },
     });
     t.match(moveDisconnected('m2', away)(now, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'invalidRequest',
       text: /reports its own addresses.*http:\/\/m2:7101.*--advertise/,
     });
     t.match(moveDisconnected('m9', away)(now, facts()), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'managerNotFound',
     });
 
-    t.equal(refusalToStop(now, 'm1', facts()), null);
+    t.equal(checkOkToStop(now, 'm1', facts()), null);
     t.match(
-      refusalToStop(now, 'm1', facts([], 0, [3])),
+      checkOkToStop(now, 'm1', facts([], 0, [3])),
       { reason: 'quorumAtRisk', isTemporary: true },
       'm3 is back, and has not caught up',
     );
-    t.match(refusalToStop(now, 'm1', facts([2])), {
+    t.match(checkOkToStop(now, 'm1', facts([2])), {
       reason: 'quorumAtRisk',
       text: /only 1 of 3 voters can be reached and have caught up, but 2 are needed/,
     });
     t.equal(
-      refusalToStop(now, 'm2', facts([2])),
+      checkOkToStop(now, 'm2', facts([2])),
       null,
       'a manager that is already down does not affect the quorum',
     );
-    t.match(refusalToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
+    t.match(checkOkToStop({ ...now, outgoing: ids(1) }, 'm1', facts()), {
       reason: 'changeUnderWay',
     });
     const witnessed = configuration(
       [1, 2, 3],
       book([entry(1), entry(2), entry(3, { witness: true })]),
     );
-    t.equal(refusalToStop(witnessed, 'm1', facts()), null);
+    t.equal(checkOkToStop(witnessed, 'm1', facts()), null);
   },
 );
 
@@ -357,11 +357,11 @@ t.test('eras are parsed and compared', async (t) => {
 t.test(
   'a manager that has moved is known by both addresses until the address book has the new one',
   async (t) => {
-    const text = bookText(book([entry(1), entry(2)]));
+    const text = encodeAddressBook(book([entry(1), entry(2)]));
     const directory = new Members({ index: 1 as LogIndex, text }, () => {});
     const [id] = ids(2) as [ServerId];
     const moved = { peer: 'm2:9999', api: 'http://m2:9998' };
-    const tried = (): string | undefined => directory.addressesOf(id)?.peer;
+    const tried = (): string | undefined => directory.getAddresses(id)?.peer;
     directory.learnAddresses(id, moved);
     t.equal(tried(), 'm2:9999');
     // A connection to the old address may fail after the manager has announced the new one.
@@ -370,7 +370,7 @@ t.test(
     t.match([...directory.moved], [[id, moved]], 'the leader still records the move');
     directory.noteUnreachable(id);
     t.equal(tried(), 'm2:9999');
-    directory.learn({ index: 2 as LogIndex, text: bookText(book([entry(1), entry(2, moved)])) });
+    directory.learn({ index: 2 as LogIndex, text: encodeAddressBook(book([entry(1), entry(2, moved)])) });
     t.equal(directory.moved.size, 0);
     t.equal(tried(), 'm2:9999');
   },

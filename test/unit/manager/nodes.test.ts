@@ -12,7 +12,7 @@ t.test(
       await sim.wait(sim.submit(leader, { id }));
       return (await sim.wait(sim.call(leader, 'getTask', { params: { id } }))).submittedAtMs;
     };
-    const startedMs = sim.scheduler.nowMs;
+    const startedAt = sim.scheduler.nowMs;
     const first = await at('a');
     for (const byMs of [3_600_000, -7_200_000, 30 * 86_400_000]) {
       leader.process.jumpWall(byMs);
@@ -20,7 +20,7 @@ t.test(
       await sim.wait(sim.report(leader, 'n1', session));
     }
     const last = await at('b');
-    const passedMs = sim.scheduler.nowMs - startedMs;
+    const passedMs = sim.scheduler.nowMs - startedAt;
     t.ok(
       Math.abs(last - first - passedMs) <= 20,
       `cluster time moved by ${last - first} ms in ${passedMs} ms`,
@@ -50,13 +50,13 @@ t.test(
     );
     const epoch = sim.leader.replica.state.tasks.get('a' as never)?.epoch as number;
     const two = await sim.wait(sim.register(sim.leader, 'n2'));
-    const beat = async (): Promise<void> => {
+    const heartbeat = async (): Promise<void> => {
       await sim.wait(sim.report(sim.leader, 'n2', two.session));
     };
     const silentSinceMs = sim.scheduler.nowMs;
     for (let at = 0; at < 5; at += 1) {
       await sim.elapse(1100);
-      await beat();
+      await heartbeat();
     }
     t.equal(
       sim.leader.replica.state.nodes.get('n1' as never)?.state,
@@ -138,31 +138,31 @@ t.test(
     const sessions = new Map<string, number>();
     for (let at = 1; at <= 10; at += 1)
       sessions.set(`n${at}`, (await sim.wait(sim.register(leader, `n${at}`))).session);
-    const beat = async (ids: string[]): Promise<void> => {
+    const heartbeat = async (ids: string[]): Promise<void> => {
       for (const id of ids) await sim.wait(sim.report(leader, id, sessions.get(id) as number));
     };
     const all = [...sessions.keys()];
-    await beat(all);
+    await heartbeat(all);
     const lost = (): string[] =>
       [...leader.replica.state.nodes.values()]
         .filter(({ state }) => state === 'lost')
         .map(({ id }) => id as string);
     for (let at = 0; at < 8; at += 1) {
       await sim.elapse(1000);
-      await beat(all.slice(0, 4));
+      await heartbeat(all.slice(0, 4));
     }
     t.same(lost(), [], '6 of 10 are silent for 8 s');
     t.match((await sim.wait(sim.call(leader, 'getCluster', {}))).notices, [
       /6 of 10 nodes fell silent at once/,
     ]);
-    await beat(all.slice(0, 8));
+    await heartbeat(all.slice(0, 8));
     await sim.elapse(1000);
     t.same(lost(), ['n9', 'n10'], 'four returned, so the other two are lost as usual');
     t.same((await sim.wait(sim.call(leader, 'getCluster', {}))).notices, []);
 
     for (let at = 0; at < 13; at += 1) {
       await sim.elapse(1000);
-      await beat(all.slice(0, 2));
+      await heartbeat(all.slice(0, 2));
     }
     t.equal(lost().length, 8, 'the brake holds for only one more lease');
   },
@@ -223,9 +223,9 @@ t.test(
     t.match(whole, { stop: [{ taskId: 'b', reason: 'cancelled' }] });
     void reader.drain();
     await sim.elapse(1600);
-    const beats = reader.ofType('beat');
-    t.ok(beats.length >= 1 && beats.length <= 2, `${beats.length} beats`);
-    t.match(beats[0], {
+    const heartbeats = reader.ofType('beat');
+    t.ok(heartbeats.length >= 1 && heartbeats.length <= 2, `${heartbeats.length} beats`);
+    t.match(heartbeats[0], {
       term: leader.replica.leadership?.term,
       revision: leader.replica.state.revision,
     });
@@ -318,13 +318,13 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
   const others = ['a', 'b', 'c', 'd', 'e'];
   const sessions: number[] = [];
   for (const id of others) sessions.push((await sim.wait(sim.register(leader, id))).session);
-  const beat = async (): Promise<void> => {
+  const heartbeat = async (): Promise<void> => {
     for (const [at, id] of others.entries())
       await sim.wait(sim.report(leader, id, sessions[at] as number));
   };
   for (let at = 0; at < 7; at += 1) {
     await sim.elapse(1000);
-    await beat();
+    await heartbeat();
   }
   t.equal(leader.replica.state.nodes.get('old' as never)?.state, 'lost');
   const braking = (): boolean => (leader.replica.leadership?.notices().length ?? 0) > 0;
@@ -333,15 +333,15 @@ t.test('while the brake holds, no node is forgotten', async (t) => {
   // Meanwhile its retention expires, and the leader sweeps the nodes.
   await sim.elapse(5500);
   t.ok(braking() && has());
-  await beat();
+  await heartbeat();
   await sim.until(() => !has(), 'forgotten afterwards', 7000);
 });
 
 t.test(
   'a worker registers only with its own cluster, and one that has seen a newer era stops a manager of the old era',
   async (t) => {
-    const over: string[] = [];
-    const sim = await VirtualCluster.open({ over: (code) => over.push(code) });
+    const overrides: string[] = [];
+    const sim = await VirtualCluster.open({ over: (code) => overrides.push(code) });
     const { leader } = sim;
     const register = (cluster?: { id: string; era: string }) =>
       sim.call(leader, 'registerNode', {
@@ -367,8 +367,8 @@ t.test(
       'wrongCluster',
       'an era from a separate recovery is refused',
     );
-    t.same(over, []);
+    t.same(overrides, []);
     t.equal(await sim.codeOf(register({ id: 'virtual', era: '3.new' })), 'eraOver');
-    t.same(over, ['eraOver']);
+    t.same(overrides, ['eraOver']);
   },
 );

@@ -283,16 +283,16 @@ t.test(
     t.equal(runs.size, 2);
     for (const [like, known] of runs) {
       t.ok(known.length > 20, `${known.length} are known`);
-      const startedMs = known.map((run) => run.startedMs);
+      const startedAt = known.map((run) => run.startedMs);
       t.same(
-        startedMs,
+        startedAt,
         (like.endsWith('@rare') ? at['rare'] : at['work'])?.slice(0, known.length),
         'the newest runs, without gaps',
       );
       t.same(known[1], {
-        waitedFromMs: startedMs[1],
-        startedMs: startedMs[1],
-        endedMs: startedMs[1],
+        waitedFromMs: startedAt[1],
+        startedMs: startedAt[1],
+        endedMs: startedAt[1],
       });
     }
   },

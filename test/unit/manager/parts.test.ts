@@ -140,25 +140,25 @@ t.test(
 t.test('thousands of watches are served in batches, and each gets its line once', async (t) => {
   const state = newState();
   const watches = new Watches({ term: 3, state }, 1000);
-  const got: string[] = [];
+  const actual: string[] = [];
   for (let at = 0; at < 1000; at += 1) {
     const id = `n${at}`;
     state.nodes.set(id as never, { assigned: new Map() } as never);
     const watch = watches.open(id as never, at as never, 0);
     await watch.next();
-    void watch.next().then(() => got.push(id));
+    void watch.next().then(() => actual.push(id));
     watches.stop(id as never, { taskId: 'a', epoch: at, reason: 'cancelled' });
   }
   let most = 0;
   for (let more = true; more; ) {
-    const before = got.length;
+    const before = actual.length;
     more = watches.flush(0);
     await tick();
-    most = Math.max(most, got.length - before);
+    most = Math.max(most, actual.length - before);
   }
   t.equal(most, 64);
   t.same(
-    got,
+    actual,
     Array.from({ length: 1000 }, (_, at) => `n${at}`),
   );
 });
@@ -326,16 +326,16 @@ t.test('JSON size estimates, id generation and log size tracking work', async (t
   const clock = new ManualClock();
   const ids = new TaskIds(clock, new SimRandom(1));
   const other = new TaskIds(clock, new SimRandom(2));
-  const given = Array.from({ length: 10_000 }, (_, at) => {
+  const provided = Array.from({ length: 10_000 }, (_, at) => {
     if (at % 1000 === 0) clock.jump(1);
     return ids.next() as string;
   });
-  t.same([...given].sort(), given, 'in order');
+  t.same([...provided].sort(), provided, 'in order');
   t.equal(
-    new Set([...given, ...Array.from({ length: 10_000 }, () => other.next() as string)]).size,
+    new Set([...provided, ...Array.from({ length: 10_000 }, () => other.next() as string)]).size,
     20_000,
   );
-  t.match(given[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
+  t.match(provided[0], /^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$/);
 
   const configuration = {
     voters: [],

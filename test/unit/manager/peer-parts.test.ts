@@ -1,7 +1,7 @@
 import { connect, createServer } from 'node:net';
 import fc from 'fast-check';
 import t from 'tap';
-import { Connection } from '../../../src/manager/peers/connection.js';
+import { PeerConnection } from '../../../src/manager/peers/connection.js';
 import { FrameReader, type FrameType, PREAMBLE } from '../../../src/manager/peers/frames.js';
 import { parseEndpoint } from '../../../src/endpoint.js';
 import { frame } from './process-helpers.js';
@@ -26,14 +26,14 @@ t.test(
       bytesMax = 1000,
     ): { got: [FrameType, Uint8Array][]; fault: string | null } => {
       const reader = new FrameReader(bytesMax);
-      const got: [FrameType, Uint8Array][] = [];
+      const actual: [FrameType, Uint8Array][] = [];
       let fault: string | null = null;
       for (const piece of pieces)
         fault =
           reader.push(piece, (type, payload) => {
-            got.push([type, payload]);
+            actual.push([type, payload]);
           }) ?? fault;
-      return { got, fault };
+      return { got: actual, fault };
     };
     fc.assert(
       fc.property(frames, fc.array(fc.nat(2000)), (list, cuts) => {
@@ -46,14 +46,14 @@ t.test(
           ...cuts.map((cut) => cut % bytes.length).sort((x, y) => x - y),
           bytes.length,
         ];
-        const { got, fault } = read(at.slice(1).map((end, i) => bytes.subarray(at[i], end)));
+        const { got: actual, fault } = read(at.slice(1).map((end, i) => bytes.subarray(at[i], end)));
         t.equal(fault, null);
         t.same(
-          got.map(([type, payload]) => [type, [...payload]]),
+          actual.map(([type, payload]) => [type, [...payload]]),
           list.map(([type, payload]) => [type, [...payload]]),
         );
         t.ok(
-          got.every(([, payload]) => payload.buffer !== bytes.buffer),
+          actual.every(([, payload]) => payload.buffer !== bytes.buffer),
           'no frame aliases the input buffer',
         );
       }),
@@ -67,13 +67,13 @@ t.test(
         ]);
         const at = where % bytes.length;
         bytes[at] = (bytes[at] as number) ^ flip;
-        const { got, fault } = read([bytes]);
+        const { got: actual, fault } = read([bytes]);
         // A damaged length may leave the reader waiting, but neither the damaged frame nor a later
         // one is delivered.
-        t.ok(fault !== null || got.length < list.length);
+        t.ok(fault !== null || actual.length < list.length);
         t.same(
-          got.map(([type, payload]) => [type, [...payload]]),
-          list.slice(0, got.length).map(([type, payload]) => [type, [...payload]]),
+          actual.map(([type, payload]) => [type, [...payload]]),
+          list.slice(0, actual.length).map(([type, payload]) => [type, [...payload]]),
         );
       }),
       { numRuns: 500 },
@@ -104,7 +104,7 @@ t.test('written data is sent once: at the end of the turn, or immediately on flu
   await new Promise<void>((done) => {
     socket.once('connect', done);
   });
-  const connection = new Connection(socket, { frame: () => {}, fault: () => {}, closed: () => {} });
+  const connection = new PeerConnection(socket, { frame: () => {}, fault: () => {}, closed: () => {} });
   connection.write('keepalive');
   t.equal(socket.bytesWritten, 0, 'not yet: more may come');
   connection.flush();

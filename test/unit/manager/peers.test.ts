@@ -11,7 +11,7 @@ import type { Message } from '../../../raft/message.js';
 import {
   FrameReader,
   type FrameType,
-  frameHeader,
+  encodeFrameHeader,
   PREAMBLE,
 } from '../../../src/manager/peers/frames.js';
 import {
@@ -41,11 +41,11 @@ transportContract('TCP', tcpWorld);
 const noEvents: TransportEvents = {
   message() {},
   unreachable() {},
-  briefing() {},
+  handoff() {},
   machineStatus() {},
   snapshot: async () => false,
 };
-const beat = (from: number, to: number): Message => ({
+const heartbeat = (from: number, to: number): Message => ({
   type: 'heartbeat',
   commitTerm: term(0),
   from: serverId(from),
@@ -57,12 +57,12 @@ const beat = (from: number, to: number): Message => ({
 const json = (value: unknown): Buffer => Buffer.from(JSON.stringify(value));
 const BOOK = { index: 0, text: founded(3).bootstrap.book };
 const HISTORY = ['a', 'b', 'd', 'four', 'five', 'six'];
-const startOf = (number: number, word: string) => ({
+const startOf = (number: number, nonce: string) => ({
   number,
-  word,
+  word: nonce,
   earlier: Object.fromEntries(HISTORY.slice(0, number - 1).map((each, at) => [at + 1, each])),
 });
-const CARD = {
+const HANDSHAKE = {
   clusterId: 'c',
   serverId: 2,
   name: 'm2',
@@ -70,7 +70,7 @@ const CARD = {
   at: { peer: 'm2:7100', api: 'http://m2' },
   book: BOOK,
 };
-const HELLO = { ...CARD, purpose: 'messages', to: 1 };
+const HELLO = { ...HANDSHAKE, purpose: 'messages', to: 1 };
 /** Only server 2 is reachable, on this loopback port. */
 const reaching = (port: number) =>
   directoryOf(founded(3, { peer: (id) => (id === 2 ? `127.0.0.1:${port}` : 'nowhere') }));
@@ -191,18 +191,18 @@ t.test(
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, serverId: '2' }))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, clusterId: 'a b' }))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', json([HELLO]))])],
-      ['badHello', Buffer.concat([PREAMBLE, frame('message', ...encodeMessage(beat(2, 1)))])],
+      ['badHello', Buffer.concat([PREAMBLE, frame('message', ...encodeMessage(heartbeat(2, 1)))])],
       ['badHello', Buffer.concat([PREAMBLE, frame('hello', Buffer.from('{"purpose'))])],
     ];
     const expected = new Map<string, number>();
     for (const [code, bytes] of cases) {
       const raw = new Raw(transport.address, bytes);
       await until(() => raw.ended, `${code}: the connection ends`);
-      t.match(raw.answer(), { type: 'refusal', code, text: /.{10}/ }, code);
+      t.match(raw.answer(), { type: 'rejection', code, text: /.{10}/ }, code);
       expected.set(code, (expected.get(code) ?? 0) + 1);
     }
     for (const [code, bytes] of [
-      ['frameTooLarge', Buffer.concat([PREAMBLE, frameHeader('hello', [new Uint8Array(30_000)])])],
+      ['frameTooLarge', Buffer.concat([PREAMBLE, encodeFrameHeader('hello', [new Uint8Array(30_000)])])],
       ['frameChecksum', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 1, 7])])],
       ['frameType', Buffer.concat([PREAMBLE, Buffer.from([0, 0, 0, 1, 0, 0, 0, 0, 77, 7])])],
     ] as [string, Uint8Array][]) {
@@ -225,7 +225,7 @@ t.test(
       Buffer.concat([
         PREAMBLE,
         frame('hello', json(HELLO)),
-        frame('message', ...encodeMessage(beat(2, 1))),
+        frame('message', ...encodeMessage(heartbeat(2, 1))),
       ]),
     );
     await until(
@@ -248,8 +248,8 @@ t.test(
   'a peer that impersonates another or sends a malformed message is disconnected',
   async (t) => {
     for (const [code, bytes] of [
-      ['wrongSender', frame('message', ...encodeMessage(beat(3, 1)))],
-      ['wrongSender', frame('message', ...encodeMessage(beat(2, 3)))],
+      ['wrongSender', frame('message', ...encodeMessage(heartbeat(3, 1)))],
+      ['wrongSender', frame('message', ...encodeMessage(heartbeat(2, 3)))],
       ['badMessage', frame('message', Buffer.from('nonsense'))],
       ['badMessage', frame('message')],
       ['unexpectedFrame', frame('hello', json(HELLO))],
@@ -262,7 +262,7 @@ t.test(
           PREAMBLE,
           frame('hello', json(HELLO)),
           bytes,
-          frame('message', ...encodeMessage(beat(2, 1))),
+          frame('message', ...encodeMessage(heartbeat(2, 1))),
         ]),
       );
       await until(() => raw.ended, `${code}: the connection ends`);
@@ -308,7 +308,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
     Buffer.concat([
       PREAMBLE,
       frame('hello', json(HELLO)),
-      frame('message', ...encodeMessage(beat(2, 1))),
+      frame('message', ...encodeMessage(heartbeat(2, 1))),
     ]),
   );
   await until(() => messages.length === 1, 'a real peer is still taken');
@@ -318,7 +318,7 @@ t.test('random bytes on the peer port do no harm', async (t) => {
 
 t.test('connections that send no handshake are closed, and their number is limited', async (t) => {
   const clock = new ManualClock();
-  const { transport } = await server({ clock, limits: { handshakeMs: 200, handshakesMax: 5 } });
+  const { transport } = await server({ clock, limits: { handshakeMs: 200, maxHandshakes: 5 } });
   const silent = [...Array(5)].map(() => new Raw(transport.address));
   const slow = silent[0] as Raw;
   slow.socket.write(PREAMBLE.subarray(0, 3));
@@ -345,13 +345,13 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
   await until(() => raw.ended, 'and are cut off, since we send none');
   await transport.close();
 
-  let heard = 0;
+  let received = 0;
   const mute: Server = createServer((socket) => {
     socket.on('error', () => {});
     socket.on('data', () => {
-      heard += 1;
+      received += 1;
     });
-    socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(CARD))]));
+    socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(HANDSHAKE))]));
   });
   await new Promise<void>((resolve) => {
     mute.listen(0, '127.0.0.1', resolve);
@@ -366,9 +366,9 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
       },
     },
   );
-  await until(() => dialler.transport.peersLinked === 1, 'linked');
+  await until(() => dialler.transport.peersConnected === 1, 'linked');
   await until(() => lost.includes(B), 'the dialler finds out too');
-  t.ok(heard > 0);
+  t.ok(received > 0);
   await dialler.transport.close();
   await new Promise<void>((resolve) => {
     mute.close(() => resolve());
@@ -379,20 +379,20 @@ t.test('a silent link is closed, even if TCP reports no error', async (t) => {
  * The answer that server 2 gets for this start. Retries until the connection of its previous start
  * has closed.
  */
-async function answerTo(transport: TcpTransport, number: number, word: string): Promise<string> {
-  let said = '';
+async function responseTo(transport: TcpTransport, number: number, nonce: string): Promise<string> {
+  let reply = '';
   await until(async () => {
     const raw = new Raw(
       transport.address,
-      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(number, word) }))]),
+      Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(number, nonce) }))]),
     );
     await until(() => raw.frames.length > 0, 'an answer');
     const { type, code } = raw.answer() as { type: string; code?: string };
     raw.socket.destroy();
-    said = code ?? type;
-    return said !== 'stillConnected';
+    reply = code ?? type;
+    return reply !== 'stillConnected';
   }, 'the start before to be gone');
-  return said;
+  return reply;
 }
 
 t.test(
@@ -409,11 +409,11 @@ t.test(
       Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, start: startOf(6, 'six') }))]),
     );
     await until(() => second.ended, 'a later start is refused while the first lives');
-    t.match(second.answer(), { type: 'refusal', code: 'stillConnected' });
+    t.match(second.answer(), { type: 'rejection', code: 'stillConnected' });
     t.notOk(first.ended);
     first.socket.destroy();
     t.equal(
-      await answerTo(transport, 6, 'six'),
+      await responseTo(transport, 6, 'six'),
       'welcome',
       'it is accepted once the first is gone',
     );
@@ -426,14 +426,14 @@ t.test(
   async (t) => {
     const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
     t.teardown(() => rm(directory, { recursive: true, force: true }));
-    const answers = async (...starts: [number, string][]): Promise<string[]> => {
-      const { transport } = await server({ startBook: new PeerBook(directory) });
+    const responses = async (...starts: [number, string][]): Promise<string[]> => {
+      const { transport } = await server({ bootStore: new PeerBook(directory) });
       const list: string[] = [];
-      for (const [number, word] of starts) list.push(await answerTo(transport, number, word));
+      for (const [number, nonce] of starts) list.push(await responseTo(transport, number, nonce));
       await transport.close();
       return list;
     };
-    t.same(await answers([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
+    t.same(await responses([1, 'a'], [1, 'a'], [2, 'b'], [1, 'a'], [2, 'c'], [2, 'b']), [
       'welcome',
       'welcome',
       'welcome',
@@ -441,7 +441,7 @@ t.test(
       'diskCopied',
       'welcome',
     ]);
-    t.same(await answers([1, 'a'], [2, 'c'], [3, 'd'], [2, 'b']), [
+    t.same(await responses([1, 'a'], [2, 'c'], [3, 'd'], [2, 'b']), [
       'diskRolledBack',
       'diskCopied',
       'welcome',
@@ -452,7 +452,7 @@ t.test(
     await writeFile(join(directory, 'peers'), 'dust');
     t.match(new PeerBook(directory).damage, /peers cannot be read/);
     t.same(
-      await answers([2, 'b'], [3, 'd'], [2, 'b']),
+      await responses([2, 'b'], [3, 'd'], [2, 'b']),
       ['welcome', 'welcome', 'diskRolledBack'],
       'after the file was damaged, tracking starts over',
     );
@@ -472,14 +472,14 @@ t.test(
       Buffer.concat([
         PREAMBLE,
         frame('hello', json(third)),
-        frame('starts', json({ 2: { number: 6, word: 'six' } })),
+        frame('boots', json({ 2: { number: 6, word: 'six' } })),
       ]),
     );
     await until(() => old.ended, 'the connection of the old copy to end');
     t.notOk(other.ended);
-    t.equal(await answerTo(transport, 5, 'five'), 'diskRolledBack');
-    t.equal(await answerTo(transport, 6, 'six'), 'welcome');
-    other.socket.write(frame('starts', json({ 2: { number: 'six' } })));
+    t.equal(await responseTo(transport, 5, 'five'), 'diskRolledBack');
+    t.equal(await responseTo(transport, 6, 'six'), 'welcome');
+    other.socket.write(frame('boots', json({ 2: { number: 'six' } })));
     await until(() => other.ended, 'unreadable input closes the connection');
     await transport.close();
   },
@@ -490,7 +490,7 @@ t.test(
   async (t) => {
     const bookWith = (change: object): string =>
       JSON.stringify({ ...JSON.parse(BOOK.text), ...change });
-    const over: string[] = [];
+    const overrides: string[] = [];
     const { transport } = await server({
       members: new Members(
         {
@@ -504,9 +504,9 @@ t.test(
         },
         () => {},
       ),
-      onRetired: (code) => over.push(code),
+      onRetired: (code) => overrides.push(code),
     });
-    const ask = async (card: object): Promise<unknown> => {
+    const sendRequest = async (card: object): Promise<unknown> => {
       const raw = new Raw(
         transport.address,
         Buffer.concat([PREAMBLE, frame('hello', json({ ...HELLO, ...card }))]),
@@ -514,45 +514,45 @@ t.test(
       await until(() => raw.ended, 'the connection ends');
       return raw.answer();
     };
-    t.match(await ask({}), {
+    t.match(await sendRequest({}), {
       code: 'managerOut',
-      text: /manager m2 has no place in the cluster any more: it was removed.*quorate join --again/,
+      text: /manager m2 is no longer a member of the cluster: it was removed.*quorate join --again/,
     });
-    t.match(await ask({ name: 'm3' }), {
+    t.match(await sendRequest({ name: 'm3' }), {
       code: 'managerOut',
       text: /its name belongs to another disk/,
     });
     t.match(
-      await ask({
+      await sendRequest({
         serverId: 3,
         book: { index: 1, text: bookWith({ era: { number: 1, word: 'old' } }) },
       }),
       { code: 'eraOver' },
     );
-    t.same(over, []);
+    t.same(overrides, []);
     t.match(
-      await ask({ book: { index: 1, text: bookWith({ era: { number: 3, word: 'new' } }) } }),
+      await sendRequest({ book: { index: 1, text: bookWith({ era: { number: 3, word: 'new' } }) } }),
       { code: 'eraConflict' },
     );
-    t.same(over, ['eraOver'], 'this manager has to stop');
+    t.same(overrides, ['eraOver'], 'this manager has to stop');
     await transport.close();
   },
 );
 
 t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', async (t) => {
-  for (const [code, answer] of [
-    ['wrongServer', frame('welcome', json({ ...CARD, serverId: 3 }))],
-    ['wrongCluster', frame('welcome', json({ ...CARD, clusterId: 'd' }))],
+  for (const [code, response] of [
+    ['wrongServer', frame('welcome', json({ ...HANDSHAKE, serverId: 3 }))],
+    ['wrongCluster', frame('welcome', json({ ...HANDSHAKE, clusterId: 'd' }))],
     ['badWelcome', frame('welcome', json({}))],
-    ['badWelcome', frame('welcome', json({ ...CARD, start: 1 }))],
-    ['unknownPeer', frame('refusal', json({ code: 'unknownPeer', text: 'who are you' }))],
-    ['frameTooLarge', frameHeader('welcome', [new Uint8Array(100_000)])],
+    ['badWelcome', frame('welcome', json({ ...HANDSHAKE, start: 1 }))],
+    ['unknownPeer', frame('rejection', json({ code: 'unknownPeer', text: 'who are you' }))],
+    ['frameTooLarge', encodeFrameHeader('welcome', [new Uint8Array(100_000)])],
   ] as [string, Uint8Array][]) {
     let dialled = 0;
     const other = createServer((socket) => {
       dialled += 1;
       socket.on('error', () => {}).resume();
-      socket.end(Buffer.concat([PREAMBLE, answer]));
+      socket.end(Buffer.concat([PREAMBLE, response]));
     });
     await new Promise<void>((resolve) => {
       other.listen(0, '127.0.0.1', resolve);
@@ -560,10 +560,10 @@ t.test('a dialler that reaches the wrong peer logs it, and keeps retrying', asyn
     const port = (other.address() as { port: number }).port;
     const { transport, logger } = await server({
       members: reaching(port),
-      limits: { refusedBackoffMs: 30, backoffMaxMs: 30 },
+      limits: { rejectedBackoffMs: 30, maxBackoffMs: 30 },
     });
     await until(() => dialled >= 3, `${code}: dialled again`);
-    t.equal(transport.peersLinked, 0);
+    t.equal(transport.peersConnected, 0);
     t.equal(
       logger.lines.filter((line) => line.fields['code'] === code).length,
       1,
@@ -583,7 +583,7 @@ t.test(
     const stuck = createServer((socket) => {
       sockets.push(socket.on('error', () => {}));
       socket.once('data', () => {
-        socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(CARD))]));
+        socket.write(Buffer.concat([PREAMBLE, frame('welcome', json(HANDSHAKE))]));
         socket.pause();
       });
     });
@@ -593,14 +593,14 @@ t.test(
     const port = (stuck.address() as { port: number }).port;
     const lost: ServerId[] = [];
     const { transport } = await server(
-      { members: reaching(port), limits: { queueBytesMax: 1 << 20 } },
+      { members: reaching(port), limits: { maxQueueBytes: 1 << 20 } },
       {
         unreachable: (id) => {
           lost.push(id);
         },
       },
     );
-    await until(() => transport.peersLinked === 1, 'linked');
+    await until(() => transport.peersConnected === 1, 'linked');
     const data = new Uint8Array(256 << 10);
     const big: Message = {
       type: 'appendRequest',

@@ -6,10 +6,10 @@ import t from 'tap';
 import type { VirtualManager } from './helpers.js';
 import { VirtualCluster } from './helpers.js';
 
-const taskOf = (manager: VirtualManager, id: string) =>
+const getTask = (manager: VirtualManager, id: string) =>
   manager.replica.state.tasks.get(id as never);
 const ended = (manager: VirtualManager, ...ids: string[]) =>
-  ids.map((taskId) => ({ taskId, epoch: taskOf(manager, taskId)?.epoch, state: 'succeeded' }));
+  ids.map((taskId) => ({ taskId, epoch: getTask(manager, taskId)?.epoch, state: 'succeeded' }));
 
 t.test(
   'a task that fits is assigned in the block that submits it, and reaches its worker after one commit',
@@ -20,22 +20,22 @@ t.test(
     const reader = await sim.watch(leader, 'n1', session);
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
-    const blocks = leader.replica.stats.proposals.blocks;
+    const batches = leader.replica.stats.proposals.batches;
     const { revision, state } = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.equal(state, 'pending', 'the answer shows the state at submission');
-    t.match(taskOf(leader, 'a'), { state: 'assigned', revision });
-    t.equal(leader.replica.stats.proposals.blocks, blocks + 1);
+    t.match(getTask(leader, 'a'), { state: 'assigned', revision });
+    t.equal(leader.replica.stats.proposals.batches, batches + 1);
     await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
     t.match(reader.ofType('change')[0], { revision, start: [{ taskId: 'a' }], stop: [] });
     const again = await sim.wait(sim.submit(leader, { id: 'a' }));
     t.match(
-      [again.existing, taskOf(leader, 'a')?.revision],
+      [again.existing, getTask(leader, 'a')?.revision],
       [true, revision],
       'a repeated submit changes nothing',
     );
     await sim.wait(Promise.all(['b', 'c'].map((id) => sim.submit(leader, { id }))));
     t.same(
-      ['b', 'c'].map((id) => taskOf(leader, id)?.state),
+      ['b', 'c'].map((id) => getTask(leader, id)?.state),
       ['assigned', 'pending'],
       'only one fitted',
     );
@@ -50,7 +50,7 @@ t.test(
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 2 }));
     for (const id of ['a', 'b', 'c', 'd', 'e']) await sim.wait(sim.submit(leader, { id }));
-    await sim.until(() => taskOf(leader, 'b')?.state === 'assigned', 'two are assigned');
+    await sim.until(() => getTask(leader, 'b')?.state === 'assigned', 'two are assigned');
     const reader = await sim.watch(leader, 'n1', session);
     void reader.drain();
     await sim.until(() => reader.lines.at(-1)?.type === 'set', 'the worker hears what it has');
@@ -58,13 +58,13 @@ t.test(
     const { revision } = await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'a', 'b')));
     for (const id of ['c', 'd'])
       t.match(
-        taskOf(leader, id),
+        getTask(leader, id),
         { state: 'assigned', revision },
         `${id} was assigned by the block of the report`,
       );
     t.equal(leader.replica.stats.leadership?.planned, planned + 2, 'and by no other');
     await sim.until(
-      () => sim.followers.every((manager) => taskOf(manager, 'd')?.revision === revision),
+      () => sim.followers.every((manager) => getTask(manager, 'd')?.revision === revision),
       'so they are everywhere',
     );
     await sim.until(() => reader.ofType('change').length > 0, 'the worker hears it');
@@ -74,7 +74,7 @@ t.test(
       stop: [],
     });
     await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'c', 'd')));
-    t.match(taskOf(leader, 'e'), { state: 'assigned' });
+    t.match(getTask(leader, 'e'), { state: 'assigned' });
     t.equal(
       (await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'e')))).verdicts[0],
       'accepted',
@@ -112,11 +112,11 @@ t.test(
       cancelled: 0,
     });
     t.same(
-      ids.filter((id) => taskOf(leader, id)?.state === 'assigned'),
+      ids.filter((id) => getTask(leader, id)?.state === 'assigned'),
       ids.slice(4, 8),
     );
     t.equal(
-      new Set(ids.slice(4, 8).map((id) => taskOf(leader, id)?.revision)).size > 1,
+      new Set(ids.slice(4, 8).map((id) => getTask(leader, id)?.revision)).size > 1,
       true,
       'by more than one block',
     );
@@ -131,20 +131,20 @@ t.test(
     const { leader } = sim;
     const { session } = await sim.wait(sim.register(leader, 'n1', { slots: 1 }));
     for (const id of ['a', 'b', 'c']) await sim.wait(sim.submit(leader, { id }));
-    await sim.until(() => taskOf(leader, 'a')?.state === 'assigned', 'assigned');
+    await sim.until(() => getTask(leader, 'a')?.state === 'assigned', 'assigned');
     const items = ended(leader, 'a');
     const first = sim.report(leader, 'n1', session, items);
     await sim.elapse(1);
     const second = sim.report(leader, 'n1', session, items);
-    const answers = await sim.wait(Promise.all([first, second]));
+    const responses = await sim.wait(Promise.all([first, second]));
     t.same(
-      answers.map(({ verdicts }) => verdicts),
+      responses.map(({ verdicts }) => verdicts),
       [['accepted'], ['accepted']],
     );
-    t.equal(taskOf(leader, 'b')?.state, 'assigned');
-    t.equal(taskOf(leader, 'c')?.state, 'pending');
+    t.equal(getTask(leader, 'b')?.state, 'assigned');
+    t.equal(getTask(leader, 'c')?.state, 'pending');
     await sim.wait(sim.report(leader, 'n1', session, ended(leader, 'b')));
-    t.equal(taskOf(leader, 'c')?.state, 'assigned');
+    t.equal(getTask(leader, 'c')?.state, 'assigned');
     sim.checkAll();
   },
 );

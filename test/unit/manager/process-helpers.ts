@@ -1,7 +1,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { freePort as freePortBut } from '../../../src/cli/lib/local/children.js';
 import type { Logger, LogLevel } from '../../../src/logger.js';
-import { type FrameType, frameHeader } from '../../../src/manager/peers/frames.js';
+import { type FrameType, encodeFrameHeader } from '../../../src/manager/peers/frames.js';
 
 /**
  * Resolves when the condition holds, or throws with `what` after `ms`. The default is long enough
@@ -30,17 +30,17 @@ export const freePort = (): Promise<number> => freePortBut(taken, null);
 
 /** A frame as it is sent between managers. */
 export const frame = (type: FrameType, ...chunks: Uint8Array[]): Buffer =>
-  Buffer.concat([frameHeader(type, chunks), ...chunks]);
+  Buffer.concat([encodeFrameHeader(type, chunks), ...chunks]);
 
-export interface Line {
+export interface LogLine {
   readonly level: LogLevel;
   readonly message: string;
   readonly fields: Record<string, unknown>;
 }
 
-export function memoryLogger(): Logger & { readonly lines: Line[] } {
-  const lines: Line[] = [];
-  const make = (base: Record<string, unknown>): Logger & { readonly lines: Line[] } => ({
+export function memoryLogger(): Logger & { readonly lines: LogLine[] } {
+  const lines: LogLine[] = [];
+  const make = (base: Record<string, unknown>): Logger & { readonly lines: LogLine[] } => ({
     lines,
     log: (level, message, fields = {}) => {
       lines.push({ level, message, fields: { ...base, ...fields } });

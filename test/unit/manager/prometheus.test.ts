@@ -21,15 +21,15 @@ t.test(
   'the targets are all managers and the workers with metrics, with valid labels; without a leader the request fails instead of listing none',
   async (t) => {
     const trio = await Trio.make(3, { label: ['zone=a', 'rack.no=7'] });
-    const asked = async (id: number): Promise<{ status: number; list: Target[] }> => {
-      const answer = await fetch(trio.addressOf(id) + PATH);
-      return { status: answer.status, list: (await answer.json()) as Target[] };
+    const requested = async (id: number): Promise<{ status: number; list: Target[] }> => {
+      const response = await fetch(trio.addressOf(id) + PATH);
+      return { status: response.status, list: (await response.json()) as Target[] };
     };
     for (const id of [1, 2, 3]) {
-      let last = await asked(id);
+      let last = await requested(id);
       await until(
         async () => {
-          last = await asked(id);
+          last = await requested(id);
           return last.status === 200;
         },
         () => JSON.stringify(last),
@@ -66,22 +66,22 @@ t.test(
         { params: {}, query: {}, body: { capacity, incarnation: 'i1', held: [], ...body } },
         () => true,
       );
-    t.match((await asked(1)).list.slice(3), [
+    t.match((await requested(1)).list.slice(3), [
       {
         targets: [metrics],
         labels: { __scheme__: 'http', component: 'worker', name: 'w1', label_zone: 'b' },
       },
     ]);
-    t.equal((await asked(1)).list.length, 4, 'a worker without metrics is not a target');
+    t.equal((await requested(1)).list.length, 4, 'a worker without metrics is not a target');
 
     await discovered(t, trio);
 
     const left = trio.follower;
     for (const id of [1, 2, 3]) if (id !== left) await trio.stop(id);
-    let alone = await asked(left);
+    let alone = await requested(left);
     while (alone.status === 200) {
       t.equal(alone.list.length, 4, 'a successful answer lists all targets');
-      alone = await asked(left);
+      alone = await requested(left);
     }
     t.match(alone, { status: 503, list: { code: 'noLeader' } });
     await trio.close();
@@ -115,9 +115,9 @@ async function discovered(t: Tap.Test, trio: Trio): Promise<void> {
   const ended = once(prometheus, 'exit');
   let seen = 'no answer';
   const up = async (): Promise<boolean> => {
-    const answer = await fetch(`http://${address}/api/v1/targets`).catch(() => null);
-    if (answer?.status !== 200) return false;
-    const { data } = (await answer.json()) as {
+    const response = await fetch(`http://${address}/api/v1/targets`).catch(() => null);
+    if (response?.status !== 200) return false;
+    const { data } = (await response.json()) as {
       data: { activeTargets: { labels: { name: string }; health: string }[] };
     };
     seen = data.activeTargets

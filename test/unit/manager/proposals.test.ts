@@ -3,25 +3,25 @@ import t from 'tap';
 import { logIndex, term } from '../../../raft/ids.js';
 import type { Block, Command, Outcome } from '../../../src/model/command.js';
 import { revision } from '../../../src/model/ids.js';
-import { type Placed, Proposals } from '../../../src/manager/replica/proposals.js';
+import { type AppendResult, Proposals } from '../../../src/manager/replica/proposals.js';
 import { Reads } from '../../../src/manager/replica/reads.js';
 import { track, tick } from './promises.js';
 
 const submit = (id: string): Command => ({ type: 'cancel', taskId: id as never, reason: '' });
 const ok = (index: number): Outcome => ({ code: 'ok', revision: revision(index) });
 /** A fake log in which the n-th block gets index n. */
-function log(answers: Placed[] = []): { blocks: Block[]; pack: (proposals: Proposals) => boolean } {
-  const blocks: Block[] = [];
+function log(responses: AppendResult[] = []): { blocks: Block[]; pack: (proposals: Proposals) => boolean } {
+  const batches: Block[] = [];
   return {
-    blocks,
+    blocks: batches,
     pack: (proposals) =>
       proposals.pack(
         () => 1,
-        (block) => {
-          blocks.push(block);
+        (batch) => {
+          batches.push(batch);
           return new Uint8Array(1);
         },
-        () => answers.shift() ?? { index: logIndex(blocks.length), term: term(1) },
+        () => responses.shift() ?? { index: logIndex(batches.length), term: term(1) },
         () => null,
       ),
   };
@@ -30,8 +30,8 @@ function log(answers: Placed[] = []): { blocks: Block[]; pack: (proposals: Propo
 t.test(
   'proposals: are packed in order, answered separately, and refused beyond the limits',
   async (t) => {
-    const proposals = new Proposals({ commandsMax: 5, bytesMax: 1000, timeoutMs: 100 });
-    const { blocks, pack } = log();
+    const proposals = new Proposals({ maxCommands: 5, maxBytes: 1000, timeoutMs: 100 });
+    const { blocks: batches, pack } = log();
     const a = track(proposals.add([submit('a'), submit('b')], 10, 'client', 0));
     const b = track(proposals.add([submit('c')], 10, 'client', 0));
     const c = track(proposals.add([submit('d'), submit('e'), submit('f')], 10, 'client', 0));
@@ -40,8 +40,8 @@ t.test(
     t.equal(pack(proposals), true);
     t.equal(pack(proposals), false, 'nothing is left');
     t.same(
-      blocks.map((block) =>
-        block.commands.map((command) => (command as { taskId: string }).taskId).join(''),
+      batches.map((batch) =>
+        batch.commands.map((command) => (command as { taskId: string }).taskId).join(''),
       ),
       ['abcwi'],
       'one block',
@@ -49,7 +49,7 @@ t.test(
     t.same([proposals.pendingCommands, proposals.pendingBytes], [5, 5030]);
     const inFlight = proposals.take(logIndex(1), term(1));
     t.not(inFlight, null);
-    proposals.answer(inFlight as NonNullable<typeof inFlight>, [1, 2, 3, 4, 5].map(ok));
+    proposals.resolve(inFlight as NonNullable<typeof inFlight>, [1, 2, 3, 4, 5].map(ok));
     await tick();
     const revisions = (text: string): number[] =>
       (JSON.parse(text) as { revision: number }[]).map((outcome) => outcome.revision);
@@ -75,22 +75,22 @@ t.test(
 t.test(
   'proposals: large ones get their own blocks, a block waits while the log is busy, and a refused block is not applied',
   async (t) => {
-    const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-    const { blocks, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
+    const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
+    const { blocks: batches, pack } = log([{ index: logIndex(1), term: term(1) }, 'busy']);
     for (const id of ['a', 'b', 'c']) track(proposals.add([submit(id)], 600_000, 'client', 0));
     t.equal(pack(proposals), true);
-    t.equal(blocks.length, 2, 'the second was packed, and found the log busy');
+    t.equal(batches.length, 2, 'the second was packed, and found the log busy');
     t.equal(proposals.ready, false, 'it is not retried immediately');
     t.equal(pack(proposals), true);
-    t.equal(blocks.length, 3, 'the waiting block is offered again unchanged');
-    t.equal(proposals.blocksInFlight, 3);
+    t.equal(batches.length, 3, 'the waiting block is offered again unchanged');
+    t.equal(proposals.batchesInFlight, 3);
 
-    const refused = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-    const seen = track(refused.add([submit('a')], 1, 'client', 0));
-    log(['refused']).pack(refused);
+    const rejected = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
+    const seen = track(rejected.add([submit('a')], 1, 'client', 0));
+    log(['rejected']).pack(rejected);
     await tick();
     t.equal(seen.text, 'noLeader');
-    t.equal(refused.pendingCommands, 0);
+    t.equal(rejected.pendingCommands, 0);
   },
 );
 
@@ -100,23 +100,23 @@ t.test(
     const counts = [2, 1, 3, 1];
     for (const busy of [false, true]) {
       for (let gaveUp = 0; gaveUp <= counts.length; gaveUp += 1) {
-        const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
+        const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
         let number = 0;
         // The id of each command gives its position in the block.
         const writers = counts.map((count, at) => {
           const ids = Array.from({ length: count }, () => `${++number}`);
           return { ids, seen: track(proposals.add(ids.map(submit), 1, 'client', at * 10)) };
         });
-        const blocks: Block[] = [];
-        const answers: Placed[] = busy ? ['busy'] : [];
+        const batches: Block[] = [];
+        const responses: AppendResult[] = busy ? ['busy'] : [];
         const pack = (): boolean =>
           proposals.pack(
             () => 1,
-            (block) => {
-              blocks.push(block);
+            (batch) => {
+              batches.push(batch);
               return new Uint8Array(1);
             },
-            () => answers.shift() ?? { index: logIndex(1), term: term(1) },
+            () => responses.shift() ?? { index: logIndex(1), term: term(1) },
             // The leader's own command comes last.
             () => submit('own'),
           );
@@ -124,22 +124,22 @@ t.test(
         proposals.expire(100 + gaveUp * 10 - 1);
         if (busy) pack();
         const inFlight = proposals.take(logIndex(1), term(1));
-        t.equal(blocks[0]?.commands.length, number + 1);
-        proposals.answer(
+        t.equal(batches[0]?.commands.length, number + 1);
+        proposals.resolve(
           inFlight as NonNullable<typeof inFlight>,
-          (inFlight?.block.commands ?? []).map(
+          (inFlight?.batch.commands ?? []).map(
             (command) =>
               ({ code: 'taskFinished', state: (command as { taskId: string }).taskId }) as never,
           ),
         );
         await tick();
-        const told = writers.map(({ seen }) =>
+        const reported = writers.map(({ seen }) =>
           seen.text === 'outcomeUnknown'
             ? seen.text
             : (JSON.parse(seen.text) as { state: string }[]).map(({ state }) => state),
         );
         t.same(
-          told,
+          reported,
           writers.map(({ ids }, at) => (at < gaveUp ? 'outcomeUnknown' : ids)),
           `${gaveUp} of ${counts.length} gave up${busy ? ' while the log was busy' : ''}`,
         );
@@ -150,12 +150,12 @@ t.test(
 );
 
 t.test('proposals: after a change of leader, each gets an accurate outcome', async (t) => {
-  const proposals = new Proposals({ commandsMax: 100, bytesMax: 1 << 30, timeoutMs: 100 });
-  const placed = (index: number, inTerm: number): Placed => ({
+  const proposals = new Proposals({ maxCommands: 100, maxBytes: 1 << 30, timeoutMs: 100 });
+  const placed = (index: number, inTerm: number): AppendResult => ({
     index: logIndex(index),
     term: term(inTerm),
   });
-  const propose = (placement: Placed | null): { text: string } => {
+  const propose = (placement: AppendResult | null): { text: string } => {
     const seen = track(proposals.add([submit('x')], 1, 'client', 0));
     if (placement !== null) log([placement]).pack(proposals);
     return seen;
@@ -164,7 +164,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
   const second = propose(placed(6, 1));
   const third = propose(placed(7, 1));
   const queued = propose(null);
-  proposals.refuseQueued(
+  proposals.rejectQueued(
     new (class extends Error {
       code = 'noLeader';
     })() as never,
@@ -214,7 +214,7 @@ t.test('proposals: after a change of leader, each gets an accurate outcome', asy
     'it timed out before reaching the log, so it was certainly not applied',
   );
   const remaining = propose(placed(13, 8));
-  proposals.refuseAll(
+  proposals.rejectAll(
     new (class extends Error {
       code = 'shuttingDown';
     })() as never,
@@ -228,17 +228,17 @@ t.test(
   'reads: waiting reads share a round, a lost round is retried, and each read is served at its index',
   async (t) => {
     const reads = new Reads(5000, 1000);
-    const asked: number[] = [];
-    const ask = (context: number): boolean => {
-      asked.push(context);
+    const requested: number[] = [];
+    const sendRequest = (context: number): boolean => {
+      requested.push(context);
       return true;
     };
     const a = track(reads.add(0));
     const b = track(reads.add(0));
-    reads.begin(0, ask);
+    reads.begin(0, sendRequest);
     const c = track(reads.add(1));
-    t.same(asked, [1]);
-    reads.begin(1, ask);
+    t.same(requested, [1]);
+    reads.begin(1, sendRequest);
     reads.granted(1, true, logIndex(10));
     reads.applied(logIndex(9));
     await tick();
@@ -247,11 +247,11 @@ t.test(
     await tick();
     t.same([a.text, b.text, c.text], [undefined, undefined, 'waiting'] as never);
     reads.expire(1000);
-    reads.begin(1001, ask);
-    t.same(asked, [1, 2], 'not lost yet');
+    reads.begin(1001, sendRequest);
+    t.same(requested, [1, 2], 'not lost yet');
     reads.expire(1002);
-    reads.begin(1002, ask);
-    t.same(asked, [1, 2, 3], 'retried with a new number');
+    reads.begin(1002, sendRequest);
+    t.same(requested, [1, 2, 3], 'retried with a new number');
     reads.granted(2, true, logIndex(1));
     reads.applied(logIndex(100));
     await tick();
@@ -269,8 +269,8 @@ t.test(
     t.equal(e.text, 'noLeader');
     for (let round = 0; round < 6; round += 1) {
       track(reads.add(9000));
-      reads.begin(9000, ask);
+      reads.begin(9000, sendRequest);
     }
-    t.equal(asked.length, 7, 'at most four rounds at once');
+    t.equal(requested.length, 7, 'at most four rounds at once');
   },
 );

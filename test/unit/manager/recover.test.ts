@@ -9,7 +9,7 @@ import t from 'tap';
 import { serverId } from '../../../raft/ids.js';
 import { systemRandom } from '../../../src/random.js';
 import { Recovery } from '../../../src/manager/bootstrap/recover.js';
-import { bookOf } from '../../../src/manager/members/address-book.js';
+import { parseAddressBook } from '../../../src/manager/members/address-book.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { Storage } from '../../../storage/storage.js';
 import { founded } from '../../bootstrapped.js';
@@ -46,7 +46,7 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
   const { configuration } = storage.recovered.configurations.at(-1) ?? {};
   t.same(configuration?.voters, [2]);
   t.match(configuration, { learners: [], outgoing: null, next: null });
-  const book = bookOf({ book: configuration?.book ?? '' });
+  const book = parseAddressBook({ book: configuration?.book ?? '' });
   t.match(book, { era: { number: 3 }, nextId: 4, managers: [{ id: 2, name: 'm2' }] });
   t.equal(book.managers.length, 1, 'the old disks are removed');
   t.equal(era, `3.${book.era.word}`);

@@ -14,12 +14,12 @@ import { Client } from '../../../src/client/client.js';
 import { silentLogger } from '../../../src/logger.js';
 import { type Backup, openBackup, saveBackup } from '../../../src/manager/backup/file.js';
 import {
-  keepFirstRecoveryKey,
-  makeFirstToken,
+  saveInitialRecoveryKey,
+  createInitialToken,
 } from '../../../src/manager/bootstrap/initial-access.js';
-import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
-import { authoritiesOf, restore } from '../../../src/manager/bootstrap/restore.js';
+import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
+import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
+import { decryptCas, restore } from '../../../src/manager/bootstrap/restore.js';
 import { makeRecoveryKey, sealFor, unseal } from '../../../src/manager/keys/recovery-key.js';
 import { readKeyring } from '../../../src/manager/keys/keyring.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
@@ -50,7 +50,7 @@ t.test('only the matching recovery key opens a sealed secret', async (t) => {
   );
 });
 
-interface House {
+interface Fixture {
   readonly folder: string;
   readonly recoveryKey: string;
   readonly client: Client;
@@ -59,20 +59,20 @@ interface House {
   start(directory: string): Promise<RunningManager>;
 }
 
-async function open(t: Test): Promise<House> {
+async function open(t: Test): Promise<Fixture> {
   const folder = mkdtempSync(join(tmpdir(), 'quorate-restore-'));
   const directory = join(folder, 'first');
-  const intent = intentToFound(systemRandom);
-  const clusterId = intent.founds as string;
-  await prepare(directory, intent);
-  const token = makeFirstToken(
+  const intent = createInitIntent(systemRandom);
+  const clusterId = intent.newClusterId as string;
+  await prepareDirectory(directory, intent);
+  const token = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority: makeFirstAuthority(systemRandom, directory, clusterId, wallMs) },
+    { clusterId, authority: createInitialCa(systemRandom, directory, clusterId, wallMs) },
     wallMs,
   );
   const recovery = makeRecoveryKey();
-  keepFirstRecoveryKey(directory, recovery.publicKey);
+  saveInitialRecoveryKey(directory, recovery.publicKey);
   const [api, peer] = [await freePort(), await freePort()];
   const address = `https://127.0.0.1:${api}`;
   const call = createHttpCall({ token });
@@ -107,20 +107,20 @@ async function open(t: Test): Promise<House> {
   };
 }
 
-async function backupOf({ address, token, folder }: House): Promise<Backup> {
-  const answer = await download(address, 'getBackup', 60_000, { token });
-  if (answer.kind !== 'ok') throw new Error(JSON.stringify(answer));
+async function createTestBackup({ address, token, folder }: Fixture): Promise<Backup> {
+  const response = await download(address, 'getBackup', 60_000, { token });
+  if (response.kind !== 'ok') throw new Error(JSON.stringify(response));
   const file = join(folder, 'backup');
-  await saveBackup(file, answer.bytes);
+  await saveBackup(file, response.bytes);
   return openBackup(file);
 }
 
 t.test(
   'a lost cluster is restored from its backup, paused, and its worker reconnects',
   async (t) => {
-    const house = await open(t);
-    const { folder, client, recoveryKey } = house;
-    const old = await house.start(join(folder, 'first'));
+    const fixture = await open(t);
+    const { folder, client, recoveryKey } = fixture;
+    const old = await fixture.start(join(folder, 'first'));
     await until(
       () =>
         old.replica.state.access.recoveryKey !== null &&
@@ -133,8 +133,8 @@ t.test(
     let hold = true;
     const worker = new Worker({
       nodeId: 'n1',
-      managers: [house.address],
-      token: house.token,
+      managers: [fixture.address],
+      token: fixture.token,
       state: join(folder, 'worker'),
       capacity: { slots: 1 },
       logger: silentLogger,
@@ -157,7 +157,7 @@ t.test(
       await client.submit({ id, run, attemptsMax: 3, backoffMs: 0 });
     await until(() => started.includes('running'), 'a task runs');
 
-    const backup = await backupOf(house);
+    const backup = await createTestBackup(fixture);
     t.match(backup.head, { tls: true, tasks: { succeeded: 1, running: 1, pending: 1 } });
     const content = gunzipSync(readFileSync(join(folder, 'backup'))).toString('latin1');
     t.notMatch(
@@ -169,25 +169,25 @@ t.test(
     await client.submit({ id: 'later', run });
     await old.stop();
 
-    t.throws(() => authoritiesOf(backup.head, makeRecoveryKey().text), {
+    t.throws(() => decryptCas(backup.head, makeRecoveryKey().text), {
       code: 'recoveryKeyWrong',
     });
-    const authorities = authoritiesOf(backup.head, recoveryKey);
-    t.same(authorities, readKeyring(join(folder, 'first'))?.authorities);
+    const cas = decryptCas(backup.head, recoveryKey);
+    t.same(cas, readKeyring(join(folder, 'first'))?.authorities);
     const data = join(folder, 'second');
     const { era } = await restore(backup, {
       directory: data,
       name: 'm1',
-      takeOver: { authorities },
+      takeOver: { authorities: cas },
       ...AT,
     });
     await t.rejects(
-      restore(backup, { directory: data, name: 'm1', takeOver: { authorities }, ...AT }),
+      restore(backup, { directory: data, name: 'm1', takeOver: { authorities: cas }, ...AT }),
       { code: 'invalidConfig' },
       'the directory is not empty any more',
     );
 
-    const next = await house.start(data);
+    const next = await fixture.start(data);
     t.equal(`${next.replica.members.book.era.number}.${next.replica.members.book.era.word}`, era);
     await until(
       () => next.replica.state.nodes.get('n1' as never)?.state === 'ready',
@@ -213,7 +213,7 @@ t.test(
     for (const id of ['running', 'waiting', 'new'])
       t.equal((await client.waitFor(id)).state, 'succeeded', id);
     await until(
-      async () => (await client.listManagers()).managers[0]?.api === house.address,
+      async () => (await client.listManagers()).managers[0]?.api === fixture.address,
       'it has announced its new address',
     );
   },
@@ -222,12 +222,12 @@ t.test(
 t.test(
   'without the recovery key a new certificate authority is used, and a truncated state leaves an empty directory',
   async (t) => {
-    const house = await open(t);
-    const { folder } = house;
-    const old = await house.start(join(folder, 'first'));
+    const fixture = await open(t);
+    const { folder } = fixture;
+    const old = await fixture.start(join(folder, 'first'));
     await until(() => old.replica.state.access.authorities.length === 1, 'the authority');
-    await house.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
-    const backup = await backupOf(house);
+    await fixture.client.submit({ id: 'a', run: { type: 'handler', name: 'x' } });
+    const backup = await createTestBackup(fixture);
     await old.stop();
     const data = join(folder, 'second');
     const broken: Backup = {
@@ -252,7 +252,7 @@ t.test(
     t.equal(await readIdentity(data), null, 'the directory has no identity');
     await restore(backup, how);
     t.notOk((await readdir(data)).includes('creating') || existsSync(join(data, 'filling')));
-    const next = await house.start(data);
+    const next = await fixture.start(data);
     await until(() => next.replica.state.access.authorities.length === 1, 'the new authority');
     t.not(
       next.replica.state.access.authorities[0]?.certificate,

@@ -8,7 +8,7 @@ const OPERATE = ['operate', 'admin'] as const;
 /** Managers forward the calls of workers. */
 export const WORK = ['worker', 'manager', 'admin'] as const;
 
-export const MAY: Record<RouteName, readonly Role[] | 'anybody'> = {
+export const ALLOWED_ROLES: Record<RouteName, readonly Role[] | 'anybody'> = {
   submitTasks: SUBMIT,
   listTasks: SEE,
   getTask: SEE,

@@ -33,28 +33,28 @@ t.test(
     const hourly = { type: 'every', everyMs: HOUR } as const;
     const at = Date.parse('2027-01-01T12:00:30Z');
     const due = at - 30_000;
-    const dues = (
-      timetable: typeof minutely | typeof hourly,
+    const occurrences = (
+      trigger: typeof minutely | typeof hourly,
       missed: 'one' | 'all',
       dueAtMs: number,
-    ) => duesOf({ timetable, missed, dueAtMs }, at);
-    t.same(dues(minutely, 'one', due), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
-    t.same(dues(minutely, 'one', due - 5 * MINUTE), {
+    ) => duesOf({ timetable: trigger, missed, dueAtMs }, at);
+    t.same(occurrences(minutely, 'one', due), { runs: [due], leftOut: 0, nextMs: due + MINUTE });
+    t.same(occurrences(minutely, 'one', due - 5 * MINUTE), {
       runs: [due],
       leftOut: 0,
       nextMs: due + MINUTE,
     });
-    t.same(dues(minutely, 'one', due - 500 * HOUR), {
+    t.same(occurrences(minutely, 'one', due - 500 * HOUR), {
       runs: [due],
       leftOut: 0,
       nextMs: due + MINUTE,
     });
-    t.same(dues(hourly, 'one', at - 30 * MINUTE), {
+    t.same(occurrences(hourly, 'one', at - 30 * MINUTE), {
       runs: [at - 30 * MINUTE],
       leftOut: 0,
       nextMs: at + 30 * MINUTE,
     });
-    t.same(dues(hourly, 'one', at - 90 * MINUTE), {
+    t.same(occurrences(hourly, 'one', at - 90 * MINUTE), {
       runs: [at - 30 * MINUTE],
       leftOut: 0,
       nextMs: at + 30 * MINUTE,
@@ -75,13 +75,13 @@ t.test(
       leftOut: 0,
       nextMs: due + 15 * HOUR,
     });
-    const many = dues(minutely, 'all', due - 149 * MINUTE);
+    const many = occurrences(minutely, 'all', due - 149 * MINUTE);
     t.same(
       [many.runs.length, many.runs[0], many.leftOut, many.nextMs],
       [100, due - 149 * MINUTE, 50, due + MINUTE],
       'the oldest run first, and the rest are counted',
     );
-    const intervals = dues(hourly, 'all', at - 1000 * HOUR);
+    const intervals = occurrences(hourly, 'all', at - 1000 * HOUR);
     t.same([intervals.runs.length, intervals.leftOut, intervals.nextMs], [100, 901, at + HOUR]);
     t.same(
       duesOf({ timetable: { type: 'once', atMs: 5 }, missed: 'one', dueAtMs: 5 }, at),
@@ -93,27 +93,27 @@ t.test(
 
 t.test('an invalid schedule is refused, with the field and the reason', async (t) => {
   const sim = await VirtualCluster.open({ wallStartMs: Date.parse('2027-01-01T00:00Z') });
-  const refused = async (body: Partial<ScheduleBody>, message: RegExp): Promise<void> => {
+  const rejected = async (body: Partial<ScheduleBody>, message: RegExp): Promise<void> => {
     await t.rejects(put(sim, body), { code: 'invalidRequest', message });
   };
-  await refused({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
-  await refused({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
-  await refused({ cron: '0 25 * * *' }, /^schedule\.cron: .*hour: 25/);
-  await refused(
+  await rejected({ cron: '0 0 30 2 *' }, /^schedule\.cron: "0 0 30 2 \*" never comes due/);
+  await rejected({ cron: '0 0 * *' }, /^schedule\.cron: .*has 4 fields/);
+  await rejected({ cron: '0 25 * * *' }, /^schedule\.cron: .*hour: 25/);
+  await rejected(
     { cron: '0 0 * * *', timeZone: 'Europe/Berln' },
     /^schedule\.timeZone: "Europe\/Berln" is not a time zone/,
   );
-  await refused(
+  await rejected(
     { every: '10m', timeZone: 'UTC' },
     /^schedule\.timeZone: it can only be used with cron/,
   );
-  await refused({ every: 999 }, /^schedule\.every: 999 is not an interval of a second or more/);
-  await refused({ every: '99999999999999999999d' }, /^schedule\.every/);
-  await refused({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
-  await refused({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
-  await refused({}, /^schedule\.cron: give one of cron, every and at, not none/);
-  await refused({ every: '1h', cron: '* * * * *' }, /not several/);
-  await refused(
+  await rejected({ every: 999 }, /^schedule\.every: 999 is not an interval of a second or more/);
+  await rejected({ every: '99999999999999999999d' }, /^schedule\.every/);
+  await rejected({ at: '2026-12-24T18:00:00Z' }, /^schedule\.at: this time has passed already/);
+  await rejected({ at: '2027-02-30T18:00:00Z' }, /^schedule\.at: .*is not a valid time/);
+  await rejected({}, /^schedule\.cron: give one of cron, every and at, not none/);
+  await rejected({ every: '1h', cron: '* * * * *' }, /not several/);
+  await rejected(
     { every: '1h', overlap: 'skip', task: { ...TASK, unique: 'mine' } },
     /^schedule\.overlap: skip uses a unique key itself/,
   );
@@ -238,18 +238,18 @@ t.test('the calendar counts the due times in each hour', async (t) => {
   // Berlin's clocks change during the second night.
   const patterns = ['* * * * *', '*/20 8-10 * * *', '5,35 4 * * *', '0 0 1 1 *', '30 9 * * 1'];
   for (const pattern of patterns) {
-    const timetable = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
-    const wanted = Array.from({ length: HOURS }, () => 0);
+    const trigger = { type: 'cron', pattern, timeZone: 'Europe/Berlin' } as const;
+    const expected = Array.from({ length: HOURS }, () => 0);
     for (
-      let next = nextDue(timetable, from - 1, 0);
+      let next = nextDue(trigger, from - 1, 0);
       next !== null && next < from + HOURS * HOUR;
-      next = nextDue(timetable, next, 0)
+      next = nextDue(trigger, next, 0)
     )
-      wanted[Math.floor((next - from) / HOUR)] =
-        (wanted[Math.floor((next - from) / HOUR)] as number) + 1;
+      expected[Math.floor((next - from) / HOUR)] =
+        (expected[Math.floor((next - from) / HOUR)] as number) + 1;
     t.same(
-      duesByHour({ timetable, dueAtMs: nextDue(timetable, from - 1, 0) }, from, HOURS),
-      wanted,
+      duesByHour({ timetable: trigger, dueAtMs: nextDue(trigger, from - 1, 0) }, from, HOURS),
+      expected,
       pattern,
     );
   }

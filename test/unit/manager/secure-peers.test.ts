@@ -16,16 +16,16 @@ import { transportContract } from './transport-contract.js';
 t.setTimeout(300_000);
 
 const DAY_MS = 86_400_000;
-const authority = makeAuthority(systemRandom, 'c', Date.now(), null);
+const ca = makeAuthority(systemRandom, 'c', Date.now(), null);
 const pair = generateKeyPairSync('ec', {
   namedCurve: 'P-256',
   publicKeyEncoding: { type: 'spki', format: 'pem' },
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 
-function keysOf(
+function getKeys(
   id: number,
-  { by = authority, atMs = Date.now() }: { readonly by?: Authority; readonly atMs?: number } = {},
+  { by = ca, atMs = Date.now() }: { readonly by?: Authority; readonly atMs?: number } = {},
 ): PeerKeys {
   const holder = { clusterId: 'c', kind: 'manager', name: String(id), token: '' } as const;
   const cert = certify(systemRandom, by, {
@@ -37,22 +37,22 @@ function keysOf(
   return { tls: { ca: [by.certificate], cert, key: pair.privateKey }, onChange: () => {} };
 }
 
-transportContract('TLS', () => tcpWorld((id) => keysOf(id)));
+transportContract('TLS', () => tcpWorld((id) => getKeys(id)));
 
 /**
  * Server 2, with these keys, sends a message to a correctly configured server 1. Returns the logs
  * of both.
  */
-async function knock(
+async function tryConnect(
   t: Test,
   keys: PeerKeys | null,
-  serverKeys = keysOf(1),
+  serverKeys = getKeys(1),
 ): Promise<{ readonly heard: Message[]; readonly logs: () => string }> {
   const ports = [await freePort(), await freePort()];
   const cluster = founded(3, {
     peer: (id) => (id === 3 ? 'nowhere' : `127.0.0.1:${ports[id - 1]}`),
   });
-  const heard: Message[] = [];
+  const received: Message[] = [];
   const loggers = [memoryLogger(), memoryLogger()];
   const transports: TcpTransport[] = [serverKeys, keys].map((own, at) =>
     createTcpTransport({
@@ -70,9 +70,9 @@ async function knock(
   t.teardown(() => Promise.all(transports.map((transport) => transport.close())));
   for (const transport of transports)
     await transport.start({
-      message: (message) => void heard.push(message),
+      message: (message) => void received.push(message),
       unreachable() {},
-      briefing() {},
+      handoff() {},
       machineStatus() {},
       snapshot: async () => false,
     });
@@ -87,55 +87,55 @@ async function knock(
   };
   const again = setInterval(() => transports[1]?.send(message), 50);
   t.teardown(() => clearInterval(again));
-  return { heard, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
+  return { heard: received, logs: () => JSON.stringify(loggers.map(({ lines }) => lines)) };
 }
 
 t.test('a manager with its own certificate is accepted', async (t) => {
-  const { heard, logs } = await knock(t, keysOf(2));
+  const { heard: received, logs } = await tryConnect(t, getKeys(2));
   await until(
-    () => heard.length > 0,
+    () => received.length > 0,
     () => `the message; ${logs()}`,
   );
 });
 
 t.test('dropping a CA ends the open connections that relied on it', async (t) => {
-  const next = makeAuthority(systemRandom, 'c', Date.now(), authority);
+  const next = makeAuthority(systemRandom, 'c', Date.now(), ca);
   const listeners: (() => void)[] = [];
   const keys = {
-    tls: keysOf(1).tls,
+    tls: getKeys(1).tls,
     onChange: (listener: () => void) => void listeners.push(listener),
   };
-  const thief = keysOf(2);
+  const thief = getKeys(2);
   thief.tls.ca.push(next.certificate);
-  const { heard, logs } = await knock(t, thief, keys);
-  await until(() => heard.length > 0, 'a message');
-  keys.tls = keysOf(1, { by: next }).tls;
+  const { heard: received, logs } = await tryConnect(t, thief, keys);
+  await until(() => received.length > 0, 'a message');
+  keys.tls = getKeys(1, { by: next }).tls;
   for (const listener of listeners) listener();
-  heard.length = 0;
-  await until(() => /peer port was refused \(certificateForeign/.test(logs()), logs);
-  t.same(heard, []);
+  received.length = 0;
+  await until(() => /peer port was rejected \(certificateForeign/.test(logs()), logs);
+  t.same(received, []);
 });
 
 for (const [what, keys, code] of [
-  ['the certificate of another server', keysOf(3), /certificateForeign.*server id 3/],
+  ['the certificate of another server', getKeys(3), /certificateForeign.*server id 3/],
   [
     'a certificate of another authority',
-    keysOf(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
+    getKeys(2, { by: makeAuthority(systemRandom, 'c', Date.now(), null) }),
     /certificateForeign.*not signed by the authority/,
   ],
   [
     'one that is over its time',
-    keysOf(2, { atMs: Date.now() - 400 * DAY_MS }),
+    getKeys(2, { atMs: Date.now() - 400 * DAY_MS }),
     /certificateTime.*valid from .* to .* here it is/,
   ],
-  ['one that does not begin yet', keysOf(2, { atMs: Date.now() + 10 * DAY_MS }), /certificateTime/],
+  ['one that does not begin yet', getKeys(2, { atMs: Date.now() + 10 * DAY_MS }), /certificateTime/],
   ['no TLS at all', null, /noTls/],
 ] as const)
   t.test(`${what}: refused, and the log says so`, async (t) => {
-    const { heard, logs } = await knock(t, keys);
+    const { heard: received, logs } = await tryConnect(t, keys);
     await until(
       () => code.test(logs()),
       () => `${code}; ${logs().slice(0, 2000)}`,
     );
-    t.same(heard, []);
+    t.same(received, []);
   });

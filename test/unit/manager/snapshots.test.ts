@@ -9,7 +9,7 @@ import type { Logger } from '../../../src/logger.js';
 import { DEFAULT_PEER_LIMITS } from '../../../src/manager/peers/peer-context.js';
 import { createTcpTransport } from '../../../src/manager/peers/peers.js';
 import { Snapshots } from '../../../src/manager/replica/snapshots.js';
-import type { IncomingChunks, Transport } from '../../../src/manager/peers/transport.js';
+import type { IncomingChunks, PeerTransport } from '../../../src/manager/peers/transport.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import type { SnapshotReader, Storage, StorageError } from '../../../storage/storage.js';
 import { ManualClock } from '../../manual-clock.js';
@@ -29,7 +29,7 @@ class Side {
   readonly snapshots: Snapshots;
   readonly storage: Storage;
 
-  constructor(id: number, storage: Storage, transport: Transport, witness = false) {
+  constructor(id: number, storage: Storage, transport: PeerTransport, witness = false) {
     this.storage = storage;
     this.snapshots = new Snapshots({
       storage,
@@ -37,7 +37,7 @@ class Side {
       clock: this.clock,
       logger: { log: () => {}, child: () => ({}) as never },
       self: serverId(id),
-      nameOf: (server) => `m${server}`,
+      getName: (server) => `m${server}`,
       witness,
       now: () => ({
         alive: true,
@@ -61,7 +61,7 @@ class Side {
 }
 
 /** A link between two managers that can break after `breakAfter` chunks, or alter chunks. */
-class Link implements Transport {
+class Link implements PeerTransport {
   to: Side | null = null;
   breakAfter = Number.POSITIVE_INFINITY;
   change: (chunk: Uint8Array, number: number) => Uint8Array = (chunk) => chunk;
@@ -70,7 +70,7 @@ class Link implements Transport {
   reads: number[] = [];
   async start(): Promise<void> {}
   send(): void {}
-  sendBriefing(): void {}
+  sendHandoff(): void {}
   sendMachineStatus(): void {}
   flush(): void {}
   silentMs(): number {
@@ -139,9 +139,9 @@ async function pair(
 }
 
 async function ended(side: Side, count: number): Promise<void> {
-  const untilMs = performance.now() + 90_000;
+  const deadline = performance.now() + 90_000;
   while (side.sent.length < count) {
-    if (performance.now() > untilMs)
+    if (performance.now() > deadline)
       throw new Error(`${side.sent.length} of ${count} streams ended`);
     await new Promise((done) => setImmediate(done));
   }
@@ -260,7 +260,7 @@ t.test('a refused snapshot is retried with a growing backoff, up to five seconds
   link.breakAfter = 0;
   const pauses: number[] = [];
   for (let count = 1; count <= 9; count += 1) {
-    const begunMs = from.clock.nowMs();
+    const startedAt = from.clock.nowMs();
     from.snapshots.send(serverId(2), from.term, false);
     from.snapshots.send(serverId(2), from.term, false);
     while (from.sent.length < count) {
@@ -269,7 +269,7 @@ t.test('a refused snapshot is retried with a growing backoff, up to five seconds
       // backoffs.
       if (link.streams.length > 0 && link.streams.length < count) from.clock.jump(10);
     }
-    pauses.push(from.clock.nowMs() - begunMs);
+    pauses.push(from.clock.nowMs() - startedAt);
   }
   t.same(pauses.slice(0, 1), [0]);
   for (const [at, ms] of [100, 200, 400, 800, 1600, 3200, 5000, 5000].entries()) {
@@ -326,7 +326,7 @@ t.test(
         listen: { host: '127.0.0.1', port: 0 },
         logger,
       });
-    let made = 0;
+    let created = 0;
     let taken = 0;
     let most = 0;
     let last = 0;
@@ -337,7 +337,7 @@ t.test(
     await receiver.start({
       message: () => {},
       unreachable: () => {},
-      briefing: () => {},
+      handoff: () => {},
       machineStatus: () => {},
       snapshot: async (_from, _term, _meta, chunks) => {
         for await (const chunk of chunks) {
@@ -358,7 +358,7 @@ t.test(
     await sender.start({
       message: () => {},
       unreachable: () => {},
-      briefing: () => {},
+      handoff: () => {},
       machineStatus: () => {},
       snapshot: async () => false,
     });
@@ -366,8 +366,8 @@ t.test(
       meta: meta(40, 4),
       async *chunks(from = 0) {
         for (let at = from; at < 60; at += 1) {
-          made += 1;
-          most = Math.max(most, made - taken);
+          created += 1;
+          most = Math.max(most, created - taken);
           last = at;
           yield new Uint8Array(CHUNK).fill(at);
         }
@@ -376,8 +376,8 @@ t.test(
     };
     let before = -1;
     const pump = setInterval(() => {
-      if (made === before && (made - taken > WINDOW / 2 || last === 59)) release();
-      before = made;
+      if (created === before && (created - taken > WINDOW / 2 || last === 59)) release();
+      before = created;
     }, 30);
     t.teardown(async () => {
       clearInterval(pump);
@@ -395,11 +395,11 @@ t.test(
     );
 
     seen.length = 0;
-    made = 0;
+    created = 0;
     taken = 0;
     resume = 55;
     t.equal(await sender.sendSnapshot(serverId(2), term(4), reader), true);
     t.same(seen, [0, 55, 56, 57, 58, 59]);
-    t.equal(made, 6, 'earlier chunks were not read');
+    t.equal(created, 6, 'earlier chunks were not read');
   },
 );

@@ -1,29 +1,29 @@
 /** Managers track the latest start of each other's disks, and share what they have seen. */
 import t from 'tap';
 import { type ServerId, serverId } from '../../../raft/ids.js';
-import { decodeStarts, encodeStarts } from '../../../src/manager/peers/handshake.js';
+import { decodeBoots, encodeBoots } from '../../../src/manager/peers/handshake.js';
 import {
-  MAX_CONFIRMED_STARTS,
-  MAX_EARLIER_STARTS,
-  type SeenStarts,
+  MAX_CONFIRMED_BOOTS,
+  MAX_EARLIER_BOOTS,
+  type SeenBoots,
   type Start,
-  Starts,
-  startAfter,
+  BootCounters,
+  nextBoot,
 } from '../../../src/manager/peers/starts.js';
 
 const C = serverId(3);
-const start = (number: number, word = `w${number}`): Start => ({
+const start = (number: number, nonce = `w${number}`): Start => ({
   number,
-  word,
+  word: nonce,
   earlier: Object.fromEntries(
     Array.from({ length: number - 1 }, (_, at) => [at + 1, `w${at + 1}`]),
   ),
 });
-const told = (of: Start): SeenStarts => new Map([[C, of]]);
+const told = (of: Start): SeenBoots => new Map([[C, of]]);
 
-function manager(): { starts: Starts; outdated: ServerId[][]; saved: () => number } {
+function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
   let count = 0;
-  const starts = new Starts({
+  const starts = new BootCounters({
     seen: new Map(),
     save: () => {
       count += 1;
@@ -47,7 +47,7 @@ t.test(
     t.equal(starts.check(C, start(3)), 'older');
     t.equal(
       starts.check(C, start(5)),
-      'fine',
+      'ok',
       'the newest start need not wait for the previous connection to close',
     );
     release();
@@ -86,7 +86,7 @@ t.test(
 function restarts(from: Start, count: number, disk: string, confirmed?: Start): Start[] {
   let last = from;
   return Array.from({ length: count }, (_, at) => {
-    last = startAfter(last, confirmed ?? last, `${disk}${at}`);
+    last = nextBoot(last, confirmed ?? last, `${disk}${at}`);
     return last;
   });
 }
@@ -99,18 +99,18 @@ t.test(
       const seen = restarts(start(3), since, 'original').at(-1) as Start;
       starts.record(C, seen);
       const admitted = (all: Start[]): number =>
-        all.filter((each) => starts.check(C, each) === 'fine').length;
+        all.filter((each) => starts.check(C, each) === 'ok').length;
       t.equal(admitted(restarts(start(3), 500, 'copy', start(3))), 0, `copied ${since} starts ago`);
       const crashLoop = restarts(seen, 500, 'loop', seen);
       t.equal(admitted(crashLoop), 500);
       const last = crashLoop.at(-1) as Start;
       t.same(
-        decodeStarts(encodeStarts(told(last))),
+        decodeBoots(encodeBoots(told(last))),
         told(last),
         'the history stays within its bound',
       );
     }
-    t.equal(decodeStarts(encodeStarts(told(start(MAX_EARLIER_STARTS + 2)))), null);
+    t.equal(decodeBoots(encodeBoots(told(start(MAX_EARLIER_BOOTS + 2)))), null);
   },
 );
 
@@ -119,14 +119,14 @@ t.test(
   async (t) => {
     const { starts } = manager();
     starts.record(C, start(1));
-    const [within, beyond] = restarts(start(1), MAX_CONFIRMED_STARTS + 1, 'later').slice(-2) as [
+    const [within, beyond] = restarts(start(1), MAX_CONFIRMED_BOOTS + 1, 'later').slice(-2) as [
       Start,
       Start,
     ];
-    t.equal(starts.check(C, within), 'fine');
+    t.equal(starts.check(C, within), 'ok');
     t.equal(starts.check(C, beyond), 'unproven');
     starts.learn(told(beyond));
-    t.equal(starts.check(C, beyond), 'fine');
+    t.equal(starts.check(C, beyond), 'ok');
   },
 );
 

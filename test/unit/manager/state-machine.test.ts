@@ -22,13 +22,13 @@ const tick = (index: number): Entry => ({
 
 t.test('the old state is not written during or after the installation of a snapshot', async (t) => {
   const clock = new ManualClock();
-  const gate = deferred<void>();
+  const barrier = deferred<void>();
   const storage = {
     recovered: { applied: meta(0, 0) },
     getState: () => undefined,
     scanState: async function* () {
       // Make loading the new state slow.
-      await gate.promise;
+      await barrier.promise;
       yield* [];
     },
   } as unknown as Storage;
@@ -45,7 +45,7 @@ t.test('the old state is not written during or after the installation of a snaps
   await clock.advance(2 * FLUSH_MS);
   t.equal(machine.takeWrite(), null, 'while the new state is read');
   t.equal(machine.takeCompaction(false), null);
-  gate.resolve();
+  barrier.resolve();
   t.same(
     (await replaced).map((entry) => entry.index),
     [10],

@@ -173,7 +173,7 @@ t.test(
       params: { id: 'awaited' },
       query: { consistency: 'stale', waitMs: WAIT_MS },
     });
-    const begunMs = late.process.clock.nowMs();
+    const startedAt = late.process.clock.nowMs();
     wait.catch(() => undefined);
     const { storagePort } = late.replica;
     const scan = storagePort.scanState.bind(storagePort);
@@ -191,14 +191,14 @@ t.test(
     await sim.until(() => open !== null, 'the flip is through', 20_000);
     storagePort.scanState = scan;
     // The wait times out just before the new state is loaded.
-    await sim.elapse(begunMs + WAIT_MS + 1 - late.process.clock.nowMs());
-    const answers = ids.map((id) =>
+    await sim.elapse(startedAt + WAIT_MS + 1 - late.process.clock.nowMs());
+    const responses = ids.map((id) =>
       sim.call(late, 'getTask', { params: { id }, query: { consistency: 'stale' } }),
     );
-    for (const answer of answers) answer.catch(() => undefined);
+    for (const response of responses) response.catch(() => undefined);
     await sim.elapse(50);
     (open as unknown as () => void)();
-    for (const answer of answers) t.equal((await sim.wait(answer)).state, 'succeeded');
+    for (const response of responses) t.equal((await sim.wait(response)).state, 'succeeded');
     t.equal(
       (await sim.wait(wait)).state,
       'succeeded',

@@ -12,7 +12,7 @@ import { serve } from './http-helpers.js';
 /** A server that accepts any token, and a function that connects to it. */
 async function closed(t: Test, connectionsMax: number) {
   const known = new WeakSet<Socket>();
-  const gate: Pick<Gate, 'admit' | 'knows'> = {
+  const barrier: Pick<Gate, 'admit' | 'knows'> = {
     knows: (socket) => known.has(socket),
     admit: (_need, authorization, socket) => {
       if (authorization === undefined) throw new QuorateError('tokenMissing', 'a token is needed');
@@ -22,30 +22,30 @@ async function closed(t: Test, connectionsMax: number) {
   };
   const { server, port } = await serve(
     {},
-    { gate: gate as Gate, limits: { ...DEFAULT_LIMITS, connectionsMax } },
+    { gate: barrier as Gate, limits: { ...DEFAULT_LIMITS, connectionsMax } },
   );
   t.teardown(() => server.close(0));
-  const knock = async (): Promise<Socket> => {
+  const tryConnect = async (): Promise<Socket> => {
     const socket = connect(port, '127.0.0.1').on('error', () => {});
     await once(socket, 'connect');
     return socket;
   };
-  return { server, knock };
+  return { server, knock: tryConnect };
 }
 
 const GET = 'GET /v1/tasks HTTP/1.1\r\nhost: localhost\r\n';
-const heard = async (socket: Socket): Promise<string> => String((await once(socket, 'data'))[0]);
+const received = async (socket: Socket): Promise<string> => String((await once(socket, 'data'))[0]);
 
 t.test(
   'unauthenticated clients get a tenth of the connections: the oldest is evicted, and authenticated ones stay',
   async (t) => {
-    const { server, knock } = await closed(t, 30);
-    const friend = await knock();
+    const { server, knock: tryConnect } = await closed(t, 30);
+    const friend = await tryConnect();
     friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
-    t.match(await heard(friend), /^HTTP\/1\.1 200/);
+    t.match(await received(friend), /^HTTP\/1\.1 200/);
     const strangers: Socket[] = [];
     for (let at = 0; at < 10; at += 1) {
-      strangers.push(await knock());
+      strangers.push(await tryConnect());
       await until(
         () => server.stats.connections() + server.stats.connectionsDropped === at + 2,
         'it was seen',
@@ -58,7 +58,7 @@ t.test(
     );
     friend.write(`${GET}authorization: Bearer it\r\n\r\n`);
     t.match(
-      await heard(friend),
+      await received(friend),
       /^HTTP\/1\.1 200/,
       'the oldest connection is authenticated, and stays open',
     );
@@ -66,18 +66,18 @@ t.test(
 );
 
 t.test('the body of an unauthorized request is not read', async (t) => {
-  const { knock } = await closed(t, 30);
+  const { knock: tryConnect } = await closed(t, 30);
   const POST = 'POST /v1/tasks HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n';
   for (const framing of ['content-length: 30000000', 'transfer-encoding: chunked']) {
-    const socket = await knock();
+    const socket = await tryConnect();
     socket.write(`${POST}${framing}\r\n\r\n`);
-    t.match(await heard(socket), /^HTTP\/1\.1 401 .*connection: close.*tokenMissing/is, framing);
+    t.match(await received(socket), /^HTTP\/1\.1 401 .*connection: close.*tokenMissing/is, framing);
     await until(() => socket.closed || socket.readableEnded, 'the connection is closed');
   }
-  const socket = await knock();
+  const socket = await tryConnect();
   socket.write(`${POST}content-length: 2\r\n\r\n{}`);
   t.notMatch(
-    await heard(socket),
+    await received(socket),
     /connection: close/i,
     'after a small body the connection stays open',
   );

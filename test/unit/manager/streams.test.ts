@@ -10,7 +10,7 @@ import { QuorateError } from '../../../src/protocol/errors.js';
 import type { SubmitResult, TaskRequest } from '../../../src/protocol/schemas.js';
 import type { AssignmentLine } from '../../../src/protocol/worker-schemas.js';
 import { until } from './process-helpers.js';
-import { type Answer, ask, beat, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
+import { type HttpResponse, sendRequest, heartbeat, isProblem, pushed, serve, TASK, taken } from './http-helpers.js';
 
 t.setTimeout(300_000);
 
@@ -40,8 +40,8 @@ t.test(
       },
       { limits: { ...DEFAULT_LIMITS, taskBytesMax: 4096 } },
     );
-    const lines = (answer: Answer): SubmitResult[] =>
-      answer.text
+    const lines = (response: HttpResponse): SubmitResult[] =>
+      response.text
         .split('\n')
         .filter((line) => line !== '')
         .map((line) => JSON.parse(line) as SubmitResult);
@@ -61,16 +61,16 @@ t.test(
       line('c'),
     ];
     for (const end of ['', '\n', '\r\n']) {
-      const answer = await ask(
+      const response = await sendRequest(
         base,
         'POST',
         '/v1/tasks',
         mixed.join(end === '' ? '\n' : end) + end,
         ndjson,
       );
-      t.equal(answer.status, 200);
-      t.match(answer.headers['content-type'], /x-ndjson/);
-      t.match(lines(answer), [
+      t.equal(response.status, 200);
+      t.match(response.headers['content-type'], /x-ndjson/);
+      t.match(lines(response), [
         { id: 'a', error: null },
         { error: { code: 'invalidRequest', detail: /^line 2: not JSON/ } },
         { id: 'conflict', error: { code: 'taskConflict' } },
@@ -87,12 +87,12 @@ t.test(
       ]);
     }
     t.same(
-      lines(await ask(base, 'POST', '/v1/tasks', '', ndjson)),
+      lines(await sendRequest(base, 'POST', '/v1/tasks', '', ndjson)),
       [],
       'an empty body gets an empty answer',
     );
     t.match(
-      lines(await ask(base, 'POST', '/v1/tasks', `\ufeff${line('a')}\n\ufeff${line('b')}`, ndjson)),
+      lines(await sendRequest(base, 'POST', '/v1/tasks', `\ufeff${line('a')}\n\ufeff${line('b')}`, ndjson)),
       [
         { id: 'a', error: null },
         { error: { code: 'invalidRequest', detail: /^line 2: not JSON/ } },
@@ -101,7 +101,7 @@ t.test(
 
     sizes.length = 0;
     const many = Array.from({ length: 5000 }, (_, at) => line(`t${at}`)).join('\n');
-    const answer = await ask(base, 'POST', '/v1/tasks', many, ndjson);
+    const answer = await sendRequest(base, 'POST', '/v1/tasks', many, ndjson);
     t.same(
       lines(answer).map((result) => result.id),
       Array.from({ length: 5000 }, (_, at) => `t${at}`),
@@ -115,22 +115,22 @@ t.test(
     const request = httpRequest(base, { method: 'POST', path: '/v1/tasks', headers: ndjson });
     request.write(`${line('one')}\n`);
     const [response] = (await once(request, 'response')) as [import('node:http').IncomingMessage];
-    const answers = response.setEncoding('utf8')[Symbol.asyncIterator]();
-    t.match(JSON.parse((await answers.next()).value as string), { id: 'one' });
+    const responses = response.setEncoding('utf8')[Symbol.asyncIterator]();
+    t.match(JSON.parse((await responses.next()).value as string), { id: 'one' });
     for (const id of ['two', 'three']) {
       const text = `${line(id)}\n`;
       request.write(text.slice(0, 10));
       await delay(5);
       request.write(text.slice(10));
-      t.match(JSON.parse((await answers.next()).value as string), { id });
+      t.match(JSON.parse((await responses.next()).value as string), { id });
     }
     request.end();
-    t.equal((await answers.next()).done, true);
+    t.equal((await responses.next()).done, true);
 
     first = new QuorateError('noLeader', 'no leader is known', 200);
     isProblem(
       t,
-      await ask(base, 'POST', '/v1/tasks', many, ndjson),
+      await sendRequest(base, 'POST', '/v1/tasks', many, ndjson),
       'noLeader',
       /no leader/,
       'refused as a whole before the first result',
@@ -175,10 +175,10 @@ t.test(
     const body = Array.from({ length: 4000 }, (_, at) =>
       JSON.stringify({ ...TASK, id: `t${at}` }),
     ).join('\n');
-    const answer = await ask(base, 'POST', '/v1/tasks', body, {
+    const response = await sendRequest(base, 'POST', '/v1/tasks', body, {
       'content-type': 'application/x-ndjson',
     });
-    const results = answer.text
+    const results = response.text
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line) as SubmitResult);
@@ -212,7 +212,7 @@ t.test(
     );
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/nodes/gone/assignments?session=1'),
+      await sendRequest(base, 'GET', '/v1/nodes/gone/assignments?session=1'),
       'nodeNotFound',
       /gone/,
     );
@@ -232,13 +232,13 @@ t.test(
       return { lines: result.lines[Symbol.asyncIterator](), leave };
     };
     const a = await open();
-    streams[0]?.push(beat(1));
-    t.same((await a.lines.next()).value, beat(1), 'a line is sent without delay');
+    streams[0]?.push(heartbeat(1));
+    t.same((await a.lines.next()).value, heartbeat(1), 'a line is sent without delay');
     const b = await open();
     t.equal(server.stats.watchers, 2);
     isProblem(
       t,
-      await ask(base, 'GET', '/v1/nodes/n/assignments?session=1'),
+      await sendRequest(base, 'GET', '/v1/nodes/n/assignments?session=1'),
       'overloaded',
       /2 workers are connected/,
     );

@@ -85,7 +85,7 @@ t.test(
       { state: 'succeeded', epoch },
       'it survives a restart',
     );
-    t.equal(leader.replica.stats.blocksApplied, 0, 'a clean stop leaves nothing to replay');
+    t.equal(leader.replica.stats.entriesApplied, 0, 'a clean stop leaves nothing to replay');
   },
 );
 
@@ -93,7 +93,7 @@ t.test('result fields that a report omits default to null, empty or false', asyn
   const sim = await VirtualCluster.open();
   const { leader } = sim;
   const { session } = await sim.wait(sim.register(leader, 'n1'));
-  const said: [string, unknown, object][] = [
+  const reply: [string, unknown, object][] = [
     ['bare', undefined, {}],
     ['empty', {}, {}],
     ['output', { output: 'x' }, { output: 'x' }],
@@ -104,12 +104,12 @@ t.test('result fields that a report omits default to null, empty or false', asyn
       { signal: 'SIGTERM', value: false, error: '' },
     ],
   ];
-  for (const [id] of said) await sim.wait(sim.submit(leader, { id }));
+  for (const [id] of reply) await sim.wait(sim.submit(leader, { id }));
   await sim.until(
-    () => said.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+    () => reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
     'assigned',
   );
-  const items = said.map(([taskId, result]) => ({
+  const items = reply.map(([taskId, result]) => ({
     taskId,
     epoch: leader.replica.state.tasks.get(taskId as never)?.epoch,
     state: 'succeeded',
@@ -120,7 +120,7 @@ t.test('result fields that a report omits default to null, empty or false', asyn
       (verdict) => verdict === 'accepted',
     ),
   );
-  for (const [id, , whole] of said) {
+  for (const [id, , whole] of reply) {
     const { result } = await sim.wait(sim.call(leader, 'getTask', { params: { id } }));
     t.same(
       result,
@@ -151,7 +151,7 @@ t.test(
     const { session } = await sim.wait(sim.register(leader, 'n1'));
     let deep: unknown = 1;
     for (let level = 0; level < 65; level += 1) deep = [deep];
-    const said: [string, object, object][] = [
+    const reply: [string, object, object][] = [
       ['fits', { value: 'x'.repeat(900) }, { value: 'x'.repeat(900), error: null }],
       ['digits', { value: new Array(400).fill(1) }, { value: new Array(400).fill(1), error: null }],
       [
@@ -171,20 +171,20 @@ t.test(
       ],
       ['own', { value: deep, error: 'its own' }, { value: null, error: 'its own' }],
     ];
-    for (const [id] of said) await sim.wait(sim.submit(leader, { id }));
-    const epochOf = (id: string) => leader.replica.state.tasks.get(id as never)?.epoch;
+    for (const [id] of reply) await sim.wait(sim.submit(leader, { id }));
+    const getEpoch = (id: string) => leader.replica.state.tasks.get(id as never)?.epoch;
     await sim.until(
-      () => said.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
+      () => reply.every(([id]) => leader.replica.state.tasks.get(id as never)?.state === 'assigned'),
       'assigned',
     );
-    const items = said.map(([taskId, result]) => ({
+    const items = reply.map(([taskId, result]) => ({
       taskId,
-      epoch: epochOf(taskId),
+      epoch: getEpoch(taskId),
       state: 'succeeded',
       result,
     }));
     await sim.wait(sim.report(leader, 'n1', session, items));
-    for (const [id, , result] of said)
+    for (const [id, , result] of reply)
       t.match(
         await sim.wait(sim.call(leader, 'getTask', { params: { id } })),
         { state: 'succeeded', result },
@@ -204,8 +204,8 @@ t.test(
     const results = await sim.wait(Promise.all(single));
     const after = leader.replica.stats;
     t.ok(
-      after.proposals.blocks - before.proposals.blocks <= 3,
-      `500 submits in ${after.proposals.blocks - before.proposals.blocks} blocks`,
+      after.proposals.batches - before.proposals.batches <= 3,
+      `500 submits in ${after.proposals.batches - before.proposals.batches} blocks`,
     );
     t.ok(
       after.storage.writes - before.storage.writes <= 4,
@@ -236,11 +236,11 @@ t.test(
         ),
       },
     ];
-    const answer = (await sim.wait(sim.call(leader, 'submitTasks', { body }))) as {
+    const response = (await sim.wait(sim.call(leader, 'submitTasks', { body }))) as {
       results: { id: string; existing: boolean; error: { code: string } | null }[];
     };
     t.same(
-      answer.results.map(({ error }) => error?.code ?? 'ok'),
+      response.results.map(({ error }) => error?.code ?? 'ok'),
       [
         'ok',
         'taskConflict',
@@ -253,8 +253,8 @@ t.test(
         'ok',
       ],
     );
-    t.equal(answer.results[6]?.existing, true);
-    t.match(answer.results[2]?.id, /^[0-9a-f]{8}-[0-9a-f]{4}-7/, 'a generated id is a UUID v7');
+    t.equal(response.results[6]?.existing, true);
+    t.match(response.results[2]?.id, /^[0-9a-f]{8}-[0-9a-f]{4}-7/, 'a generated id is a UUID v7');
     t.equal(
       await sim.codeOf(
         sim.submit(leader, { run: { type: 'handler', name: 'x', input: nest(65) } }),
@@ -320,10 +320,10 @@ t.test(
     };
     const bounded = async (
       query: Record<string, unknown>,
-      wanted: readonly string[],
+      expected: readonly string[],
     ): Promise<void> => {
       const seen = await pages(query);
-      t.same(seen.flat(), wanted, JSON.stringify(query));
+      t.same(seen.flat(), expected, JSON.stringify(query));
       t.same(
         seen.slice(0, 2).map((page) => page.length),
         [5, 5],
@@ -378,12 +378,12 @@ t.test(
       } while (cursor !== null);
       return { ids: seen, pages };
     };
-    const endedIds = ended.map(({ spec }) => spec.id as string);
+    const finishedIds = ended.map(({ spec }) => spec.id as string);
     // Submitted in reverse.
-    const alive = [...ids].reverse().filter((id) => !endedIds.includes(id));
+    const alive = [...ids].reverse().filter((id) => !finishedIds.includes(id));
     const everything = await collect({ limit: 7 });
-    t.same(everything.ids, [...alive, ...[...endedIds].reverse()]);
-    t.same((await collect({ limit: 5, state: 'succeeded' })).ids, [...endedIds].reverse());
+    t.same(everything.ids, [...alive, ...[...finishedIds].reverse()]);
+    t.same((await collect({ limit: 5, state: 'succeeded' })).ids, [...finishedIds].reverse());
     t.same(
       (await collect({ limit: 5, state: 'pending' })).ids,
       alive.filter((id) => leader.replica.state.tasks.get(id as never)?.state === 'pending'),
@@ -438,26 +438,26 @@ t.test(
 t.test('a cluster that is being founded accepts no work until it has three voters', async (t) => {
   const sim = await VirtualCluster.open();
   const { members } = sim.leader.replica;
-  const told = (index: number, votersWanted: number): void => {
+  const reported = (index: number, minVoters: number): void => {
     members.learn({
       index: index as LogIndex,
-      text: JSON.stringify({ ...members.book, votersWanted }),
+      text: JSON.stringify({ ...members.book, minVoters }),
     });
   };
-  told(1, 3);
+  reported(1, 3);
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'notFounded');
   t.equal(await sim.codeOf(sim.register(sim.leader, 'n1')), 'notFounded');
   t.equal(sim.leader.replica.state.tasks.size, 0);
   t.match((await sim.wait(sim.call(sim.leader, 'getCluster', {}))).notices, [
     /being founded.*before 3 managers vote/,
   ]);
-  told(2, 0);
+  reported(2, 0);
   t.equal(await sim.codeOf(sim.submit(sim.leader, { id: 'a' })), 'ok');
 });
 
 t.test('a cursor is valid for one era only', async (t) => {
   const sim = await VirtualCluster.open();
-  const answers = async (place: string, name: 'listTasks' | 'listNodes'): Promise<string[]> => {
+  const responses = async (place: string, name: 'listTasks' | 'listNodes'): Promise<string[]> => {
     const codes: string[] = [];
     for (const era of ['2.test', '1.test', '2.other', '3.test'])
       codes.push(
@@ -466,8 +466,8 @@ t.test('a cursor is valid for one era only', async (t) => {
     return codes;
   };
   const expected = ['ok', 'cursorExpired', 'cursorExpired', 'eraOver'];
-  t.same(await answers('a:7:7', 'listTasks'), expected);
-  t.same(await answers('n:n1', 'listNodes'), expected);
+  t.same(await responses('a:7:7', 'listTasks'), expected);
+  t.same(await responses('n:n1', 'listNodes'), expected);
 });
 
 t.test(
@@ -539,8 +539,8 @@ t.test(
       ].map((notBefore): [object, null] => [{ ...handler, notBefore }, null]),
     ];
     const body = cases.map(([request], at) => ({ id: `t${at}`, ...request }));
-    const answer = await sim.wait(sim.call(sim.leader, 'submitTasks', { body: body as never }));
-    const results = (answer as { results: { error: { code: string; detail: string } | null }[] })
+    const response = await sim.wait(sim.call(sim.leader, 'submitTasks', { body: body as never }));
+    const results = (response as { results: { error: { code: string; detail: string } | null }[] })
       .results;
     for (const [at, [, detail]] of cases.entries()) {
       if (detail === null) t.equal(results[at]?.error, null);
@@ -648,21 +648,21 @@ t.test(
     const reader = await sim.watch(sim.leader, 'n1', session);
     void reader.drain();
     await sim.wait(sim.report(sim.leader, 'n1', session, [running('a', task()?.epoch as number)]));
-    const startedMs = sim.scheduler.nowMs;
-    const beat = async (): Promise<void> => {
+    const startedAt = sim.scheduler.nowMs;
+    const heartbeat = async (): Promise<void> => {
       await sim.elapse(1000);
       await sim.wait(sim.report(sim.leader, 'n1', session));
     };
     while (task()?.state === 'running') {
-      if (sim.scheduler.nowMs - startedMs > 12_000) break;
-      await beat();
+      if (sim.scheduler.nowMs - startedAt > 12_000) break;
+      await heartbeat();
     }
-    const tookMs = sim.scheduler.nowMs - startedMs;
+    const tookMs = sim.scheduler.nowMs - startedAt;
     t.ok(tookMs >= 8000 && tookMs < 9500, `timeout + grace + 5 s: ended after ${tookMs} ms`);
     t.equal(task()?.state, 'pending');
     t.match(reader.ofType('change').at(-1), { stop: [{ taskId: 'a', reason: 'superseded' }] });
     await sim.until(() => task()?.state === 'assigned', 'tried again', 6000);
-    t.ok(sim.scheduler.nowMs - startedMs - tookMs >= 1900, 'not before its backoff is over');
+    t.ok(sim.scheduler.nowMs - startedAt - tookMs >= 1900, 'not before its backoff is over');
     t.ok(sim.leader.replica.stats.leadership?.ticks === 1);
   },
 );
@@ -720,9 +720,9 @@ t.test(
     const { storage } = leader.replica as unknown as { readonly storage: Storage };
     const scan = storage.scanState.bind(storage);
     let scans = 0;
-    let goOn = (): void => {};
+    let resume = (): void => {};
     const held = new Promise<void>((resolve) => {
-      goOn = resolve;
+      resume = resolve;
     });
     storage.scanState = async function* (range) {
       yield* scan(range);
@@ -735,7 +735,7 @@ t.test(
     if (first === undefined) throw new Error('nothing is assigned');
     await sim.wait(sim.report(leader, 'n1', session, [succeeded(first.spec.id, first.epoch)]));
     t.equal(leader.replica.state.counts.succeeded, 1);
-    goOn();
+    resume();
     const { tasks } = await sim.wait(list);
     t.same(tasks.map(({ id }) => id).sort(), [...ids].sort());
     t.match(
@@ -757,7 +757,7 @@ t.test('large arrays and long lists are split into bounded pieces', async (t) =>
   }));
   await sim.wait(sim.call(leader, 'submitTasks', { body: big }));
   const after = leader.replica.stats.proposals;
-  t.ok(after.blocks - before.blocks >= 6, `6 MB in ${after.blocks - before.blocks} entries`);
+  t.ok(after.batches - before.batches >= 6, `6 MB in ${after.batches - before.batches} entries`);
   await sim.wait(
     sim.call(leader, 'submitTasks', {
       body: Array.from({ length: 1040 }, (_, at) => ({

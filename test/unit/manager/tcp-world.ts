@@ -2,15 +2,15 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { silentLogger } from '../../../src/logger.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
-import { type Start, startAfter } from '../../../src/manager/peers/starts.js';
+import { type Start, nextBoot } from '../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { freePort, until } from './process-helpers.js';
 import type { TransportWorld } from './transport-contract.js';
 
-/** Real sockets on loopback, with TLS if `keysOf` returns keys. */
+/** Real sockets on loopback, with TLS if `getKeys` returns keys. */
 export async function tcpWorld(
-  keysOf: (id: ServerId) => PeerKeys | null = () => null,
+  getKeys: (id: ServerId) => PeerKeys | null = () => null,
 ): Promise<TransportWorld> {
   const ids = [1, 2, 3].map(serverId);
   const open: { id: ServerId; transport: TcpTransport }[] = [];
@@ -20,7 +20,7 @@ export async function tcpWorld(
   const starts = new Map<ServerId, Start>();
   return {
     open(id) {
-      const start = startAfter(starts.get(id) ?? null, undefined, `w${open.length}`);
+      const start = nextBoot(starts.get(id) ?? null, undefined, `w${open.length}`);
       starts.set(id, start);
       const transport = createTcpTransport({
         clusterId: 'c',
@@ -30,7 +30,7 @@ export async function tcpWorld(
         start,
         members: directoryOf(cluster),
         listen: { host: '127.0.0.1', port: ports.get(id) as number },
-        keys: keysOf(id),
+        keys: getKeys(id),
         logger: silentLogger,
       });
       open.push({ id, transport });

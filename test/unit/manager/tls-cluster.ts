@@ -3,10 +3,10 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 import { tmpdir } from 'node:os';
 import { QuorateClient } from '../../../src/client/index.js';
-import { makeFirstToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { intentToJoin } from '../../../src/manager/bootstrap/join-intent.js';
-import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
+import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
+import { createJoinIntent } from '../../../src/manager/bootstrap/join-intent.js';
+import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
+import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
 import { openManager } from '../../../src/manager/open.js';
 import { createHttpCall } from '../../../src/client/http-call.js';
@@ -54,20 +54,20 @@ export async function startTlsCluster(
     return manager;
   }
 
-  const intent = intentToFound(random);
-  const clusterId = intent.founds as string;
-  await prepare(join(root, 'm1'), intent);
-  const authority = makeFirstAuthority(random, join(root, 'm1'), clusterId, Date.now());
-  const adminToken = makeFirstToken(random, join(root, 'm1'), { clusterId, authority }, Date.now());
+  const intent = createInitIntent(random);
+  const clusterId = intent.newClusterId as string;
+  await prepareDirectory(join(root, 'm1'), intent);
+  const ca = createInitialCa(random, join(root, 'm1'), clusterId, Date.now());
+  const adminToken = createInitialToken(random, join(root, 'm1'), { clusterId, authority: ca }, Date.now());
   const m1 = await startManager('m1');
   const admin = closing(new QuorateClient({ managers: [m1.apiAddress], token: adminToken }));
   const managerToken = (await admin.makeToken({ name: 'managers', role: 'manager' })).token;
   const withToken = (token: string): CallPort => closing(createHttpCall({ token }));
 
   async function joinManager(name: string, isWitness = false): Promise<RunningManager> {
-    await prepare(
+    await prepareDirectory(
       join(root, name),
-      await intentToJoin(withToken(managerToken), m1.apiAddress, isWitness, random),
+      await createJoinIntent(withToken(managerToken), m1.apiAddress, isWitness, random),
     );
     return startManager(name, managerToken);
   }

@@ -15,9 +15,9 @@ import { type Clock, systemClock } from '../../../src/clock.js';
 import type { Authority } from '../../../src/model/access.js';
 import { nodeId } from '../../../src/model/ids.js';
 import { silentLogger } from '../../../src/logger.js';
-import { makeFirstToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { makeFirstAuthority } from '../../../src/manager/bootstrap/keyring.js';
-import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
+import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
+import { createInitialCa } from '../../../src/manager/bootstrap/keyring.js';
+import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import {
   certify,
   keyFingerprint,
@@ -33,9 +33,9 @@ import type { CallInput } from '../../../src/protocol/http.js';
 import type { RouteName } from '../../../src/protocol/routes.js';
 import { systemRandom } from '../../../src/random.js';
 import type { ManagerOptions } from '../../../src/manager/options.js';
-import { ask } from './http-helpers.js';
+import { sendRequest } from './http-helpers.js';
 import { freePort, memoryLogger, until } from './process-helpers.js';
-import { NO } from './trio.js';
+import { EMPTY_INPUT } from './trio.js';
 
 t.setTimeout(300_000);
 
@@ -46,7 +46,7 @@ const pair = generateKeyPairSync('ec', {
   privateKeyEncoding: { type: 'pkcs8', format: 'pem' },
 });
 
-interface House {
+interface Fixture {
   readonly manager: RunningManager;
   readonly authority: Authority;
   readonly clusterId: string;
@@ -68,16 +68,16 @@ async function open(
   t: Test,
   more: ManagerOptions = {},
   how: Partial<OpenOptions> = {},
-): Promise<House> {
+): Promise<Fixture> {
   const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
   t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-  const intent = intentToFound(systemRandom);
-  const clusterId = intent.founds as string;
-  await prepare(directory, intent);
-  const admin = makeFirstToken(
+  const intent = createInitIntent(systemRandom);
+  const clusterId = intent.newClusterId as string;
+  await prepareDirectory(directory, intent);
+  const admin = createInitialToken(
     systemRandom,
     directory,
-    { clusterId, authority: makeFirstAuthority(systemRandom, directory, clusterId, Date.now()) },
+    { clusterId, authority: createInitialCa(systemRandom, directory, clusterId, Date.now()) },
     Date.now(),
   );
   const flags = {
@@ -100,16 +100,16 @@ async function open(
       manager.replica.state.access.authorities.length === 1,
     'the first token and the authority',
   );
-  const authority = readKeyring(directory)?.authorities.at(-1) as Authority;
+  const ca = readKeyring(directory)?.authorities.at(-1) as Authority;
   const closed = (call: Calls): Calls => {
     t.teardown(() => call.close());
     return call;
   };
   const withToken = (token: string): Calls => closed(createHttpCall({ token }));
-  const boss = withToken(admin);
+  const leader = withToken(admin);
   return {
     manager,
-    authority,
+    authority: ca,
     clusterId,
     withToken,
     async ask(how, name, input) {
@@ -117,12 +117,12 @@ async function open(
         timeoutMs: 20_000,
       });
       if (result.kind === 'ok') return 'in';
-      const refusal = result.kind === 'refused' ? result.problem : result.lasting;
-      return refusal === undefined
+      const rejection = result.kind === 'refused' ? result.problem : result.lasting;
+      return rejection === undefined
         ? (result as Unreachable).reason
-        : `${refusal.code}: ${refusal.detail}`;
+        : `${rejection.code}: ${rejection.detail}`;
     },
-    certified(holder, { by = authority, atMs = Date.now() } = {}) {
+    certified(holder, { by = ca, atMs = Date.now() } = {}) {
       const [first = ''] = manager.replica.state.access.tokens.keys();
       const whole = {
         clusterId,
@@ -139,7 +139,7 @@ async function open(
           nowMs: atMs,
         }) + (by.crossed ?? '');
       const tls = {
-        ca: [authority.certificate],
+        ca: [ca.certificate],
         cert,
         key: pair.privateKey,
         servername: CLUSTER_NAME,
@@ -158,14 +158,14 @@ async function open(
       return closed(createHttpCall({ trust: () => claimed.then(() => tls) }));
     },
     async make(role, name = `a-${role}`) {
-      const made = await boss.call(
+      const created = await leader.call(
         manager.apiAddress,
         'makeToken',
         { params: {}, query: {}, body: { name, role } },
         { timeoutMs: 20_000 },
       );
-      if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
-      return made.answer;
+      if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
+      return created.answer;
     },
   };
 }
@@ -218,38 +218,38 @@ t.test(
 );
 
 t.test("a worker's certificate is valid for its own node only", async (t) => {
-  const { ask, certified } = await open(t);
-  t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
+  const { ask: sendRequest, certified } = await open(t);
+  t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
   t.match(
-    await ask(certified({}), 'registerNode', registration('n2')),
+    await sendRequest(certified({}), 'registerNode', registration('n2')),
     /^certificateForeign: .*node n1.*node n2/,
   );
   t.match(
-    await ask(certified({}), 'certify', forNode('n2')),
+    await sendRequest(certified({}), 'certify', forNode('n2')),
     /^certificateForeign/,
     'it cannot get a certificate for another node',
   );
   t.match(
-    await ask(certified({}), 'certify', forNode('1', 'manager')),
+    await sendRequest(certified({}), 'certify', forNode('1', 'manager')),
     /^roleMissing/,
     "it cannot get a manager's certificate",
   );
-  t.match(await ask(certified({}), 'listTasks', NO), /^roleMissing/);
+  t.match(await sendRequest(certified({}), 'listTasks', EMPTY_INPUT), /^roleMissing/);
 });
 
 t.test('certificates of another certificate authority or cluster are refused', async (t) => {
-  const { ask, certified, clusterId } = await open(t);
+  const { ask: sendRequest, certified, clusterId } = await open(t);
   const stranger = makeAuthority(systemRandom, clusterId, Date.now(), null);
   t.match(
-    await ask(certified({}, { by: stranger }), 'registerNode', registration('n1')),
+    await sendRequest(certified({}, { by: stranger }), 'registerNode', registration('n1')),
     /^certificateForeign: .*authority/,
   );
   t.match(
-    await ask(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
+    await sendRequest(certified({ clusterId: 'another' }), 'registerNode', registration('n1')),
     /^certificateForeign/,
   );
   t.match(
-    await ask(
+    await sendRequest(
       certified({ kind: 'manager', name: '1' }, { by: stranger }),
       'certify',
       forNode('1', 'manager'),
@@ -261,18 +261,18 @@ t.test('certificates of another certificate authority or cluster are refused', a
 t.test(
   'an expired certificate can be renewed unless its token was revoked, and the refusal gives both times',
   async (t) => {
-    const { ask, certified, make, withToken, manager } = await open(t);
+    const { ask: sendRequest, certified, make, withToken, manager } = await open(t);
     const { id, token } = await make('worker');
     const old = () => certified({ token: id }, { atMs: Date.now() - 400 * DAY_MS });
     const year = new Date().getUTCFullYear();
     t.match(
-      await ask(old(), 'registerNode', registration('n1')),
+      await sendRequest(old(), 'registerNode', registration('n1')),
       new RegExp(`^certificateTime: .*from .* to .*here it is .*${year}`),
     );
-    t.equal(await ask(old(), 'certify', forNode('n1')), 'in');
-    t.match(await ask(old(), 'certify', forNode('n2')), /^certificateForeign/);
+    t.equal(await sendRequest(old(), 'certify', forNode('n1')), 'in');
+    t.match(await sendRequest(old(), 'certify', forNode('n2')), /^certificateForeign/);
     t.match(
-      await ask(
+      await sendRequest(
         certified({}, { atMs: Date.now() + 10 * DAY_MS }),
         'registerNode',
         registration('n1'),
@@ -280,14 +280,14 @@ t.test(
       /^certificateTime/,
       'a certificate that is not valid yet',
     );
-    const boss = withToken((await make('admin')).token);
-    t.equal(await ask(boss, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
-    t.match(await ask(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
+    const leader = withToken((await make('admin')).token);
+    t.equal(await sendRequest(leader, 'revokeToken', { params: { id }, query: {}, body: null }), 'in');
+    t.match(await sendRequest(old(), 'certify', forNode('n1')), /^certificateRevoked: .*revoked/);
     t.match(
-      await ask(certified({ token: id }), 'registerNode', registration('n1')),
+      await sendRequest(certified({ token: id }), 'registerNode', registration('n1')),
       /^certificateRevoked: .*revoked/,
     );
-    t.match(await ask(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
+    t.match(await sendRequest(withToken(token), 'certify', forNode('n1')), /^tokenUnknown/);
     t.ok(manager.replica.isLeader);
   },
 );
@@ -295,15 +295,15 @@ t.test(
 t.test(
   "a worker's token is refused where a manager's is required, and so is a token of another cluster",
   async (t) => {
-    const { ask, make, withToken } = await open(t);
+    const { ask: sendRequest, make, withToken } = await open(t);
     const { token } = await make('worker');
     t.match(
-      await ask(withToken(token), 'certify', forNode('2', 'manager')),
+      await sendRequest(withToken(token), 'certify', forNode('2', 'manager')),
       /^roleMissing: .*worker.*manager/,
     );
     const other = await open(t);
     t.match(
-      await ask(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
+      await sendRequest(withToken((await other.make('worker')).token), 'certify', forNode('n1')),
       /certificateForeign/,
       'the token was not sent to the wrong cluster',
     );
@@ -321,24 +321,24 @@ t.test('a program without a token is told how to pass one', async (t) => {
 });
 
 t.test("a forwarded caller identity is trusted only with a manager's certificate", async (t) => {
-  const { ask, certified, make, withToken } = await open(t);
+  const { ask: sendRequest, certified, make, withToken } = await open(t);
   const admin = `Quorate ${Buffer.from(JSON.stringify({ name: 'x', role: 'admin', boundTo: null, token: '' })).toString('base64url')}`;
   const asAdmin = (how: Calls): Calls => ({
     call: (address, name, input, options) =>
       how.call(address, name, input, { ...options, authorization: admin }),
     close: () => how.close(),
   });
-  t.equal(await ask(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', NO), 'in');
-  t.match(await ask(asAdmin(certified({})), 'listTokens', NO), /^tokenUnknown/);
+  t.equal(await sendRequest(asAdmin(certified({ kind: 'manager', name: '1' })), 'listTokens', EMPTY_INPUT), 'in');
+  t.match(await sendRequest(asAdmin(certified({})), 'listTokens', EMPTY_INPUT), /^tokenUnknown/);
   t.match(
-    await ask(asAdmin(withToken((await make('worker')).token)), 'listTokens', NO),
+    await sendRequest(asAdmin(withToken((await make('worker')).token)), 'listTokens', EMPTY_INPUT),
     /^tokenUnknown/,
   );
   t.match(
-    await ask(
+    await sendRequest(
       asAdmin(certified({ kind: 'manager', name: '1' }, { atMs: Date.now() - 400 * DAY_MS })),
       'listTokens',
-      NO,
+      EMPTY_INPUT,
     ),
     /^certificateTime/,
   );
@@ -347,33 +347,33 @@ t.test("a forwarded caller identity is trusted only with a manager's certificate
 t.test(
   'the certificate authority is rotated without interruption, and the old one is dropped',
   async (t) => {
-    const { ask, certified, make, withToken, manager, authority } = await open(t);
-    const boss = withToken((await make('admin')).token);
-    t.equal(await ask(boss, 'changeAuthority', NO), 'in');
+    const { ask: sendRequest, certified, make, withToken, manager, authority: ca } = await open(t);
+    const leader = withToken((await make('admin')).token);
+    t.equal(await sendRequest(leader, 'changeAuthority', EMPTY_INPUT), 'in');
     const { access } = manager.replica.state;
     t.equal(access.authorities.length, 2);
     const second = access.authorities.at(-1) as Authority;
     t.equal(
-      await ask(certified({}), 'registerNode', registration('n1')),
+      await sendRequest(certified({}), 'registerNode', registration('n1')),
       'in',
       'an old certificate is presented to a manager with a new one',
     );
     t.equal(
-      await ask(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')),
+      await sendRequest(certified({ name: 'n2' }, { by: second }), 'registerNode', registration('n2')),
       'in',
     );
     const kept = certified({ name: 'n3' });
-    t.equal(await ask(kept, 'registerNode', registration('n3')), 'in');
-    t.equal(await ask(boss, 'dropAuthorities', NO), 'in');
+    t.equal(await sendRequest(kept, 'registerNode', registration('n3')), 'in');
+    t.equal(await sendRequest(leader, 'dropAuthorities', EMPTY_INPUT), 'in');
     t.same(
       access.authorities.map(({ certificate }) => certificate),
       [second.certificate],
     );
     await until(
-      async () => /^certificateForeign/.test(await ask(kept, 'registerNode', registration('n3'))),
+      async () => /^certificateForeign/.test(await sendRequest(kept, 'registerNode', registration('n3'))),
       'an open connection counts no more either',
     );
-    t.not(second.certificate, authority.certificate);
+    t.not(second.certificate, ca.certificate);
   },
 );
 
@@ -395,22 +395,22 @@ t.test(
       }),
     );
     writeFileSync(files.tlsKey, pair.privateKey);
-    const { ask, certified, make, withToken } = await open(t, files);
+    const { ask: sendRequest, certified, make, withToken } = await open(t, files);
     const browser = createHttpCall({ trust: async () => ({ ca: [elsewhere.certificate] }) });
     t.teardown(() => browser.close());
-    t.equal(await ask(browser, 'getManager', NO), 'in');
-    t.match(await ask(browser, 'listTasks', NO), /^tokenMissing/);
-    t.equal(await ask(withToken((await make('admin')).token), 'listTasks', NO), 'in');
-    t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
+    t.equal(await sendRequest(browser, 'getManager', EMPTY_INPUT), 'in');
+    t.match(await sendRequest(browser, 'listTasks', EMPTY_INPUT), /^tokenMissing/);
+    t.equal(await sendRequest(withToken((await make('admin')).token), 'listTasks', EMPTY_INPUT), 'in');
+    t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
   },
 );
 
 t.test('a manager that was off for a year renews its own certificate', async (t) => {
-  const { manager, authority, clusterId } = await open(t);
+  const { manager, authority: ca, clusterId } = await open(t);
   const { directory, name, listen } = manager.config;
   await manager.stop();
   const holder = { clusterId, kind: 'manager', name: '1', token: '' } as const;
-  const certificate = certify(systemRandom, authority, {
+  const certificate = certify(systemRandom, ca, {
     holder,
     publicKey: pair.publicKey,
     hosts: [],
@@ -434,13 +434,13 @@ t.test('a manager that was off for a year renews its own certificate', async (t)
   t.teardown(() => again.stop());
   const client = createHttpCall({
     trust: async () => ({
-      ca: [authority.certificate],
+      ca: [ca.certificate],
       servername: CLUSTER_NAME,
       checkServerIdentity: isManager,
     }),
   });
   t.teardown(() => client.close());
-  t.match(await client.call(again.apiAddress, 'getManager', NO, { timeoutMs: 20_000 }), {
+  t.match(await client.call(again.apiAddress, 'getManager', EMPTY_INPUT, { timeoutMs: 20_000 }), {
     kind: 'ok',
     answer: { clusterId },
   });
@@ -471,7 +471,7 @@ t.test(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-tls-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-    await prepare(directory, { ...intentToFound(systemRandom), founds: null });
+    await prepareDirectory(directory, { ...createInitIntent(systemRandom), newClusterId: null });
     const expect = ['m1', 'm2', 'm3'].map((name, at) => `${name}=127.0.0.1:${7001 + at}`);
     const flags = { data: directory, name: 'm1', tls: true, expect };
     await t.rejects(
@@ -487,7 +487,7 @@ t.test(
     const folder = mkdtempSync(join(tmpdir(), 'quorate-pem-'));
     t.teardown(() => rmSync(folder, { recursive: true, force: true }));
     const elsewhere = makeAuthority(systemRandom, 'elsewhere', Date.now(), null);
-    const made = (name: string): string => {
+    const created = (name: string): string => {
       const holder = { clusterId: 'elsewhere', kind: 'manager', name, token: '' } as const;
       return certify(systemRandom, elsewhere, {
         holder,
@@ -497,7 +497,7 @@ t.test(
       });
     };
     const files = { tlsCert: join(folder, 'cert.pem'), tlsKey: join(folder, 'key.pem') };
-    writeFileSync(files.tlsCert, made('first'));
+    writeFileSync(files.tlsCert, created('first'));
     writeFileSync(files.tlsKey, pair.privateKey);
     const logger = memoryLogger();
     // Shorten the one-minute timer to 10 ms.
@@ -505,7 +505,7 @@ t.test(
       ...systemClock,
       after: (ms, call) => systemClock.after(ms === 60_000 ? 10 : ms, call),
     };
-    const { manager, ask, certified } = await open(t, files, { clock, logger: () => logger });
+    const { manager, ask: sendRequest, certified } = await open(t, files, { clock, logger: () => logger });
     const shown = async (servername?: string): Promise<string> => {
       const port = Number(new URL(manager.apiAddress).port);
       const socket = connect({
@@ -520,7 +520,7 @@ t.test(
       return String(CN);
     };
     t.equal(await shown(), 'manager first');
-    writeFileSync(files.tlsCert, made('second'));
+    writeFileSync(files.tlsCert, created('second'));
     await until(async () => (await shown()) === 'manager second', 'the second is shown');
     writeFileSync(files.tlsCert, 'half of a certif');
     await until(
@@ -531,14 +531,14 @@ t.test(
       'the warning',
     );
     t.equal(await shown(), 'manager second');
-    writeFileSync(files.tlsCert, made('third'));
+    writeFileSync(files.tlsCert, created('third'));
     await until(async () => (await shown()) === 'manager third', 'the third is shown');
     t.equal(
       await shown(CLUSTER_NAME),
       'manager 1',
       "members of the cluster get the cluster's certificate",
     );
-    t.equal(await ask(certified({}), 'registerNode', registration('n1')), 'in');
+    t.equal(await sendRequest(certified({}), 'registerNode', registration('n1')), 'in');
   },
 );
 
@@ -554,20 +554,20 @@ t.test(
         rejectUnauthorized: false,
         headers: { 'content-type': 'application/json' },
       } as const;
-      const asked = request(new URL('/session', manager.apiAddress), options, (answer) => {
-        answer.resume();
-        resolve(answer.headers['set-cookie'] ?? []);
+      const requested = request(new URL('/session', manager.apiAddress), options, (response) => {
+        response.resume();
+        resolve(response.headers['set-cookie'] ?? []);
       });
-      asked.on('error', reject).end(JSON.stringify({ token }));
+      requested.on('error', reject).end(JSON.stringify({ token }));
     });
     t.match(entered, [/; HttpOnly; Secure; SameSite=Strict$/]);
-    const doorway = new Doorway([manager.apiAddress], { token });
-    await doorway.listen(0);
-    t.teardown(() => doorway.close());
-    const address = new URL(doorway.address('lasting'));
-    const { headers } = await ask(address.origin, 'GET', address.pathname);
+    const proxy = new Doorway([manager.apiAddress], { token });
+    await proxy.listen(0);
+    t.teardown(() => proxy.close());
+    const address = new URL(proxy.address('lasting'));
+    const { headers } = await sendRequest(address.origin, 'GET', address.pathname);
     const cookie = headers['set-cookie']?.[0]?.split(';')[0] ?? '';
-    t.match(await ask(address.origin, 'GET', '/v1/caller', undefined, { cookie }), {
+    t.match(await sendRequest(address.origin, 'GET', '/v1/caller', undefined, { cookie }), {
       status: 200,
       text: '{"name":"ann","role":"admin"}',
     });

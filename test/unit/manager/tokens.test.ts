@@ -12,8 +12,8 @@ import { createHttpCall } from '../../../src/client/http-call.js';
 import type { Gate } from '../../../src/manager/api/access/authorizer.js';
 import { ANYBODY } from '../../../src/manager/api/access/roles.js';
 import { admitRequests } from '../../../src/manager/api/http/admission.js';
-import { makeFirstToken } from '../../../src/manager/bootstrap/initial-access.js';
-import { intentToFound, prepare } from '../../../src/manager/bootstrap/prepare.js';
+import { createInitialToken } from '../../../src/manager/bootstrap/initial-access.js';
+import { createInitIntent, prepareDirectory } from '../../../src/manager/bootstrap/prepare.js';
 import { readConsoleKey } from '../../../src/manager/keys/console.js';
 import { silentLogger } from '../../../src/logger.js';
 import type { RunningManager } from '../../../src/manager/manager.js';
@@ -21,24 +21,24 @@ import { openManager } from '../../../src/manager/open.js';
 import { systemRandom } from '../../../src/random.js';
 import type { Problem } from '../../../src/protocol/errors.js';
 import { type Need, type Route, type RouteName, routes } from '../../../src/protocol/routes.js';
-import { MAY } from './route-roles.js';
-import { ask } from './http-helpers.js';
+import { ALLOWED_ROLES } from './route-roles.js';
+import { sendRequest } from './http-helpers.js';
 import { freePort, until } from './process-helpers.js';
-import { CALL_MS, NO, Trio } from './trio.js';
+import { CALL_MS, EMPTY_INPUT, Trio } from './trio.js';
 
 t.setTimeout(300_000);
 
 /**
  * Returns the code of the authorization refusal, or 'in'. Other errors in the request are ignored.
  */
-async function knock(
+async function tryConnect(
   base: string,
   { method, path }: Pick<Route, 'method' | 'path'>,
   token: string | null,
 ): Promise<string> {
   const headers: Record<string, string> =
     token === null ? {} : { authorization: `Bearer ${token}` };
-  const answer = await ask(
+  const response = await sendRequest(
     base,
     method,
     `${path.replace(':id', 'nobody')}?nonsense=1`,
@@ -46,20 +46,20 @@ async function knock(
     headers,
   );
   const { code } =
-    answer.status === 401 || answer.status === 403
-      ? (JSON.parse(answer.text) as Problem)
+    response.status === 401 || response.status === 403
+      ? (JSON.parse(response.text) as Problem)
       : { code: 'in' };
   return code;
 }
 
-interface House {
+interface Fixture {
   readonly trio: Trio;
   readonly leader: string;
   readonly admin: string;
   make(role: Role, name?: string): Promise<{ readonly id: string; readonly token: string }>;
 }
 
-async function open(t: Test, count = 1): Promise<House> {
+async function open(t: Test, count = 1): Promise<Fixture> {
   const trio = await Trio.make(count, { tokens: true });
   t.teardown(() => trio.close());
   const id = await trio.leads();
@@ -68,14 +68,14 @@ async function open(t: Test, count = 1): Promise<House> {
   const call = createHttpCall({ token: key.token });
   t.teardown(() => call.close());
   const make = async (role: Role, name = `a-${role}`) => {
-    const made = await call.call(
+    const created = await call.call(
       key.address,
       'makeToken',
       { params: {}, query: {}, body: { name, role } },
       { timeoutMs: 20_000 },
     );
-    if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
-    return made.answer;
+    if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
+    return created.answer;
   };
   return { trio, leader: key.address, admin: (await make('admin', 'boss')).token, make };
 }
@@ -87,31 +87,31 @@ t.test(
     const tokens = new Map<Role, string>();
     for (const role of ROLES) tokens.set(role, (await make(role)).token);
     const revoked = await make('admin', 'revoked');
-    t.equal(await knock(leader, routes.listTasks, revoked.token), 'in');
+    t.equal(await tryConnect(leader, routes.listTasks, revoked.token), 'in');
     t.equal(
       (
-        await ask(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
+        await sendRequest(leader, 'DELETE', `/v1/tokens/${revoked.id}`, undefined, {
           authorization: `Bearer ${admin}`,
         })
       ).status,
       200,
     );
     for (const name of Object.keys(routes) as RouteName[]) {
-      const may = MAY[name];
+      const may = ALLOWED_ROLES[name];
       const open = may === 'anybody';
       t.equal(
-        await knock(leader, routes[name], null),
+        await tryConnect(leader, routes[name], null),
         open ? 'in' : 'tokenMissing',
         `${name} without a token`,
       );
       t.equal(
-        await knock(leader, routes[name], revoked.token),
+        await tryConnect(leader, routes[name], revoked.token),
         open ? 'in' : 'tokenUnknown',
         `${name} with a revoked token`,
       );
       for (const [role, token] of tokens)
         t.equal(
-          await knock(leader, routes[name], token),
+          await tryConnect(leader, routes[name], token),
           open || may.includes(role) ? 'in' : 'roleMissing',
           `${name} as ${role}`,
         );
@@ -120,7 +120,7 @@ t.test(
       const headers: Record<string, string> =
         token === undefined ? {} : { authorization: `Bearer ${token}` };
       return (
-        JSON.parse((await ask(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem
+        JSON.parse((await sendRequest(leader, 'GET', '/v1/tasks', undefined, headers)).text) as Problem
       ).detail;
     };
     t.match(await detail(), /option 'token' of QuorateClient.*--token-file FILE/);
@@ -131,10 +131,10 @@ t.test(
     );
     const plain = { method: 'GET' } as const;
     for (const path of ['/healthz', '/readyz', '/v1/openapi.json'])
-      t.equal(await knock(leader, { ...plain, path }, null), 'in', path);
-    t.equal(await knock(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
+      t.equal(await tryConnect(leader, { ...plain, path }, null), 'in', path);
+    t.equal(await tryConnect(leader, { ...plain, path: '/metrics' }, null), 'tokenMissing');
     t.equal(
-      await knock(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
+      await tryConnect(leader, { ...plain, path: '/metrics' }, tokens.get('read') as string),
       'in',
     );
   },
@@ -145,12 +145,12 @@ t.test(
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'quorate-first-'));
     t.teardown(() => rmSync(directory, { recursive: true, force: true }));
-    const intent = intentToFound(systemRandom);
-    await prepare(directory, intent);
-    const first = makeFirstToken(
+    const intent = createInitIntent(systemRandom);
+    await prepareDirectory(directory, intent);
+    const first = createInitialToken(
       systemRandom,
       directory,
-      { clusterId: intent.founds as string, authority: null },
+      { clusterId: intent.newClusterId as string, authority: null },
       Date.now(),
     );
     const [api, peer] = [await freePort(), await freePort()];
@@ -168,23 +168,23 @@ t.test(
     t.teardown(() => manager.stop());
     const call = createHttpCall({ token: first });
     t.teardown(() => call.close());
-    const refusals = new Set<string>();
+    const rejections = new Set<string>();
     const isIn = async (): Promise<boolean> => {
-      const result = await call.call(manager.apiAddress, 'getCaller', NO, { timeoutMs: CALL_MS });
-      if (result.kind === 'refused') refusals.add(result.problem.code);
+      const result = await call.call(manager.apiAddress, 'getCaller', EMPTY_INPUT, { timeoutMs: CALL_MS });
+      if (result.kind === 'refused') rejections.add(result.problem.code);
       return result.kind === 'ok';
     };
-    await until(isIn, () => `the first token, not ${[...refusals].join(', ')}`);
-    refusals.delete('noLeader');
-    t.strictSame([...refusals], []);
+    await until(isIn, () => `the first token, not ${[...rejections].join(', ')}`);
+    rejections.delete('noLeader');
+    t.strictSame([...rejections], []);
   },
 );
 
 t.test('a route without a declared role is for admins only', async (t) => {
   const app = fastify();
   const needs: Need[] = [];
-  const gate = { admit: (need: Need) => needs.push(need) && ANYBODY };
-  admitRequests(app, gate as unknown as Gate);
+  const barrier = { admit: (need: Need) => needs.push(need) && ANYBODY };
+  admitRequests(app, barrier as unknown as Gate);
   app.get('/forgotten', async () => 'ok');
   await app.inject('/forgotten');
   await app.inject('/nowhere');
@@ -193,18 +193,18 @@ t.test('a route without a declared role is for admins only', async (t) => {
 
 t.test('malformed, foreign and expired tokens are refused', async (t) => {
   const { leader, admin } = await open(t);
-  t.equal(await knock(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
+  t.equal(await tryConnect(leader, routes.listTasks, 'letmein'), 'tokenUnknown');
   const changed = `${admin.slice(0, -1)}${admin.endsWith('a') ? 'b' : 'a'}`;
   t.equal(
-    await knock(leader, routes.listTasks, changed),
+    await tryConnect(leader, routes.listTasks, changed),
     'tokenUnknown',
     'the id is known, the secret is wrong',
   );
   t.equal(
-    await knock(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
+    await tryConnect(leader, routes.listTasks, admin.replace(/_[0-9a-f]{8}_/, '_00000000_')),
     'tokenForeign',
   );
-  const made = await ask(
+  const created = await sendRequest(
     leader,
     'POST',
     '/v1/tokens',
@@ -212,10 +212,10 @@ t.test('malformed, foreign and expired tokens are refused', async (t) => {
     { authorization: `Bearer ${admin}` },
   );
   t.equal(
-    await knock(leader, routes.listTasks, (JSON.parse(made.text) as { token: string }).token),
+    await tryConnect(leader, routes.listTasks, (JSON.parse(created.text) as { token: string }).token),
     'tokenUnknown',
   );
-  const listed = await ask(leader, 'GET', '/v1/tokens', undefined, {
+  const listed = await sendRequest(leader, 'GET', '/v1/tokens', undefined, {
     authorization: `Bearer ${admin}`,
   });
   t.notMatch(listed.text, admin.slice(-40), 'the list shows no secrets');
@@ -229,11 +229,11 @@ t.test(
     const tasks =
       '[{"id":"h","run":{"type":"handler","name":"x"}},{"id":"p","run":{"type":"exec","argv":["true"]}}]';
     const errors = async (role: Role): Promise<unknown[]> => {
-      const answer = await ask(leader, 'POST', '/v1/tasks', tasks, {
+      const response = await sendRequest(leader, 'POST', '/v1/tasks', tasks, {
         authorization: `Bearer ${(await make(role)).token}`,
       });
       return (
-        JSON.parse(answer.text) as { results: { error: { code: string } | null }[] }
+        JSON.parse(response.text) as { results: { error: { code: string } | null }[] }
       ).results.map(({ error }) => error?.code ?? null);
     };
     t.same(await errors('submit'), [null, 'roleMissing']);
@@ -247,7 +247,7 @@ t.test(
     const { trio, leader, admin, make } = await open(t, 3);
     const follower = trio.at(trio.follower).apiAddress;
     const headers = { authorization: `Bearer ${(await make('submit')).token}` };
-    const submitted = await ask(
+    const submitted = await sendRequest(
       follower,
       'POST',
       '/v1/tasks',
@@ -258,7 +258,7 @@ t.test(
     const fresh = await make('read', 'fresh');
     t.equal(
       (
-        await ask(follower, 'GET', '/v1/tasks/a', undefined, {
+        await sendRequest(follower, 'GET', '/v1/tasks/a', undefined, {
           authorization: `Bearer ${fresh.token}`,
         })
       ).status,
@@ -266,17 +266,17 @@ t.test(
     );
     t.equal(
       (
-        await ask(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
+        await sendRequest(leader, 'DELETE', `/v1/tokens/${fresh.id}`, undefined, {
           authorization: `Bearer ${admin}`,
         })
       ).status,
       200,
     );
     await until(
-      async () => (await knock(follower, routes.listTasks, fresh.token)) === 'tokenUnknown',
+      async () => (await tryConnect(follower, routes.listTasks, fresh.token)) === 'tokenUnknown',
       'the follower has heard of it',
     );
-    t.match(await trio.call.call(follower, 'listTasks', NO, { timeoutMs: 5000 }), {
+    t.match(await trio.call.call(follower, 'listTasks', EMPTY_INPUT, { timeoutMs: 5000 }), {
       kind: 'refused',
       problem: { code: 'tokenMissing' },
     });
@@ -293,14 +293,14 @@ t.test(
     ];
     const as = (token: string): Record<string, string> => ({ authorization: `Bearer ${token}` });
     const task = '{"id":"a","run":{"type":"exec","argv":["true"],"env":{"PASSWORD":"hunter2"}}}';
-    t.match(await ask(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
+    t.match(await sendRequest(leader, 'POST', '/v1/tasks', task, as(mine)), { status: 200 });
     t.match(
-      JSON.parse((await ask(leader, 'POST', '/v1/tasks', task, as(other))).text),
+      JSON.parse((await sendRequest(leader, 'POST', '/v1/tasks', task, as(other))).text),
       { existing: true },
       'a repeated submit from another caller is the same task',
     );
     t.match(
-      await ask(
+      await sendRequest(
         leader,
         'POST',
         '/v1/tasks',
@@ -312,13 +312,13 @@ t.test(
     for (const path of ['/v1/tasks/a', '/v1/tasks']) {
       for (const token of [mine, admin])
         t.match(
-          (await ask(leader, 'GET', path, undefined, as(token))).text,
+          (await sendRequest(leader, 'GET', path, undefined, as(token))).text,
           /"PASSWORD":"hunter2".*"submittedBy":"ann"/,
         );
-      const { text } = await ask(leader, 'GET', path, undefined, as(other));
+      const { text } = await sendRequest(leader, 'GET', path, undefined, as(other));
       t.match(text, /"PASSWORD":"\(hidden\)".*"submittedBy":"ann"/);
     }
-    t.notMatch((await ask(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
+    t.notMatch((await sendRequest(leader, 'POST', '/v1/tasks/a/cancel', '{}', as(other))).text, /hunter2/);
   },
 );
 
@@ -330,7 +330,7 @@ t.test(
     const send = async (token: string, method: string, path: string, body?: object) =>
       JSON.parse(
         (
-          await ask(leader, method, `/v1/${path}`, body && JSON.stringify(body), {
+          await sendRequest(leader, method, `/v1/${path}`, body && JSON.stringify(body), {
             authorization: `Bearer ${token}`,
           })
         ).text,

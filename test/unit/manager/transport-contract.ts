@@ -12,16 +12,16 @@ import type { Message } from '../../../raft/message.js';
 import { session } from '../../../src/model/ids.js';
 import type { SnapshotReader } from '../../../storage/storage.js';
 import type {
-  Briefing,
+  HandoffState,
   MachineStatus,
-  Transport,
+  PeerTransport,
   TransportEvents,
 } from '../../../src/manager/peers/transport.js';
 
 /** One network of servers 1, 2, 3: real sockets, or simulated ones. */
 export interface TransportWorld {
   /** Creates a new transport for a server, as after a restart. The suite starts and closes it. */
-  open(server: ServerId): Transport;
+  open(server: ServerId): PeerTransport;
   /**
    * Resolves when the condition holds, advancing time if it is virtual. Throws with `what` after
    * some seconds.
@@ -52,7 +52,7 @@ const META: SnapshotMeta = {
 class Inbox implements TransportEvents {
   readonly messages: Message[] = [];
   readonly unreached: ServerId[] = [];
-  readonly briefings: Briefing[] = [];
+  readonly briefings: HandoffState[] = [];
   readonly conditions: [ServerId, MachineStatus][] = [];
   readonly snapshots: {
     from: ServerId;
@@ -73,8 +73,8 @@ class Inbox implements TransportEvents {
     this.messages.push(message);
   }
 
-  briefing(briefing: Briefing): void {
-    this.briefings.push(briefing);
+  handoff(handoff: HandoffState): void {
+    this.briefings.push(handoff);
   }
 
   machineStatus(from: ServerId, condition: MachineStatus): void {
@@ -185,7 +185,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
     /** Sends numbered heartbeats until one arrives, which shows that the link is up. */
     async function linked(
       net: TransportWorld,
-      from: Transport,
+      from: PeerTransport,
       inbox: Inbox,
       message: (round: number) => Message,
     ): Promise<number> {
@@ -233,10 +233,10 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           () => inboxB.messages.at(-1)?.type === 'appendRequest',
           `an append of ${bytes} bytes`,
         );
-        const got = inboxB.messages.pop();
+        const actual = inboxB.messages.pop();
         t.ok(
-          got?.type === 'appendRequest' &&
-            got.entries.every(
+          actual?.type === 'appendRequest' &&
+            actual.entries.every(
               (entry, at) =>
                 entry.data.length === bytes && entry.data.every((byte) => byte === at + 1),
             ),
@@ -251,17 +251,17 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       async (t) => {
         const { net, a, inboxB, done } = await world();
         await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
-        const briefing: Briefing = {
+        const handoff: HandoffState = {
           term: term(3),
           atMs: 1_700_000_000_123,
           silent: [session(7), session(2 ** 40)],
         };
-        a.sendBriefing(serverId(99), briefing);
-        a.sendBriefing(B, briefing);
+        a.sendHandoff(serverId(99), handoff);
+        a.sendHandoff(B, handoff);
         await net.until(() => inboxB.briefings.length === 1, 'the briefing');
-        t.same(inboxB.briefings, [briefing]);
+        t.same(inboxB.briefings, [handoff]);
         await done();
-        a.sendBriefing(B, briefing);
+        a.sendHandoff(B, handoff);
       },
     );
 
@@ -344,17 +344,17 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       const { net, a, inboxB, done } = await world();
       await linked(net, a, inboxB, (round) => heartbeat(A, B, round));
       const source = reader(60, 100_000);
-      let answer: boolean | null = null;
+      let response: boolean | null = null;
       const sending = a.sendSnapshot(B, term(3), source).then((ok) => {
-        answer = ok;
+        response = ok;
       });
-      await net.until(() => answer !== null, 'the answer to the snapshot');
+      await net.until(() => response !== null, 'the answer to the snapshot');
       await sending;
-      t.equal(answer, true);
-      const [got] = inboxB.snapshots;
-      t.match(got, { from: A, term: 3, meta: META, error: null });
+      t.equal(response, true);
+      const [actual] = inboxB.snapshots;
+      t.match(actual, { from: A, term: 3, meta: META, error: null });
       t.same(
-        got?.chunks.map((chunk) => [chunk.length, chunk[0], chunk.at(-1)]),
+        actual?.chunks.map((chunk) => [chunk.length, chunk[0], chunk.at(-1)]),
         Array.from({ length: 60 }, (_, at) => [100_000, at, at]),
       );
       t.equal(source.closed, false, 'the caller still owns the reader');
@@ -363,12 +363,12 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
 
     await suite.test('an empty snapshot can be sent', async (t) => {
       const { net, a, inboxB, done } = await world();
-      let answer: boolean | null = null;
+      let response: boolean | null = null;
       void a.sendSnapshot(B, term(3), reader(0, 0)).then((ok) => {
-        answer = ok;
+        response = ok;
       });
-      await net.until(() => answer !== null, 'the answer');
-      t.equal(answer, true);
+      await net.until(() => response !== null, 'the answer');
+      t.equal(response, true);
       t.same(inboxB.snapshots[0]?.chunks, []);
       await done();
     });
@@ -377,7 +377,7 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       'sendSnapshot returns false if the snapshot is refused, at its end or midway',
       async (t) => {
         const { net, a, inboxB, done } = await world();
-        for (const refuse of [
+        for (const reject of [
           (inbox: Inbox) => {
             inbox.takeSnapshot = false;
           },
@@ -385,13 +385,13 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
             inbox.chunksMax = 3;
           },
         ]) {
-          refuse(inboxB);
-          let answer: boolean | null = null;
+          reject(inboxB);
+          let response: boolean | null = null;
           void a.sendSnapshot(B, term(3), reader(200, 10_000)).then((ok) => {
-            answer = ok;
+            response = ok;
           });
-          await net.until(() => answer !== null, 'the answer');
-          t.equal(answer, false);
+          await net.until(() => response !== null, 'the answer');
+          t.equal(response, false);
         }
         t.equal(inboxB.snapshots[1]?.chunks.length, 3, 'no more is read than was asked for');
         const heartbeats = rounds(inboxB).length;
@@ -405,12 +405,12 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
       'if the source of a snapshot fails, the sender gets false and the receiver an error',
       async (t) => {
         const { net, a, inboxB, done } = await world();
-        let answer: boolean | null = null;
+        let response: boolean | null = null;
         void a.sendSnapshot(B, term(3), reader(20, 1000, { failAfter: 5 })).then((ok) => {
-          answer = ok;
+          response = ok;
         });
-        await net.until(() => answer !== null, 'the answer');
-        t.equal(answer, false);
+        await net.until(() => response !== null, 'the answer');
+        t.equal(response, false);
         await net.until(
           () => inboxB.snapshots[0]?.error !== null,
           'the receiver sees the break, not an end',
@@ -429,18 +429,18 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
           const hold = new Promise<void>((resolve) => {
             release = resolve;
           });
-          let answer: boolean | null = null;
+          let response: boolean | null = null;
           void a.sendSnapshot(B, term(3), reader(100, 10_000, { hold })).then((ok) => {
-            answer = ok;
+            response = ok;
           });
           await net.until(() => inboxB.snapshots[0]?.chunks.length === 1, 'the first chunk');
-          await ((dies === 'receiver' ? b : a) as Transport).close();
+          await ((dies === 'receiver' ? b : a) as PeerTransport).close();
           release();
           await net.until(
-            () => answer !== null && inboxB.snapshots[0]?.error !== null,
+            () => response !== null && inboxB.snapshots[0]?.error !== null,
             `both sides know that the ${dies} died`,
           );
-          t.equal(answer, false);
+          t.equal(response, false);
           await done();
         }
       },
@@ -448,12 +448,12 @@ export function transportContract(name: string, newWorld: () => Promise<Transpor
 
     await suite.test('sendSnapshot returns false if the peer is down', async (t) => {
       const { net, a, done } = await world(1);
-      let answer: boolean | null = null;
+      let response: boolean | null = null;
       void a.sendSnapshot(C, term(3), reader(1, 1)).then((ok) => {
-        answer = ok;
+        response = ok;
       });
-      await net.until(() => answer !== null, 'the answer');
-      t.equal(answer, false);
+      await net.until(() => response !== null, 'the answer');
+      t.equal(response, false);
       await done();
     });
   });

@@ -25,7 +25,7 @@ export const CALL_MS = 90_000;
  * other error fails the test.
  */
 const UNSETTLED = ['noLeader', 'outcomeUnknown'];
-export const NO = { params: {}, query: {}, body: null } as const;
+export const EMPTY_INPUT = { params: {}, query: {}, body: null } as const;
 
 interface Place {
   readonly api: number;
@@ -55,7 +55,7 @@ export class Trio {
     const trio = new Trio(await mkdtemp(join(tmpdir(), 'quorate-shell-')), places, options);
     await Promise.all(places.map((_, at) => trio.start(at + 1)));
     await trio.leads();
-    await until(() => trio.at(1).replica.members.book.votersWanted === 0, 'the cluster is open');
+    await until(() => trio.at(1).replica.members.book.minVoters === 0, 'the cluster is open');
     return trio;
   }
 
@@ -117,12 +117,12 @@ export class Trio {
 
   /** Submits as a client does: retries across leader changes, without creating duplicates. */
   async submit(at: number, list: TaskRequest[]): Promise<readonly SubmitResult[]> {
-    const resultsOf = (answer: AnswerOf<'submitTasks'>): readonly SubmitResult[] =>
-      (answer as { results: SubmitResult[] }).results;
+    const getResults = (response: AnswerOf<'submitTasks'>): readonly SubmitResult[] =>
+      (response as { results: SubmitResult[] }).results;
     const settled = ({ error }: SubmitResult): boolean => !UNSETTLED.includes(error?.code ?? '');
-    return resultsOf(
-      await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (answer) =>
-        resultsOf(answer).every(settled),
+    return getResults(
+      await this.ask(at, 'submitTasks', { params: {}, query: {}, body: list }, (response) =>
+        getResults(response).every(settled),
       ),
     );
   }
@@ -132,7 +132,7 @@ export class Trio {
     at: number,
     name: Name,
     input: CallInput<Name>,
-    counts: (answer: AnswerOf<Name>) => boolean,
+    counts: (response: AnswerOf<Name>) => boolean,
   ): Promise<AnswerOf<Name>> {
     let result: CallResult<Name> | null = null;
     const found = async (): Promise<boolean> => {

@@ -163,9 +163,9 @@ t.test('a validation error names the field, the expected value and the actual on
       'body.run.env.constructor: expected a string, got 1',
     ],
   ] as [unknown, string | RegExp | null][]) {
-    const got = submit(value);
-    if (text instanceof RegExp) t.match(got, text);
-    else t.equal(got, text);
+    const actual = submit(value);
+    if (text instanceof RegExp) t.match(actual, text);
+    else t.equal(actual, text);
   }
   const report = compileValidator(ReportsBodySchema, 'body');
   for (const [items, text] of [
@@ -202,9 +202,9 @@ t.test('a validation error names the field, the expected value and the actual on
       'body.items[0].progress.fraction: expected a number from 0 to 1, got 2',
     ],
   ] as [unknown, string | RegExp | null][]) {
-    const got = report({ session: 1, items });
-    if (text instanceof RegExp) t.match(got, text);
-    else t.equal(got, text);
+    const actual = report({ session: 1, items });
+    if (text instanceof RegExp) t.match(actual, text);
+    else t.equal(actual, text);
   }
   // Every refusal has an explanation, and no valid input has one.
   fc.assert(

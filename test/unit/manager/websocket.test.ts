@@ -47,12 +47,12 @@ async function setUp(
 function raw(port: number, text: string): Promise<string> {
   return new Promise((resolve, reject) => {
     const socket = connect(port, '127.0.0.1');
-    let answer = '';
+    let response = '';
     socket.on('data', (chunk) => {
-      answer += chunk.toString();
+      response += chunk.toString();
     });
     socket.on('error', reject);
-    socket.on('close', () => resolve(answer));
+    socket.on('close', () => resolve(response));
     socket.write(text);
   });
 }
@@ -69,7 +69,7 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
   const { port, lines } = await setUp(t);
   const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/line`);
   // The line also announces the leader between answers.
-  const answer = await new Promise<unknown>((resolve, reject) => {
+  const response = await new Promise<unknown>((resolve, reject) => {
     socket.on('error', reject);
     socket.on('open', () => socket.send('{"id":1,"call":"getNode","input":{"params":{"id":"n"}}}'));
     socket.on('message', (data: Buffer) => {
@@ -77,7 +77,7 @@ t.test('a line is a WebSocket on the API port, and carries calls', async (t) => 
       if (message.id === 1) resolve(message);
     });
   });
-  t.same(answer, { id: 1, answer: { id: 'n' } });
+  t.same(response, { id: 1, answer: { id: 'n' } });
   t.equal(lines.size, 1);
   const closed = new Promise((resolve) => socket.on('close', resolve));
   lines.close();
@@ -119,8 +119,8 @@ t.test('a large answer arrives complete after an ignored upgrade', async (t) => 
     for (let at = 0; at < 40; at += 1) yield piece;
   };
   const { port } = await setUp(t, { getBackup: async () => pieces() });
-  const answer = await raw(port, upgrade(port, 'GET /v1/backup HTTP/1.1', 'upgrade: h2c'));
-  t.equal(answer.match(/x{65536}/g)?.length, 40);
+  const response = await raw(port, upgrade(port, 'GET /v1/backup HTTP/1.1', 'upgrade: h2c'));
+  t.equal(response.match(/x{65536}/g)?.length, 40);
 });
 
 t.test(

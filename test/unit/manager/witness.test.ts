@@ -31,35 +31,35 @@ t.test(
     const witness = sim.manager(3);
     const first = sim.leader;
     t.not(first, witness);
-    const ask = (
+    const sendRequest = (
       name: Parameters<VirtualCluster['call']>[1],
       input: Parameters<VirtualCluster['call']>[2],
     ) => sim.wait<unknown>(sim.call(witness, name, input));
 
     t.match(await sim.wait(sim.submit(witness, { id: 'a' })), { id: 'a', state: 'pending' });
     t.match(
-      await ask('submitTasks', { body: [{ id: 'b', run: { type: 'handler', name: 'work' } }] }),
+      await sendRequest('submitTasks', { body: [{ id: 'b', run: { type: 'handler', name: 'work' } }] }),
       { results: [{ id: 'b', state: 'pending' }] },
     );
     const { session } = await sim.wait(sim.register(witness, 'n1', { slots: 1 }));
     for (const consistency of ['linearizable', 'stale']) {
       t.match(
-        await ask('getTask', { params: { id: 'a' }, query: { consistency } }),
+        await sendRequest('getTask', { params: { id: 'a' }, query: { consistency } }),
         { id: 'a' },
         `${consistency}: a task`,
       );
       t.match(
-        await ask('listTasks', { query: { consistency } }),
+        await sendRequest('listTasks', { query: { consistency } }),
         { tasks: [{ id: 'a' }, { id: 'b' }] },
         `${consistency}: tasks`,
       );
       t.match(
-        await ask('getNode', { params: { id: 'n1' }, query: { consistency } }),
+        await sendRequest('getNode', { params: { id: 'n1' }, query: { consistency } }),
         { id: 'n1', state: 'ready' },
         `${consistency}: a node`,
       );
       t.match(
-        await ask('listNodes', { query: { consistency } }),
+        await sendRequest('listNodes', { query: { consistency } }),
         { nodes: [{ id: 'n1' }] },
         `${consistency}: nodes`,
       );
@@ -71,10 +71,10 @@ t.test(
         'the refusal comes from the leader',
       );
     }
-    t.match(await ask('explainTask', { params: { id: 'b' } }), { id: 'b' });
-    t.match(await ask('cancelTask', { params: { id: 'b' }, body: {} }), { state: 'cancelled' });
-    t.match(await ask('drainNode', { params: { id: 'n1' } }), { state: 'draining' });
-    t.match(await ask('undrainNode', { params: { id: 'n1' } }), { state: 'ready' });
+    t.match(await sendRequest('explainTask', { params: { id: 'b' } }), { id: 'b' });
+    t.match(await sendRequest('cancelTask', { params: { id: 'b' }, body: {} }), { state: 'cancelled' });
+    t.match(await sendRequest('drainNode', { params: { id: 'n1' } }), { state: 'draining' });
+    t.match(await sendRequest('undrainNode', { params: { id: 'n1' } }), { state: 'ready' });
     const watch = witness.handlers.watchAssignments(
       { params: { id: 'n1' }, query: { session }, body: null },
       { forwarded: false, signal: new AbortController().signal },
@@ -84,9 +84,9 @@ t.test(
       { code: 'noLeader', message: new RegExp(`the leader is m${first.id}`) },
       'a watch is redirected to the leader',
     );
-    t.match(await ask('getLeader', {}), { leader: { serverId: first.id } });
+    t.match(await sendRequest('getLeader', {}), { leader: { serverId: first.id } });
 
-    const view = (await ask('getCluster', {})) as {
+    const view = (await sendRequest('getCluster', {})) as {
       serverId: number;
       role: string;
       managers: { role: string }[];
@@ -108,7 +108,7 @@ t.test(
 
     // A long poll lasts until the task finishes, not just for the write timeout.
     await sim.elapse(10);
-    const { epoch } = (await ask('getTask', { params: { id: 'a' } })) as { epoch: number };
+    const { epoch } = (await sendRequest('getTask', { params: { id: 'a' } })) as { epoch: number };
     const poll = sim.call(witness, 'getTask', { params: { id: 'a' }, query: { waitMs: 60_000 } });
     await sim.elapse(100);
     t.match(sim.called.at(-1), { address: first.config.at.api, route: 'getTask' });
@@ -127,7 +127,7 @@ t.test(
     await sim.until(() => sim.leading !== null, 'the other full manager leads');
     const second = sim.leader;
     t.same([first.id, second.id].sort(), [1, 2]);
-    t.match(await ask('getTask', { params: { id: 'a' } }), { state: 'succeeded' });
+    t.match(await sendRequest('getTask', { params: { id: 'a' } }), { state: 'succeeded' });
     t.match(
       await sim.wait(sim.submit(witness, { id: 'c' })),
       { state: 'pending' },
@@ -156,7 +156,7 @@ t.test(
     t.equal(sim.leading, null);
     await sim.wait(sim.boot(second));
     await sim.until(() => sim.leading !== null, 'there is a leader');
-    t.match(await ask('getTask', { params: { id: 'c' } }), { id: 'c' });
+    t.match(await sendRequest('getTask', { params: { id: 'c' } }), { id: 'c' });
     sim.checkAll();
 
     await sim.wait(witness.replica.stop());

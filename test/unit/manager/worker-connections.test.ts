@@ -20,8 +20,8 @@ t.test('tasks are assigned only to connected workers, and as soon as a line open
   await sim.wait(sim.submit(leader, { id: 'a' }));
   await sim.elapse(2000);
   t.equal(task(leader, 'a')?.state, 'pending');
-  const why = await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'a' } }));
-  t.match(why, {
+  const reason = await sim.wait(sim.call(leader, 'explainTask', { params: { id: 'a' } }));
+  t.match(reason, {
     unblock: [/Wait for the worker of node n1/],
     nodes: [{ nodeId: 'n1', fits: false, reasons: [{ code: 'nodeNotConnected' }] }],
   });
@@ -35,7 +35,7 @@ t.test(
     // Delivered means confirmed, or sent before the connection closed. Undelivered means sent on a
     // line that stayed silent, or never sent.
     for (const how of ['silence', 'restart', 'removed'] as const)
-      for (const told of [false, true]) {
+      for (const reported of [false, true]) {
         const sim = await VirtualCluster.open();
         const { leader } = sim;
         const { session } = await sim.wait(sim.register(leader, 'n1', { reads: false }));
@@ -46,7 +46,7 @@ t.test(
         t.match((await watch.next()).value, { type: 'change', start: [{ taskId: 'a' }] });
         // The previous message is confirmed, but not the one with the task.
         watch.received();
-        if (told) watch.close();
+        if (reported) watch.close();
         if (how === 'silence')
           await sim.until(
             () => leader.replica.state.nodes.get('n1' as never)?.state === 'lost',
@@ -60,10 +60,10 @@ t.test(
           task(leader, 'a'),
           {
             state: 'pending',
-            attempt: told ? 1 : 0,
-            attempts: [{ end: told ? 'lost' : 'returned' }],
+            attempt: reported ? 1 : 0,
+            attempts: [{ end: reported ? 'lost' : 'returned' }],
           },
-          `${how}, ${told ? 'told' : 'not told'}`,
+          `${how}, ${reported ? 'told' : 'not told'}`,
         );
         sim.checkAll();
       }
@@ -130,17 +130,17 @@ t.test(
     await sim.wait(sim.submit(leader, { id: 'a', run: { type: 'handler', name: 'resize' } }));
     await sim.wait(sim.submit(leader, { id: 'p', run: { type: 'exec', argv: ['true'] } }));
     await sim.wait(sim.submit(leader, { id: 'c', run: { type: 'container', image: 'alpine' } }));
-    const why = (id: string) => sim.wait(sim.call(leader, 'explainTask', { params: { id } }));
-    t.match(await why('a'), {
+    const reason = (id: string) => sim.wait(sim.call(leader, 'explainTask', { params: { id } }));
+    t.match(await reason('a'), {
       summary: /No worker has the handler resize\./,
       unblock: ['Start a worker that has the handler resize.'],
       nodes: [{ nodeId: 'other', reasons: [{ code: 'handlerMissing' }] }],
     });
-    t.match(await why('p'), {
+    t.match(await reason('p'), {
       unblock: [/--allow exec/],
       nodes: [{ reasons: [{ code: 'programsNotAllowed' }] }],
     });
-    t.match(await why('c'), {
+    t.match(await reason('c'), {
       unblock: [/--allow container/],
       nodes: [{ reasons: [{ code: 'noContainers' }] }],
     });
@@ -156,7 +156,7 @@ t.test(
       sim.call(leader, 'leaveNode', { params: { id: 'able' }, body: { session: able.session } }),
     );
     t.equal(task(leader, 'a')?.state, 'pending');
-    t.match(await why('a'), {
+    t.match(await reason('a'), {
       summary: /No worker has the handler resize; 1 had it until \d{4}-\d\d-\d\d \d\d:\d\d UTC\./,
     });
     const programs = await join('programs', [], true);

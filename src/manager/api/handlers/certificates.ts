@@ -10,7 +10,7 @@ import { certify, keyFingerprint, parsePublicKey, makeAuthority } from '../../ke
 import { isPublicKey } from '../../keys/recovery-key.js';
 import { chainOf } from '../../keys/keyring.js';
 import { joinKeyOf } from '../../keys/token.js';
-import { bookOf } from '../../members/address-book.js';
+import { parseAddressBook } from '../../members/address-book.js';
 import type { Replica } from '../../replica/replica.js';
 import { OnePerPass } from '../../shared/one-per-pass.js';
 import type { Handlers } from '../api.js';
@@ -182,7 +182,7 @@ function requestedKey(publicKey: string): string {
  * would outlive it, under the name of another machine.
  */
 function requireMember(replica: Replica, caller: Caller, { name, joinSecret }: CertifyBody): void {
-  const entry = bookOf(replica.status().configuration).managers.find(
+  const entry = parseAddressBook(replica.status().configuration).managers.find(
     ({ id }) => String(id) === name,
   );
   if (

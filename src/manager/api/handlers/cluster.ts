@@ -169,10 +169,10 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     notices.push(
       'This manager knows no leader. An election takes about a second. If it takes longer, a majority of the managers cannot be reached.',
     );
-  const { votersWanted } = replica.members.book;
-  if (votersWanted > 0)
+  const { minVoters } = replica.members.book;
+  if (minVoters > 0)
     notices.push(
-      `The cluster is being founded: it accepts no tasks before ${votersWanted} managers vote.`,
+      `The cluster is being founded: it accepts no tasks before ${minVoters} managers vote.`,
     );
   const { repair } = replica;
   if (repair !== null)
@@ -181,7 +181,7 @@ export function clusterView({ replica, config, version }: HandlersOptions): Clus
     );
   for (const { server, recentlyActive } of status.progress)
     if (!recentlyActive)
-      notices.push(`Manager ${replica.members.nameOf(server)} does not answer the leader.`);
+      notices.push(`Manager ${replica.members.getName(server)} does not answer the leader.`);
   const paused = pausesOf(state);
   for (const { handler } of paused)
     notices.push(

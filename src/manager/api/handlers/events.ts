@@ -82,7 +82,7 @@ export function eventHandlers({ replica, clock }: HandlersOptions): Pick<Handler
         yield [{ type: 'beat', cursor: cursor(tail.position) }];
         beatAtMs = clock.nowMs() + BEAT_MS;
       }
-      await replica.waiters.changes.wait(Math.max(0, beatAtMs - clock.nowMs()), signal);
+      await replica.waiters.events.wait(Math.max(0, beatAtMs - clock.nowMs()), signal);
     }
   }
 

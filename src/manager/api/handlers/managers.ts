@@ -4,18 +4,18 @@ import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
 import {
   type AddressBook,
-  bookOf,
-  entryNamed,
+  parseAddressBook,
+  findManagerByName,
   hasJoined,
   type ManagerEntry,
 } from '../../members/address-book.js';
 import { eraText } from '../../../protocol/timeline.js';
 import {
   join,
-  refusalToStop,
+  checkOkToStop,
   moveDisconnected,
   type MembershipRequest,
-  type ProbedFacts,
+  type ProbedHealth,
   remove,
   setVotes,
 } from '../../members/requests.js';
@@ -41,26 +41,26 @@ export type ManagerHandlers = Pick<
 /** The routes for managers. The leader answers them. */
 export function managerHandlers({ replica, version, clock }: HandlersOptions): ManagerHandlers {
   const { config, members, membership } = replica;
-  const book = (): AddressBook => bookOf(replica.status().configuration);
+  const book = (): AddressBook => parseAddressBook(replica.status().configuration);
   /**
    * Managers are not part of the state, so the request is written to the record of changes before
    * it is carried out.
    */
   const record = async (verb: ManagerVerb, id: string, { caller }: CallContext): Promise<void> => {
-    if (book().votersWanted === 0)
+    if (book().minVoters === 0)
       await proposeOne(replica, { type: 'note', verb, kind: 'manager', id }, caller);
   };
   const ordered = async (
     verb: ManagerVerb,
     id: string,
-    order: MembershipRequest<ProbedFacts>,
+    order: MembershipRequest<ProbedHealth>,
     context: CallContext,
   ): Promise<ManagerView> => {
     await record(verb, id, context);
     const facts = await probeVoters(
       replica,
       clock,
-      (probed) => order(replica.status().configuration, probed).code !== 'refused',
+      (probed) => order(replica.status().configuration, probed).code !== 'rejected',
     );
     return viewOf(
       replica,
@@ -70,7 +70,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
     );
   };
   const named = (name: string): ManagerEntry => {
-    const entry = entryNamed(book(), name);
+    const entry = findManagerByName(book(), name);
     if (entry !== null) return entry;
     throw new QuorateError(
       'managerNotFound',
@@ -95,11 +95,11 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
     listManagers: async () => {
       const status = replica.status();
-      const { era, votersWanted, managers } = book();
+      const { era, minVoters, managers } = book();
       return {
         clusterId: config.clusterId,
         era: eraText(era),
-        open: votersWanted === 0,
+        open: minVoters === 0,
         managers: managers.map((entry) => viewOf(replica, status, book(), entry)),
       };
     },
@@ -110,7 +110,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
           'wrongCluster',
           `this is cluster ${config.clusterId}, not ${clusterId}`,
         );
-      const holder = entryNamed(book(), request.name);
+      const holder = findManagerByName(book(), request.name);
       if (
         caller?.role === null &&
         (holder === null || (hasJoined(holder) && holder.key !== request.key))
@@ -152,8 +152,8 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
     mayStopManager: async ({ params }) => {
       named(params.id);
-      const decide = (facts: ProbedFacts) =>
-        refusalToStop(replica.status().configuration, params.id, facts);
+      const decide = (facts: ProbedHealth) =>
+        checkOkToStop(replica.status().configuration, params.id, facts);
       const refusal = decide(await probeVoters(replica, clock, (facts) => decide(facts) === null));
       return refusal === null
         ? { ok: true, code: null, reason: null }
@@ -183,7 +183,7 @@ function viewOf(
       : progress === undefined
         ? null
         : Math.max(0, status.lastIndex - progress.match),
-    silentMs: Math.round(replica.membership.facts.silentMs(id)),
+    silentMs: Math.round(replica.membership.health.silentMs(id)),
   };
 }
 

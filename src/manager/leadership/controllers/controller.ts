@@ -8,7 +8,7 @@ import type { NodeId } from '../../../model/ids.js';
 import type { ClusterTime, MonotonicTime } from '../../../model/time.js';
 import type { Versions } from '../../../model/versions.js';
 import type { Logger } from '../../../logger.js';
-import type { Briefing } from '../../peers/transport.js';
+import type { HandoffState } from '../../peers/transport.js';
 import type { ManagerConfig } from '../../shared/config.js';
 import type { DiskLevel } from '../../shared/disk-space.js';
 import type { ClusterClock } from '../cluster-clock.js';
@@ -100,6 +100,6 @@ export interface LeadershipHost {
   readonly versions: Versions;
   versionsKnown(): readonly Known[];
   /** Sends a briefing to all other managers, outside of the log. */
-  sendBriefing(briefing: Briefing): void;
+  sendHandoff(briefing: HandoffState): void;
   readonly counts: LeaderCounts;
 }

@@ -25,7 +25,7 @@ const generator = new Remote<HttpLoad, LoadResult>(process.execPath, [
 ]);
 let tags = 0;
 
-async function rateOf(cluster: QuorateProcesses, seconds: number): Promise<number> {
+async function getRate(cluster: QuorateProcesses, seconds: number): Promise<number> {
   const { address } = await cluster.leader();
   await atRest();
   const result = await generator.ask({
@@ -45,13 +45,13 @@ const windows = Array.from({ length: Number(values.windows) }, () => ({
 }));
 const warm = await QuorateProcesses.start({ managers: 3 });
 try {
-  await rateOf(warm, WARM_UP_SECONDS);
+  await getRate(warm, WARM_UP_SECONDS);
   for (let round = 1; round <= rounds; round += 1) {
     progress(`round ${round}/${rounds}`);
     const cold = await QuorateProcesses.start({ managers: 3, nodeFlags: values['node-flag'] });
     for (const window of windows) {
-      window.cold.push(await rateOf(cold, 1));
-      window.warm.push(await rateOf(warm, 1));
+      window.cold.push(await getRate(cold, 1));
+      window.warm.push(await getRate(warm, 1));
     }
     await cold.stop();
   }

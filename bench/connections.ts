@@ -5,8 +5,8 @@
  */
 import { parseArgs } from 'node:util';
 import { cpuMs } from './support/cpu-time.js';
-import type { LoadOrder } from './support/connection-load.js';
-import type { Look, ServerOrder, Transport } from './support/connection-server.js';
+import type { LoadCommand } from './support/connection-load.js';
+import type { Look, ServerCommand, Transport } from './support/connection-server.js';
 import { Remote, waitFor } from './support/processes.js';
 import { printTable, progress, series, spread, writeResult } from './support/report.js';
 
@@ -31,10 +31,10 @@ interface Sample {
 }
 
 async function measure(transport: Transport): Promise<Sample> {
-  const server = new Remote<ServerOrder, Look>(process.execPath, [
+  const server = new Remote<ServerCommand, Look>(process.execPath, [
     `${import.meta.dirname}/support/line-server.js`,
   ]);
-  const load = new Remote<LoadOrder, number>(process.execPath, [
+  const load = new Remote<LoadCommand, number>(process.execPath, [
     `${import.meta.dirname}/support/line-load.js`,
   ]);
   try {
@@ -44,7 +44,7 @@ async function measure(transport: Transport): Promise<Sample> {
     const pid = server.started.child.pid as number;
     const idle = { cpu: cpuMs(pid), beats: full.beats };
     await load.ask({ type: 'beat', times: HEARTBEATS, seconds: HEARTBEAT_SECONDS });
-    const { beats } = await waitFor(
+    const { beats: heartbeats } = await waitFor(
       'all heartbeats received',
       async () => {
         const look = await server.ask({ type: 'look' });
@@ -52,14 +52,14 @@ async function measure(transport: Transport): Promise<Sample> {
       },
       60_000,
     );
-    const beatMicros = ((cpuMs(pid) - idle.cpu) * 1000) / (beats - idle.beats);
+    const heartbeatMicros = ((cpuMs(pid) - idle.cpu) * 1000) / (heartbeats - idle.beats);
 
     // The leader changes. Over HTTP all workers must connect to the new one, whereas a line to it
     // is already open.
     let backSeconds: number;
     let next = server;
     if (transport === 'http') {
-      next = new Remote<ServerOrder, Look>(process.execPath, [
+      next = new Remote<ServerCommand, Look>(process.execPath, [
         `${import.meta.dirname}/support/line-server.js`,
       ]);
       const { port } = await next.ask({ type: 'listen', transport });
@@ -77,7 +77,7 @@ async function measure(transport: Transport): Promise<Sample> {
     const { stillMs } = await next.ask({ type: 'look' });
     if (next !== server) await next.end();
     return {
-      beatMicros,
+      beatMicros: heartbeatMicros,
       connectionBytes: (full.rssBytes - empty.rssBytes) / workers,
       backSeconds,
       stillMs,

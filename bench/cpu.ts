@@ -32,8 +32,8 @@ const here = import.meta.dirname;
 const startCluster = (): Promise<QuorateProcesses> =>
   QuorateProcesses.start({ managers: 3, nodeFlags });
 let quorate = await startCluster();
-const remote = <Request, Answer>(script: string): Remote<Request, Answer> =>
-  new Remote<Request, Answer>(process.execPath, [...nodeFlags, `${here}/support/${script}`]);
+const remote = <Request, Reply>(script: string): Remote<Request, Reply> =>
+  new Remote<Request, Reply>(process.execPath, [...nodeFlags, `${here}/support/${script}`]);
 const http = remote<HttpLoad, LoadResult>('http-load.js');
 const client = remote<ClientLoad, LoadResult>('client-load.js');
 const fleet = remote<Fleet, { tasks: number; seconds: number }>('worker-fleet.js');

@@ -12,8 +12,8 @@ import { waitFor } from './support/processes.js';
 import { QuorateProcesses } from './support/quorate.js';
 import { number, printTable, progress } from './support/report.js';
 
-const IDLE_SHARE_MAX = 0.05;
-const LATE_MS_MAX = 2000;
+const MAX_IDLE_SHARE = 0.05;
+const MAX_LATE_MS = 2000;
 const IDLE_MS = 10_000;
 const DUE_IN_MS = 20_000;
 const WORKERS = 10;
@@ -109,13 +109,13 @@ try {
     [[number(tasks), `${(idleShare * 100).toFixed(1)} %`, number(due), number(lateMs)]],
   );
   if (early > 0) throw new Error(`${early} tasks started before their time`);
-  if (idleShare > IDLE_SHARE_MAX)
+  if (idleShare > MAX_IDLE_SHARE)
     throw new Error(
-      `the leader took ${(idleShare * 100).toFixed(1)} % of a core while nothing was due; ${IDLE_SHARE_MAX * 100} % are allowed`,
+      `the leader took ${(idleShare * 100).toFixed(1)} % of a core while nothing was due; ${MAX_IDLE_SHARE * 100} % are allowed`,
     );
-  if (lateMs > LATE_MS_MAX)
+  if (lateMs > MAX_LATE_MS)
     throw new Error(
-      `the last of ${due} tasks started ${lateMs} ms after its time; ${LATE_MS_MAX} are allowed`,
+      `the last of ${due} tasks started ${lateMs} ms after its time; ${MAX_LATE_MS} are allowed`,
     );
 } finally {
   await Promise.all(workers.map((worker) => worker.stop()));

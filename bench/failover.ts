@@ -57,14 +57,14 @@ const put = async (): Promise<void> => {
   });
   for (;;) {
     const address = etcd?.addresses[turn % etcd.addresses.length] as string;
-    const answer = await request(`${address}/v3/kv/put`, {
+    const response = await request(`${address}/v3/kv/put`, {
       method: 'POST',
       body,
       headersTimeout: 1000,
     }).catch(() => null);
-    if (answer !== null) {
-      await answer.body.dump();
-      if (answer.statusCode === 200) return;
+    if (response !== null) {
+      await response.body.dump();
+      if (response.statusCode === 200) return;
     }
     turn += 1;
     if (performance.now() > deadline) throw new Error('etcd accepted no write for 30 s');

@@ -41,14 +41,14 @@ const tasks = Number(values.tasks);
 const stops = Number(values.stops);
 
 /** Tolerates files that are deleted meanwhile. */
-function sizeOf(directory: string): number {
+function getSize(directory: string): number {
   let entries: Dirent[] = [];
   try {
     entries = readdirSync(directory, { withFileTypes: true });
   } catch {}
   return entries.reduce((sum, entry) => {
     const path = join(directory, entry.name);
-    if (entry.isDirectory()) return sum + sizeOf(path);
+    if (entry.isDirectory()) return sum + getSize(path);
     return sum + (statSync(path, { throwIfNoEntry: false })?.size ?? 0);
   }, 0);
 }
@@ -76,7 +76,7 @@ async function held(database: string): Promise<Held> {
       level as unknown as { compactRange(from: Buffer, to: Buffer): Promise<void> }
     ).compactRange(Buffer.alloc(0), Buffer.alloc(32, 0xff));
     await level.close();
-    return { bytes, compactedBytes: sizeOf(copy) };
+    return { bytes, compactedBytes: getSize(copy) };
   } finally {
     remove(copy);
   }
@@ -115,7 +115,7 @@ const databases = Array.from({ length: MANAGERS }, (_, at) =>
 );
 let largest = databases.map(() => 0);
 const looking = setInterval(() => {
-  largest = databases.map((database, at) => Math.max(largest[at] as number, sizeOf(database)));
+  largest = databases.map((database, at) => Math.max(largest[at] as number, getSize(database)));
 }, LOOK_EVERY_MS);
 
 const rows: string[][] = [];

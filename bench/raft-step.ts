@@ -9,7 +9,7 @@ import {
   type HardState,
   type LogIndex,
   type Message,
-  newEffects,
+  createEffects,
   Raft,
   type ServerId,
   type Term,
@@ -29,7 +29,7 @@ const runs = Number(process.argv[2] ?? 9);
 if (!Number.isInteger(runs) || runs < 1)
   throw new Error(`runs must be a whole number of 1 or more, got ${process.argv[2]}`);
 const COMMAND = new Uint8Array(100);
-const effects: Effects = newEffects();
+const effects: Effects = createEffects();
 
 function start(id: number, voters: number): Raft {
   const configuration: Configuration = {
@@ -51,7 +51,7 @@ function start(id: number, voters: number): Raft {
       applied: 0 as LogIndex,
       seed: id,
     },
-    { ...DEFAULT_OPTIONS, tailBytesMax: 1 << 20 },
+    { ...DEFAULT_OPTIONS, maxTailBytes: 1 << 20 },
   );
 }
 

@@ -45,7 +45,7 @@ const worker = new Worker({
 });
 
 /** Creates `count` schedules, CALLERS at a time. */
-async function put(count: number, bodyOf: (at: number) => ScheduleBody): Promise<void> {
+async function put(count: number, getBody: (at: number) => ScheduleBody): Promise<void> {
   let next = 0;
   const caller = async (): Promise<void> => {
     while (next < count) {
@@ -53,7 +53,7 @@ async function put(count: number, bodyOf: (at: number) => ScheduleBody): Promise
         progress(
           `schedules: ${next.toLocaleString('en-US')} of ${count.toLocaleString('en-US')} made`,
         );
-      await client.putSchedule(bodyOf(next++));
+      await client.putSchedule(getBody(next++));
     }
   };
   await Promise.all(Array.from({ length: CALLERS }, caller));

@@ -33,20 +33,20 @@ const env = { ...process.env, QUORATE_MANAGERS: cluster.addresses.join(',') };
  * User plus system time from the shell's `time`, which has millisecond resolution. /proc has only
  * 10 ms.
  */
-async function cpuMsOf(args: readonly string[]): Promise<number> {
+async function getCpuMs(args: readonly string[]): Promise<number> {
   const script = 'TIMEFORMAT="%3U %3S"; time "$@" >/dev/null 2>&1';
   const child = spawn('bash', ['-c', script, 'time', process.execPath, ...args], {
     env,
     stdio: ['ignore', 'ignore', 'pipe'],
   });
-  let told = '';
+  let reported = '';
   child.stderr.on('data', (chunk: Buffer) => {
-    told += chunk.toString();
+    reported += chunk.toString();
   });
   const code = await new Promise((resolve) => child.once('close', resolve));
-  const [user, system] = told.trim().split(' ').map(Number);
+  const [user, system] = reported.trim().split(' ').map(Number);
   if (code !== 0 || user === undefined || system === undefined)
-    throw new Error(`node ${args.join(' ')} ended with ${code}: ${told}`);
+    throw new Error(`node ${args.join(' ')} ended with ${code}: ${reported}`);
   return (user + system) * 1000;
 }
 
@@ -55,9 +55,9 @@ const samples = COMMANDS.map((): number[] => []);
 try {
   for (let round = 0; round < rounds; round += 1) {
     progress(`round ${round + 1} of ${rounds}`);
-    bare.push(await cpuMsOf(['-e', '0']));
+    bare.push(await getCpuMs(['-e', '0']));
     for (const [at, { args }] of COMMANDS.entries())
-      samples[at]?.push(await cpuMsOf([main, ...args]));
+      samples[at]?.push(await getCpuMs([main, ...args]));
   }
 } finally {
   await cluster.stop();

@@ -78,7 +78,7 @@ interface RunningSystems {
 
 async function startSystems(
   peers: readonly Peer[],
-  windowsOf: (up: RunningSystems) => readonly Window[],
+  getWindows: (up: RunningSystems) => readonly Window[],
 ): Promise<Systems> {
   const load = (name: string): string => join(import.meta.dirname, 'support', name);
   const quorate = await QuorateProcesses.start({ managers: 3 });
@@ -101,7 +101,7 @@ async function startSystems(
   if ((redis !== null && up.bullmq === null) || (etcd !== null && up.grpc === null))
     note('the peers’ packages are missing: no BullMQ and no gRPC column (make bench)');
   return {
-    windows: windowsOf(up),
+    windows: getWindows(up),
     stop: async () => {
       await Promise.all([up.http.end(), up.client.end(), up.bullmq?.end(), up.grpc?.end()]);
       await Promise.all([quorate.stop(), etcd?.stop(), redis?.stop()]);
@@ -109,7 +109,7 @@ async function startSystems(
   };
 }
 function single(clients: number): Scenario {
-  const windowsOf = ({ http, leader, etcdLeader, grpc }: RunningSystems): Window[] => {
+  const getWindows = ({ http, leader, etcdLeader, grpc }: RunningSystems): Window[] => {
     const windows: Window[] = [
       {
         system: 'quorate',
@@ -137,12 +137,12 @@ function single(clients: number): Scenario {
       });
     return windows;
   };
-  return { name: `single, ${clients} clients`, start: () => startSystems(['etcd'], windowsOf) };
+  return { name: `single, ${clients} clients`, start: () => startSystems(['etcd'], getWindows) };
 }
 
 function arrays(clients: number): Scenario {
   const batch = 100;
-  const windowsOf = ({
+  const getWindows = ({
     http,
     leader,
     etcdLeader,
@@ -194,12 +194,12 @@ function arrays(clients: number): Scenario {
   };
   return {
     name: `arrays of 100, ${clients} clients`,
-    start: () => startSystems(['etcd', 'bullmq'], windowsOf),
+    start: () => startSystems(['etcd', 'bullmq'], getWindows),
   };
 }
 
 function callers(count: number): Scenario {
-  const windowsOf = ({ client, quorate, bullmq, redisPort }: RunningSystems): Window[] => {
+  const getWindows = ({ client, quorate, bullmq, redisPort }: RunningSystems): Window[] => {
     const windows: Window[] = [
       {
         system: 'quorate',
@@ -223,7 +223,7 @@ function callers(count: number): Scenario {
   };
   return {
     name: `client submit(), ${count} callers`,
-    start: () => startSystems(['bullmq'], windowsOf),
+    start: () => startSystems(['bullmq'], getWindows),
   };
 }
 

@@ -12,7 +12,7 @@ import {
   type Entry,
   logIndex,
   type Message,
-  newEffects,
+  createEffects,
   Raft,
   serverId,
   term,
@@ -27,12 +27,12 @@ const configuration = {
   next: null,
   book: '',
 };
-const wire: Message[] = [];
+const network: Message[] = [];
 
 class CounterServer {
   value = 0;
   readonly raft: Raft;
-  readonly #effects = newEffects();
+  readonly #effects = createEffects();
   readonly #log: Entry[] = [];
 
   constructor(id: (typeof ids)[number]) {
@@ -52,10 +52,10 @@ class CounterServer {
   }
 
   /** Carries out the core's effects until there are none left. */
-  turn(): void {
+  processEffects(): void {
     const effects = this.#effects;
     while (this.raft.drain(effects)) {
-      wire.push(...effects.send);
+      network.push(...effects.send);
       for (const { seq, truncateFrom, entries } of effects.writes) {
         if (truncateFrom !== null) this.#log.length = truncateFrom - 1;
         this.#log.push(...entries);
@@ -77,11 +77,11 @@ const leader = (): CounterServer | undefined =>
 /** Advances time by one tick and delivers all messages. */
 function tick(): void {
   for (const id of up) servers.get(id)?.raft.step({ type: 'tick' });
-  for (const id of up) servers.get(id)?.turn();
-  for (let message = wire.shift(); message !== undefined; message = wire.shift()) {
+  for (const id of up) servers.get(id)?.processEffects();
+  for (let message = network.shift(); message !== undefined; message = network.shift()) {
     if (!up.has(message.to) || !up.has(message.from)) continue;
     servers.get(message.to)?.raft.step({ type: 'message', message });
-    servers.get(message.to)?.turn();
+    servers.get(message.to)?.processEffects();
   }
 }
 
@@ -99,9 +99,9 @@ function add(amount: number): void {
     throw new Error('the leader changed, so it is unknown whether the amount was added');
 }
 
-const report = (what: string): void =>
+const report = (label: string): void =>
   console.log(
-    `${what}: ${[...servers].map(([id, { value }]) => `server ${id} has ${value}${up.has(id) ? '' : ' (down)'}`).join(', ')}`,
+    `${label}: ${[...servers].map(([id, { value }]) => `server ${id} has ${value}${up.has(id) ? '' : ' (down)'}`).join(', ')}`,
   );
 
 for (let count = 0; count < 5; count += 1) add(1);

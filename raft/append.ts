@@ -6,13 +6,13 @@ import { writeEntry } from './write-queue.js';
 import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { settleLeaderReads } from './reads.js';
-import type { Leader, State } from './state.js';
+import type { Leader, RaftState } from './state.js';
 
 /**
  * Appends an entry as leader (paper section 5.3). The next drain sends it to the disk and to the
  * peers.
  */
-export function appendOwn(state: State, leader: Leader, kind: EntryKind, data: Uint8Array): void {
+export function appendAsLeader(state: RaftState, leader: Leader, kind: EntryKind, data: Uint8Array): void {
   const entry: Entry = { index: plus(state.log.last, 1), term: state.term, kind, data };
   state.log.append(entry);
   writeEntry(state.writes, entry);
@@ -24,11 +24,11 @@ export function appendOwn(state: State, leader: Leader, kind: EntryKind, data: U
  * 6).
  */
 export function appendConfiguration(
-  state: State,
+  state: RaftState,
   leader: Leader,
   configuration: Configuration,
 ): void {
-  appendOwn(state, leader, 'configuration', encodeConfiguration(configuration));
+  appendAsLeader(state, leader, 'configuration', encodeConfiguration(configuration));
   recordConfiguration(state, state.log.last, configuration);
   leader.changing = true;
   addPeers(state, leader, state.log.last);
@@ -38,7 +38,7 @@ export function appendConfiguration(
 /**
  * Records that the shell proposed the entries from `first` on, so that their outcome is reported.
  */
-export function noteProposed(state: State, first: Entry['index']): void {
+export function trackProposed(state: RaftState, first: Entry['index']): void {
   const { last } = state.log;
   const range = state.proposed[state.proposed.length - 1];
   if (range !== undefined && range.term === state.term && range.last + 1 === first)

@@ -1,4 +1,4 @@
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 import { mayCampaign } from './history.js';
 import { nextTerm, NO_SERVER, type ServerId } from './ids.js';
 import { hardStateDurable, oldestWriteTicks, sendWhenDurable } from './write-queue.js';
@@ -8,10 +8,10 @@ import type { PreVoteResponse, TimeoutNow, VoteResponse } from './message.js';
 import { takeLeadership } from './leader.js';
 import { ignored, OK } from './outcome.js';
 import { becomeCandidate, becomeFollower, becomePreCandidate, becomeSuccessor } from './roles.js';
-import { NUMBER_MAX, type State } from './state.js';
+import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /** Why this server may not campaign, or null if it may. */
-export function campaignFault(state: State): string | null {
+export function checkCanCampaign(state: RaftState): string | null {
   if (state.role.name === 'leader') return 'it is already the leader';
   if (state.witness || isWitness(state.configuration, state.id))
     return 'a witness does not campaign';
@@ -20,7 +20,7 @@ export function campaignFault(state: State): string | null {
   if (state.repair !== null) return 'it is under repair: acknowledged entries may be missing';
   if (state.gapFetch !== 0) return 'its log is being read from storage';
   if (state.installing !== null) return 'a snapshot is being installed';
-  if (state.term >= NUMBER_MAX) return 'there are no terms left';
+  if (state.term >= MAX_TERM_OR_INDEX) return 'there are no terms left';
   // With a stalled disk it could never make its vote durable, and would only disturb the others
   // (trap A22).
   if (oldestWriteTicks(state) >= state.options.electionTicks) return 'its disk has stalled';
@@ -28,11 +28,11 @@ export function campaignFault(state: State): string | null {
 }
 
 /** Starts a pre-vote: asks whether a quorum would vote for this server (thesis 9.6). */
-export function campaign(state: State): Outcome {
-  const fault = isBoundByLease(state)
+export function campaign(state: RaftState): StepResult {
+  const error = isBoundByLease(state)
     ? 'a leader may still have a lease from this server'
-    : campaignFault(state);
-  if (fault !== null) return ignored(fault);
+    : checkCanCampaign(state);
+  if (error !== null) return ignored(error);
   becomePreCandidate(state);
   const { log } = state;
   for (const to of members(state.configuration)) {
@@ -49,14 +49,14 @@ export function campaign(state: State): Outcome {
   return countPreVotes(state);
 }
 
-export function onPreVoteResponse(state: State, message: PreVoteResponse): Outcome {
+export function onPreVoteResponse(state: RaftState, message: PreVoteResponse): StepResult {
   const { role } = state;
   if (role.name !== 'preCandidate') return ignored('there is no pre-vote');
   addVote(message.granted ? role.yes : role.no, message.from);
   return countPreVotes(state);
 }
 
-export function onVoteResponse(state: State, message: VoteResponse): Outcome {
+export function onVoteResponse(state: RaftState, message: VoteResponse): StepResult {
   const { role } = state;
   if (role.name !== 'candidate') return ignored('there is no election');
   addVote(message.granted ? role.yes : role.no, message.from);
@@ -71,14 +71,14 @@ export function onVoteResponse(state: State, message: VoteResponse): Outcome {
  * Becomes leader with the votes of a majority (paper section 5.2), but not before its own term and
  * vote are durable (R3, trap A0).
  */
-export function countVotes(state: State): Outcome {
+export function countVotes(state: RaftState): StepResult {
   const { role } = state;
   if (role.name !== 'candidate' || !hardStateDurable(state.writes)) return OK;
   if (isQuorum(state.configuration, [state.id, ...role.yes])) takeLeadership(state);
   return OK;
 }
 
-function countPreVotes(state: State): Outcome {
+function countPreVotes(state: RaftState): StepResult {
   const { role } = state;
   if (role.name !== 'preCandidate') return OK;
   if (isQuorum(state.configuration, [state.id, ...role.yes])) startElection(state);
@@ -88,7 +88,7 @@ function countPreVotes(state: State): Outcome {
 }
 
 /** Starts the election proper, after the pre-vote. */
-function startElection(state: State): void {
+function startElection(state: RaftState): void {
   becomeCandidate(state);
   requestVotes(state, false);
 }
@@ -96,18 +96,18 @@ function startElection(state: State): void {
 /**
  * Starts an election without a pre-vote, if the request comes from the leader of the current term.
  */
-export function onTimeoutNow(state: State, message: TimeoutNow): Outcome {
+export function onTimeoutNow(state: RaftState, message: TimeoutNow): StepResult {
   const { role } = state;
   if (message.term !== state.term || role.name !== 'follower' || role.leader !== message.from)
     return ignored('only its own leader hands leadership over');
-  const fault = campaignFault(state);
-  if (fault !== null) return ignored(fault);
+  const error = checkCanCampaign(state);
+  if (error !== null) return ignored(error);
   startTransferElection(state);
   return OK;
 }
 
 /** Campaigns on request of the leader (thesis 3.10). Leases do not prevent the votes. */
-function startTransferElection(state: State): void {
+function startTransferElection(state: RaftState): void {
   becomeSuccessor(state);
   requestVotes(state, true);
 }
@@ -116,7 +116,7 @@ function startTransferElection(state: State): void {
  * The requests wait until the own term and vote are durable. Otherwise a candidate that crashes and
  * returns with a shorter log in the same term could count votes that were given to its longer log.
  */
-function requestVotes(state: State, transfer: boolean): void {
+function requestVotes(state: RaftState, transfer: boolean): void {
   const { log } = state;
   for (const to of members(state.configuration)) {
     if (to === state.id || !isVoter(state.configuration, to)) continue;

@@ -1,21 +1,21 @@
-import { appendConfiguration, noteProposed } from './append.js';
-import type { Target } from './entry.js';
-import type { MembershipRefusal, Outcome } from './event.js';
+import { appendConfiguration, trackProposed } from './append.js';
+import type { TargetMembership } from './entry.js';
+import type { MembershipErrorReason, StepResult } from './event.js';
 import { configurationAt, newestConfiguration } from './history.js';
 import { NO_SERVER } from './ids.js';
 import {
   firstStep,
   leaveJoint,
   members,
-  reaches,
+  matchesTarget,
   serverChangingRole,
-  targetFault,
+  validateTarget,
   toJoint,
 } from './membership.js';
 import { BUSY } from './outcome.js';
-import { countRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
+import { advanceCatchUpRound, hasAllCommitted, hasCaughtUp, isActive } from './peers.js';
 import type { Progress } from './progress.js';
-import { type Leader, leaderOf, peerOf, type State } from './state.js';
+import { type Leader, getLeader, findPeer, type RaftState } from './state.js';
 import { isTarget } from './shape.js';
 import { onTransferLeadership } from './transfer.js';
 
@@ -28,59 +28,59 @@ import { onTransferLeadership } from './transfer.js';
  * the one before is committed. The configuration contains the remaining steps, so that a new leader
  * can continue (trap A37). A change that keeps the voters needs no joint configuration.
  */
-export function changeMembership(state: State, target: Target): Outcome {
+export function changeMembership(state: RaftState, target: TargetMembership): StepResult {
   const { role, commit, options, log } = state;
-  if (role.name !== 'leader') return { code: 'notLeader', leader: leaderOf(state) };
+  if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (!isTarget(target))
-    return refused('badTarget', 'voters, learners and witnesses must be lists of server ids');
+    return reject('invalidTarget', 'voters, learners and witnesses must be lists of server ids');
   if (target.voters.length === 0)
-    return refused('noVoterLeft', 'the last voter cannot be removed: add another one first');
-  const fault = targetFault(target);
-  if (fault !== null) return refused('badTarget', fault);
+    return reject('noVoterLeft', 'the last voter cannot be removed: add another one first');
+  const error = validateTarget(target);
+  if (error !== null) return reject('invalidTarget', error);
   // Before it has committed an entry of its own term, a leader does not know which changes are
   // committed (trap A34).
   if (commit < role.first)
-    return refused(
+    return reject(
       'noCommitInTerm',
       'the leader has not committed an entry of its term yet: try again',
     );
   if (role.transferTo !== NO_SERVER)
-    return refused(
-      'transferUnderWay',
+    return reject(
+      'transferInProgress',
       `leadership is being handed to server ${role.transferTo}: ask there, or here again`,
     );
   const { index, configuration } = newestConfiguration(state);
   if (configuration.outgoing !== null || index > commit)
-    return refused('changeUnderWay', `the change at ${index} is not complete yet: try again`);
+    return reject('changeInProgress', `the change at ${index} is not complete yet: try again`);
   const fixed = serverChangingRole(configuration, target);
   if (fixed !== null)
-    return refused(
+    return reject(
       'roleFixed',
       `server ${fixed} is ${target.witnesses.includes(fixed) ? 'no witness' : 'a witness'}, for as long as it has this id`,
     );
-  if (reaches(configuration, target))
-    return refused(
-      'nothingChanges',
+  if (matchesTarget(configuration, target))
+    return reject(
+      'unchanged',
       configuration.next === null
         ? 'the membership is already as requested'
         : 'this change is already in progress',
     );
   if (
-    log.last - commit >= options.uncommittedCountMax ||
-    role.uncommittedBytes >= options.uncommittedBytesMax
+    log.last - commit >= options.maxUncommittedCount ||
+    role.uncommittedBytes >= options.maxUncommittedBytes
   )
     return BUSY;
   const first = firstStep(configuration, target, (server) => {
-    const peer = peerOf(role, server);
+    const peer = findPeer(role, server);
     return peer !== null && (hasAllCommitted(state, peer) || hasCaughtUp(state, peer));
   });
   appendConfiguration(state, role, first);
-  noteProposed(state, log.last);
+  trackProposed(state, log.last);
   return { code: 'proposed', first: log.last, term: state.term };
 }
 
-const refused = (reason: MembershipRefusal, text: string): Outcome => ({
-  code: 'refused',
+const reject = (reason: MembershipErrorReason, text: string): StepResult => ({
+  code: 'rejected',
   reason,
   text,
 });
@@ -90,7 +90,7 @@ const refused = (reason: MembershipRefusal, text: string): Outcome => ({
  * advances, and with each tick. During a transfer of leadership it does nothing, and the next
  * leader continues. May start a transfer itself.
  */
-export function advanceChange(state: State, leader: Leader): void {
+export function advanceChange(state: RaftState, leader: Leader): void {
   if (!leader.changing || state.commit < leader.first) return;
   const { index, configuration } = newestConfiguration(state);
   if (index > state.commit || leader.transferTo !== NO_SERVER) return;
@@ -106,22 +106,22 @@ export function advanceChange(state: State, leader: Leader): void {
   else finishChange(state, leader);
 }
 
-function allCaughtUp(state: State, leader: Leader, voters: readonly number[]): boolean {
+function allCaughtUp(state: RaftState, leader: Leader, voters: readonly number[]): boolean {
   for (const peer of leader.peers)
-    if (voters.includes(peer.server) && peer.goal !== 0 && !hasCaughtUp(state, peer)) return false;
+    if (voters.includes(peer.server) && peer.catchUpIndex !== 0 && !hasCaughtUp(state, peer)) return false;
   return true;
 }
 
 /** Called with each tick. */
-export function countRounds(state: State, leader: Leader): void {
+export function advanceCatchUpRounds(state: RaftState, leader: Leader): void {
   if (!leader.changing) return;
-  for (const peer of leader.peers) countRound(state, peer);
+  for (const peer of leader.peers) advanceCatchUpRound(state, peer);
 }
 
 /**
  * Called when the newest configuration is committed. Removed servers stay peers until they have it.
  */
-function finishChange(state: State, leader: Leader): void {
+function finishChange(state: RaftState, leader: Leader): void {
   const { configuration } = newestConfiguration(state);
   const all = members(configuration);
   leader.changing = configuration.next !== null;
@@ -139,7 +139,7 @@ function finishChange(state: State, leader: Leader): void {
  * Whether a removed server can still learn from the log that it was removed. Any other removed
  * server has to ask (removal.ts).
  */
-function isLearningOfRemoval(state: State, peer: Progress): boolean {
+function isLearningOfRemoval(state: RaftState, peer: Progress): boolean {
   const known = configurationAt(state, peer.match);
   return (
     isActive(state, peer) &&

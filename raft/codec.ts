@@ -38,14 +38,14 @@ const JOINT = 1;
 const WITNESSES = 2;
 const WAITING = 4;
 const BOOK = 8;
-const TEXT = new TextEncoder();
-const UNTEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
-const HIGH_MAX = 0x1fffff;
+const UTF8_ENCODER = new TextEncoder();
+const UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const MAX_HIGH_BITS = 0x1fffff;
 const TWO_32 = 0x1_0000_0000;
 /**
  * PERF: smaller data is copied next to its header, because writev is slow with many small chunks.
  */
-const COPY_BYTES_MAX = 1024;
+const MAX_COPY_BYTES = 1024;
 /** The approximate limit of a chunk of copied data. */
 const COPY_CHUNK_BYTES = 256 * 1024;
 
@@ -57,9 +57,9 @@ export function encodeEntry(entry: Entry): Uint8Array {
 
 export const encodedEntryBytes = ({ data }: Entry): number => ENTRY_HEADER_BYTES + data.length;
 
-/** Encodes into `out` at offset `at`, which must have enough space. */
-export function encodeEntryInto(entry: Entry, out: Uint8Array, at: number): void {
-  const writer = new Writer(out, at);
+/** Encodes into `out` at offset `offset`, which must have enough space. */
+export function encodeEntryInto(entry: Entry, out: Uint8Array, offset: number): void {
+  const writer = new Writer(out, offset);
   writer.entryHeader(entry);
   writer.bytes(entry.data);
 }
@@ -81,7 +81,7 @@ export function encodeConfiguration(configuration: Configuration): Uint8Array {
   return writer.out;
 }
 
-/** Does not validate the configuration; see configurationFault. */
+/** Does not validate the configuration; see validateConfiguration. */
 export function decodeConfiguration(bytes: Uint8Array): Configuration {
   const reader = new Reader(bytes);
   const configuration = reader.configuration();
@@ -96,16 +96,16 @@ export function encodeMessage(message: Message): Uint8Array[] {
   const chunks: Uint8Array[] = [];
   const entries = message.type === 'appendRequest' ? message.entries : [];
   const body = MESSAGE_HEADER_BYTES + bodyBytes(message);
-  let at = 0;
+  let i = 0;
   do {
     // PERF: computes the size of each chunk first, so that it is allocated once.
-    const from = at;
+    const from = i;
     let size = from === 0 ? body : 0;
-    while (at < entries.length && size < COPY_CHUNK_BYTES) {
-      const { data } = entries[at] as Entry;
-      at += 1;
+    while (i < entries.length && size < COPY_CHUNK_BYTES) {
+      const { data } = entries[i] as Entry;
+      i += 1;
       size += ENTRY_HEADER_BYTES;
-      if (data.length > COPY_BYTES_MAX) break;
+      if (data.length > MAX_COPY_BYTES) break;
       size += data.length;
     }
     const writer = new Writer(size);
@@ -114,13 +114,13 @@ export function encodeMessage(message: Message): Uint8Array[] {
       writer.head(message);
       writer.body(message);
     }
-    for (let index = from; index < at; index += 1) {
+    for (let index = from; index < i; index += 1) {
       const entry = entries[index] as Entry;
       writer.entryHeader(entry);
-      if (entry.data.length > COPY_BYTES_MAX) chunks.push(entry.data);
+      if (entry.data.length > MAX_COPY_BYTES) chunks.push(entry.data);
       else writer.bytes(entry.data);
     }
-  } while (at < entries.length);
+  } while (i < entries.length);
   return chunks;
 }
 
@@ -183,7 +183,7 @@ function decodeBody(
     case 'appendResponse': {
       const accepted = reader.bool();
       const matchIndex = reader.index();
-      const refusedIndex = reader.index();
+      const rejectedIndex = reader.index();
       return {
         type,
         from,
@@ -191,7 +191,7 @@ function decodeBody(
         term,
         accepted,
         matchIndex,
-        refusedIndex,
+        rejectedIndex,
         hintIndex: reader.index(),
         hintTerm: reader.term(),
       };
@@ -296,7 +296,7 @@ function configurationBytes({
   if (outgoing !== null) bytes += listBytes(outgoing);
   if (witnesses.length > 0) bytes += listBytes(witnesses);
   if (next !== null) bytes += listBytes(next.voters) + listBytes(next.learners);
-  if (book !== '') bytes += 4 + TEXT.encode(book).length;
+  if (book !== '') bytes += 4 + UTF8_ENCODER.encode(book).length;
   return bytes;
 }
 
@@ -306,38 +306,38 @@ const listBytes = (list: readonly ServerId[]): number => 2 + 4 * list.length;
 export const entryKind = (bytes: Uint8Array): EntryKind | null =>
   bytes[0] === CODEC_VERSION ? (ENTRY_KINDS[bytes[1] ?? ENTRY_KINDS.length] ?? null) : null;
 
-/** Writes to a buffer, from offset `at` on. */
+/** Writes to a buffer, from offset `offset` on. */
 class Writer {
   readonly out: Uint8Array;
   readonly #view: DataView;
-  #at: number;
+  #offset: number;
 
-  constructor(room: number | Uint8Array, at = 0) {
-    this.out = typeof room === 'number' ? new Uint8Array(room) : room;
+  constructor(sizeOrBuffer: number | Uint8Array, offset = 0) {
+    this.out = typeof sizeOrBuffer === 'number' ? new Uint8Array(sizeOrBuffer) : sizeOrBuffer;
     this.#view = new DataView(this.out.buffer, this.out.byteOffset, this.out.byteLength);
-    this.#at = at;
+    this.#offset = offset;
   }
 
   u8(value: number): void {
-    this.#view.setUint8(this.#at, value);
-    this.#at += 1;
+    this.#view.setUint8(this.#offset, value);
+    this.#offset += 1;
   }
 
   u16(value: number): void {
     if (value > 0xffff) throw new RangeError(`a list of ${value} servers cannot be encoded`);
-    this.#view.setUint16(this.#at, value);
-    this.#at += 2;
+    this.#view.setUint16(this.#offset, value);
+    this.#offset += 2;
   }
 
   u32(value: number): void {
-    this.#view.setUint32(this.#at, value);
-    this.#at += 4;
+    this.#view.setUint32(this.#offset, value);
+    this.#offset += 4;
   }
 
   number(value: number): void {
-    this.#view.setUint32(this.#at, Math.floor(value / TWO_32));
-    this.#view.setUint32(this.#at + 4, value >>> 0);
-    this.#at += 8;
+    this.#view.setUint32(this.#offset, Math.floor(value / TWO_32));
+    this.#view.setUint32(this.#offset + 4, value >>> 0);
+    this.#offset += 8;
   }
 
   bool(value: boolean): void {
@@ -345,8 +345,8 @@ class Writer {
   }
 
   bytes(data: Uint8Array): void {
-    this.out.set(data, this.#at);
-    this.#at += data.length;
+    this.out.set(data, this.#offset);
+    this.#offset += data.length;
   }
 
   entryHeader(entry: Entry): void {
@@ -378,7 +378,7 @@ class Writer {
       this.servers(next.learners);
     }
     if (book === '') return;
-    const text = TEXT.encode(book);
+    const text = UTF8_ENCODER.encode(book);
     this.u32(text.length);
     this.bytes(text);
   }
@@ -415,7 +415,7 @@ class Writer {
       case 'appendResponse':
         this.bool(message.accepted);
         this.number(message.matchIndex);
-        this.number(message.refusedIndex);
+        this.number(message.rejectedIndex);
         this.number(message.hintIndex);
         this.number(message.hintTerm);
         return;
@@ -465,7 +465,7 @@ class Writer {
 class Reader {
   readonly #bytes: Uint8Array;
   readonly #view: DataView;
-  #at = 0;
+  #offset = 0;
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes;
@@ -473,21 +473,21 @@ class Reader {
   }
 
   #take(count: number): number {
-    const at = this.#at;
-    if (count > this.#bytes.length - at)
+    const offset = this.#offset;
+    if (count > this.#bytes.length - offset)
       throw new DecodeError(
         'truncated',
-        `${count} bytes are needed at ${at}, ${this.#bytes.length - at} are left`,
+        `${count} bytes are needed at ${offset}, ${this.#bytes.length - offset} are left`,
       );
-    this.#at = at + count;
-    return at;
+    this.#offset = offset + count;
+    return offset;
   }
 
   end(): void {
-    if (this.#at !== this.#bytes.length)
+    if (this.#offset !== this.#bytes.length)
       throw new DecodeError(
         'trailing',
-        `${this.#bytes.length - this.#at} bytes are left over at ${this.#at}`,
+        `${this.#bytes.length - this.#offset} bytes are left over at ${this.#offset}`,
       );
   }
 
@@ -509,10 +509,10 @@ class Reader {
   }
 
   number(): number {
-    const at = this.#take(8);
-    const high = this.#view.getUint32(at);
-    if (high > HIGH_MAX) throw new DecodeError('range', `the number at ${at} is beyond 2^53 - 1`);
-    return high * TWO_32 + this.#view.getUint32(at + 4);
+    const offset = this.#take(8);
+    const high = this.#view.getUint32(offset);
+    if (high > MAX_HIGH_BITS) throw new DecodeError('range', `the number at ${offset} is beyond 2^53 - 1`);
+    return high * TWO_32 + this.#view.getUint32(offset + 4);
   }
 
   index(): LogIndex {
@@ -538,13 +538,13 @@ class Reader {
 
   servers(): ServerId[] {
     const count = this.#view.getUint16(this.#take(2));
-    if (count * 4 > this.#bytes.length - this.#at)
+    if (count * 4 > this.#bytes.length - this.#offset)
       throw new DecodeError(
         'truncated',
         `a list of ${count} servers does not fit into what is left`,
       );
     const list: ServerId[] = [];
-    for (let at = 0; at < count; at += 1) list.push(this.server());
+    for (let i = 0; i < count; i += 1) list.push(this.server());
     return list;
   }
 
@@ -573,9 +573,9 @@ class Reader {
   text(): string {
     const length = this.u32();
     if (length === 0) throw new DecodeError('range', 'an empty text must be left out');
-    const at = this.#take(length);
+    const offset = this.#take(length);
     try {
-      return UNTEXT.decode(this.#bytes.subarray(at, at + length));
+      return UTF8_DECODER.decode(this.#bytes.subarray(offset, offset + length));
     } catch {
       throw new DecodeError('range', 'a text is not UTF-8');
     }
@@ -594,26 +594,26 @@ class Reader {
         `an entry has index and term of 1 or more, not ${index} and ${term}`,
       );
     const length = this.u32();
-    const at = this.#take(length);
+    const offset = this.#take(length);
     return {
       index,
       term,
       kind,
-      data: new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + at, length),
+      data: new Uint8Array(this.#bytes.buffer, this.#bytes.byteOffset + offset, length),
     };
   }
 
   entries(prevIndex: LogIndex): Entry[] {
     const count = this.u32();
-    if (count * ENTRY_HEADER_BYTES > this.#bytes.length - this.#at)
+    if (count * ENTRY_HEADER_BYTES > this.#bytes.length - this.#offset)
       throw new DecodeError('truncated', `${count} entries do not fit into what is left`);
     const list: Entry[] = [];
-    for (let at = 0; at < count; at += 1) {
+    for (let i = 0; i < count; i += 1) {
       const entry = this.entry();
-      if (entry.index !== prevIndex + 1 + at)
+      if (entry.index !== prevIndex + 1 + i)
         throw new DecodeError(
           'order',
-          `entry ${entry.index} found instead of ${prevIndex + 1 + at}`,
+          `entry ${entry.index} found instead of ${prevIndex + 1 + i}`,
         );
       list.push(entry);
     }

@@ -1,21 +1,21 @@
 import { advanceChange } from './change.js';
 import type { Effects } from './effects.js';
 import type { Entry } from './entry.js';
-import type { Outcome } from './event.js';
-import { greater, lesser, type LogIndex, NO_INDEX, plus, type ServerId } from './ids.js';
+import type { StepResult } from './event.js';
+import { maxIndex, minIndex, type LogIndex, NO_INDEX, plus, type ServerId } from './ids.js';
 import { invariant } from './invariant.js';
 import { entryCost } from './log.js';
 import { isWitness, reachedByQuorum } from './membership.js';
 import { ignored, OK } from './outcome.js';
 import { endRepair } from './repair.js';
-import { fetch, type Leader, peerOf, type State } from './state.js';
+import { fetch, type Leader, findPeer, type RaftState } from './state.js';
 
 /**
  * Commits what a quorum has durably, if it is of the leader's own term (paper figure 2, last rule
  * for leaders; section 5.4.2; trap A24).
  */
-export function advanceLeaderCommit(state: State, leader: Leader): void {
-  const reached = reachedByQuorum(state.configuration, state, matchOf) as LogIndex;
+export function advanceLeaderCommit(state: RaftState, leader: Leader): void {
+  const reached = reachedByQuorum(state.configuration, state, getMatchIndex) as LogIndex;
   // Entries of its own term begin with its noop. Earlier entries are committed only together with
   // one of these.
   if (reached <= state.commit || reached < leader.first) return;
@@ -29,12 +29,12 @@ export function advanceLeaderCommit(state: State, leader: Leader): void {
  * Advances the commit index of a follower (paper figure 2, AppendEntries, rule 5). The log must
  * agree with the leader's up to `known`.
  */
-export function followCommit(state: State, commit: LogIndex, known: LogIndex): void {
-  const index = lesser(commit, known);
+export function followCommit(state: RaftState, commit: LogIndex, known: LogIndex): void {
+  const index = minIndex(commit, known);
   if (index > state.commit) setCommit(state, index);
 }
 
-function setCommit(state: State, index: LogIndex): void {
+function setCommit(state: RaftState, index: LogIndex): void {
   invariant(
     index > state.commit && index <= state.log.last,
     'commit only grows, and within the log: commit, asked, last',
@@ -47,12 +47,12 @@ function setCommit(state: State, index: LogIndex): void {
 }
 
 /**
- * Gives the shell the next committed entries to apply: up to applyBytesMax, but at least one. Only
+ * Gives the shell the next committed entries to apply: up to maxApplyBytes, but at least one. Only
  * entries that are durable here, so that the stored state is never ahead of the log (trap A13).
  */
-export function deliverCommitted(state: State, effects: Effects): void {
+export function deliverCommitted(state: RaftState, effects: Effects): void {
   if (state.installing !== null) return;
-  const to = lesser(state.commit, state.writes.durableIndex);
+  const to = minIndex(state.commit, state.writes.durableIndex);
   if (state.delivered >= to) return;
   const from = plus(state.delivered, 1);
   let entries: readonly Entry[];
@@ -60,14 +60,14 @@ export function deliverCommitted(state: State, effects: Effects): void {
     entries = state.applyReady;
     state.applyReady = [];
   } else if (from >= state.log.first) {
-    entries = state.log.slice(from, to, state.options.applyBytesMax);
+    entries = state.log.slice(from, to, state.options.maxApplyBytes);
   } else {
     if (state.applyFetch === 0)
       state.applyFetch = fetch(
         state,
         from,
-        lesser(state.log.first, plus(to, 1)),
-        state.options.applyBytesMax,
+        minIndex(state.log.first, plus(to, 1)),
+        state.options.maxApplyBytes,
       );
     return;
   }
@@ -92,7 +92,7 @@ export function deliverCommitted(state: State, effects: Effects): void {
  * Receives old entries to apply. They exist and have not changed, because they are committed and
  * not applied yet.
  */
-export function onApplyFetched(state: State, entries: readonly Entry[]): Outcome {
+export function onApplyFetched(state: RaftState, entries: readonly Entry[]): StepResult {
   state.applyFetch = 0;
   const head = entries[0];
   invariant(
@@ -104,7 +104,7 @@ export function onApplyFetched(state: State, entries: readonly Entry[]): Outcome
   return OK;
 }
 
-export function onApplied(state: State, index: LogIndex): Outcome {
+export function onApplied(state: RaftState, index: LogIndex): StepResult {
   invariant(
     index <= state.delivered,
     'only what was handed out can be applied: applied, handed out',
@@ -122,19 +122,19 @@ export function onApplied(state: State, index: LogIndex): Outcome {
  * leader loses an entry in a crash. It would then refuse its vote to everybody, and cannot lead
  * itself.
  */
-export function heldByFullVoter(state: State): LogIndex {
+export function heldByFullVoter(state: RaftState): LogIndex {
   const { voters, outgoing } = state.configuration;
   const incoming = highestAmongFull(state, voters);
-  return greater(
+  return maxIndex(
     state.commit,
-    outgoing === null ? incoming : lesser(incoming, highestAmongFull(state, outgoing)),
+    outgoing === null ? incoming : minIndex(incoming, highestAmongFull(state, outgoing)),
   );
 }
 
-function highestAmongFull(state: State, voters: readonly ServerId[]): LogIndex {
+function highestAmongFull(state: RaftState, voters: readonly ServerId[]): LogIndex {
   let index = NO_INDEX;
   for (const server of voters)
-    if (!isWitness(state.configuration, server)) index = greater(index, matchOf(state, server));
+    if (!isWitness(state.configuration, server)) index = maxIndex(index, getMatchIndex(state, server));
   return index;
 }
 
@@ -142,7 +142,7 @@ function highestAmongFull(state: State, voters: readonly ServerId[]): LogIndex {
  * The last durable entry of a voter. The leader's own entries count only when they are durable, too
  * (R2, trap A4).
  */
-export function matchOf(state: State, server: ServerId): LogIndex {
+export function getMatchIndex(state: RaftState, server: ServerId): LogIndex {
   if (server === state.id) return state.writes.durableIndex;
-  return state.role.name === 'leader' ? (peerOf(state.role, server)?.match ?? NO_INDEX) : NO_INDEX;
+  return state.role.name === 'leader' ? (findPeer(state.role, server)?.match ?? NO_INDEX) : NO_INDEX;
 }

@@ -3,7 +3,7 @@ import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
 /** One write. Orders must become durable in order of `seq`; several may share one synced batch. */
-export interface WriteOrder {
+export interface WriteRequest {
   readonly seq: WriteSeq;
   readonly hardState: HardState | null;
   /** Truncates the log from this index on, before appending. */
@@ -21,11 +21,11 @@ export interface WriteOrder {
  * Entries from <= index < to that the shell must read from its storage and return with a `fetched`
  * event.
  */
-export interface FetchOrder {
+export interface FetchRequest {
   readonly id: number;
   readonly from: LogIndex;
   readonly to: LogIndex;
-  readonly bytesMax: number;
+  readonly maxBytes: number;
 }
 
 /**
@@ -43,7 +43,7 @@ export interface ReadGrant {
  * leader may still commit it, and it may then appear in `apply`.
  * superseded: another entry has its index, so it will never be committed.
  */
-export interface Rejected {
+export interface RejectedProposal {
   readonly index: LogIndex;
   readonly term: Term;
   readonly reason: 'superseded' | 'leadershipLost';
@@ -54,7 +54,7 @@ export interface Rejected {
  * `snapshotSent` event. The shell ignores an order for a peer that it is already serving. A witness
  * gets only the metadata.
  */
-export interface SnapshotOrder {
+export interface SendSnapshotRequest {
   readonly to: ServerId;
   readonly term: Term;
   readonly witness: boolean;
@@ -66,7 +66,7 @@ export interface SnapshotOrder {
  * that must are held back by the core.
  */
 export interface Effects {
-  readonly writes: WriteOrder[];
+  readonly writes: WriteRequest[];
   readonly send: Message[];
   /**
    * Entries that are committed and durable here, in order and without gaps. The shell applies them
@@ -74,12 +74,12 @@ export interface Effects {
    */
   readonly apply: Entry[];
   readonly reads: ReadGrant[];
-  readonly fetch: FetchOrder[];
-  readonly rejected: Rejected[];
-  readonly snapshots: SnapshotOrder[];
+  readonly fetch: FetchRequest[];
+  readonly rejected: RejectedProposal[];
+  readonly snapshots: SendSnapshotRequest[];
 }
 
-export const newEffects = (): Effects => ({
+export const createEffects = (): Effects => ({
   writes: [],
   send: [],
   apply: [],

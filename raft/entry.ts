@@ -34,14 +34,14 @@ export interface HardState {
    * Set while acknowledged entries may be missing, because of damage found at open or by the leader
    * (repair.ts).
    */
-  readonly repair?: Repair | null;
+  readonly repair?: RepairMark | null;
 }
 
 /**
  * The lost entries have at most this index and term. The server does not vote until its peers have
  * restored them (repair.ts).
  */
-export interface Repair {
+export interface RepairMark {
   readonly index: LogIndex;
   readonly term: Term;
 }
@@ -85,7 +85,7 @@ export interface Configuration {
 }
 
 /** The requested membership. Witnesses must be voters. */
-export interface Target {
+export interface TargetMembership {
   readonly voters: readonly ServerId[];
   readonly learners: readonly ServerId[];
   readonly witnesses: readonly ServerId[];
@@ -94,7 +94,7 @@ export interface Target {
 }
 
 /** A configuration with the index of its entry, or of the snapshot that contained it. */
-export interface ConfigurationAt {
+export interface IndexedConfiguration {
   readonly index: LogIndex;
   readonly configuration: Configuration;
 }

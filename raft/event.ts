@@ -1,4 +1,4 @@
-import type { Entry, SnapshotMeta, Target } from './entry.js';
+import type { Entry, SnapshotMeta, TargetMembership } from './entry.js';
 import type { LogIndex, ServerId, Term, WriteSeq } from './ids.js';
 import type { Message } from './message.js';
 
@@ -6,7 +6,7 @@ import type { Message } from './message.js';
  * The inputs of the core. Time is counted in ticks, whose length the shell chooses. It must never
  * send a burst of them (trap A50).
  */
-export type Event =
+export type RaftEvent =
   /**
    * `stalled` means that more time has passed than ticks were sent (trap A50). It ends leases (trap
    * A46).
@@ -20,7 +20,7 @@ export type Event =
    * voter is a learner until it has caught up. Leaders then complete the change on their own;
    * `configuration` in status() shows its progress.
    */
-  | { readonly type: 'changeMembership'; readonly target: Target }
+  | { readonly type: 'changeMembership'; readonly target: TargetMembership }
   /**
    * Requests a linearizable read (paper section 8, thesis 6.4), also on followers. `context`
    * identifies it and must be unique within this run.
@@ -37,7 +37,7 @@ export type Event =
   /** A write or sync failed. The core halts for good (R4). */
   | { readonly type: 'writeFailed' }
   | { readonly type: 'applied'; readonly index: LogIndex }
-  /** Answers a FetchOrder. Empty if the entries are compacted. */
+  /** Answers a FetchRequest. Empty if the entries are compacted. */
   | { readonly type: 'fetched'; readonly id: number; readonly entries: readonly Entry[] }
   /**
    * The shell has durably deleted log entries up to and including `meta.index`, which its stored
@@ -49,23 +49,23 @@ export type Event =
   | { readonly type: 'unreachable'; readonly server: ServerId };
 
 /** README.md, "Membership", explains each reason. */
-export type MembershipRefusal =
-  | 'changeUnderWay'
+export type MembershipErrorReason =
+  | 'changeInProgress'
   | 'noCommitInTerm'
-  | 'transferUnderWay'
+  | 'transferInProgress'
   | 'noVoterLeft'
-  | 'badTarget'
+  | 'invalidTarget'
   | 'roleFixed'
-  | 'nothingChanges';
+  | 'unchanged';
 
 /**
- * transferUnderWay: to another server. cannotLead: the named server cannot lead. nobodyFits: no
+ * transferInProgress: to another server. cannotLead: the named server cannot lead. noSuccessor: no
  * other voter keeps up with the leader.
  */
-export type TransferRefusal = 'transferUnderWay' | 'cannotLead' | 'nobodyFits';
+export type TransferErrorReason = 'transferInProgress' | 'cannotLead' | 'noSuccessor';
 
 /** The result of `step`. Messages from peers never cause an exception. */
-export type Outcome =
+export type StepResult =
   | { readonly code: 'ok' }
   /**
    * n commands got the indexes first .. first + n - 1 in `term`; a membership change got
@@ -85,8 +85,8 @@ export type Outcome =
    * The membership change or transfer is not possible. `reason` is stable; `text` is for people.
    */
   | {
-      readonly code: 'refused';
-      readonly reason: MembershipRefusal | TransferRefusal;
+      readonly code: 'rejected';
+      readonly reason: MembershipErrorReason | TransferErrorReason;
       readonly text: string;
     }
   | { readonly code: 'halted' };

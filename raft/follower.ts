@@ -1,8 +1,8 @@
 import type { Entry } from './entry.js';
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 import {
-  greater,
-  lesser,
+  maxIndex,
+  minIndex,
   type LogIndex,
   NO_SERVER,
   plus,
@@ -13,7 +13,7 @@ import { followCommit } from './commit.js';
 import { decodeConfiguration } from './codec.js';
 import {
   configurationAt,
-  configurationEntryFault,
+  validateConfigurationEntry,
   rebaseConfigurations,
   recordConfiguration,
   truncateConfigurations,
@@ -26,23 +26,23 @@ import {
   writeTruncation,
 } from './write-queue.js';
 import { areConsecutive, withoutData } from './log.js';
-import { configurationFault, sameConfiguration } from './membership.js';
+import { validateConfiguration, sameConfiguration } from './membership.js';
 import type { AppendRequest, Heartbeat, InstallSnapshot } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { beginRepair, endRepair, requestRepairBound, sendTailLost } from './repair.js';
 import { becomeFollower, restartTimer } from './roles.js';
-import { NUMBER_MAX, type State } from './state.js';
+import { MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /** Paper figure 2, AppendEntries. The caller has already adopted the term. */
-export function onAppendRequest(state: State, message: AppendRequest): Outcome {
+export function onAppendRequest(state: RaftState, message: AppendRequest): StepResult {
   const { log } = state;
   const { prevIndex, prevTerm, entries } = message;
-  if (prevIndex > NUMBER_MAX || !areConsecutive(entries, prevIndex, prevTerm, message.term))
+  if (prevIndex > MAX_TERM_OR_INDEX || !areConsecutive(entries, prevIndex, prevTerm, message.term))
     return ignored('its entries are not consecutive');
-  const odd = entriesFault(state, entries);
-  if (odd !== null) return ignored(odd);
-  const fault = acceptLeader(state, message.from);
-  if (fault !== null) return ignored(fault);
+  const entriesError = validateEntries(state, entries);
+  if (entriesError !== null) return ignored(entriesError);
+  const error = acceptLeader(state, message.from);
+  if (error !== null) return ignored(error);
   if (state.gapFetch !== 0) return ignored('its log is being read from storage');
   const last = plus(prevIndex, entries.length);
   if (prevIndex < state.commit) {
@@ -53,7 +53,7 @@ export function onAppendRequest(state: State, message: AppendRequest): Outcome {
     if (last <= state.commit) acknowledge(state, message.from, state.commit);
     else appendFromLeader(state, message.from, entries.slice(state.commit - prevIndex), last);
   } else if (log.termAt(prevIndex) !== prevTerm) {
-    return refuseAppend(state, message);
+    return rejectAppend(state, message);
   } else {
     appendFromLeader(state, message.from, entries, last);
   }
@@ -66,7 +66,7 @@ export function onAppendRequest(state: State, message: AppendRequest): Outcome {
  * one.
  */
 function appendFromLeader(
-  state: State,
+  state: RaftState,
   leader: ServerId,
   entries: readonly Entry[],
   last: LogIndex,
@@ -92,11 +92,11 @@ function appendFromLeader(
 }
 
 /** Why the entries cannot be accepted, or null. */
-function entriesFault(state: State, entries: readonly Entry[]): string | null {
+function validateEntries(state: RaftState, entries: readonly Entry[]): string | null {
   for (const entry of entries) {
     if (entry.kind === 'configuration') {
-      const fault = configurationEntryFault(entry);
-      if (fault !== null) return `the configuration in entry ${entry.index} is invalid: ${fault}`;
+      const error = validateConfigurationEntry(entry);
+      if (error !== null) return `the configuration in entry ${entry.index} is invalid: ${error}`;
     } else if (entry.kind === 'omitted' && !state.witness) {
       return `entry ${entry.index} has no data, but this server is not a witness`;
     }
@@ -105,7 +105,7 @@ function entriesFault(state: State, entries: readonly Entry[]): string | null {
 }
 
 function contradicts(
-  state: State,
+  state: RaftState,
   prevIndex: LogIndex,
   prevTerm: Term,
   entries: readonly Entry[],
@@ -124,8 +124,8 @@ function contradicts(
  * Answers with the last index at which the logs may agree, so that the leader skips whole terms
  * (end of paper section 5.3).
  */
-function refuseAppend(state: State, message: AppendRequest): Outcome {
-  const hintIndex = greater(
+function rejectAppend(state: RaftState, message: AppendRequest): StepResult {
+  const hintIndex = maxIndex(
     state.log.lastPossibleMatch(message.prevIndex, message.prevTerm),
     state.commit,
   );
@@ -136,21 +136,21 @@ function refuseAppend(state: State, message: AppendRequest): Outcome {
     term: state.term,
     accepted: false,
     matchIndex: 0 as LogIndex,
-    refusedIndex: message.prevIndex,
+    rejectedIndex: message.prevIndex,
     hintIndex,
     hintTerm: state.log.termAt(hintIndex) ?? (0 as Term),
   });
   return ignored('the log does not have the entry before these');
 }
 
-export function onHeartbeat(state: State, message: Heartbeat): Outcome {
-  const fault = acceptLeader(state, message.from);
-  if (fault !== null) return ignored(fault);
+export function onHeartbeat(state: RaftState, message: Heartbeat): StepResult {
+  const error = acceptLeader(state, message.from);
+  if (error !== null) return ignored(error);
   // The leader names only entries that this server has acknowledged, so the log has lost its tail
   // (trap A6). It must not count as healthy, nor vote.
-  if (!holdsCommit(state, message)) {
+  if (!hasCommittedEntry(state, message)) {
     beginRepair(state);
-    sendTailLost(state, message.from, lesser(state.log.last, plus(message.commit, -1)));
+    sendTailLost(state, message.from, minIndex(state.log.last, plus(message.commit, -1)));
     return ignored(
       `this server has acknowledged entry ${message.commit}, but does not have it: its tail is lost`,
     );
@@ -171,8 +171,8 @@ export function onHeartbeat(state: State, message: Heartbeat): Outcome {
  * An old copy of a disk may be too short, or may hold an uncommitted entry that the leader has
  * replaced since.
  */
-function holdsCommit(
-  { log, commit: committed }: State,
+function hasCommittedEntry(
+  { log, commit: committed }: RaftState,
   { commit, commitTerm }: Heartbeat,
 ): boolean {
   if (commit > log.last) return false;
@@ -182,19 +182,19 @@ function holdsCommit(
 }
 
 /** Paper figure 13. The shell has staged the whole state durably; the order makes it live. */
-export function onInstallSnapshot(state: State, message: InstallSnapshot): Outcome {
+export function onInstallSnapshot(state: RaftState, message: InstallSnapshot): StepResult {
   const { log } = state;
   const { snapshot } = message;
   if (
     snapshot.term > message.term ||
     snapshot.term < 1 ||
-    snapshot.index > NUMBER_MAX ||
-    configurationFault(snapshot.configuration) !== null
+    snapshot.index > MAX_TERM_OR_INDEX ||
+    validateConfiguration(snapshot.configuration) !== null
   ) {
     return ignored('this snapshot makes no sense');
   }
-  const fault = acceptLeader(state, message.from);
-  if (fault !== null) return ignored(fault);
+  const error = acceptLeader(state, message.from);
+  if (error !== null) return ignored(error);
   if (snapshot.index <= state.commit) {
     acknowledge(state, message.from, state.commit);
     return ignored('everything in it is committed here');
@@ -222,7 +222,7 @@ export function onInstallSnapshot(state: State, message: InstallSnapshot): Outco
 /**
  * Reports proposals that the snapshot covers as rejected, because they will not appear in `apply`.
  */
-function rejectCovered(state: State): void {
+function rejectCovered(state: RaftState): void {
   for (const range of state.proposed) {
     for (let index = range.first; index <= range.last; index = plus(index, 1)) {
       if (index > state.delivered)
@@ -236,7 +236,7 @@ function rejectCovered(state: State): void {
  * Follows the sender as leader of the current term, and renews its lease if there are leases.
  * Returns null, or why it is not accepted.
  */
-function acceptLeader(state: State, from: ServerId): string | null {
+function acceptLeader(state: RaftState, from: ServerId): string | null {
   const { role } = state;
   if (role.name === 'leader')
     return `server ${from} claims to lead term ${state.term}, which this server leads`;
@@ -244,6 +244,6 @@ function acceptLeader(state: State, from: ServerId): string | null {
   else if (role.name === 'follower' && role.leader !== NO_SERVER)
     return `server ${from} claims to lead term ${state.term}, which server ${role.leader} leads`;
   else becomeFollower(state, state.term, from);
-  if (state.options.leaseTicks > 0) state.leaderHeardAt = state.tick;
+  if (state.options.leaseTicks > 0) state.leaderContactAt = state.tick;
   return null;
 }

@@ -1,20 +1,20 @@
-import { greater, lesser, type ServerId, type Term } from './ids.js';
+import { maxIndex, minIndex, type ServerId, type Term } from './ids.js';
 import type { Progress } from './progress.js';
-import { type Leader, peerOf, type State } from './state.js';
+import { type Leader, findPeer, type RaftState } from './state.js';
 
 /**
  * Sends a round of heartbeats to all peers (paper section 5.2). Answers confirm the leadership for
  * reads, and show which peers are active.
  */
-export function startRound(state: State, leader: Leader): void {
+export function startRound(state: RaftState, leader: Leader): void {
   leader.round += 1;
   for (const peer of leader.peers) sendHeartbeat(state, leader, peer);
 }
 
 /** Names no commit index beyond the entries that the peer has acknowledged (trap A23). */
-export function sendHeartbeat(state: State, leader: Leader, peer: Progress): void {
-  const commit = lesser(state.commit, peer.match);
-  peer.commitSent = greater(peer.commitSent, commit);
+export function sendHeartbeat(state: RaftState, leader: Leader, peer: Progress): void {
+  const commit = minIndex(state.commit, peer.match);
+  peer.commitSent = maxIndex(peer.commitSent, commit);
   const commitTerm =
     commit >= leader.first ? state.term : (state.log.termAt(commit) ?? (0 as Term));
   state.outbox.push({
@@ -29,13 +29,13 @@ export function sendHeartbeat(state: State, leader: Leader, peer: Progress): voi
 }
 
 /** The newest round of heartbeats that a voter has answered. */
-export function ackedRoundOf(state: State, server: ServerId): number {
+export function getAckedRound(state: RaftState, server: ServerId): number {
   if (state.role.name !== 'leader') return 0;
-  return server === state.id ? state.role.round : (peerOf(state.role, server)?.roundAcked ?? 0);
+  return server === state.id ? state.role.round : (findPeer(state.role, server)?.roundAcked ?? 0);
 }
 
 /** The tick at which the leader last heard from a voter in this term. */
-export function heardAtOf(state: State, server: ServerId): number {
+export function getLastContact(state: RaftState, server: ServerId): number {
   if (server === state.id || state.role.name !== 'leader') return state.tick;
-  return peerOf(state.role, server)?.heardAt ?? 0;
+  return findPeer(state.role, server)?.lastContactAt ?? 0;
 }

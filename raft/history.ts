@@ -1,31 +1,31 @@
 import { decodeConfiguration } from './codec.js';
-import type { Configuration, ConfigurationAt, Entry, SnapshotMeta } from './entry.js';
+import type { Configuration, IndexedConfiguration, Entry, SnapshotMeta } from './entry.js';
 import { type LogIndex, NO_INDEX, type ServerId } from './ids.js';
 import { invariant } from './invariant.js';
-import { configurationFault, isVoter, members, sameConfiguration } from './membership.js';
-import type { State } from './state.js';
+import { validateConfiguration, isVoter, members, sameConfiguration } from './membership.js';
+import type { RaftState } from './state.js';
 
 /**
  * The configuration in effect: the newest in the log, committed or not (paper section 6, R6; traps
  * A35, A36). `state.configurations` begins with the one at the base of the log;
  * `state.configuration` is always its last.
  */
-export const newestConfiguration = (state: State): ConfigurationAt =>
-  state.configurations[state.configurations.length - 1] as ConfigurationAt;
+export const newestConfiguration = (state: RaftState): IndexedConfiguration =>
+  state.configurations[state.configurations.length - 1] as IndexedConfiguration;
 
 /** The configuration in effect at `index`, or null if it is compacted. */
-export function configurationAt(state: State, index: LogIndex): Configuration | null {
+export function configurationAt(state: RaftState, index: LogIndex): Configuration | null {
   const { configurations } = state;
-  for (let at = configurations.length - 1; at >= 0; at -= 1) {
-    const one = configurations[at] as ConfigurationAt;
-    if (one.index <= index) return one.configuration;
+  for (let i = configurations.length - 1; i >= 0; i -= 1) {
+    const item = configurations[i] as IndexedConfiguration;
+    if (item.index <= index) return item.configuration;
   }
   return null;
 }
 
 /** Called when a configuration entry was appended. */
 export function recordConfiguration(
-  state: State,
+  state: RaftState,
   index: LogIndex,
   configuration: Configuration,
 ): void {
@@ -43,7 +43,7 @@ export function recordConfiguration(
  * Called when the log was truncated from this index on. The configuration before is in effect
  * again.
  */
-export function truncateConfigurations(state: State, from: LogIndex): void {
+export function truncateConfigurations(state: RaftState, from: LogIndex): void {
   const { configurations } = state;
   while (configurations.length > 1 && newestConfiguration(state).index >= from)
     configurations.pop();
@@ -51,7 +51,7 @@ export function truncateConfigurations(state: State, from: LogIndex): void {
 }
 
 /** Called when the log now begins after `meta`. `kept` says whether it still has later entries. */
-export function rebaseConfigurations(state: State, meta: SnapshotMeta, kept: boolean): void {
+export function rebaseConfigurations(state: RaftState, meta: SnapshotMeta, kept: boolean): void {
   const { configurations } = state;
   const known = configurationAt(state, meta.index);
   invariant(
@@ -59,7 +59,7 @@ export function rebaseConfigurations(state: State, meta: SnapshotMeta, kept: boo
     'a snapshot carries the configuration at its index (trap A42): index',
     meta.index,
   );
-  const later = kept ? configurations.filter((one) => one.index > meta.index) : [];
+  const later = kept ? configurations.filter((item) => item.index > meta.index) : [];
   configurations.splice(
     0,
     configurations.length,
@@ -75,7 +75,7 @@ export function rebaseConfigurations(state: State, meta: SnapshotMeta, kept: boo
  * committed (sendLimit in leader.ts). A new server reads configurations from before its time, but
  * was never a member then.
  */
-function applyNewest(state: State): void {
+function applyNewest(state: RaftState): void {
   const wasMember = includesServer(state.configuration, state.id);
   const { index, configuration } = newestConfiguration(state);
   state.configuration = configuration;
@@ -87,10 +87,10 @@ const includesServer = (configuration: Configuration, server: ServerId): boolean
   members(configuration).includes(server);
 
 /** Whether neither the committed configuration nor a later one includes this server. */
-export function isLeftOut(state: State, server: ServerId): boolean {
+export function isExcluded(state: RaftState, server: ServerId): boolean {
   const { configurations, commit } = state;
-  for (let at = configurations.length - 1; at >= 0; at -= 1) {
-    const { index, configuration } = configurations[at] as ConfigurationAt;
+  for (let i = configurations.length - 1; i >= 0; i -= 1) {
+    const { index, configuration } = configurations[i] as IndexedConfiguration;
     if (includesServer(configuration, server)) return false;
     // A configuration without voters is that of an empty disk, which belongs to no cluster yet.
     if (index <= commit) return configuration.voters.length > 0;
@@ -102,13 +102,13 @@ export function isLeftOut(state: State, server: ServerId): boolean {
  * Only voters campaign. `removedAt` may be set by a message before the own log has the
  * configuration.
  */
-export const mayCampaign = (state: State): boolean =>
+export const mayCampaign = (state: RaftState): boolean =>
   state.removedAt === NO_INDEX && isVoter(state.configuration, state.id);
 
 /** Why the configuration in this entry is invalid, or null. */
-export function configurationEntryFault(entry: Entry): string | null {
+export function validateConfigurationEntry(entry: Entry): string | null {
   try {
-    return configurationFault(decodeConfiguration(entry.data));
+    return validateConfiguration(decodeConfiguration(entry.data));
   } catch {
     return 'it cannot be decoded';
   }

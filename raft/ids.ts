@@ -13,16 +13,16 @@ export type ServerId = Brand<'ServerId'>;
 /** The number of a write order: 1, 2, 3, ... within one run of the core. */
 export type WriteSeq = Brand<'WriteSeq'>;
 
-function safe(value: number, what: string): number {
+function checkNatural(value: number, label: string): number {
   if (!Number.isSafeInteger(value) || value < 0)
-    throw new RangeError(`${what} must be a safe integer of 0 or more, got ${value}`);
+    throw new RangeError(`${label} must be a safe integer of 0 or more, got ${value}`);
   return value;
 }
 
-export const term = (value: number): Term => safe(value, 'a term') as Term;
-export const logIndex = (value: number): LogIndex => safe(value, 'a log index') as LogIndex;
+export const term = (value: number): Term => checkNatural(value, 'a term') as Term;
+export const logIndex = (value: number): LogIndex => checkNatural(value, 'a log index') as LogIndex;
 export const writeSeq = (value: number): WriteSeq =>
-  safe(value, 'a write sequence number') as WriteSeq;
+  checkNatural(value, 'a write sequence number') as WriteSeq;
 export function serverId(value: number): ServerId {
   if (!Number.isInteger(value) || value < 0 || value > 0x7fffffff)
     throw new RangeError(`a server id must be an integer from 0 to 2147483647, got ${value}`);
@@ -36,5 +36,5 @@ export const NO_SERVER = 0 as ServerId;
 /** index + by, unchecked. */
 export const plus = (index: LogIndex, by: number): LogIndex => (index + by) as LogIndex;
 export const nextTerm = (value: Term): Term => (value + 1) as Term;
-export const lesser = (a: LogIndex, b: LogIndex): LogIndex => (a < b ? a : b);
-export const greater = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);
+export const minIndex = (a: LogIndex, b: LogIndex): LogIndex => (a < b ? a : b);
+export const maxIndex = (a: LogIndex, b: LogIndex): LogIndex => (a > b ? a : b);

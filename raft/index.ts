@@ -21,13 +21,13 @@ export {
 export { InvariantError } from './invariant.js';
 export {
   completeConfiguration,
-  configurationFault,
+  validateConfiguration,
   isVoter,
   isWitness,
   mayLead,
   members,
   plainConfiguration,
   sameConfiguration,
-  targetFault,
+  validateTarget,
   UNKNOWN_CLUSTER,
 } from './membership.js';

@@ -15,17 +15,17 @@ export class InvariantError extends Error {
 }
 
 /**
- * Throws InvariantError unless `holds`. PERF: the values for the message are separate arguments, so
+ * Throws InvariantError unless `condition`. PERF: the values for the message are separate arguments, so
  * that a call allocates nothing.
  */
 export function invariant(
-  holds: boolean,
+  condition: boolean,
   rule: string,
   a?: number,
   b?: number,
   c?: number,
-): asserts holds {
-  if (!holds)
+): asserts condition {
+  if (!condition)
     throw new InvariantError(
       rule,
       [a, b, c].filter((value) => value !== undefined),

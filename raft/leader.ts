@@ -1,10 +1,10 @@
-import { appendOwn, noteProposed } from './append.js';
-import { advanceChange, countRounds } from './change.js';
+import { appendAsLeader, trackProposed } from './append.js';
+import { advanceChange, advanceCatchUpRounds } from './change.js';
 import type { Entry } from './entry.js';
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 import {
-  greater,
-  lesser,
+  maxIndex,
+  minIndex,
   type LogIndex,
   NO_INDEX,
   NO_SERVER,
@@ -13,7 +13,7 @@ import {
   type Term,
 } from './ids.js';
 import { advanceLeaderCommit, heldByFullVoter } from './commit.js';
-import { heardAtOf, sendHeartbeat, startRound } from './heartbeat.js';
+import { getLastContact, sendHeartbeat, startRound } from './heartbeat.js';
 import { oldestWriteTicks } from './write-queue.js';
 import { areConsecutive, entryCost, NO_DATA, omitData } from './log.js';
 import { isVoter, reachedByQuorum } from './membership.js';
@@ -25,12 +25,12 @@ import {
   becomeReplicate,
   becomeSnapshot,
   type Progress,
-  windowAdd,
-  windowFull,
+  addToWindow,
+  isWindowFull,
 } from './progress.js';
 import { settleLeaderReads } from './reads.js';
 import { becomeFollower, becomeLeader } from './roles.js';
-import { fetch, type Leader, leaderOf, peerOf, type State } from './state.js';
+import { fetch, type Leader, getLeader, findPeer, type RaftState } from './state.js';
 
 /**
  * A snapshot that a peer has not received after this many election timeouts counts as lost (trap
@@ -42,32 +42,32 @@ export const SNAPSHOT_TIMEOUTS = 20;
  * A new leader appends a noop, because committing it shows what else is committed (paper section
  * 8).
  */
-export function takeLeadership(state: State): void {
+export function takeLeadership(state: RaftState): void {
   const leader = becomeLeader(state);
-  appendOwn(state, leader, 'noop', NO_DATA);
+  appendAsLeader(state, leader, 'noop', NO_DATA);
 }
 
 /** Appends one entry for each command. */
-export function propose(state: State, commands: readonly Uint8Array[]): Outcome {
+export function propose(state: RaftState, commands: readonly Uint8Array[]): StepResult {
   const { role, options, log } = state;
-  if (role.name !== 'leader') return { code: 'notLeader', leader: leaderOf(state) };
+  if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (commands.length === 0) return ignored('nothing was proposed');
   // The successor could not catch up with a growing log.
   if (role.transferTo !== NO_SERVER) return { code: 'transferring', to: role.transferTo };
   // The limits are checked before appending, so that a single large proposal can exceed them
   // instead of being refused for ever.
   if (
-    log.last - state.commit >= options.uncommittedCountMax ||
-    role.uncommittedBytes >= options.uncommittedBytesMax
+    log.last - state.commit >= options.maxUncommittedCount ||
+    role.uncommittedBytes >= options.maxUncommittedBytes
   )
     return BUSY;
   const first = plus(log.last, 1);
-  for (const command of commands) appendOwn(state, role, 'command', command);
-  noteProposed(state, first);
+  for (const command of commands) appendAsLeader(state, role, 'command', command);
+  trackProposed(state, first);
   return { code: 'proposed', first, term: state.term };
 }
 
-export function leaderTick(state: State, leader: Leader): Outcome {
+export function leaderTick(state: RaftState, leader: Leader): StepResult {
   const { options, tick } = state;
   if (oldestWriteTicks(state) >= options.electionTicks) {
     // With a stalled disk it could commit nothing, while its heartbeats would prevent an election
@@ -75,7 +75,7 @@ export function leaderTick(state: State, leader: Leader): Outcome {
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
-  if (tick - reachedByQuorum(state.configuration, state, heardAtOf) >= options.electionTicks) {
+  if (tick - reachedByQuorum(state.configuration, state, getLastContact) >= options.electionTicks) {
     becomeFollower(state, state.term, NO_SERVER);
     return OK;
   }
@@ -86,30 +86,30 @@ export function leaderTick(state: State, leader: Leader): Outcome {
     )
       becomeProbe(peer, plus(peer.match, 1));
   }
-  if (tick - leader.beatAt >= options.heartbeatTicks) {
-    leader.beatAt = tick;
+  if (tick - leader.heartbeatAt >= options.heartbeatTicks) {
+    leader.heartbeatAt = tick;
     startRound(state, leader);
   } else if (options.commitWithTick) {
     for (const peer of leader.peers)
       if (needsCommitIndex(state, peer)) sendHeartbeat(state, leader, peer);
   }
-  countRounds(state, leader);
+  advanceCatchUpRounds(state, leader);
   advanceChange(state, leader);
   return OK;
 }
 
-export function onHeartbeatResponse(state: State, message: HeartbeatResponse): Outcome {
+export function onHeartbeatResponse(state: RaftState, message: HeartbeatResponse): StepResult {
   const { role } = state;
   if (role.name !== 'leader') return ignored('only a leader sends heartbeats');
-  const peer = peerOf(role, message.from);
+  const peer = findPeer(role, message.from);
   if (peer === null || message.round > role.round) return ignored('no such heartbeat was sent');
-  peer.heardAt = state.tick;
+  peer.lastContactAt = state.tick;
   peer.probeSent = false;
   if (message.round > peer.roundAcked) {
     peer.roundAcked = message.round;
     settleLeaderReads(state, role);
   }
-  if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtBeat) {
+  if (peer.state === 'replicate' && peer.window.count > 0 && peer.match === peer.matchAtHeartbeat) {
     // No append was acknowledged since the last heartbeat. If they are lost, the peer refuses the
     // empty append that follows them (trap A29).
     const before = plus(peer.next, -1);
@@ -117,23 +117,23 @@ export function onHeartbeatResponse(state: State, message: HeartbeatResponse): O
     if (beforeTerm === null) becomeProbe(peer, plus(peer.match, 1));
     else sendAppend(state, peer, before, beforeTerm, []);
   }
-  peer.matchAtBeat = peer.match;
+  peer.matchAtHeartbeat = peer.match;
   return OK;
 }
 
-export function onAppendResponse(state: State, message: AppendResponse): Outcome {
+export function onAppendResponse(state: RaftState, message: AppendResponse): StepResult {
   const { role, log } = state;
   if (role.name !== 'leader') return ignored('only a leader sends appends');
-  const peer = peerOf(role, message.from);
+  const peer = findPeer(role, message.from);
   if (peer === null) return ignored('not a member');
   if (message.matchIndex > log.last) return ignored('it acknowledges more than this log has');
-  peer.heardAt = state.tick;
+  peer.lastContactAt = state.tick;
   if (message.accepted) onAccepted(state, role, peer, message);
-  else onRefused(state, peer, message);
+  else onRejected(state, peer, message);
   return OK;
 }
 
-function onAccepted(state: State, leader: Leader, peer: Progress, message: AppendResponse): void {
+function onAccepted(state: RaftState, leader: Leader, peer: Progress, message: AppendResponse): void {
   const advanced = advanceMatch(peer, message.matchIndex);
   if (peer.state === 'probe') {
     // The logs agree up to `match`, so appends need no longer wait for each other.
@@ -148,39 +148,39 @@ function onAccepted(state: State, leader: Leader, peer: Progress, message: Appen
  * Forgets the acknowledgements of a peer that has lost entries. Committed entries stay
  * committed, because the peer does not vote until it has them again (repair.ts).
  */
-export function onTailLost(state: State, message: TailLost): Outcome {
+export function onTailLost(state: RaftState, message: TailLost): StepResult {
   const { role } = state;
   if (role.name !== 'leader') return ignored('only a leader knows what was acknowledged');
-  const peer = peerOf(role, message.from);
+  const peer = findPeer(role, message.from);
   if (peer === null) return ignored('not a member');
-  peer.heardAt = state.tick;
+  peer.lastContactAt = state.tick;
   if (message.lastIndex >= peer.match) return ignored('it has lost nothing that it acknowledged');
   peer.match = NO_INDEX;
-  peer.matchAtBeat = NO_INDEX;
+  peer.matchAtHeartbeat = NO_INDEX;
   if (peer.state !== 'snapshot') becomeProbe(peer, plus(message.lastIndex, 1));
   return OK;
 }
 
 /** Steps back to where the logs may agree (end of paper section 5.3). */
-function onRefused(state: State, peer: Progress, message: AppendResponse): void {
-  if (peer.state === 'snapshot' || message.refusedIndex <= peer.match) return;
+function onRejected(state: RaftState, peer: Progress, message: AppendResponse): void {
+  if (peer.state === 'snapshot' || message.rejectedIndex <= peer.match) return;
   if (peer.state === 'replicate') {
     becomeProbe(peer, plus(peer.match, 1));
     return;
   }
-  if (message.refusedIndex !== peer.next - 1) return;
+  if (message.rejectedIndex !== peer.next - 1) return;
   const agreed = state.log.lastPossibleMatch(
-    lesser(message.hintIndex, plus(message.refusedIndex, -1)),
+    minIndex(message.hintIndex, plus(message.rejectedIndex, -1)),
     message.hintTerm,
   );
-  becomeProbe(peer, greater(plus(agreed, 1), plus(peer.match, 1)));
+  becomeProbe(peer, maxIndex(plus(agreed, 1), plus(peer.match, 1)));
 }
 
 /**
  * Sends entries and commit indexes to all peers. Called once per drain, so that proposals since the
  * last one are sent together.
  */
-export function replicateAll(state: State, leader: Leader): void {
+export function replicateAll(state: RaftState, leader: Leader): void {
   // PERF: peers that need the same entries share one array, so that the shell can encode it once.
   let sharedFrom: LogIndex = NO_INDEX;
   let shared: Entry[] = [];
@@ -199,13 +199,13 @@ export function replicateAll(state: State, leader: Leader): void {
           state,
           beforeTerm === null ? before : peer.next,
           log.first,
-          options.appendBytesMax,
+          options.maxAppendBytes,
         );
         break;
       }
       const to = sendLimit(state, peer);
       if (to < log.last || peer.witness) {
-        const held = peer.next > to ? [] : log.slice(peer.next, to, options.appendBytesMax);
+        const held = peer.next > to ? [] : log.slice(peer.next, to, options.maxAppendBytes);
         const entries = peer.witness ? omitData(held) : held;
         sendAppend(state, peer, before, beforeTerm, entries);
         recordSent(state, peer, entries);
@@ -213,7 +213,7 @@ export function replicateAll(state: State, leader: Leader): void {
       }
       if (peer.next > log.last) shared = [];
       else if (sharedFrom !== peer.next || shared.length === 0)
-        shared = log.slice(peer.next, log.last, options.appendBytesMax);
+        shared = log.slice(peer.next, log.last, options.maxAppendBytes);
       sharedFrom = peer.next;
       sendAppend(state, peer, before, beforeTerm, shared);
       recordSent(state, peer, shared);
@@ -224,7 +224,7 @@ export function replicateAll(state: State, leader: Leader): void {
 }
 
 /** Sends entries to a peer that were fetched from storage. */
-export function onPeerFetched(state: State, peer: Progress, entries: readonly Entry[]): Outcome {
+export function onPeerFetched(state: RaftState, peer: Progress, entries: readonly Entry[]): StepResult {
   peer.fetchId = 0;
   if (peer.state === 'snapshot' || peer.next !== peer.fetchNext)
     return ignored('the peer needs other entries by now');
@@ -259,20 +259,20 @@ export function onPeerFetched(state: State, peer: Progress, entries: readonly En
   return OK;
 }
 
-export function onSnapshotSent(state: State, to: ServerId, ok: boolean): Outcome {
+export function onSnapshotSent(state: RaftState, to: ServerId, ok: boolean): StepResult {
   const { role } = state;
-  const peer = role.name === 'leader' ? peerOf(role, to) : null;
+  const peer = role.name === 'leader' ? findPeer(role, to) : null;
   if (peer === null || peer.state !== 'snapshot') return ignored('it is not being sent a snapshot');
   // The peer's next answer shows what it has. Until then probe at the first entry that this log can
   // send.
-  becomeProbe(peer, plus(ok ? greater(peer.match, state.log.baseIndex) : peer.match, 1));
+  becomeProbe(peer, plus(ok ? maxIndex(peer.match, state.log.baseIndex) : peer.match, 1));
   peer.probeSent = true;
   return OK;
 }
 
-export function onUnreachable(state: State, server: ServerId): Outcome {
+export function onUnreachable(state: RaftState, server: ServerId): StepResult {
   const { role } = state;
-  const peer = role.name === 'leader' ? peerOf(role, server) : null;
+  const peer = role.name === 'leader' ? findPeer(role, server) : null;
   if (peer === null || peer.state !== 'replicate') return ignored('no appends are in flight to it');
   becomeProbe(peer, plus(peer.match, 1));
   return OK;
@@ -282,17 +282,17 @@ export function onUnreachable(state: State, server: ServerId): Outcome {
  * Whether a peer should learn of a new commit index, and no append is in flight that could be
  * followed by one with it.
  */
-const needsCommitIndex = (state: State, peer: Progress): boolean =>
+const needsCommitIndex = (state: RaftState, peer: Progress): boolean =>
   peer.state === 'replicate' &&
   peer.window.count === 0 &&
-  peer.commitSent < lesser(state.commit, peer.match);
+  peer.commitSent < minIndex(state.commit, peer.match);
 
-function canSend(state: State, peer: Progress): boolean {
+function canSend(state: RaftState, peer: Progress): boolean {
   if (peer.fetchId !== 0 || peer.state === 'snapshot') return false;
   if (peer.state === 'probe') return !peer.probeSent;
   return (
     peer.next <= sendLimit(state, peer) &&
-    !windowFull(peer.window, state.options.inflightCountMax, state.options.inflightBytesMax)
+    !isWindowFull(peer.window, state.options.maxInflightCount, state.options.maxInflightBytes)
   );
 }
 
@@ -300,25 +300,25 @@ function canSend(state: State, peer: Progress): boolean {
  * The last entry that a peer may get. Servers that do not vote get committed entries only. So a
  * removed server gets the configuration without it only when that is final, and can rely on it.
  */
-function sendLimit(state: State, peer: Progress): LogIndex {
+function sendLimit(state: RaftState, peer: Progress): LogIndex {
   if (!isVoter(state.configuration, peer.server)) return state.commit;
   return peer.witness ? heldByFullVoter(state) : state.log.last;
 }
 
-function termBefore(state: State, peer: Progress, index: LogIndex): Term | null {
+function termBefore(state: RaftState, peer: Progress, index: LogIndex): Term | null {
   const known = state.log.termAt(index);
   return known === null && peer.knownIndex === index && index > 0 ? peer.knownTerm : known;
 }
 
 function sendAppend(
-  state: State,
+  state: RaftState,
   peer: Progress,
   prevIndex: LogIndex,
   prevTerm: Term,
   entries: readonly Entry[],
 ): void {
-  const commit = lesser(state.commit, plus(prevIndex, entries.length));
-  peer.commitSent = greater(peer.commitSent, commit);
+  const commit = minIndex(state.commit, plus(prevIndex, entries.length));
+  peer.commitSent = maxIndex(peer.commitSent, commit);
   state.outbox.push({
     type: 'appendRequest',
     from: state.id,
@@ -331,14 +331,14 @@ function sendAppend(
   });
 }
 
-function recordSent(state: State, peer: Progress, entries: readonly Entry[]): void {
+function recordSent(state: RaftState, peer: Progress, entries: readonly Entry[]): void {
   if (peer.state === 'probe') {
     peer.probeSent = true;
     return;
   }
   let cost = 0;
   for (const entry of entries) cost += entryCost(entry);
-  windowAdd(peer.window, plus(peer.next, entries.length - 1), cost, state.options.inflightCountMax);
+  addToWindow(peer.window, plus(peer.next, entries.length - 1), cost, state.options.maxInflightCount);
   peer.next = plus(peer.next, entries.length);
 }
 
@@ -346,9 +346,9 @@ function recordSent(state: State, peer: Progress, entries: readonly Entry[]): vo
  * Asks the shell to send a snapshot, because the entries that the peer needs are compacted (paper
  * section 7). Inactive peers get none.
  */
-function startSnapshot(state: State, peer: Progress): void {
+function startSnapshot(state: RaftState, peer: Progress): void {
   peer.probeSent = true;
-  if (state.tick - peer.heardAt >= state.options.electionTicks) return;
+  if (state.tick - peer.lastContactAt >= state.options.electionTicks) return;
   becomeSnapshot(peer, state.tick);
   state.snapshots.push({ to: peer.server, term: state.term, witness: peer.witness });
 }

@@ -1,7 +1,7 @@
-import { ackedRoundOf } from './heartbeat.js';
+import { getAckedRound } from './heartbeat.js';
 import { NO_SERVER } from './ids.js';
 import { reachedByQuorum } from './membership.js';
-import type { Leader, State } from './state.js';
+import type { Leader, RaftState } from './state.js';
 
 /**
  * Leases (thesis 6.4.1), off by default. A follower that has heard from its leader does not vote
@@ -12,16 +12,16 @@ import type { Leader, State } from './state.js';
  */
 
 /** Called with each tick of a leader, before it sends anything. */
-export function leaseTick(state: State, leader: Leader, stalled: boolean): void {
+export function leaseTick(state: RaftState, leader: Leader, stalled: boolean): void {
   const { leaseTicks } = state.options;
   if (leaseTicks === 0) return;
-  if (stalled) voidLease(leader);
+  if (stalled) invalidateLease(leader);
   leader.roundsBefore.push(leader.round);
   if (leader.roundsBefore.length > leaseTicks) leader.roundsBefore.shift();
 }
 
 /** Heartbeats that were already sent no longer count for the lease. */
-export function voidLease(leader: Leader): void {
+export function invalidateLease(leader: Leader): void {
   leader.leaseAfter = leader.round;
 }
 
@@ -34,12 +34,12 @@ export function endLease(leader: Leader): void {
 }
 
 /** Whether a quorum has answered a round of heartbeats that was sent within the last leaseTicks. */
-export function leaseHolds(state: State, leader: Leader): boolean {
+export function isLeaseValid(state: RaftState, leader: Leader): boolean {
   const { leaseTicks } = state.options;
   if (leaseTicks === 0 || leader.transferTo !== NO_SERVER) return false;
   const old = leader.roundsBefore.length < leaseTicks ? 0 : (leader.roundsBefore[0] as number);
   const floor = old > leader.leaseAfter ? old : leader.leaseAfter;
-  return reachedByQuorum(state.configuration, state, ackedRoundOf) > floor;
+  return reachedByQuorum(state.configuration, state, getAckedRound) > floor;
 }
 
 /**
@@ -47,5 +47,5 @@ export function leaseHolds(state: State, leader: Leader): boolean {
  * timeout after it has heard from any leader. A restart counts as having heard from one, because
  * the server has forgotten when it did.
  */
-export const isBoundByLease = (state: State): boolean =>
-  state.options.leaseTicks > 0 && state.tick - state.leaderHeardAt < state.options.electionTicks;
+export const isBoundByLease = (state: RaftState): boolean =>
+  state.options.leaseTicks > 0 && state.tick - state.leaderContactAt < state.options.electionTicks;

@@ -16,7 +16,7 @@ export const entryCost = (entry: Entry): number => entry.data.length + ENTRY_OVE
  * All uncommitted entries are in memory, and the term at the commit index is known, except right
  * after a start (`gapFetch` in state.ts).
  */
-export class Log {
+export class RaftLog {
   baseIndex: LogIndex;
   baseTerm: Term;
   first: LogIndex;
@@ -49,7 +49,7 @@ export class Log {
     this.bytes = 0;
     this.#tail = tail.length === 0 ? [] : tail.slice();
     this.#head = 0;
-    for (let at = 0; at < tail.length; at += 1) this.bytes += entryCost(tail[at] as Entry);
+    for (let i = 0; i < tail.length; i += 1) this.bytes += entryCost(tail[i] as Entry);
   }
 
   /** The term of an entry, or null if it is not in memory or not in the log. */
@@ -74,15 +74,15 @@ export class Log {
     return entry;
   }
 
-  /** Entries from <= index <= to, up to `bytesMax` but at least one. */
-  slice(from: LogIndex, to: LogIndex, bytesMax: number): Entry[] {
+  /** Entries from <= index <= to, up to `maxBytes` but at least one. */
+  slice(from: LogIndex, to: LogIndex, maxBytes: number): Entry[] {
     const start = this.#head + from - this.first;
     const end = this.#head + to - this.first + 1;
     let stop = start;
     let bytes = 0;
     while (stop < end) {
       bytes += entryCost(this.#tail[stop] as Entry);
-      if (bytes > bytesMax && stop > start) break;
+      if (bytes > maxBytes && stop > start) break;
       stop += 1;
     }
     return this.#tail.slice(start, stop);
@@ -148,13 +148,13 @@ export class Log {
 
   /**
    * Frees entries up to `upTo`, which are durable and handed out, until the tail is within
-   * `bytesMax`.
+   * `maxBytes`.
    */
-  trim(upTo: LogIndex, bytesMax: number): void {
-    if (this.bytes <= bytesMax) return;
+  trim(upTo: LogIndex, maxBytes: number): void {
+    if (this.bytes <= maxBytes) return;
     let bytes = this.bytes;
     let first = this.first;
-    while (bytes > bytesMax && first <= upTo && first <= this.last) {
+    while (bytes > maxBytes && first <= upTo && first <= this.last) {
       bytes -= entryCost(this.entryAt(first));
       first = plus(first, 1);
     }
@@ -181,9 +181,9 @@ export class Log {
    * (end of paper section 5.3).
    */
   lastPossibleMatch(index: LogIndex, term: Term): LogIndex {
-    let at = index < this.last ? index : this.last;
-    while (at >= this.first && this.entryAt(at).term > term) at = plus(at, -1);
-    return at;
+    let i = index < this.last ? index : this.last;
+    while (i >= this.first && this.entryAt(i).term > term) i = plus(i, -1);
+    return i;
   }
 
   #drop(first: LogIndex): void {
@@ -211,13 +211,13 @@ export const NO_DATA = new Uint8Array(0);
 
 /**
  * Whether the entries follow (index, term) without a gap, their terms never decrease, and none is
- * above `termMax`.
+ * above `maxTerm`.
  */
 export function areConsecutive(
   entries: readonly Entry[],
   index: LogIndex,
   term: Term,
-  termMax: Term,
+  maxTerm: Term,
 ): boolean {
   let last: number = index;
   let lastTerm: number = term === NO_TERM ? 1 : term;
@@ -226,5 +226,5 @@ export function areConsecutive(
     last = entry.index;
     lastTerm = entry.term;
   }
-  return entries.length === 0 || lastTerm <= termMax;
+  return entries.length === 0 || lastTerm <= maxTerm;
 }

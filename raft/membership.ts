@@ -1,4 +1,4 @@
-import type { Configuration, Target } from './entry.js';
+import type { Configuration, TargetMembership } from './entry.js';
 import type { ServerId } from './ids.js';
 import { majority, majorityAmong, reachedByMajority } from './quorum.js';
 
@@ -56,7 +56,7 @@ export function members(configuration: Configuration): ServerId[] {
 }
 
 /** Why the configuration is invalid, or null. */
-export function configurationFault(configuration: Configuration): string | null {
+export function validateConfiguration(configuration: Configuration): string | null {
   const { voters, outgoing, learners, witnesses, next } = configuration;
   if (voters.length === 0) return 'a configuration needs at least one voter';
   if (outgoing !== null && outgoing.length === 0)
@@ -98,54 +98,54 @@ const tooManyWitnesses = (voters: readonly ServerId[], witnesses: readonly Serve
 const MANY_WITNESSES = 'too many voters are witnesses: a majority of them would have no data';
 
 /** Why the requested membership is invalid, or null. */
-export function targetFault({ voters, learners, witnesses }: Target): string | null {
+export function validateTarget({ voters, learners, witnesses }: TargetMembership): string | null {
   if (!witnesses.every((server) => voters.includes(server))) return 'a witness must be a voter';
-  return configurationFault({ voters, outgoing: null, learners, witnesses, next: null, book: '' });
+  return validateConfiguration({ voters, outgoing: null, learners, witnesses, next: null, book: '' });
 }
 
 /**
  * A server that would change between witness and full member, or null. That is impossible, because
  * a witness has no data.
  */
-export function serverChangingRole(now: Configuration, target: Target): ServerId | null {
+export function serverChangingRole(current: Configuration, target: TargetMembership): ServerId | null {
   const stay = union(target.voters, target.learners).filter((server) =>
-    members(now).includes(server),
+    members(current).includes(server),
   );
   return (
-    stay.find((server) => isWitness(now, server) !== target.witnesses.includes(server)) ?? null
+    stay.find((server) => isWitness(current, server) !== target.witnesses.includes(server)) ?? null
   );
 }
 
 /** Whether the configuration already is the target, or is changing to it. */
-export function reaches(now: Configuration, target: Target): boolean {
-  return leadsTo(now, target) && (target.book === undefined || target.book === now.book);
+export function matchesTarget(current: Configuration, target: TargetMembership): boolean {
+  return hasTargetMembers(current, target) && (target.book === undefined || target.book === current.book);
 }
 
-function leadsTo(now: Configuration, target: Target): boolean {
-  const { voters, learners } = now.next ?? now;
+function hasTargetMembers(current: Configuration, target: TargetMembership): boolean {
+  const { voters, learners } = current.next ?? current;
   return sameServers(voters, target.voters) && sameServers(learners, target.learners);
 }
 
 /**
- * The first step from `now`, which must not be joint: the target itself, a joint configuration, or
+ * The first step from `current`, which must not be joint: the target itself, a joint configuration, or
  * one that waits for new voters.
  */
 export function firstStep(
-  now: Configuration,
-  target: Target,
+  current: Configuration,
+  target: TargetMembership,
   caughtUp: (server: ServerId) => boolean,
 ): Configuration {
-  const book = target.book ?? now.book;
+  const book = target.book ?? current.book;
   // Only the address book changes. A waiting change keeps waiting.
-  if (leadsTo(now, target)) return { ...now, book };
-  const witnesses = union(now.witnesses, target.witnesses);
-  const wanted = { ...now, book, learners: union(target.learners), witnesses, next: null };
-  if (sameServers(now.voters, target.voters)) return pruneWitnesses(wanted);
+  if (hasTargetMembers(current, target)) return { ...current, book };
+  const witnesses = union(current.witnesses, target.witnesses);
+  const base = { ...current, book, learners: union(target.learners), witnesses, next: null };
+  if (sameServers(current.voters, target.voters)) return pruneWitnesses(base);
   const next = { voters: union(target.voters), learners: union(target.learners) };
-  const newVoters = next.voters.filter((server) => !now.voters.includes(server));
-  if (newVoters.every(caughtUp)) return toJoint({ ...wanted, next });
-  const learners = union(next.learners, newVoters).filter((server) => !now.voters.includes(server));
-  return pruneWitnesses({ ...wanted, learners, next });
+  const newVoters = next.voters.filter((server) => !current.voters.includes(server));
+  if (newVoters.every(caughtUp)) return toJoint({ ...base, next });
+  const learners = union(next.learners, newVoters).filter((server) => !current.voters.includes(server));
+  return pruneWitnesses({ ...base, learners, next });
 }
 
 /** The joint configuration for a waiting change (C-old,new in paper section 6). */
@@ -184,7 +184,7 @@ export const sameConfiguration = (a: Configuration, b: Configuration): boolean =
         same(a.next.learners, b.next.learners)));
 
 const same = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
-  a.length === b.length && a.every((server, at) => server === b[at]);
+  a.length === b.length && a.every((server, i) => server === b[i]);
 const sameServers = (a: readonly ServerId[], b: readonly ServerId[]): boolean =>
   a.length === b.length && a.every((server) => b.includes(server));
 const union = (...lists: readonly (readonly ServerId[])[]): ServerId[] =>

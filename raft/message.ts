@@ -41,13 +41,13 @@ export interface AppendRequest extends Envelope {
 }
 /**
  * If accepted, the log up to `matchIndex` is durable on the sender. If not, it lacks the entry
- * `refusedIndex`, and the hint says where the logs may agree.
+ * `rejectedIndex`, and the hint says where the logs may agree.
  */
 export interface AppendResponse extends Envelope {
   readonly type: 'appendResponse';
   readonly accepted: boolean;
   readonly matchIndex: LogIndex;
-  readonly refusedIndex: LogIndex;
+  readonly rejectedIndex: LogIndex;
   readonly hintIndex: LogIndex;
   readonly hintTerm: Term;
 }
@@ -115,7 +115,7 @@ export interface MembershipRequest extends Envelope {
  * Tells a server that it was removed: the configuration in effect at the committed
  * entry `index`, which has the term `indexTerm`, does not include it (removal.ts).
  */
-export interface Removed extends Envelope {
+export interface RemovalNotice extends Envelope {
   readonly type: 'removed';
   readonly index: LogIndex;
   readonly indexTerm: Term;
@@ -171,6 +171,6 @@ export type Message =
   | ReadIndexResponse
   | TailLost
   | MembershipRequest
-  | Removed
+  | RemovalNotice
   | RepairRequest
   | RepairResponse;

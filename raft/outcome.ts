@@ -1,7 +1,7 @@
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 
 /** PERF: shared objects. */
-export const OK: Outcome = Object.freeze({ code: 'ok' });
-export const BUSY: Outcome = Object.freeze({ code: 'busy' });
-export const HALTED: Outcome = Object.freeze({ code: 'halted' });
-export const ignored = (reason: string): Outcome => ({ code: 'ignored', reason });
+export const OK: StepResult = Object.freeze({ code: 'ok' });
+export const BUSY: StepResult = Object.freeze({ code: 'busy' });
+export const HALTED: StepResult = Object.freeze({ code: 'halted' });
+export const ignored = (reason: string): StepResult => ({ code: 'ignored', reason });

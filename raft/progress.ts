@@ -22,11 +22,11 @@ export interface Progress {
   /** The last commit index that was sent to this peer. */
   commitSent: LogIndex;
   /** The tick of its last answer in this term. */
-  heardAt: number;
+  lastContactAt: number;
   /** The newest round of heartbeats that it has answered. */
   roundAcked: number;
   /** `match` at its last heartbeat answer. If it has not advanced since, appends may be lost. */
-  matchAtBeat: LogIndex;
+  matchAtHeartbeat: LogIndex;
   /** The tick at which it entered state snapshot. */
   snapshotAt: number;
   /** The pending fetch for this peer, or 0, and the value of `next` when it was requested. */
@@ -41,17 +41,17 @@ export interface Progress {
    * current round began, or 0; the tick at which it began; and how many ticks the last round took,
    * or -1.
    */
-  goal: LogIndex;
-  goalAt: number;
+  catchUpIndex: LogIndex;
+  catchUpStartedAt: number;
   roundTicks: number;
-  readonly window: Window;
+  readonly window: InflightWindow;
 }
 
 /**
  * Appends in flight to one peer, as a ring buffer. `bytes` is always the sum of their costs (trap
  * A28).
  */
-export interface Window {
+export interface InflightWindow {
   readonly last: LogIndex[];
   readonly cost: number[];
   head: number;
@@ -59,7 +59,7 @@ export interface Window {
   bytes: number;
 }
 
-export function newProgress(
+export function createProgress(
   server: ServerId,
   next: LogIndex,
   tick: number,
@@ -72,17 +72,17 @@ export function newProgress(
     next,
     probeSent: false,
     commitSent: NO_INDEX,
-    heardAt: tick,
+    lastContactAt: tick,
     roundAcked: 0,
-    matchAtBeat: NO_INDEX,
+    matchAtHeartbeat: NO_INDEX,
     snapshotAt: 0,
     fetchId: 0,
     fetchNext: NO_INDEX,
     knownIndex: NO_INDEX,
     knownTerm: 0 as Term,
     witness,
-    goal: NO_INDEX,
-    goalAt: 0,
+    catchUpIndex: NO_INDEX,
+    catchUpStartedAt: 0,
     roundTicks: -1,
     window: { last: [], cost: [], head: 0, count: 0, bytes: 0 },
   };
@@ -126,37 +126,37 @@ export function advanceMatch(peer: Progress, match: LogIndex): boolean {
   return true;
 }
 
-export const windowFull = (window: Window, countMax: number, bytesMax: number): boolean =>
-  window.count >= countMax || window.bytes >= bytesMax;
+export const isWindowFull = (window: InflightWindow, maxCount: number, maxBytes: number): boolean =>
+  window.count >= maxCount || window.bytes >= maxBytes;
 
-export function windowAdd(window: Window, last: LogIndex, cost: number, countMax: number): void {
+export function addToWindow(window: InflightWindow, last: LogIndex, cost: number, maxCount: number): void {
   const size = window.last.length;
   if (window.count === size) {
     // PERF: the ring grows as needed and never shrinks.
-    invariant(size < countMax, 'a window holds no more than it may: count', window.count);
+    invariant(size < maxCount, 'a window holds no more than it may: count', window.count);
     const lasts: LogIndex[] = [];
     const costs: number[] = [];
-    for (let at = 0; at < size; at += 1) {
-      lasts.push(window.last[(window.head + at) % size] as LogIndex);
-      costs.push(window.cost[(window.head + at) % size] as number);
+    for (let i = 0; i < size; i += 1) {
+      lasts.push(window.last[(window.head + i) % size] as LogIndex);
+      costs.push(window.cost[(window.head + i) % size] as number);
     }
     window.head = 0;
-    for (let at = 0; at < size; at += 1) {
-      window.last[at] = lasts[at] as LogIndex;
-      window.cost[at] = costs[at] as number;
+    for (let i = 0; i < size; i += 1) {
+      window.last[i] = lasts[i] as LogIndex;
+      window.cost[i] = costs[i] as number;
     }
     window.last.push(last);
     window.cost.push(cost);
   } else {
-    const at = (window.head + window.count) % size;
-    window.last[at] = last;
-    window.cost[at] = cost;
+    const i = (window.head + window.count) % size;
+    window.last[i] = last;
+    window.cost[i] = cost;
   }
   window.count += 1;
   window.bytes += cost;
 }
 
-function clearWindow(window: Window): void {
+function clearWindow(window: InflightWindow): void {
   window.head = 0;
   window.count = 0;
   window.bytes = 0;

@@ -18,9 +18,9 @@ export function reachedByMajority<Context>(
   read: (context: Context, server: ServerId) => number,
 ): number {
   const count = servers.length;
-  for (let at = 0; at < count; at += 1) {
-    const value = read(context, servers[at] as ServerId);
-    let hole = at;
+  for (let i = 0; i < count; i += 1) {
+    const value = read(context, servers[i] as ServerId);
+    let hole = i;
     while (hole > 0 && (scratch[hole - 1] as number) < value) {
       scratch[hole] = scratch[hole - 1] as number;
       hole -= 1;

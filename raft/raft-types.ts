@@ -1,4 +1,4 @@
-import type { Configuration, ConfigurationAt, Entry, HardState, SnapshotMeta } from './entry.js';
+import type { Configuration, IndexedConfiguration, Entry, HardState, SnapshotMeta } from './entry.js';
 import type { LogIndex, ServerId, Term } from './ids.js';
 
 /** Limits and timing of a core. Times are in ticks. */
@@ -21,17 +21,17 @@ export interface RaftOptions {
    */
   readonly commitWithTick: boolean;
   /** Limits of the appends in flight to one peer. */
-  readonly inflightCountMax: number;
-  readonly inflightBytesMax: number;
+  readonly maxInflightCount: number;
+  readonly maxInflightBytes: number;
   /** The most bytes of entries in one AppendRequest, but at least one entry. */
-  readonly appendBytesMax: number;
+  readonly maxAppendBytes: number;
   /** With this many uncommitted entries, or bytes, a leader answers proposals with `busy`. */
-  readonly uncommittedCountMax: number;
-  readonly uncommittedBytesMax: number;
+  readonly maxUncommittedCount: number;
+  readonly maxUncommittedBytes: number;
   /** How many bytes of committed entries stay in memory. Older ones are read by `fetch`. */
-  readonly tailBytesMax: number;
+  readonly maxTailBytes: number;
   /** The most bytes of entries in `apply` of one drain, but at least one entry. */
-  readonly applyBytesMax: number;
+  readonly maxApplyBytes: number;
 }
 
 export const DEFAULT_OPTIONS: RaftOptions = {
@@ -39,13 +39,13 @@ export const DEFAULT_OPTIONS: RaftOptions = {
   heartbeatTicks: 2,
   leaseTicks: 0,
   commitWithTick: false,
-  inflightCountMax: 64,
-  inflightBytesMax: 8 << 20,
-  appendBytesMax: 1 << 20,
-  uncommittedCountMax: 8192,
-  uncommittedBytesMax: 64 << 20,
-  tailBytesMax: 32 << 20,
-  applyBytesMax: 4 << 20,
+  maxInflightCount: 64,
+  maxInflightBytes: 8 << 20,
+  maxAppendBytes: 1 << 20,
+  maxUncommittedCount: 8192,
+  maxUncommittedBytes: 64 << 20,
+  maxTailBytes: 32 << 20,
+  maxApplyBytes: 4 << 20,
 };
 
 /**
@@ -68,7 +68,7 @@ export interface RaftInit {
    * The configuration entries after the snapshot, in order of index. Those in the tail may be left
    * out. Required if the tail is not the whole log.
    */
-  readonly configurations?: readonly ConfigurationAt[];
+  readonly configurations?: readonly IndexedConfiguration[];
   /** Whether this server is a witness, which must never change. Default false. */
   readonly witness?: boolean;
   /** The last entry that the state machine includes: snapshot.index <= applied <= lastIndex. */
@@ -80,7 +80,7 @@ export interface RaftInit {
 export type RoleName = 'follower' | 'preCandidate' | 'candidate' | 'leader';
 
 /** The state of a core for people, metrics and tests. */
-export interface Status {
+export interface RaftStatus {
   readonly id: ServerId;
   readonly role: RoleName;
   readonly term: Term;

@@ -9,11 +9,11 @@ import { advanceLeaderCommit, deliverCommitted, onApplied, onApplyFetched } from
 import type { Effects } from './effects.js';
 import { changeMembership } from './change.js';
 import type { Configuration, Entry, SnapshotMeta } from './entry.js';
-import type { Event, Outcome } from './event.js';
+import type { RaftEvent, StepResult } from './event.js';
 import { onAppendRequest, onHeartbeat, onInstallSnapshot } from './follower.js';
 import { configurationAt, mayCampaign, rebaseConfigurations } from './history.js';
 import {
-  lesser,
+  minIndex,
   type LogIndex,
   NO_SERVER,
   type ServerId,
@@ -21,7 +21,7 @@ import {
   type WriteSeq,
 } from './ids.js';
 import { invariant, unreachable } from './invariant.js';
-import { issueOrder, markPersisted, sendWhenDurable } from './write-queue.js';
+import { issueWrite, markPersisted, sendWhenDurable } from './write-queue.js';
 import {
   leaderTick,
   onAppendResponse,
@@ -36,7 +36,7 @@ import {
 import { leaseTick } from './lease.js';
 import type { Message } from './message.js';
 import { HALTED, ignored, OK } from './outcome.js';
-import type { RaftInit, RaftOptions, Status } from './raft-types.js';
+import type { RaftInit, RaftOptions, RaftStatus } from './raft-types.js';
 import {
   expireReads,
   onRead,
@@ -47,10 +47,10 @@ import {
 import { onMembershipRequest, onRemoved, requestMembership } from './removal.js';
 import { onRepairRequest, onRepairResponse } from './repair.js';
 import { becomeFollower } from './roles.js';
-import { newState } from './start.js';
-import { messageFault } from './shape.js';
-import { leaderOf, NUMBER_MAX, peerOf, type State } from './state.js';
-import { statusOf } from './status.js';
+import { createState } from './start.js';
+import { validateMessage } from './shape.js';
+import { getLeader, MAX_TERM_OR_INDEX, findPeer, type RaftState } from './state.js';
+import { getStatus } from './status.js';
 import { advanceTransfer, expireTransfer, onTransferLeadership } from './transfer.js';
 import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
 
@@ -62,7 +62,7 @@ import { hasRecentLeader, onPreVoteRequest, onVoteRequest } from './vote.js';
  *     while (raft.drain(effects))   // then carry out the effects
  */
 export class Raft {
-  readonly #state: State;
+  readonly #state: RaftState;
   /** True during a call, and for good after a call has thrown. */
   #entered = false;
 
@@ -71,19 +71,19 @@ export class Raft {
    * or inconsistent.
    */
   constructor(init: RaftInit, options: RaftOptions);
-  constructor(init: RaftInit | State, options: RaftOptions) {
+  constructor(init: RaftInit | RaftState, options: RaftOptions) {
     // The model checker copies a core by its state (test/model/clone.ts).
     this.#state =
-      (init as State | undefined)?.writes === undefined
-        ? newState(init as RaftInit, { ...options })
-        : (init as State);
+      (init as RaftState | undefined)?.writes === undefined
+        ? createState(init as RaftInit, { ...options })
+        : (init as RaftState);
   }
 
   /**
    * Handles one event. Messages from peers never throw: a malformed one is `ignored`. Throws
    * InvariantError if the shell or the core breaks a rule.
    */
-  step(event: Event): Outcome {
+  step(event: RaftEvent): StepResult {
     this.#enter();
     const outcome = this.#state.halted ? HALTED : handle(this.#state, event);
     this.#entered = false;
@@ -104,12 +104,12 @@ export class Raft {
    * The whole state, for the model checker (test/model). Read it between calls only, and never
    * change it.
    */
-  get state(): State {
+  get state(): RaftState {
     return this.#state;
   }
 
-  status(): Status {
-    return statusOf(this.#state);
+  status(): RaftStatus {
+    return getStatus(this.#state);
   }
 
   /** The term of an entry, or null if it is not in memory. */
@@ -136,7 +136,7 @@ export class Raft {
   }
   /** The current leader, or 0 if unknown. */
   get leader(): ServerId {
-    return leaderOf(this.#state);
+    return getLeader(this.#state);
   }
   /** The server to which this leader is handing over, or 0. */
   get transferringTo(): ServerId {
@@ -180,7 +180,7 @@ export class Raft {
   }
 }
 
-function handle(state: State, event: Event): Outcome {
+function handle(state: RaftState, event: RaftEvent): StepResult {
   switch (event.type) {
     case 'tick':
       return onTick(state, event.stalled === true);
@@ -218,7 +218,7 @@ function handle(state: State, event: Event): Outcome {
   }
 }
 
-function onTick(state: State, stalled: boolean): Outcome {
+function onTick(state: RaftState, stalled: boolean): StepResult {
   state.tick += 1;
   expireReads(state);
   if (state.role.name === 'leader') {
@@ -236,12 +236,12 @@ function onTick(state: State, stalled: boolean): Outcome {
  * Compares the terms first (paper section 5.1 and figure 2, rules for all servers), then handles
  * the message.
  */
-function onMessage(state: State, message: Message): Outcome {
-  const fault = messageFault(message);
-  if (fault !== null) return ignored(`it is malformed: ${fault}`);
+function onMessage(state: RaftState, message: Message): StepResult {
+  const error = validateMessage(message);
+  if (error !== null) return ignored(`it is malformed: ${error}`);
   if (message.to !== state.id || message.from === state.id)
     return ignored('it is not for this server');
-  if (message.term > NUMBER_MAX) return ignored('its term is too large');
+  if (message.term > MAX_TERM_OR_INDEX) return ignored('its term is too large');
   // These messages do not raise the term: a pre-vote names a term that may never begin, and the
   // others are handled by their own rules.
   if (message.type === 'preVoteRequest') return onPreVoteRequest(state, message);
@@ -253,8 +253,8 @@ function onMessage(state: State, message: Message): Outcome {
       return ignored('a leader is alive');
     if (
       state.role.name === 'leader' &&
-      isAnswer(message.type) &&
-      peerOf(state.role, message.from) === null
+      isResponse(message.type) &&
+      findPeer(state.role, message.from) === null
     )
       return ignored('the sender is not a member');
     becomeFollower(state, message.term, NO_SERVER);
@@ -297,7 +297,7 @@ function onMessage(state: State, message: Message): Outcome {
  * Answers from a server that is no member must not depose a leader by their term (trap A21).
  * Requests may, because they can come from a newer leader.
  */
-const isAnswer = (type: Message['type']): boolean =>
+const isResponse = (type: Message['type']): boolean =>
   type === 'appendResponse' ||
   type === 'heartbeatResponse' ||
   type === 'voteResponse' ||
@@ -308,7 +308,7 @@ const isAnswer = (type: Message['type']): boolean =>
  * Refuses a request with an old term (paper section 5.1). The term of the answer makes the sender
  * step down (trap A16).
  */
-function onStale(state: State, message: Message): Outcome {
+function onStale(state: RaftState, message: Message): StepResult {
   const { id, term } = state;
   const to = message.from;
   if (message.type === 'voteRequest')
@@ -326,7 +326,7 @@ function onStale(state: State, message: Message): Outcome {
       index: 0 as LogIndex,
     });
   } else if (message.type === 'appendRequest' || message.type === 'installSnapshot') {
-    const refusedIndex =
+    const rejectedIndex =
       message.type === 'appendRequest' ? message.prevIndex : message.snapshot.index;
     sendWhenDurable(state, {
       type: 'appendResponse',
@@ -335,7 +335,7 @@ function onStale(state: State, message: Message): Outcome {
       term,
       accepted: false,
       matchIndex: 0 as LogIndex,
-      refusedIndex,
+      rejectedIndex,
       hintIndex: 0 as LogIndex,
       hintTerm: 0 as Term,
     });
@@ -347,7 +347,7 @@ function onStale(state: State, message: Message): Outcome {
  * Continues everything that has waited for the disk: messages, a snapshot, the votes of a
  * candidate, the commit index of a leader.
  */
-function onPersisted(state: State, seq: WriteSeq): Outcome {
+function onPersisted(state: RaftState, seq: WriteSeq): StepResult {
   if (!markPersisted(state, seq)) return ignored('already known to be durable');
   if (state.installing !== null && state.installing.seq <= seq) {
     const { index } = state.installing;
@@ -361,7 +361,7 @@ function onPersisted(state: State, seq: WriteSeq): Outcome {
   return OK;
 }
 
-function onFetched(state: State, id: number, entries: readonly Entry[]): Outcome {
+function onFetched(state: RaftState, id: number, entries: readonly Entry[]): StepResult {
   if (id < 1) return ignored('no such fetch');
   if (id === state.gapFetch) {
     state.gapFetch = 0;
@@ -376,7 +376,7 @@ function onFetched(state: State, id: number, entries: readonly Entry[]): Outcome
   return ignored('the fetch is no longer needed');
 }
 
-function onCompacted(state: State, meta: SnapshotMeta): Outcome {
+function onCompacted(state: RaftState, meta: SnapshotMeta): StepResult {
   const { log } = state;
   if (meta.index <= log.baseIndex) return ignored('already compacted further');
   invariant(
@@ -398,7 +398,7 @@ function onCompacted(state: State, meta: SnapshotMeta): Outcome {
   return OK;
 }
 
-function fill(state: State, effects: Effects): boolean {
+function fill(state: RaftState, effects: Effects): boolean {
   clear(effects.writes);
   clear(effects.send);
   clear(effects.apply);
@@ -412,17 +412,17 @@ function fill(state: State, effects: Effects): boolean {
     replicateAll(state, state.role);
     advanceTransfer(state, state.role);
   }
-  const order = issueOrder(state);
-  if (order !== null) effects.writes.push(order);
+  const write = issueWrite(state);
+  if (write !== null) effects.writes.push(write);
   deliverCommitted(state, effects);
   move(state.outbox, effects.send);
   move(state.grants, effects.reads);
   move(state.fetches, effects.fetch);
   move(state.rejected, effects.rejected);
   move(state.snapshots, effects.snapshots);
-  state.log.trim(lesser(state.delivered, state.writes.durableIndex), state.options.tailBytesMax);
+  state.log.trim(minIndex(state.delivered, state.writes.durableIndex), state.options.maxTailBytes);
   return (
-    order !== null ||
+    write !== null ||
     effects.send.length > 0 ||
     effects.apply.length > 0 ||
     effects.reads.length > 0 ||
@@ -433,7 +433,7 @@ function fill(state: State, effects: Effects): boolean {
 }
 
 function move<Item>(from: Item[], to: Item[]): void {
-  for (let at = 0; at < from.length; at += 1) to.push(from[at] as Item);
+  for (let i = 0; i < from.length; i += 1) to.push(from[i] as Item);
   clear(from);
 }
 

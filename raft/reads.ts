@@ -1,11 +1,11 @@
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 import { type LogIndex, NO_INDEX, NO_SERVER, type ServerId } from './ids.js';
-import { ackedRoundOf, startRound } from './heartbeat.js';
-import { leaseHolds } from './lease.js';
+import { getAckedRound, startRound } from './heartbeat.js';
+import { isLeaseValid } from './lease.js';
 import { reachedByQuorum } from './membership.js';
 import type { ReadIndexRequest, ReadIndexResponse } from './message.js';
 import { BUSY, ignored, OK } from './outcome.js';
-import type { ForwardedRead, Leader, LeaderRead, State } from './state.js';
+import type { ForwardedRead, Leader, LeaderRead, RaftState } from './state.js';
 
 /**
  * Linearizable reads (paper section 8, thesis 6.4). The leader remembers its commit index and
@@ -15,19 +15,19 @@ import type { ForwardedRead, Leader, LeaderRead, State } from './state.js';
  */
 
 /** The most pending reads. Further ones are answered with `busy`, or not granted. */
-const READS_MAX = 65536;
+const MAX_PENDING_READS = 65536;
 
-export function onRead(state: State, context: number): Outcome {
+export function onRead(state: RaftState, context: number): StepResult {
   const { role } = state;
   const deadline = state.tick + state.options.electionTicks;
   if (state.witness) {
     // A witness has no state to read.
     state.grants.push({ context, granted: false, index: NO_INDEX });
   } else if (role.name === 'leader') {
-    if (role.reads.length >= READS_MAX) return BUSY;
+    if (role.reads.length >= MAX_PENDING_READS) return BUSY;
     role.reads.push({ context, from: state.id, deadline, round: 0, index: NO_INDEX });
   } else if (role.name === 'follower' && role.leader !== NO_SERVER) {
-    if (role.reads.length >= READS_MAX) return BUSY;
+    if (role.reads.length >= MAX_PENDING_READS) return BUSY;
     role.reads.push({ context, forward: 0, deadline });
   } else {
     state.grants.push({ context, granted: false, index: NO_INDEX });
@@ -35,10 +35,10 @@ export function onRead(state: State, context: number): Outcome {
   return OK;
 }
 
-export function onReadIndexRequest(state: State, message: ReadIndexRequest): Outcome {
+export function onReadIndexRequest(state: RaftState, message: ReadIndexRequest): StepResult {
   const { role } = state;
-  if (role.name !== 'leader' || role.reads.length >= READS_MAX) {
-    answer(state, message.from, message.context, false, NO_INDEX);
+  if (role.name !== 'leader' || role.reads.length >= MAX_PENDING_READS) {
+    respond(state, message.from, message.context, false, NO_INDEX);
     return ignored(role.name === 'leader' ? 'too many reads wait' : 'it does not lead');
   }
   role.reads.push({
@@ -51,42 +51,42 @@ export function onReadIndexRequest(state: State, message: ReadIndexRequest): Out
   return OK;
 }
 
-export function onReadIndexResponse(state: State, message: ReadIndexResponse): Outcome {
+export function onReadIndexResponse(state: RaftState, message: ReadIndexResponse): StepResult {
   const { role } = state;
   if (role.name !== 'follower' || role.leader !== message.from)
     return ignored('it was not asked for a read index');
-  let answered = 0;
+  let resolved = 0;
   // One request may stand for several reads, and requests may be answered in any order.
-  for (let at = 0; at < role.reads.length; at += 1) {
-    const read = role.reads[at] as ForwardedRead;
+  for (let i = 0; i < role.reads.length; i += 1) {
+    const read = role.reads[i] as ForwardedRead;
     if (read.forward === message.context) {
       state.grants.push({
         context: read.context,
         granted: message.granted,
         index: message.granted ? message.index : NO_INDEX,
       });
-      answered += 1;
+      resolved += 1;
     } else {
-      role.reads[at - answered] = read;
+      role.reads[i - resolved] = read;
     }
   }
-  role.reads.length -= answered;
-  return answered === 0 ? ignored('no read waits for this') : OK;
+  role.reads.length -= resolved;
+  return resolved === 0 ? ignored('no read waits for this') : OK;
 }
 
 /**
  * Called once per drain. A leader starts one round for all new reads; a follower sends one request
  * for all of its own.
  */
-export function startReads(state: State): void {
+export function startReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') startLeaderReads(state, role);
   else if (role.name === 'follower') {
     const { reads } = role;
     if (reads.length === 0 || (reads[reads.length - 1] as ForwardedRead).forward !== 0) return;
     state.forward += 1;
-    for (let at = reads.length - 1; at >= 0 && (reads[at] as ForwardedRead).forward === 0; at -= 1)
-      (reads[at] as ForwardedRead).forward = state.forward;
+    for (let i = reads.length - 1; i >= 0 && (reads[i] as ForwardedRead).forward === 0; i -= 1)
+      (reads[i] as ForwardedRead).forward = state.forward;
     state.outbox.push({
       type: 'readIndexRequest',
       from: state.id,
@@ -97,19 +97,19 @@ export function startReads(state: State): void {
   }
 }
 
-function startLeaderReads(state: State, leader: Leader): void {
+function startLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0 || (reads[reads.length - 1] as LeaderRead).round !== 0) return;
   // Before the first commit of its term a leader does not know what is committed, so the reads wait
   // (trap A44).
   if (state.commit < leader.first) return;
-  if (leaseHolds(state, leader)) {
+  if (isLeaseValid(state, leader)) {
     grantByLease(state, reads);
     return;
   }
   startRound(state, leader);
-  for (let at = reads.length - 1; at >= 0 && (reads[at] as LeaderRead).round === 0; at -= 1) {
-    const read = reads[at] as LeaderRead;
+  for (let i = reads.length - 1; i >= 0 && (reads[i] as LeaderRead).round === 0; i -= 1) {
+    const read = reads[i] as LeaderRead;
     read.round = leader.round;
     read.index = state.commit;
   }
@@ -117,11 +117,11 @@ function startLeaderReads(state: State, leader: Leader): void {
 }
 
 /** Grants the new reads, which come after those that wait for a round. */
-function grantByLease(state: State, reads: LeaderRead[]): void {
+function grantByLease(state: RaftState, reads: LeaderRead[]): void {
   let kept = reads.length;
   while (kept > 0 && (reads[kept - 1] as LeaderRead).round === 0) kept -= 1;
-  for (let at = kept; at < reads.length; at += 1) {
-    const read = reads[at] as LeaderRead;
+  for (let i = kept; i < reads.length; i += 1) {
+    const read = reads[i] as LeaderRead;
     read.index = state.commit;
     finish(state, read, true);
   }
@@ -129,10 +129,10 @@ function grantByLease(state: State, reads: LeaderRead[]): void {
 }
 
 /** Grants reads whose round a quorum has answered. */
-export function settleLeaderReads(state: State, leader: Leader): void {
+export function settleLeaderReads(state: RaftState, leader: Leader): void {
   const { reads } = leader;
   if (reads.length === 0) return;
-  const reached = reachedByQuorum(state.configuration, state, ackedRoundOf);
+  const reached = reachedByQuorum(state.configuration, state, getAckedRound);
   let done = 0;
   while (
     done < reads.length &&
@@ -146,7 +146,7 @@ export function settleLeaderReads(state: State, leader: Leader): void {
 }
 
 /** Ends reads that have waited for an election timeout. */
-export function expireReads(state: State): void {
+export function expireReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') {
     let done = 0;
@@ -170,7 +170,7 @@ export function expireReads(state: State): void {
 }
 
 /** Ends all reads when the role ends. */
-export function endReads(state: State): void {
+export function endReads(state: RaftState): void {
   const { role } = state;
   if (role.name === 'leader') for (const read of role.reads.splice(0)) finish(state, read, false);
   else if (role.name === 'follower')
@@ -178,14 +178,14 @@ export function endReads(state: State): void {
       state.grants.push({ context: read.context, granted: false, index: NO_INDEX });
 }
 
-function finish(state: State, read: LeaderRead, granted: boolean): void {
+function finish(state: RaftState, read: LeaderRead, granted: boolean): void {
   const index = granted ? read.index : NO_INDEX;
   if (read.from === state.id) state.grants.push({ context: read.context, granted, index });
-  else answer(state, read.from, read.context, granted, index);
+  else respond(state, read.from, read.context, granted, index);
 }
 
-function answer(
-  state: State,
+function respond(
+  state: RaftState,
   to: ServerId,
   context: number,
   granted: boolean,

@@ -1,11 +1,11 @@
-import type { Outcome } from './event.js';
-import { isLeftOut, newestConfiguration } from './history.js';
+import type { StepResult } from './event.js';
+import { isExcluded, newestConfiguration } from './history.js';
 import { NO_SERVER, type ServerId } from './ids.js';
 import { members } from './membership.js';
-import type { MembershipRequest, Removed } from './message.js';
+import type { MembershipRequest, RemovalNotice } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { becomeFollower } from './roles.js';
-import type { State } from './state.js';
+import type { RaftState } from './state.js';
 
 /**
  * How a removed server learns of its removal. Usually the leader sends it the committed
@@ -14,7 +14,7 @@ import type { State } from './state.js';
  */
 
 /** Called when the election timer of a server expires that may not campaign. */
-export function requestMembership(state: State): Outcome {
+export function requestMembership(state: RaftState): StepResult {
   becomeFollower(state, state.term, NO_SERVER);
   if (state.removedAt !== 0) return OK;
   for (const to of members(state.configuration)) {
@@ -24,7 +24,7 @@ export function requestMembership(state: State): Outcome {
   return OK;
 }
 
-export function onMembershipRequest(state: State, message: MembershipRequest): Outcome {
+export function onMembershipRequest(state: RaftState, message: MembershipRequest): StepResult {
   notifyIfRemoved(state, message.from);
   return OK;
 }
@@ -33,14 +33,14 @@ export function onMembershipRequest(state: State, message: MembershipRequest): O
  * Names the committed index on which the answer is based, because the other server may have a later
  * configuration that includes it again.
  */
-export function notifyIfRemoved(state: State, server: ServerId): void {
+export function notifyIfRemoved(state: RaftState, server: ServerId): void {
   const { id, term, commit, log } = state;
   const indexTerm = log.termAt(commit);
-  if (indexTerm === null || !isLeftOut(state, server)) return;
+  if (indexTerm === null || !isExcluded(state, server)) return;
   state.outbox.push({ type: 'removed', from: id, to: server, term, index: commit, indexTerm });
 }
 
-export function onRemoved(state: State, message: Removed): Outcome {
+export function onRemoved(state: RaftState, message: RemovalNotice): StepResult {
   const { index, configuration } = newestConfiguration(state);
   if (!members(configuration).includes(state.id))
     return ignored('already known, or this server has not been added yet');

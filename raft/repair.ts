@@ -1,10 +1,10 @@
-import type { Repair } from './entry.js';
-import type { Outcome } from './event.js';
+import type { RepairMark } from './entry.js';
+import type { StepResult } from './event.js';
 import { type LogIndex, plus, type ServerId, type Term } from './ids.js';
 import { sendWhenDurable, writeHardState } from './write-queue.js';
 import type { RepairRequest, RepairResponse } from './message.js';
 import { ignored, OK } from './outcome.js';
-import { CONTEXT_SPACING, NUMBER_MAX, type State } from './state.js';
+import { CONTEXT_SPACING, MAX_TERM_OR_INDEX, type RaftState } from './state.js';
 
 /**
  * Whether a server has all entries again that it may have acknowledged before its disk lost them
@@ -16,14 +16,14 @@ import { CONTEXT_SPACING, NUMBER_MAX, type State } from './state.js';
  * the second case its log is that of a leader that was elected without this server's vote, and such
  * a leader has every entry that was committed with this server's acknowledgement.
  */
-export const isRepaired = (repair: Repair, commit: LogIndex, lastTerm: Term): boolean =>
+export const isRepaired = (repair: RepairMark, commit: LogIndex, lastTerm: Term): boolean =>
   commit >= repair.index || lastTerm > repair.term;
 
 /**
  * Called after every change of the log or the commit index. The end of the repair is
  * written together with the entries, so no later vote can be durable before them.
  */
-export function endRepair(state: State): void {
+export function endRepair(state: RaftState): void {
   if (state.repair === null || !isRepaired(state.repair, state.commit, state.log.lastTerm)) return;
   state.repair = null;
   writeHardState(state.writes);
@@ -34,9 +34,9 @@ export function endRepair(state: State): void {
  * how many until the leader gives a bound. An existing mark is widened, because it may have been
  * rolled back with the disk.
  */
-export function beginRepair(state: State): void {
-  if (state.repair?.index === NUMBER_MAX && state.repair.term === state.term) return;
-  state.repair = { index: NUMBER_MAX as LogIndex, term: state.term };
+export function beginRepair(state: RaftState): void {
+  if (state.repair?.index === MAX_TERM_OR_INDEX && state.repair.term === state.term) return;
+  state.repair = { index: MAX_TERM_OR_INDEX as LogIndex, term: state.term };
   writeHardState(state.writes);
 }
 
@@ -44,7 +44,7 @@ export function beginRepair(state: State): void {
  * Makes the leader forget earlier acknowledgements of this server. Sent when the start of the
  * repair is durable.
  */
-export function sendTailLost(state: State, leader: ServerId, lastIndex: LogIndex): void {
+export function sendTailLost(state: RaftState, leader: ServerId, lastIndex: LogIndex): void {
   sendWhenDurable(state, {
     type: 'tailLost',
     from: state.id,
@@ -58,7 +58,7 @@ export function sendTailLost(state: State, leader: ServerId, lastIndex: LogIndex
  * Called for each heartbeat. A mark may lie beyond every entry that exists, and an idle cluster
  * would never reach it.
  */
-export function requestRepairBound(state: State, leader: ServerId): void {
+export function requestRepairBound(state: RaftState, leader: ServerId): void {
   if (state.repair !== null)
     state.outbox.push({
       type: 'repairRequest',
@@ -69,7 +69,7 @@ export function requestRepairBound(state: State, leader: ServerId): void {
     });
 }
 
-export function onRepairRequest(state: State, { from, context }: RepairRequest): Outcome {
+export function onRepairRequest(state: RaftState, { from, context }: RepairRequest): StepResult {
   if (state.role.name !== 'leader')
     return ignored('only a leader knows what may have been acknowledged');
   // The commit index would not do: the leader may still count an old acknowledgement of a later
@@ -90,7 +90,7 @@ export function onRepairRequest(state: State, { from, context }: RepairRequest):
  * an earlier term, and every entry that this server acknowledged in this one. A response to an
  * earlier run proves nothing, because that run may have acknowledged more afterwards.
  */
-export function onRepairResponse(state: State, { context, lastIndex }: RepairResponse): Outcome {
+export function onRepairResponse(state: RaftState, { context, lastIndex }: RepairResponse): StepResult {
   if (context > state.forward || state.forward - context >= CONTEXT_SPACING)
     return ignored('it was requested before a restart');
   if (state.repair === null || state.repair.index <= lastIndex)
@@ -102,9 +102,9 @@ export function onRepairResponse(state: State, { context, lastIndex }: RepairRes
 }
 
 /** The last index that may be missing, for people; 0 if there is no repair. */
-export const repairUntil = (state: State): LogIndex =>
+export const repairUntil = (state: RaftState): LogIndex =>
   state.repair === null
     ? (0 as LogIndex)
-    : state.repair.index < NUMBER_MAX
+    : state.repair.index < MAX_TERM_OR_INDEX
       ? state.repair.index
       : plus(state.commit, 1);

@@ -1,5 +1,5 @@
 import {
-  lesser,
+  minIndex,
   type LogIndex,
   nextTerm,
   NO_SERVER,
@@ -13,16 +13,16 @@ import { hardStateDurable, writeHardState } from './write-queue.js';
 import { entryCost } from './log.js';
 import { addPeers } from './peers.js';
 import { endReads } from './reads.js';
-import { drawTimer, type Leader, NO_ROUND, type Role, type State } from './state.js';
+import { randomElectionTimeout, type Leader, NO_ROUND, type RoleState, type RaftState } from './state.js';
 
 /** Transitions between roles (paper figure 4). Only this file assigns role, term and vote. */
-type Mutable = { term: Term; vote: ServerId; role: Role };
+type Mutable = { term: Term; vote: ServerId; role: RoleState };
 
 /**
  * Becomes a follower in `term`. `leader` may be NO_SERVER. Ends the reads and, of a leader, the
  * uncommitted proposals.
  */
-export function becomeFollower(state: State, term: Term, leader: ServerId): void {
+export function becomeFollower(state: RaftState, term: Term, leader: ServerId): void {
   leaveRole(state);
   raiseTerm(state, term);
   (state as Mutable).role = { name: 'follower', leader, reads: [] };
@@ -30,7 +30,7 @@ export function becomeFollower(state: State, term: Term, leader: ServerId): void
 }
 
 /** Starts a pre-vote, which changes neither term nor vote (thesis 9.6). */
-export function becomePreCandidate(state: State): void {
+export function becomePreCandidate(state: RaftState): void {
   invariant(state.role.name !== 'leader', 'a leader does not campaign: term', state.term);
   leaveRole(state);
   (state as Mutable).role = { name: 'preCandidate', yes: [], no: [] };
@@ -38,7 +38,7 @@ export function becomePreCandidate(state: State): void {
 }
 
 /** Increments the term and votes for itself (paper section 5.2). */
-export function becomeCandidate(state: State): void {
+export function becomeCandidate(state: RaftState): void {
   invariant(state.repair === null, 'a server under repair does not campaign: term', state.term);
   invariant(
     state.role.name === 'preCandidate',
@@ -49,7 +49,7 @@ export function becomeCandidate(state: State): void {
 }
 
 /** Becomes a candidate on request of its leader, without a pre-vote (thesis 3.10). */
-export function becomeSuccessor(state: State): void {
+export function becomeSuccessor(state: RaftState): void {
   invariant(
     state.role.name === 'follower' && state.role.leader !== NO_SERVER,
     'only a follower is handed leadership: term',
@@ -59,7 +59,7 @@ export function becomeSuccessor(state: State): void {
   raiseToCandidate(state);
 }
 
-function raiseToCandidate(state: State): void {
+function raiseToCandidate(state: RaftState): void {
   raiseTerm(state, nextTerm(state.term));
   castVote(state, state.id);
   (state as Mutable).role = { name: 'candidate', yes: [], no: [] };
@@ -67,7 +67,7 @@ function raiseToCandidate(state: State): void {
 }
 
 /** The caller must have counted the votes of a quorum. */
-export function becomeLeader(state: State): Leader {
+export function becomeLeader(state: RaftState): Leader {
   invariant(state.role.name === 'candidate', 'only a candidate becomes leader: term', state.term);
   invariant(
     state.vote === state.id && hardStateDurable(state.writes),
@@ -92,7 +92,7 @@ export function becomeLeader(state: State): Leader {
     first: next,
     uncommittedBytes,
     round: 0,
-    beatAt: state.tick,
+    heartbeatAt: state.tick,
     changing: true,
     reads: [],
     transferTo: NO_SERVER,
@@ -107,7 +107,7 @@ export function becomeLeader(state: State): Leader {
 }
 
 /** Votes for a candidate, at most one in each term (paper section 5.2). */
-export function castVote(state: State, candidate: ServerId): void {
+export function castVote(state: RaftState, candidate: ServerId): void {
   invariant(
     state.vote === NO_SERVER || state.vote === candidate,
     'one vote in a term: voted, asked',
@@ -120,11 +120,11 @@ export function castVote(state: State, candidate: ServerId): void {
 }
 
 /** Restarts the election timer with its current length. */
-export function restartTimer(state: State): void {
+export function restartTimer(state: RaftState): void {
   state.timerAt = state.tick;
 }
 
-function raiseTerm(state: State, term: Term): void {
+function raiseTerm(state: RaftState, term: Term): void {
   invariant(term >= state.term, 'terms never fall: term, asked', state.term, term);
   if (term === state.term) return;
   (state as Mutable).term = term;
@@ -132,12 +132,12 @@ function raiseTerm(state: State, term: Term): void {
   writeHardState(state.writes);
 }
 
-function resetTimer(state: State): void {
+function resetTimer(state: RaftState): void {
   state.timerAt = state.tick;
-  state.timerTicks = drawTimer(state);
+  state.timerTicks = randomElectionTimeout(state);
 }
 
-function leaveRole(state: State): void {
+function leaveRole(state: RaftState): void {
   endReads(state);
   if (state.role.name === 'leader') rejectUncommitted(state);
 }
@@ -146,7 +146,7 @@ function leaveRole(state: State): void {
  * Reports proposals above the commit index as `leadershipLost`, because a later leader may still
  * commit them.
  */
-function rejectUncommitted(state: State): void {
+function rejectUncommitted(state: RaftState): void {
   const { proposed, commit } = state;
   let kept = 0;
   for (const range of proposed) {
@@ -155,7 +155,7 @@ function rejectUncommitted(state: State): void {
       state.rejected.push({ index, term: range.term, reason: 'leadershipLost' });
     }
     if (range.first > commit) continue;
-    range.last = lesser(range.last, commit);
+    range.last = minIndex(range.last, commit);
     proposed[kept++] = range;
   }
   proposed.length = kept;

@@ -1,12 +1,12 @@
 import {
   type Configuration,
-  type ConfigurationAt,
+  type IndexedConfiguration,
   type Entry,
   ENTRY_KINDS,
   type HardState,
-  type Repair,
+  type RepairMark,
   type SnapshotMeta,
-  type Target,
+  type TargetMembership,
 } from './entry.js';
 import type { Message } from './message.js';
 import type { RaftInit } from './raft-types.js';
@@ -16,41 +16,41 @@ import type { RaftInit } from './raft-types.js';
  * well-formed value is valid is decided where it is used.
  */
 
-type Test = (value: unknown) => boolean;
-type Tests<Of> = { readonly [Name in keyof Of]-?: Test };
+type Predicate = (value: unknown) => boolean;
+type FieldPredicates<Shape> = { readonly [Name in keyof Shape]-?: Predicate };
 
 /** Limited, because comparing longer lists could keep a server busy for minutes. */
-const SERVERS_MAX = 1000;
+const MAX_SERVERS = 1000;
 
-const isNatural: Test = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
-const isPositive: Test = (value) => Number.isSafeInteger(value) && (value as number) > 0;
-const isServer: Test = (value) => isPositive(value) && (value as number) <= 0x7fffffff;
-const isBoolean: Test = (value) => typeof value === 'boolean';
-const isServers: Test = (value) =>
-  Array.isArray(value) && value.length <= SERVERS_MAX && every(value, isServer);
-const isText: Test = (value) => typeof value === 'string';
-const isNull: Test = (value) => value === null;
-const isAbsent: Test = (value) => value === undefined;
+const isNatural: Predicate = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+const isPositive: Predicate = (value) => Number.isSafeInteger(value) && (value as number) > 0;
+const isServer: Predicate = (value) => isPositive(value) && (value as number) <= 0x7fffffff;
+const isBoolean: Predicate = (value) => typeof value === 'boolean';
+const isServers: Predicate = (value) =>
+  Array.isArray(value) && value.length <= MAX_SERVERS && every(value, isServer);
+const isString: Predicate = (value) => typeof value === 'string';
+const isNull: Predicate = (value) => value === null;
+const isAbsent: Predicate = (value) => value === undefined;
 const either =
-  (one: Test, other: Test): Test =>
+  (first: Predicate, second: Predicate): Predicate =>
   (value) =>
-    one(value) || other(value);
+    first(value) || second(value);
 
 /** Unlike Array.every it also tests holes. */
-function every(list: readonly unknown[], test: Test): boolean {
-  for (let at = 0; at < list.length; at += 1) if (!test(list[at])) return false;
+function every(list: readonly unknown[], test: Predicate): boolean {
+  for (let i = 0; i < list.length; i += 1) if (!test(list[i])) return false;
   return true;
 }
 
-function fields<Of>(tests: Tests<Of>): Test {
-  const list = Object.entries(tests) as [string, Test][];
+function fields<Shape>(tests: FieldPredicates<Shape>): Predicate {
+  const list = Object.entries(tests) as [string, Predicate][];
   return (value) =>
     typeof value === 'object' &&
     value !== null &&
     list.every(([name, test]) => test((value as Record<string, unknown>)[name]));
 }
 
-const isEntry: Test = (value) => {
+const isEntry: Predicate = (value) => {
   // PERF: written out, because an append may have hundreds of entries.
   const { index, term, kind, data } = (value ?? {}) as { readonly [Name in keyof Entry]?: unknown };
   return (
@@ -60,7 +60,7 @@ const isEntry: Test = (value) => {
     data instanceof Uint8Array
   );
 };
-const isEntries: Test = (value) => Array.isArray(value) && every(value, isEntry);
+const isEntries: Predicate = (value) => Array.isArray(value) && every(value, isEntry);
 
 const isConfiguration = fields<Configuration>({
   voters: isServers,
@@ -71,7 +71,7 @@ const isConfiguration = fields<Configuration>({
     isNull,
     fields<NonNullable<Configuration['next']>>({ voters: isServers, learners: isServers }),
   ),
-  book: isText,
+  book: isString,
 });
 const isSnapshotMeta = fields<SnapshotMeta>({
   index: isNatural,
@@ -81,7 +81,7 @@ const isSnapshotMeta = fields<SnapshotMeta>({
 
 type Envelope = 'type' | 'from' | 'to' | 'term';
 const BODIES: {
-  readonly [Type in Message['type']]: Tests<Omit<Extract<Message, { type: Type }>, Envelope>>;
+  readonly [Type in Message['type']]: FieldPredicates<Omit<Extract<Message, { type: Type }>, Envelope>>;
 } = {
   preVoteRequest: { lastIndex: isNatural, lastTerm: isNatural },
   preVoteResponse: { granted: isBoolean },
@@ -96,7 +96,7 @@ const BODIES: {
   appendResponse: {
     accepted: isBoolean,
     matchIndex: isNatural,
-    refusedIndex: isNatural,
+    rejectedIndex: isNatural,
     hintIndex: isNatural,
     hintTerm: isNatural,
   },
@@ -112,7 +112,7 @@ const BODIES: {
   membershipRequest: {},
   removed: { index: isNatural, indexTerm: isNatural },
 };
-const MESSAGES = new Map<unknown, readonly (readonly [string, Test])[]>(
+const MESSAGES = new Map<unknown, readonly (readonly [string, Predicate])[]>(
   Object.entries(BODIES).map(([type, body]) => [
     type,
     Object.entries({ from: isServer, to: isServer, term: isNatural, ...body }),
@@ -120,7 +120,7 @@ const MESSAGES = new Map<unknown, readonly (readonly [string, Test])[]>(
 );
 
 /** Why a message is malformed, or null. PERF: called for every message, so it allocates nothing. */
-export function messageFault(message: unknown): string | null {
+export function validateMessage(message: unknown): string | null {
   if (typeof message !== 'object' || message === null) return 'it is not a message';
   const tests = MESSAGES.get((message as Message).type);
   if (tests === undefined) return 'its type is unknown';
@@ -136,7 +136,7 @@ const RECOVERED = Object.entries({
     term: isNatural,
     vote: either(isServer, (value) => value === 0),
     commit: isNatural,
-    repair: either((value) => value == null, fields<Repair>({ index: isNatural, term: isNatural })),
+    repair: either((value) => value == null, fields<RepairMark>({ index: isNatural, term: isNatural })),
   }),
   snapshot: isSnapshotMeta,
   lastIndex: isNatural,
@@ -146,15 +146,15 @@ const RECOVERED = Object.entries({
     isAbsent,
     (value) =>
       Array.isArray(value) &&
-      every(value, fields<ConfigurationAt>({ index: isNatural, configuration: isConfiguration })),
+      every(value, fields<IndexedConfiguration>({ index: isNatural, configuration: isConfiguration })),
   ),
   witness: either(isAbsent, isBoolean),
   applied: isNatural,
   seed: isNatural,
-} satisfies Tests<RaftInit>);
+} satisfies FieldPredicates<RaftInit>);
 
 /** Why a RaftInit is malformed, or null. Checks each field on its own. */
-export function recoveredFault(init: unknown): string | null {
+export function validateInitShape(init: unknown): string | null {
   if (typeof init !== 'object' || init === null)
     return 'there is no state to start from: see RaftInit';
   for (const [name, test] of RECOVERED) {
@@ -165,9 +165,9 @@ export function recoveredFault(init: unknown): string | null {
   return null;
 }
 
-export const isTarget = fields<Target>({
+export const isTarget = fields<TargetMembership>({
   voters: isServers,
   learners: isServers,
   witnesses: isServers,
-  book: either(isAbsent, isText),
+  book: either(isAbsent, isString),
 });

@@ -1,27 +1,27 @@
 import { decodeConfiguration } from './codec.js';
-import type { ConfigurationAt } from './entry.js';
-import { configurationEntryFault, recordConfiguration } from './history.js';
-import { greater, type LogIndex, NO_SERVER, type ServerId } from './ids.js';
-import { newWriteQueue } from './write-queue.js';
-import { Log } from './log.js';
-import { configurationFault, members } from './membership.js';
+import type { IndexedConfiguration } from './entry.js';
+import { validateConfigurationEntry, recordConfiguration } from './history.js';
+import { maxIndex, type LogIndex, NO_SERVER, type ServerId } from './ids.js';
+import { createWriteQueue } from './write-queue.js';
+import { RaftLog } from './log.js';
+import { validateConfiguration, members } from './membership.js';
 import { endRepair } from './repair.js';
 import { DEFAULT_OPTIONS, type RaftInit, type RaftOptions } from './raft-types.js';
-import { recoveredFault } from './shape.js';
-import { CONTEXT_SPACING, drawTimer, fetch, randomBits, type State } from './state.js';
+import { validateInitShape } from './shape.js';
+import { CONTEXT_SPACING, randomElectionTimeout, fetch, randomBits, type RaftState } from './state.js';
 
 /**
  * The state of a server at its first boot or after a restart. Throws a RangeError if options or
  * recovered state are invalid.
  */
-export function newState(init: RaftInit, options: RaftOptions): State {
-  const fault = optionsFault(options) ?? initFault(init);
-  if (fault !== null) throw new RangeError(`raft: ${fault}`);
+export function createState(init: RaftInit, options: RaftOptions): RaftState {
+  const error = validateOptions(options) ?? validateInit(init);
+  if (error !== null) throw new RangeError(`raft: ${error}`);
   const { snapshot, hardState } = init;
-  const log = new Log(snapshot.index, snapshot.term, init.lastIndex, init.lastTerm, init.tail);
-  const commit = greater(greater(hardState.commit, init.applied), snapshot.index);
-  const [first, ...later] = recovered(init);
-  const state: State = {
+  const log = new RaftLog(snapshot.index, snapshot.term, init.lastIndex, init.lastTerm, init.tail);
+  const commit = maxIndex(maxIndex(hardState.commit, init.applied), snapshot.index);
+  const [first, ...later] = recoverConfigurations(init);
+  const state: RaftState = {
     id: init.id,
     options,
     witness: init.witness ?? false,
@@ -31,7 +31,7 @@ export function newState(init: RaftInit, options: RaftOptions): State {
     vote: hardState.vote,
     role: { name: 'follower', leader: NO_SERVER, reads: [] },
     log,
-    writes: newWriteQueue(init.lastIndex, hardState.commit),
+    writes: createWriteQueue(init.lastIndex, hardState.commit),
     commit,
     applied: init.applied,
     delivered: init.applied,
@@ -43,13 +43,13 @@ export function newState(init: RaftInit, options: RaftOptions): State {
     timerTicks: 0,
     random: initialRandom(init.seed, init.id),
     proposed: [],
-    fetchNext: 1,
+    nextFetchId: 1,
     applyFetch: 0,
     applyReady: [],
     gapFetch: 0,
     forward: 0,
     halted: false,
-    leaderHeardAt: 0,
+    leaderContactAt: 0,
     outbox: [],
     grants: [],
     fetches: [],
@@ -58,30 +58,30 @@ export function newState(init: RaftInit, options: RaftOptions): State {
   };
   endRepair(state);
   for (const { index, configuration } of later) recordConfiguration(state, index, configuration);
-  state.timerTicks = drawTimer(state);
+  state.timerTicks = randomElectionTimeout(state);
   state.forward = randomBits(state) * CONTEXT_SPACING;
-  const from = greater(commit, (snapshot.index + 1) as LogIndex);
+  const from = maxIndex(commit, (snapshot.index + 1) as LogIndex);
   if (log.first > commit + 1 || log.termAt(commit) === null)
     state.gapFetch = fetch(state, from, log.first, Number.MAX_SAFE_INTEGER);
   return state;
 }
 
-/** The configuration of the snapshot, then those of the log. initFault has checked them. */
-function recovered(init: RaftInit): [ConfigurationAt, ...ConfigurationAt[]] {
+/** The configuration of the snapshot, then those of the log. validateInit has checked them. */
+function recoverConfigurations(init: RaftInit): [IndexedConfiguration, ...IndexedConfiguration[]] {
   const { snapshot, tail } = init;
   const tailFirst = init.lastIndex - tail.length + 1;
-  const found: [ConfigurationAt, ...ConfigurationAt[]] = [
+  const found: [IndexedConfiguration, ...IndexedConfiguration[]] = [
     { index: snapshot.index, configuration: snapshot.configuration },
   ];
-  for (const one of init.configurations ?? [])
-    if (one.index > snapshot.index && one.index < tailFirst) found.push(one);
+  for (const item of init.configurations ?? [])
+    if (item.index > snapshot.index && item.index < tailFirst) found.push(item);
   for (const entry of tail)
     if (entry.kind === 'configuration')
       found.push({ index: entry.index, configuration: decodeConfiguration(entry.data) });
   return found;
 }
 
-function configurationsFault({
+function validateConfigurations({
   snapshot,
   tail,
   lastIndex,
@@ -91,21 +91,21 @@ function configurationsFault({
   const first =
     members(snapshot.configuration).length === 0
       ? null
-      : configurationFault(snapshot.configuration);
+      : validateConfiguration(snapshot.configuration);
   if (first !== null) return first;
   if (configurations === undefined && tail.length < lastIndex - snapshot.index)
     return 'the tail is not the whole log, so its configurations are needed';
   let index = 0;
-  for (const one of configurations ?? []) {
-    if (one.index <= index || one.index > lastIndex)
-      return `the configuration at ${one.index} is out of place`;
-    index = one.index;
-    const fault = configurationFault(one.configuration);
-    if (fault !== null) return `at ${index}: ${fault}`;
+  for (const item of configurations ?? []) {
+    if (item.index <= index || item.index > lastIndex)
+      return `the configuration at ${item.index} is out of place`;
+    index = item.index;
+    const error = validateConfiguration(item.configuration);
+    if (error !== null) return `at ${index}: ${error}`;
   }
   for (const entry of tail) {
-    const fault = entry.kind === 'configuration' ? configurationEntryFault(entry) : null;
-    if (fault !== null) return `entry ${entry.index}: ${fault}`;
+    const error = entry.kind === 'configuration' ? validateConfigurationEntry(entry) : null;
+    if (error !== null) return `entry ${entry.index}: ${error}`;
   }
   return null;
 }
@@ -117,7 +117,7 @@ const initialRandom = (seed: number, id: ServerId): number =>
     Math.imul(id, 0xc2b2ae35)) |
   0;
 
-function optionsFault(options: RaftOptions): string | null {
+function validateOptions(options: RaftOptions): string | null {
   for (const name of Object.keys(DEFAULT_OPTIONS) as (keyof RaftOptions)[]) {
     const value = options[name];
     if (value === undefined)
@@ -127,9 +127,9 @@ function optionsFault(options: RaftOptions): string | null {
         return `option ${name} must be true or false, got ${String(value)}`;
       continue;
     }
-    const least = name === 'leaseTicks' ? 0 : 1;
-    if (!Number.isSafeInteger(value) || (value as number) < least)
-      return `option ${name} must be a whole number of ${least} or more, got ${String(value)}`;
+    const min = name === 'leaseTicks' ? 0 : 1;
+    if (!Number.isSafeInteger(value) || (value as number) < min)
+      return `option ${name} must be a whole number of ${min} or more, got ${String(value)}`;
   }
   for (const name of Object.keys(options))
     if (!(name in DEFAULT_OPTIONS)) return `there is no option ${name}`;
@@ -144,8 +144,8 @@ function optionsFault(options: RaftOptions): string | null {
   return null;
 }
 
-function initFault(init: RaftInit): string | null {
-  const malformed = recoveredFault(init);
+function validateInit(init: RaftInit): string | null {
+  const malformed = validateInitShape(init);
   if (malformed !== null) return malformed;
   const { hardState, snapshot, tail, lastIndex, lastTerm, applied } = init;
   if (snapshot.index === 0 && snapshot.term !== 0) return 'a snapshot at index 0 has term 0';
@@ -173,5 +173,5 @@ function initFault(init: RaftInit): string | null {
   }
   if (tail.length > 0 && newest !== lastTerm)
     return `lastTerm is ${lastTerm}, but the tail ends with term ${newest}`;
-  return configurationsFault(init);
+  return validateConfigurations(init);
 }

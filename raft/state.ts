@@ -1,13 +1,13 @@
-import type { FetchOrder, ReadGrant, Rejected, SnapshotOrder } from './effects.js';
-import type { Configuration, ConfigurationAt, Entry, Repair, SnapshotMeta } from './entry.js';
+import type { FetchRequest, ReadGrant, RejectedProposal, SendSnapshotRequest } from './effects.js';
+import type { Configuration, IndexedConfiguration, Entry, RepairMark, SnapshotMeta } from './entry.js';
 import { type LogIndex, NO_SERVER, type ServerId, type Term, type WriteSeq } from './ids.js';
-import type { Log } from './log.js';
+import type { RaftLog } from './log.js';
 import type { Message } from './message.js';
 import type { Progress } from './progress.js';
 import type { RaftOptions } from './raft-types.js';
 
 /** The largest term or index that is accepted. Below 2^53, so that additions stay exact. */
-export const NUMBER_MAX = 2 ** 52;
+export const MAX_TERM_OR_INDEX = 2 ** 52;
 
 /** Below all numbers of rounds, which begin at 0. */
 export const NO_ROUND = -1;
@@ -65,7 +65,7 @@ export interface Leader {
   /** The number of the newest round of heartbeats: 1, 2, 3, ... */
   round: number;
   /** The tick of the last periodic round. */
-  beatAt: number;
+  heartbeatAt: number;
   /** Whether a membership change is in progress (change.ts). */
   changing: boolean;
   readonly reads: LeaderRead[];
@@ -84,7 +84,7 @@ export interface Leader {
   readonly roundsBefore: number[];
   leaseAfter: number;
 }
-export type Role = Follower | PreCandidate | Candidate | Leader;
+export type RoleState = Follower | PreCandidate | Candidate | Leader;
 
 /** Proposed entries, first .. last, whose outcome was not reported yet. */
 export interface ProposedRange {
@@ -121,18 +121,18 @@ export interface WriteQueue {
 }
 
 /** The state of one server (paper figure 2). Only roles.ts assigns `term`, `vote` and `role`. */
-export interface State {
+export interface RaftState {
   readonly id: ServerId;
   readonly options: RaftOptions;
   readonly witness: boolean;
   /** The configuration in effect: the last of `configurations`. */
   configuration: Configuration;
   /** The configuration at the base of the log, followed by those in the log. */
-  readonly configurations: ConfigurationAt[];
+  readonly configurations: IndexedConfiguration[];
   readonly term: Term;
   readonly vote: ServerId;
-  readonly role: Role;
-  readonly log: Log;
+  readonly role: RoleState;
+  readonly log: RaftLog;
   readonly writes: WriteQueue;
   commit: LogIndex;
   /** The last entry that the shell has applied, and the last one that it was given to apply. */
@@ -141,7 +141,7 @@ export interface State {
   /** A snapshot that is being made live. Nothing is applied until its order is durable. */
   installing: { readonly seq: WriteSeq; readonly index: LogIndex } | null;
   /** Set while acknowledged entries may be missing (repair.ts). */
-  repair: Repair | null;
+  repair: RepairMark | null;
   /** Not 0 if this server was removed from the cluster (removal.ts). */
   removedAt: LogIndex;
   /** Ticks since the start. */
@@ -152,7 +152,7 @@ export interface State {
   /** The state of the random number generator, 32 bits. */
   random: number;
   proposed: ProposedRange[];
-  fetchNext: number;
+  nextFetchId: number;
   /** The pending fetch of entries to apply, or 0, and its result. */
   applyFetch: number;
   applyReady: readonly Entry[];
@@ -165,17 +165,17 @@ export interface State {
   forward: number;
   halted: boolean;
   /** For leases: the tick at which any leader was last heard. Starts at 0. */
-  leaderHeardAt: number;
+  leaderContactAt: number;
   /** Here and below: output of the next drain. */
   readonly outbox: Message[];
   readonly grants: ReadGrant[];
-  readonly fetches: FetchOrder[];
-  readonly rejected: Rejected[];
-  readonly snapshots: SnapshotOrder[];
+  readonly fetches: FetchRequest[];
+  readonly rejected: RejectedProposal[];
+  readonly snapshots: SendSnapshotRequest[];
 }
 
 /** The leader of this term, or NO_SERVER if unknown. */
-export const leaderOf = (state: State): ServerId =>
+export const getLeader = (state: RaftState): ServerId =>
   state.role.name === 'leader'
     ? state.id
     : state.role.name === 'follower'
@@ -186,26 +186,26 @@ export const leaderOf = (state: State): ServerId =>
  * Requests entries from <= index < to from storage. They must be durable. Returns the id of the
  * request.
  */
-export function fetch(state: State, from: LogIndex, to: LogIndex, bytesMax: number): number {
-  const id = state.fetchNext;
-  state.fetchNext += 1;
-  state.fetches.push({ id, from, to, bytesMax });
+export function fetch(state: RaftState, from: LogIndex, to: LogIndex, maxBytes: number): number {
+  const id = state.nextFetchId;
+  state.nextFetchId += 1;
+  state.fetches.push({ id, from, to, maxBytes });
   return id;
 }
 
 /** Returns 32 random bits (mulberry32). */
-export function randomBits(state: State): number {
+export function randomBits(state: RaftState): number {
   state.random = (state.random + 0x6d2b79f5) | 0;
-  let word = Math.imul(state.random ^ (state.random >>> 15), state.random | 1);
-  word ^= word + Math.imul(word ^ (word >>> 7), word | 61);
-  return (word ^ (word >>> 14)) >>> 0;
+  let bits = Math.imul(state.random ^ (state.random >>> 15), state.random | 1);
+  bits ^= bits + Math.imul(bits ^ (bits >>> 7), bits | 61);
+  return (bits ^ (bits >>> 14)) >>> 0;
 }
 
 /** electionTicks .. 2 x electionTicks - 1 (paper section 5.2: randomized timeouts). */
-export const drawTimer = (state: State): number =>
+export const randomElectionTimeout = (state: RaftState): number =>
   state.options.electionTicks + (randomBits(state) % state.options.electionTicks);
 
-export function peerOf(leader: Leader, server: ServerId): Progress | null {
+export function findPeer(leader: Leader, server: ServerId): Progress | null {
   for (const peer of leader.peers) if (peer.server === server) return peer;
   return null;
 }

@@ -1,17 +1,17 @@
 import { newestConfiguration } from './history.js';
 import { plus } from './ids.js';
-import type { Status } from './raft-types.js';
+import type { RaftStatus } from './raft-types.js';
 import { repairUntil } from './repair.js';
-import { leaderOf, type State } from './state.js';
+import { getLeader, type RaftState } from './state.js';
 
-export function statusOf(state: State): Status {
+export function getStatus(state: RaftState): RaftStatus {
   const { role, log, writes, options } = state;
   return {
     id: state.id,
     role: role.name,
     term: state.term,
     vote: state.vote,
-    leader: leaderOf(state),
+    leader: getLeader(state),
     commit: state.commit,
     applied: state.applied,
     firstIndex: plus(log.baseIndex, 1),
@@ -32,7 +32,7 @@ export function statusOf(state: State): Status {
             next: peer.next,
             inflightCount: peer.window.count,
             inflightBytes: peer.window.bytes,
-            recentlyActive: state.tick - peer.heardAt < options.electionTicks,
+            recentlyActive: state.tick - peer.lastContactAt < options.electionTicks,
           })),
   };
 }

@@ -1,10 +1,10 @@
-import type { Outcome, TransferRefusal } from './event.js';
+import type { StepResult, TransferErrorReason } from './event.js';
 import { NO_SERVER, type ServerId } from './ids.js';
 import { mayLead } from './membership.js';
 import { endLease } from './lease.js';
 import { OK } from './outcome.js';
 import type { Progress } from './progress.js';
-import { type Leader, leaderOf, NO_ROUND, peerOf, type State } from './state.js';
+import { type Leader, getLeader, NO_ROUND, findPeer, type RaftState } from './state.js';
 
 /**
  * Transfers leadership (thesis 3.10): the leader refuses new proposals, brings its successor up to
@@ -12,23 +12,23 @@ import { type Leader, leaderOf, NO_ROUND, peerOf, type State } from './state.js'
  * election timeout, which nothing prolongs (trap A48).
  */
 
-export function onTransferLeadership(state: State, to: ServerId): Outcome {
+export function onTransferLeadership(state: RaftState, to: ServerId): StepResult {
   const { role } = state;
-  if (role.name !== 'leader') return { code: 'notLeader', leader: leaderOf(state) };
+  if (role.name !== 'leader') return { code: 'notLeader', leader: getLeader(state) };
   if (role.transferTo !== NO_SERVER) {
     // A repeated request does not prolong the transfer.
     return to === role.transferTo || to === NO_SERVER
       ? OK
-      : refused(
-          'transferUnderWay',
+      : reject(
+          'transferInProgress',
           `leadership is being handed to server ${role.transferTo} already`,
         );
   }
-  const successor = to === NO_SERVER ? fittest(state, role) : to;
+  const successor = to === NO_SERVER ? pickSuccessor(state, role) : to;
   if (successor === NO_SERVER)
-    return refused('nobodyFits', 'no other voter keeps up with this leader');
-  const fault = successorFault(state, role, successor);
-  if (fault !== null) return refused('cannotLead', fault);
+    return reject('noSuccessor', 'no other voter keeps up with this leader');
+  const error = validateSuccessor(state, role, successor);
+  if (error !== null) return reject('cannotLead', error);
   role.transferTo = successor;
   role.transferDeadline = state.tick + state.options.electionTicks;
   role.transferRound = NO_ROUND;
@@ -39,9 +39,9 @@ export function onTransferLeadership(state: State, to: ServerId): Outcome {
  * Called once per drain, after the appends. Tells the successor to campaign as soon as it has the
  * whole log.
  */
-export function advanceTransfer(state: State, leader: Leader): void {
+export function advanceTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo === NO_SERVER) return;
-  const peer = peerOf(leader, leader.transferTo);
+  const peer = findPeer(leader, leader.transferTo);
   if (peer === null || !mayLead(state.configuration, leader.transferTo)) {
     // The configuration has changed meanwhile (trap A49).
     endTransfer(leader);
@@ -59,7 +59,7 @@ export function advanceTransfer(state: State, leader: Leader): void {
 }
 
 /** Called with each tick of a leader. After the deadline it accepts proposals again. */
-export function expireTransfer(state: State, leader: Leader): void {
+export function expireTransfer(state: RaftState, leader: Leader): void {
   if (leader.transferTo !== NO_SERVER && state.tick >= leader.transferDeadline) endTransfer(leader);
 }
 
@@ -67,39 +67,39 @@ function endTransfer(leader: Leader): void {
   leader.transferTo = NO_SERVER;
 }
 
-function successorFault(state: State, leader: Leader, to: ServerId): string | null {
+function validateSuccessor(state: RaftState, leader: Leader, to: ServerId): string | null {
   if (to === state.id) return 'it is already the leader';
-  const peer = peerOf(leader, to);
+  const peer = findPeer(leader, to);
   if (peer === null || !mayLead(state.configuration, to))
     return `server ${to} is a witness, or does not stay a voter`;
-  return isHeard(state, peer) ? null : `server ${to} has not answered for an election timeout`;
+  return isRecentlyActive(state, peer) ? null : `server ${to} has not answered for an election timeout`;
 }
 
-const isHeard = (state: State, peer: Progress): boolean =>
-  state.tick - peer.heardAt < state.options.electionTicks;
+const isRecentlyActive = (state: RaftState, peer: Progress): boolean =>
+  state.tick - peer.lastContactAt < state.options.electionTicks;
 
 /** The active voter with the longest log; among equals the one that was heard last. */
-function fittest(state: State, leader: Leader): ServerId {
+function pickSuccessor(state: RaftState, leader: Leader): ServerId {
   let best: Progress | null = null;
   for (const peer of leader.peers) {
     if (
       peer.state !== 'replicate' ||
       !mayLead(state.configuration, peer.server) ||
-      !isHeard(state, peer)
+      !isRecentlyActive(state, peer)
     )
       continue;
     if (
       best === null ||
       peer.match > best.match ||
-      (peer.match === best.match && peer.heardAt > best.heardAt)
+      (peer.match === best.match && peer.lastContactAt > best.lastContactAt)
     )
       best = peer;
   }
   return best === null ? NO_SERVER : best.server;
 }
 
-const refused = (reason: TransferRefusal, text: string): Outcome => ({
-  code: 'refused',
+const reject = (reason: TransferErrorReason, text: string): StepResult => ({
+  code: 'rejected',
   reason,
   text,
 });

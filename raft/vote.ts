@@ -1,4 +1,4 @@
-import type { Outcome } from './event.js';
+import type { StepResult } from './event.js';
 import { type LogIndex, NO_SERVER, type Term } from './ids.js';
 import { sendWhenDurable } from './write-queue.js';
 import { isBoundByLease } from './lease.js';
@@ -6,20 +6,20 @@ import type { PreVoteRequest, VoteRequest } from './message.js';
 import { ignored, OK } from './outcome.js';
 import { notifyIfRemoved } from './removal.js';
 import { becomeFollower, castVote, restartTimer } from './roles.js';
-import type { State } from './state.js';
+import type { RaftState } from './state.js';
 
 /**
  * Whether a candidate's log is at least as up to date as this one: the later last term wins, then
  * the longer log (paper section 5.4.1).
  */
-export const isUpToDate = (state: State, lastIndex: LogIndex, lastTerm: Term): boolean =>
+export const isUpToDate = (state: RaftState, lastIndex: LogIndex, lastTerm: Term): boolean =>
   lastTerm > state.log.lastTerm || (lastTerm === state.log.lastTerm && lastIndex >= state.log.last);
 
 /**
  * Whether this server leads, or has heard from a leader within the minimum election
  * timeout. Then it ignores vote requests (end of paper section 6; thesis 4.2.3).
  */
-export const hasRecentLeader = (state: State): boolean =>
+export const hasRecentLeader = (state: RaftState): boolean =>
   state.role.name === 'leader' ||
   isBoundByLease(state) ||
   (state.role.name === 'follower' &&
@@ -30,7 +30,7 @@ export const hasRecentLeader = (state: State): boolean =>
  * Changes no state. The answer has the own term, so that a candidate with an old term can catch up
  * (trap A16).
  */
-export function onPreVoteRequest(state: State, message: PreVoteRequest): Outcome {
+export function onPreVoteRequest(state: RaftState, message: PreVoteRequest): StepResult {
   const granted =
     state.repair === null &&
     !hasRecentLeader(state) &&
@@ -50,16 +50,16 @@ export function onPreVoteRequest(state: State, message: PreVoteRequest): Outcome
 /**
  * The caller has already adopted the term. The answer waits until the vote is durable (trap A1).
  */
-export function onVoteRequest(state: State, message: VoteRequest): Outcome {
+export function onVoteRequest(state: RaftState, message: VoteRequest): StepResult {
   // During a repair acknowledged entries may be missing, so a comparison with the candidate's log
   // proves nothing.
-  if (state.role.name === 'leader' || state.repair !== null) return refuseVote(state, message);
-  if (isBoundByLease(state) && !message.transfer) return refuseVote(state, message);
+  if (state.role.name === 'leader' || state.repair !== null) return rejectVote(state, message);
+  if (isBoundByLease(state) && !message.transfer) return rejectVote(state, message);
   // The logs are compared even if this candidate already has the vote: it may have returned with a
   // shorter log (trap A14).
   const free = state.vote === NO_SERVER || state.vote === message.from;
   if (!free || !isUpToDate(state, message.lastIndex, message.lastTerm))
-    return refuseVote(state, message);
+    return rejectVote(state, message);
   if (state.role.name !== 'follower') becomeFollower(state, state.term, NO_SERVER);
   castVote(state, message.from);
   restartTimer(state);
@@ -73,7 +73,7 @@ export function onVoteRequest(state: State, message: VoteRequest): Outcome {
   return OK;
 }
 
-function refuseVote(state: State, message: VoteRequest): Outcome {
+function rejectVote(state: RaftState, message: VoteRequest): StepResult {
   sendWhenDurable(state, {
     type: 'voteResponse',
     from: state.id,

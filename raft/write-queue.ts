@@ -1,8 +1,8 @@
-import type { WriteOrder } from './effects.js';
+import type { WriteRequest } from './effects.js';
 import type { Entry, HardState, SnapshotMeta } from './entry.js';
 import {
-  greater,
-  lesser,
+  maxIndex,
+  minIndex,
   type LogIndex,
   plus,
   type ServerId,
@@ -11,7 +11,7 @@ import {
 } from './ids.js';
 import { invariant } from './invariant.js';
 import type { AppendResponse, Message } from './message.js';
-import type { State, WriteQueue } from './state.js';
+import type { RaftState, WriteQueue } from './state.js';
 
 /**
  * The queue of writes (R1 to R4 in README.md). Changes are collected into one order, which the next
@@ -20,7 +20,7 @@ import type { State, WriteQueue } from './state.js';
  * (trap A5).
  */
 
-export function newWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
+export function createWriteQueue(durableIndex: LogIndex, commitWritten: LogIndex): WriteQueue {
   return {
     nextSeq: 1 as WriteSeq,
     persistedSeq: 0 as WriteSeq,
@@ -56,7 +56,7 @@ export function writeTruncation(writes: WriteQueue, from: LogIndex): void {
   )
     writes.entries.pop();
   writes.dirty = true;
-  writes.truncateFrom = writes.truncateFrom === null ? from : lesser(writes.truncateFrom, from);
+  writes.truncateFrom = writes.truncateFrom === null ? from : minIndex(writes.truncateFrom, from);
   limitDurable(writes, plus(from, -1));
 }
 
@@ -75,7 +75,7 @@ export function writeSnapshot(
   writes.snapshot = snapshot;
   if (kept) {
     writes.entries = writes.entries.filter((entry) => entry.index >= after);
-    if (writes.truncateFrom !== null) writes.truncateFrom = greater(writes.truncateFrom, after);
+    if (writes.truncateFrom !== null) writes.truncateFrom = maxIndex(writes.truncateFrom, after);
   } else {
     writes.entries = [];
     writes.truncateFrom = after;
@@ -84,12 +84,12 @@ export function writeSnapshot(
 }
 
 function limitDurable(writes: WriteQueue, last: LogIndex): void {
-  writes.durableIndex = lesser(writes.durableIndex, last);
-  for (const order of writes.issued) order.last = lesser(order.last, last);
+  writes.durableIndex = minIndex(writes.durableIndex, last);
+  for (const write of writes.issued) write.last = minIndex(write.last, last);
 }
 
 /** Returns the collected changes as an order with the next number, or null if there are none. */
-export function issueOrder(state: State): WriteOrder | null {
+export function issueWrite(state: RaftState): WriteRequest | null {
   const { writes } = state;
   if (!writes.dirty) return null;
   const seq = writes.nextSeq;
@@ -100,7 +100,7 @@ export function issueOrder(state: State): WriteOrder | null {
     hardState = repair === null ? { term, vote, commit } : { term, vote, commit, repair };
     writes.commitWritten = state.commit;
   }
-  const order: WriteOrder = {
+  const write: WriteRequest = {
     seq,
     hardState,
     truncateFrom: writes.truncateFrom,
@@ -114,14 +114,14 @@ export function issueOrder(state: State): WriteOrder | null {
   writes.truncateFrom = null;
   writes.entries = [];
   writes.snapshot = null;
-  return order;
+  return write;
 }
 
 /**
  * Called when all orders up to `seq` are durable. Releases the messages that waited for them,
  * except those of an older term. Returns false if it was known.
  */
-export function markPersisted(state: State, seq: WriteSeq): boolean {
+export function markPersisted(state: RaftState, seq: WriteSeq): boolean {
   const { writes } = state;
   invariant(
     seq < writes.nextSeq,
@@ -131,15 +131,15 @@ export function markPersisted(state: State, seq: WriteSeq): boolean {
   );
   if (seq <= writes.persistedSeq) return false;
   writes.persistedSeq = seq;
-  let orders = 0;
-  while (orders < writes.issued.length && (writes.issued[orders] as { seq: WriteSeq }).seq <= seq) {
-    writes.durableIndex = greater(
+  let completed = 0;
+  while (completed < writes.issued.length && (writes.issued[completed] as { seq: WriteSeq }).seq <= seq) {
+    writes.durableIndex = maxIndex(
       writes.durableIndex,
-      (writes.issued[orders] as { last: LogIndex }).last,
+      (writes.issued[completed] as { last: LogIndex }).last,
     );
-    orders += 1;
+    completed += 1;
   }
-  writes.issued.splice(0, orders);
+  writes.issued.splice(0, completed);
   let released = 0;
   while (released < writes.held.length && (writes.held[released] as { seq: WriteSeq }).seq <= seq) {
     const { message } = writes.held[released] as { message: Message };
@@ -159,13 +159,13 @@ const newestSeq = (writes: WriteQueue): WriteSeq =>
   writes.dirty ? writes.nextSeq : ((writes.nextSeq - 1) as WriteSeq);
 
 /** Sends a message when the current term and vote are durable (trap A1). */
-export function sendWhenDurable(state: State, message: Message): void {
+export function sendWhenDurable(state: RaftState, message: Message): void {
   if (hardStateDurable(state.writes)) state.outbox.push(message);
   else hold(state.writes, state.writes.hardSeq, message);
 }
 
 /** Acknowledges the log up to `match` when it is durable (paper section 5.3, trap A5). */
-export function acknowledge(state: State, to: ServerId, match: LogIndex): void {
+export function acknowledge(state: RaftState, to: ServerId, match: LogIndex): void {
   const { writes } = state;
   const message: AppendResponse = {
     type: 'appendResponse',
@@ -174,7 +174,7 @@ export function acknowledge(state: State, to: ServerId, match: LogIndex): void {
     term: state.term,
     accepted: true,
     matchIndex: match,
-    refusedIndex: 0 as LogIndex,
+    rejectedIndex: 0 as LogIndex,
     hintIndex: 0 as LogIndex,
     hintTerm: 0 as Term,
   };
@@ -206,14 +206,14 @@ function hold(writes: WriteQueue, seq: WriteSeq, message: Message): void {
     seq,
     writes.persistedSeq,
   );
-  let at = writes.held.length;
-  while (at > 0 && (writes.held[at - 1] as { seq: WriteSeq }).seq > seq) at -= 1;
-  if (at === writes.held.length) writes.held.push({ seq, message });
-  else writes.held.splice(at, 0, { seq, message });
+  let i = writes.held.length;
+  while (i > 0 && (writes.held[i - 1] as { seq: WriteSeq }).seq > seq) i -= 1;
+  if (i === writes.held.length) writes.held.push({ seq, message });
+  else writes.held.splice(i, 0, { seq, message });
 }
 
 /** Ticks since the oldest pending order was issued, or 0 (trap A22). */
-export const oldestWriteTicks = (state: State): number =>
+export const oldestWriteTicks = (state: RaftState): number =>
   state.writes.issued.length === 0
     ? 0
     : state.tick - (state.writes.issued[0] as { tick: number }).tick;

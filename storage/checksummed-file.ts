@@ -7,30 +7,30 @@ import { crc32 } from 'node:zlib';
  * before the value is durable.
  */
 
-const checkOf = (text: string): string => crc32(text).toString(16).padStart(8, '0');
+const computeChecksum = (text: string): string => crc32(text).toString(16).padStart(8, '0');
 
 /** Returns undefined if there is no file, and null if it is damaged. */
-export function readSealed(path: string): unknown {
+export function readChecksummed(path: string): unknown {
   let content: string;
   try {
     content = fs.readFileSync(path, 'utf8');
   } catch (error) {
     return (error as NodeJS.ErrnoException).code === 'ENOENT' ? undefined : null;
   }
-  const [, check, text] = /^([0-9a-f]{8}) (.+)\n$/.exec(content) ?? [];
-  return text === undefined || check !== checkOf(text) ? null : JSON.parse(text);
+  const [, checksum, text] = /^([0-9a-f]{8}) (.+)\n$/.exec(content) ?? [];
+  return text === undefined || checksum !== computeChecksum(text) ? null : JSON.parse(text);
 }
 
 /** Replaces the file atomically and durably. Throws the error of the file system. */
-export function writeSealed(path: string, value: unknown, mode = 0o666): void {
+export function writeChecksummed(path: string, value: unknown, mode = 0o666): void {
   const text = JSON.stringify(value);
   const next = `${path}.next`;
-  fs.writeFileSync(next, `${checkOf(text)} ${text}\n`, { flush: true, mode });
+  fs.writeFileSync(next, `${computeChecksum(text)} ${text}\n`, { flush: true, mode });
   fs.renameSync(next, path);
   syncFolder(dirname(path));
 }
 
-export function removeSealed(path: string): void {
+export function removeChecksummed(path: string): void {
   fs.rmSync(path, { force: true });
   syncFolder(dirname(path));
 }

@@ -73,7 +73,7 @@ export class Compactor {
     for (const [kind, range] of [...this.#deleted]) {
       this.#deleted.delete(kind);
       let { first } = range;
-      for (const last of this.#stepsOf(range)) {
+      for (const last of this.#splitRange(range)) {
         // Manual compactions displace LevelDB's own, which keep level 1 small.
         while (this.#isOpen && (this.openViews > 0 || this.#levelBytes(1) > LEVEL_1_BYTES))
           await sleep(POLL_MS);
@@ -89,7 +89,7 @@ export class Compactor {
   }
 
   /** The last key of each step. */
-  #stepsOf({ first, last }: KeyRange): Buffer[] {
+  #splitRange({ first, last }: KeyRange): Buffer[] {
     // Each table is listed as ` NUMBER:BYTES['FIRST KEY' @ ...`, with unprintable bytes as \xNN.
     const starts = Array.from(
       this.#property('sstables').matchAll(/^ \d+:\d+\['(.*?)' @ /gm),
@@ -104,7 +104,7 @@ export class Compactor {
     const inside = starts
       .filter((key) => key.compare(first) > 0 && key.compare(last) < 0)
       .sort(Buffer.compare);
-    return [...inside.filter((_, at) => (at + 1) % TABLES_PER_STEP === 0), last];
+    return [...inside.filter((_, index) => (index + 1) % TABLES_PER_STEP === 0), last];
   }
 
   /**

@@ -8,7 +8,7 @@ export interface Device {
    * The identity that `initialize` was given, as read at open; null if first boot was never
    * finished.
    */
-  readonly stamp: Uint8Array | null;
+  readonly identityBytes: Uint8Array | null;
   /** As read at open; null for a slot that was never written. */
   readonly slots: readonly [Uint8Array | null, Uint8Array | null];
   /** As read at open; null if none was ever written. */
@@ -23,7 +23,7 @@ export interface Device {
   /** Records durably that the damage was repaired. */
   repaired(): Promise<void>;
   /** Stores the identity durably. First boot only, before any other write. */
-  initialize(stamp: Uint8Array): Promise<void>;
+  initialize(identityBytes: Uint8Array): Promise<void>;
   /** Records durably that first boot is complete. From then on missing records are damage. */
   initialized(): Promise<void>;
   batch(): DeviceBatch;
@@ -31,7 +31,7 @@ export interface Device {
    * Resolves when the slot is durable. One call at a time. A crash may tear this slot, but not the
    * other one.
    */
-  writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void>;
+  writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void>;
   /**
    * Resolves when the operating system has the note: it survives this process, but not a crash of
    * the machine. Copies `bytes` before it returns.
@@ -43,7 +43,7 @@ export interface Device {
    * Records in key order, by pages. Reads the content as of the call if `view` is null. The caller
    * owns the bytes.
    */
-  pages(range: Range, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]>;
+  pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]>;
   /**
    * A consistent view of the current content. Deleted data keeps its space until the view is
    * closed.
@@ -70,7 +70,7 @@ export interface ReadView {
 }
 
 /** gte <= key < lt */
-export interface Range {
+export interface ScanRange {
   readonly gte: Uint8Array;
   readonly lt: Uint8Array;
   readonly reverse: boolean;

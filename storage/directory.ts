@@ -1,6 +1,6 @@
 import * as fsp from 'node:fs/promises';
 import { dirname, join, resolve } from 'node:path';
-import { damaged, PROMISES_UNKNOWN, unrepairable } from './record.js';
+import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 import { StorageError } from './storage.js';
 
 /**
@@ -18,7 +18,7 @@ import { StorageError } from './storage.js';
  *   damaged why the database is damaged; exists until it was replaced, because LevelDB reports
  *     damage only once
  *   db.damaged the damaged database, kept until the other managers have restored its data
- *   db.lock    exists while db/ is moved (lockPath)
+ *   db.lock    exists while db/ is moved (prepareLockDirectory)
  */
 export const POSITION = 'position';
 export const DATABASE = 'db';
@@ -26,7 +26,7 @@ export const CREATING = 'creating';
 const DAMAGED = 'damaged';
 const QUARANTINE = 'db.damaged';
 const LOCK = 'db.lock';
-const OURS: readonly string[] = [POSITION, DATABASE, CREATING, DAMAGED, QUARANTINE, LOCK];
+const STORAGE_FILES: readonly string[] = [POSITION, DATABASE, CREATING, DAMAGED, QUARANTINE, LOCK];
 export const PEERS = 'peers';
 export const START = 'start';
 export const JOINING = 'joining';
@@ -47,7 +47,7 @@ const IGNORED: readonly string[] = [
 export const isIgnored = (name: string): boolean =>
   IGNORED.includes(name) || name.startsWith(RETIRED);
 
-export interface Directory {
+export interface DataDirectory {
   readonly path: string;
   readonly databasePath: string;
   /** First boot is not finished, so the database may be deleted. */
@@ -60,8 +60,8 @@ export interface Directory {
  * Examines the directory without opening the database. Creates it if it is missing. Rejects with a
  * StorageError if it is not a data directory.
  */
-export async function openDirectory(given: string): Promise<Directory> {
-  const path = resolve(given);
+export async function openDirectory(location: string): Promise<DataDirectory> {
+  const path = resolve(location);
   try {
     await createDirectory(path);
     const names = (await fsp.readdir(path)).filter((name) => !isIgnored(name));
@@ -75,18 +75,18 @@ export async function openDirectory(given: string): Promise<Directory> {
         damage = `${path} holds a position file but no database folder ${DATABASE}/`;
       return { ...directory, isNew: false, damage };
     }
-    if (names.length > 0 && names.every((name) => OURS.includes(name)))
+    if (names.length > 0 && names.every((name) => STORAGE_FILES.includes(name)))
       throw unrepairable(
         damaged(`${path} holds a database but no position file`),
-        PROMISES_UNKNOWN,
+        HARD_STATE_UNKNOWN,
       );
     if (names.length > 0) {
-      const what = names.includes('CURRENT')
+      const description = names.includes('CURRENT')
         ? "holds another program's LevelDB"
         : 'is not empty and is not a data directory of Quorate';
       throw new StorageError(
         'storageOpenFailed',
-        `${path} ${what} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
+        `${path} ${description} (it holds ${names.slice(0, 5).join(', ')}${names.length > 5 ? ', ...' : ''}). Nothing was changed: give the manager an empty directory of its own.`,
       );
     }
     // An operator may have created it with a wider mode. A volume that belongs to another user
@@ -110,11 +110,11 @@ export const openFailed = (path: string, error: unknown): StorageError =>
   );
 
 /** Keeps the reason, because LevelDB reports damage only once. */
-export const markDamaged = (directory: Directory, text: string): Promise<void> =>
+export const markDamaged = (directory: DataDirectory, text: string): Promise<void> =>
   writeFileDurably(join(directory.path, DAMAGED), `${text}\n`);
 
 /** Called when the damaged database was replaced. */
-export async function unmarkDamaged(directory: Directory): Promise<void> {
+export async function unmarkDamaged(directory: DataDirectory): Promise<void> {
   await fsp.rm(join(directory.path, DAMAGED), { force: true });
   await syncDirectory(directory.path);
 }
@@ -124,7 +124,7 @@ export async function unmarkDamaged(directory: Directory): Promise<void> {
  * opening the damaged database itself. The folder's LOCK is a hard link to that of db/, and fcntl
  * locks belong to the file, not its name. Resolves to null if db/ has no lock file.
  */
-export async function lockPath(directory: Directory): Promise<string | null> {
+export async function prepareLockDirectory(directory: DataDirectory): Promise<string | null> {
   const path = join(directory.path, LOCK);
   await fsp.rm(path, { recursive: true, force: true });
   await fsp.mkdir(path);
@@ -142,7 +142,7 @@ export async function lockPath(directory: Directory): Promise<string | null> {
  * Moves the database to db.damaged. If an interrupted repair has already moved one there, that one
  * is kept and this one deleted. The caller holds the lock.
  */
-export async function quarantineDatabase(directory: Directory): Promise<void> {
+export async function quarantineDatabase(directory: DataDirectory): Promise<void> {
   const kept = join(directory.path, QUARANTINE);
   const known = await fsp.stat(kept).then(
     () => true,
@@ -156,14 +156,14 @@ export async function quarantineDatabase(directory: Directory): Promise<void> {
   await syncDirectory(directory.path);
 }
 
-export const dropLock = (directory: Directory): Promise<void> =>
+export const dropLock = (directory: DataDirectory): Promise<void> =>
   fsp.rm(join(directory.path, LOCK), { recursive: true, force: true });
 
 /** Called when all lost data is restored. */
-export const dropQuarantine = (directory: Directory): Promise<void> =>
+export const dropQuarantine = (directory: DataDirectory): Promise<void> =>
   fsp.rm(join(directory.path, QUARANTINE), { recursive: true, force: true });
 
-export async function finishCreation(directory: Directory): Promise<void> {
+export async function finishCreation(directory: DataDirectory): Promise<void> {
   await syncDirectory(directory.databasePath);
   await fsp.rm(join(directory.path, CREATING));
   await syncDirectory(directory.path);
@@ -176,7 +176,7 @@ export async function finishCreation(directory: Directory): Promise<void> {
  */
 export async function createDirectory(path: string): Promise<void> {
   const missing: string[] = [];
-  for (let level = path; !(await isThere(level)); level = dirname(level)) missing.push(level);
+  for (let level = path; !(await exists(level)); level = dirname(level)) missing.push(level);
   for (const level of missing.reverse()) {
     // Programs on this machine must not read the data, which includes the variables of other tasks.
     await fsp.mkdir(level, level === path ? 0o700 : 0o777).catch((error: NodeJS.ErrnoException) => {
@@ -188,7 +188,7 @@ export async function createDirectory(path: string): Promise<void> {
   }
 }
 
-const isThere = (path: string): Promise<boolean> =>
+const exists = (path: string): Promise<boolean> =>
   fsp.stat(path).then(
     () => true,
     (error: NodeJS.ErrnoException) => {

@@ -1,8 +1,8 @@
 import type { Entry, SnapshotMeta } from '../raft/entry.js';
 import type { LogIndex } from '../raft/ids.js';
 import type { Device } from './device.js';
-import { type Head, headText, unsealHead } from './head.js';
-import { generationEnd, HEAD_KEY, keyText, logKey, stateKey, stateName } from './keys.js';
+import { type Head, serializeHead, decodeHead } from './head.js';
+import { generationEnd, HEAD_KEY, describeKey, logKey, stateKey, parseStateKey } from './keys.js';
 import { assert, planWrite, type WritePlan } from './plan.js';
 import {
   encodePosition,
@@ -12,14 +12,14 @@ import {
   SLOT_BYTES,
   withReach,
 } from './position.js';
-import { damaged, entryOf, seal, Sealer, unseal, unsealEntry } from './record.js';
-import { messageOf, readPages } from './read.js';
-import { type EngineOptions, openDevice, type Opened } from './recover.js';
+import { damaged, toEntry, encodeRecord, RecordEncoder, decodeRecord, decodeLogRecord } from './record.js';
+import { formatErrorChain, readPages } from './read.js';
+import { type EngineOptions, openDevice, type OpenResult } from './recover.js';
 import { ChunkReader, ChunkSource } from './snapshots.js';
 import {
-  type Batch,
-  type OwnSnapshot,
-  type Recovered,
+  type StorageBatch,
+  type LocalSnapshot,
+  type RecoveredState,
   type SnapshotOptions,
   type SnapshotSource,
   type SnapshotStage,
@@ -43,30 +43,30 @@ export async function openStorage(device: Device, options: EngineOptions): Promi
 }
 
 class Engine implements Storage {
-  readonly recovered: Recovered;
+  readonly recovered: RecoveredState;
   readonly #device: Device;
   readonly #sweeper: Sweeper;
   #head: Head;
   #headHash: number;
   #slotSequence: number;
-  #slotPlace: 0 | 1;
+  #nextSlot: 0 | 1;
   /** The newest slot, whose reach limits the notes. Null until begin() has written one. */
   #slot: Position | null = null;
-  #generationNext: number;
+  #nextGeneration: number;
   readonly #stages = new Set<Stage>();
   #pendingWrite: Promise<void> | null = null;
   #failure: StorageError | null = null;
   #closing: Promise<void> | null = null;
-  readonly #sealer = new Sealer();
+  readonly #encoder = new RecordEncoder();
   readonly #noteBuffer = new Uint8Array(SLOT_BYTES);
 
-  constructor(device: Device, opened: Opened) {
+  constructor(device: Device, opened: OpenResult) {
     this.#device = device;
     this.#head = opened.head;
     this.#headHash = opened.headHash;
     this.#slotSequence = opened.slotSequence;
-    this.#slotPlace = opened.slotPlace;
-    this.#generationNext = opened.generationNext;
+    this.#nextSlot = opened.nextSlot;
+    this.#nextGeneration = opened.nextGeneration;
     const { identity, firstBoot, head, tail, configurations, damage } = opened;
     this.recovered = {
       identity,
@@ -85,7 +85,7 @@ class Engine implements Storage {
     );
     this.#sweeper.addLog(opened.oldestRecord, head.base.index + 1);
     this.#sweeper.addGenerations(1, head.generation);
-    this.#sweeper.addGenerations(head.generation + 1, opened.generationNext);
+    this.#sweeper.addGenerations(head.generation + 1, opened.nextGeneration);
   }
 
   /**
@@ -99,9 +99,9 @@ class Engine implements Storage {
     this.#sweeper.start();
   }
 
-  write(batch: Batch): Promise<void> {
-    const refusal = this.#refusal();
-    if (refusal !== null) return Promise.reject(refusal);
+  write(batch: StorageBatch): Promise<void> {
+    const failure = this.#unavailableError();
+    if (failure !== null) return Promise.reject(failure);
     try {
       assert(this.#pendingWrite === null, 'one write at a time');
       const plan = planWrite(this.#head, batch, (index) => this.#recordAt(index));
@@ -116,8 +116,8 @@ class Engine implements Storage {
   }
 
   /** PERF: uses as few promises as possible, because each adds to the latency of a batch. */
-  #commit(batch: Batch, plan: WritePlan, stage: Stage | null): Promise<void> {
-    const sealer = this.#sealer;
+  #commit(batch: StorageBatch, plan: WritePlan, stage: Stage | null): Promise<void> {
+    const encoder = this.#encoder;
     const before = this.#head;
     const records = this.#device.batch();
     for (let index = plan.deleteFrom; index < plan.deleteTo; index += 1)
@@ -125,14 +125,14 @@ class Engine implements Storage {
     let hash = plan.hashBeforeNew;
     for (const entry of plan.entries) {
       const key = logKey(entry.index);
-      records.put(key, sealer.sealEntry(key, entry, hash));
-      hash = sealer.checksum;
+      records.put(key, encoder.encodeEntry(key, entry, hash));
+      hash = encoder.checksum;
     }
     if (plan.includeState) {
       for (const change of batch.state) {
         const key = stateKey(before.generation, change.key);
         if (change.value === null) records.delete(key);
-        else records.put(key, sealer.seal(key, change.value));
+        else records.put(key, encoder.encode(key, change.value));
       }
     }
     const head: Head = {
@@ -148,8 +148,8 @@ class Engine implements Storage {
       generation: stage?.generation ?? before.generation,
       damage: plan.hardState.repair == null ? null : (before.damage ?? null),
     };
-    records.put(HEAD_KEY, sealer.sealText(HEAD_KEY, headText(head)));
-    const headHash = sealer.checksum;
+    records.put(HEAD_KEY, encoder.encodeText(HEAD_KEY, serializeHead(head)));
+    const headHash = encoder.checksum;
     const acknowledged = { sequence: before.sequence, hash: this.#headHash };
     const position = {
       ...settledPosition(head, headHash, this.#slotSequence + 1, this.#device.boot),
@@ -195,11 +195,11 @@ class Engine implements Storage {
   }
 
   #writeSlot(position: Position): Promise<void> {
-    const place = this.#slotPlace;
+    const slotIndex = this.#nextSlot;
     this.#slotSequence += 1;
-    this.#slotPlace = place === 0 ? 1 : 0;
+    this.#nextSlot = slotIndex === 0 ? 1 : 0;
     this.#slot = position;
-    return this.#device.writeSlot(place, encodePosition(position));
+    return this.#device.writeSlot(slotIndex, encodePosition(position));
   }
 
   /** Records the current head as the position, with no write pending. */
@@ -211,23 +211,23 @@ class Engine implements Storage {
 
   #recordAt(index: number): { readonly term: number; readonly hash: number } {
     const key = logKey(index);
-    return unsealEntry(key, this.#get(key) ?? this.#missing(key));
+    return decodeLogRecord(key, this.#get(key) ?? this.#missing(key));
   }
 
   #missing(key: Uint8Array): never {
-    throw damaged(`The ${keyText(key)} is missing`);
+    throw damaged(`The ${describeKey(key)} is missing`);
   }
 
   #get(key: Uint8Array): Uint8Array | undefined {
     try {
       return this.#device.get(key, null);
     } catch (error) {
-      throw damaged(`Reading the ${keyText(key)} failed: ${messageOf(error)}`, error);
+      throw damaged(`Reading the ${describeKey(key)} failed: ${formatErrorChain(error)}`, error);
     }
   }
 
-  async readEntries(from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]> {
-    this.#refuse();
+  async readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
+    this.#assertUsable();
     const { base, lastIndex } = this.#head;
     const end = Math.min(to, lastIndex + 1);
     if (from <= base.index || from >= end) return [];
@@ -239,7 +239,7 @@ class Engine implements Storage {
       lt: logKey(end),
       reverse: false,
       limit: end - from,
-      pageBytes: Math.min(bytesMax, PAGE_BYTES),
+      pageBytes: Math.min(maxBytes, PAGE_BYTES),
       keysOnly: false,
     };
     for await (const page of readPages(
@@ -247,7 +247,7 @@ class Engine implements Storage {
       `log entries ${from} to ${end - 1}`,
     )) {
       for (const [key, value] of page) {
-        const record = unsealEntry(key, value);
+        const record = decodeLogRecord(key, value);
         const expected = from + entries.length;
         if (record.index !== expected)
           throw damaged(`Log entry ${expected} is missing: found entry ${record.index} instead`);
@@ -255,8 +255,8 @@ class Engine implements Storage {
           throw damaged(
             `Log entry ${expected} does not follow the entry before it: the hash chain is broken`,
           );
-        if (entries.length > 0 && bytes + record.dataBytes > bytesMax) return entries;
-        entries.push(entryOf(record));
+        if (entries.length > 0 && bytes + record.dataBytes > maxBytes) return entries;
+        entries.push(toEntry(record));
         bytes += record.dataBytes;
         previousHash = record.hash;
       }
@@ -267,10 +267,10 @@ class Engine implements Storage {
   }
 
   getState(key: string): Uint8Array | undefined {
-    this.#refuse();
+    this.#assertUsable();
     const bytes = stateKey(this.#head.generation, key);
     const value = this.#get(bytes);
-    return value === undefined ? undefined : unseal(bytes, value);
+    return value === undefined ? undefined : decodeRecord(bytes, value);
   }
 
   scanState(range: {
@@ -279,7 +279,7 @@ class Engine implements Storage {
     readonly limit: number;
     readonly reverse: boolean;
   }): AsyncIterable<readonly [string, Uint8Array]> {
-    this.#refuse();
+    this.#assertUsable();
     const { generation } = this.#head;
     const pages = this.#device.pages(
       {
@@ -292,11 +292,11 @@ class Engine implements Storage {
       },
       null,
     );
-    return unsealPages(pages);
+    return decodePages(pages);
   }
 
-  async openSnapshot({ bare = false, mapValue }: SnapshotOptions = {}): Promise<OwnSnapshot> {
-    this.#refuse();
+  async openSnapshot({ bare = false, mapValue }: SnapshotOptions = {}): Promise<LocalSnapshot> {
+    this.#assertUsable();
     const device = this.#device;
     const {
       identity: { clusterId, incarnation },
@@ -304,7 +304,7 @@ class Engine implements Storage {
     const view = device.readView();
     // Read from the view rather than memory, because the view may already include the pending
     // batch.
-    const head = unsealHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
+    const head = decodeHead(device.get(HEAD_KEY, view) ?? this.#missing(HEAD_KEY));
     const range = {
       gte: stateKey(head.generation, ''),
       lt: generationEnd(head.generation),
@@ -328,8 +328,8 @@ class Engine implements Storage {
       chunks: (from = 0) => source.chunks(from),
       get: (name) => {
         const key = stateKey(head.generation, name);
-        const sealed = device.get(key, view);
-        return sealed === undefined ? undefined : unseal(key, sealed);
+        const encoded = device.get(key, view);
+        return encoded === undefined ? undefined : decodeRecord(key, encoded);
       },
       close: () => {
         closed ??= view.close();
@@ -339,22 +339,22 @@ class Engine implements Storage {
   }
 
   async stageSnapshot(meta: SnapshotMeta, source?: SnapshotSource): Promise<SnapshotStage> {
-    this.#refuse();
+    this.#assertUsable();
     assert(
       meta.index > this.#head.applied.index,
       'a snapshot moves the state forward',
       meta.index,
       this.#head.applied.index,
     );
-    const generation = this.#generationNext;
-    this.#generationNext += 1;
+    const generation = this.#nextGeneration;
+    this.#nextGeneration += 1;
     const stage = new Stage(
       meta,
       generation,
       new ChunkReader(source?.clusterId ?? this.recovered.identity.clusterId, meta, source?.filter),
       {
         write: (records) => this.#writeStaged(generation, records),
-        refuse: () => this.#refuse(),
+        assertUsable: () => this.#assertUsable(),
         drop: () => {
           this.#stages.delete(stage);
           this.#sweeper.addGenerations(generation, generation + 1);
@@ -372,7 +372,7 @@ class Engine implements Storage {
     const batch = this.#device.batch();
     for (const [name, value] of records) {
       const key = stateKey(generation, name);
-      batch.put(key, seal(key, value));
+      batch.put(key, encodeRecord(key, value));
     }
     // Each batch is synced: otherwise LevelDB may lose the end of one write-ahead file and keep a
     // later file.
@@ -412,32 +412,32 @@ class Engine implements Storage {
     }
   }
 
-  #fail(what: string, cause: unknown): StorageError {
+  #fail(description: string, cause: unknown): StorageError {
     this.#failure ??= new StorageError(
       'storageWriteFailed',
-      `${what}: ${messageOf(cause)}. The write may or may not be on disk, and this process must not write again. Repair the disk or free space, then start the manager again.`,
+      `${description}: ${formatErrorChain(cause)}. The write may or may not be on disk, and this process must not write again. Repair the disk or free space, then start the manager again.`,
       { cause },
     );
     this.#sweeper.halt();
     return this.#failure;
   }
 
-  #refusal(): StorageError | null {
+  #unavailableError(): StorageError | null {
     if (this.#closing !== null) return new StorageError('storageClosed', 'The storage was closed.');
     return this.#failure;
   }
 
-  #refuse(): void {
-    const refusal = this.#refusal();
-    if (refusal !== null) throw refusal;
+  #assertUsable(): void {
+    const failure = this.#unavailableError();
+    if (failure !== null) throw failure;
   }
 }
 
-async function* unsealPages(
+async function* decodePages(
   pages: AsyncIterable<readonly (readonly [Uint8Array, Uint8Array])[]>,
 ): AsyncGenerator<readonly [string, Uint8Array]> {
   for await (const page of readPages(pages, 'the state')) {
-    for (const [key, value] of page) yield [stateName(key), unseal(key, value)];
+    for (const [key, value] of page) yield [parseStateKey(key), decodeRecord(key, value)];
   }
 }
 

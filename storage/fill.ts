@@ -1,6 +1,6 @@
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
-import type { WriteOrder } from '../raft/effects.js';
+import type { WriteRequest } from '../raft/effects.js';
 import type { SnapshotMeta } from '../raft/entry.js';
 import { DATABASE, finishCreation, openDirectory, POSITION, syncDirectory } from './directory.js';
 import { type LevelStorageOptions, openLevelStorage } from './level-storage.js';
@@ -10,17 +10,17 @@ import { type SnapshotSource, StorageError } from './storage.js';
 const UNFINISHED = 'filling';
 
 /**
- * Fills an empty directory from the chunks of a snapshot and the order that makes it live; `order`
+ * Fills an empty directory from the chunks of a snapshot and the order that makes it live; `createWrite`
  * is called after the last chunk. If it rejects or is interrupted, the directory still counts as
  * empty.
  */
 export async function fillDirectory(
-  options: Omit<LevelStorageOptions, 'tailBytesMax'>,
+  options: Omit<LevelStorageOptions, 'maxTailBytes'>,
   state: {
     readonly meta: SnapshotMeta;
     readonly source: SnapshotSource;
     readonly chunks: AsyncIterable<Uint8Array>;
-    readonly order: () => WriteOrder;
+    readonly createWrite: () => WriteRequest;
   },
 ): Promise<void> {
   const directory = await openDirectory(options.directory);
@@ -34,12 +34,12 @@ export async function fillDirectory(
   for (const name of [UNFINISHED, ...names])
     await fsp.rm(join(directory.path, name), { recursive: true, force: true });
   try {
-    const storage = await openLevelStorage({ ...options, directory: filling, tailBytesMax: 0 });
+    const storage = await openLevelStorage({ ...options, directory: filling, maxTailBytes: 0 });
     try {
       const stage = await storage.stageSnapshot(state.meta, state.source);
       for await (const chunk of state.chunks) await stage.add(chunk);
       await stage.finish();
-      await storage.write({ orders: [state.order()], state: [], applied: null, compact: null });
+      await storage.write({ writes: [state.createWrite()], state: [], applied: null, compact: null });
     } finally {
       await storage.close();
     }

@@ -1,9 +1,9 @@
 import { crc32 } from 'node:zlib';
-import type { HardState, Repair, SnapshotMeta } from '../raft/entry.js';
+import type { HardState, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term, term } from '../raft/ids.js';
 import { completeConfiguration } from '../raft/membership.js';
 import { HEAD_KEY } from './keys.js';
-import { checksumOf, damaged, seal, unseal, writeUint53 } from './record.js';
+import { readChecksum, damaged, encodeRecord, decodeRecord, writeUint53 } from './record.js';
 
 /**
  * The position of log and state after a batch. Every batch rewrites this one record, so it is
@@ -32,13 +32,13 @@ export interface Head {
 }
 
 /** JSON, because it is small and people can read it in a hex dump. */
-export const sealHead = (head: Head): Buffer => seal(HEAD_KEY, Buffer.from(headText(head)));
+export const encodeHead = (head: Head): Buffer => encodeRecord(HEAD_KEY, Buffer.from(serializeHead(head)));
 
 /**
  * PERF: the same text as from JSON.stringify, with cached texts for `base` and `applied`, which
  * seldom change.
  */
-export function headText(head: Head): string {
+export function serializeHead(head: Head): string {
   const {
     sequence,
     previousHash,
@@ -53,20 +53,20 @@ export function headText(head: Head): string {
     damage,
   } = head;
   return (
-    `{"sequence":${sequence},"previousHash":${previousHash},"hardState":${hardStateText(hardState)},"base":${metaText(base)},"baseHash":${baseHash},` +
-    `"lastIndex":${lastIndex},"lastTerm":${lastTerm},"lastHash":${lastHash},"applied":${metaText(applied)},"generation":${generation},` +
+    `{"sequence":${sequence},"previousHash":${previousHash},"hardState":${serializeHardState(hardState)},"base":${serializeMeta(base)},"baseHash":${baseHash},` +
+    `"lastIndex":${lastIndex},"lastTerm":${lastTerm},"lastHash":${lastHash},"applied":${serializeMeta(applied)},"generation":${generation},` +
     `"damage":${damage == null ? 'null' : JSON.stringify(damage)}}`
   );
 }
 
-const hardStateText = (hardState: HardState): string =>
+const serializeHardState = (hardState: HardState): string =>
   hardState.repair == null
     ? `{"term":${hardState.term},"vote":${hardState.vote},"commit":${hardState.commit}}`
     : JSON.stringify(hardState);
 
 const metaTexts = new WeakMap<SnapshotMeta, string>();
 
-function metaText(meta: SnapshotMeta): string {
+function serializeMeta(meta: SnapshotMeta): string {
   let text = metaTexts.get(meta);
   if (text === undefined) {
     text = JSON.stringify(meta);
@@ -75,8 +75,8 @@ function metaText(meta: SnapshotMeta): string {
   return text;
 }
 
-export function unsealHead(value: Uint8Array): Head {
-  const body = unseal(HEAD_KEY, value);
+export function decodeHead(value: Uint8Array): Head {
+  const body = decodeRecord(HEAD_KEY, value);
   try {
     const head = JSON.parse(
       Buffer.from(body.buffer, body.byteOffset, body.byteLength).toString(),
@@ -93,13 +93,13 @@ const completeMeta = (meta: SnapshotMeta): SnapshotMeta => ({
   configuration: completeConfiguration(meta.configuration),
 });
 
-export const headHash = checksumOf;
+export const headHash = readChecksum;
 
 /**
  * Takes the place of the previous record's checksum where the log begins after a base without a
  * record.
  */
-export function hashOfMeta(meta: SnapshotMeta): number {
+export function hashMeta(meta: SnapshotMeta): number {
   const bytes = Buffer.allocUnsafe(16);
   writeUint53(bytes, meta.index, 0);
   writeUint53(bytes, meta.term, 8);
@@ -110,9 +110,9 @@ export function hashOfMeta(meta: SnapshotMeta): number {
  * The newest term and vote that this server may have given, and the last entry that it may have
  * acknowledged.
  */
-export function promisesOfHead({ hardState, lastIndex, lastTerm }: Head): {
+export function repairBoundsFromHead({ hardState, lastIndex, lastTerm }: Head): {
   readonly hardState: HardState;
-  readonly lost: Repair;
+  readonly lost: RepairMark;
 } {
   return {
     hardState,

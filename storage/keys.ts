@@ -22,7 +22,7 @@ export const IDENTITY_KEY: Uint8Array = Buffer.from('i');
 /** Sorts after every key of the table. */
 export const END_KEY: Uint8Array = Buffer.from('~');
 
-export const GENERATION_MAX = 0xffff_ffff;
+export const MAX_GENERATION = 0xffff_ffff;
 
 /** `index` up to 2^53 - 1. */
 export function logKey(index: LogIndex | number): Buffer {
@@ -35,7 +35,7 @@ export function logKey(index: LogIndex | number): Buffer {
 
 export const LOG_END: Uint8Array = Buffer.from('m');
 
-export function logIndexOf(key: Uint8Array): number {
+export function parseLogIndex(key: Uint8Array): number {
   const view = new DataView(key.buffer, key.byteOffset, key.byteLength);
   return key.byteLength === LOG_KEY_BYTES
     ? view.getUint32(1) * 0x1_0000_0000 + view.getUint32(5)
@@ -52,12 +52,12 @@ export function stateKey(generation: number, key: string): Buffer {
 
 /** Sorts after every key of this generation. */
 export const generationEnd = (generation: number): Buffer =>
-  generation === GENERATION_MAX ? Buffer.from('t') : stateKey(generation + 1, '');
+  generation === MAX_GENERATION ? Buffer.from('t') : stateKey(generation + 1, '');
 
-export const generationOf = (key: Uint8Array): number =>
+export const parseGeneration = (key: Uint8Array): number =>
   new DataView(key.buffer, key.byteOffset, key.byteLength).getUint32(1);
 
-export function stateName(key: Uint8Array): string {
+export function parseStateKey(key: Uint8Array): string {
   return Buffer.from(
     key.buffer,
     key.byteOffset + STATE_PREFIX_BYTES,
@@ -66,10 +66,10 @@ export function stateName(key: Uint8Array): string {
 }
 
 /** Describes a key in error messages. */
-export function keyText(key: Uint8Array): string {
-  if (key[0] === LOG && key.byteLength === LOG_KEY_BYTES) return `log entry ${logIndexOf(key)}`;
+export function describeKey(key: Uint8Array): string {
+  if (key[0] === LOG && key.byteLength === LOG_KEY_BYTES) return `log entry ${parseLogIndex(key)}`;
   if (key[0] === STATE && key.byteLength >= STATE_PREFIX_BYTES)
-    return `state record ${JSON.stringify(stateName(key))} (generation ${generationOf(key)})`;
+    return `state record ${JSON.stringify(parseStateKey(key))} (generation ${parseGeneration(key)})`;
   if (key.byteLength === 1 && key[0] === HEAD_KEY[0]) return 'head record';
   if (key.byteLength === 1 && key[0] === IDENTITY_KEY[0]) return 'identity record';
   return `record 0x${Buffer.from(key).toString('hex')}`;

@@ -3,13 +3,13 @@ import { join } from 'node:path';
 import { Level } from 'level';
 import type { Configuration } from '../raft/entry.js';
 import type { ServerId } from '../raft/ids.js';
-import type { Device, DeviceBatch, DeviceRecord, Range, ReadView } from './device.js';
+import type { Device, DeviceBatch, DeviceRecord, ScanRange, ReadView } from './device.js';
 import {
-  type Directory,
+  type DataDirectory,
   dropLock,
   dropQuarantine,
   finishCreation,
-  lockPath,
+  prepareLockDirectory,
   markDamaged,
   openDirectory,
   openFailed,
@@ -18,13 +18,13 @@ import {
 } from './directory.js';
 import { openStorage } from './engine.js';
 import { findTableDamage } from './leveldb-files.js';
-import { machineBoot, PositionFile } from './position-file.js';
-import { damaged, damageText } from './record.js';
-import { messageOf } from './read.js';
-import { checkStamp } from './recover.js';
-import { rebuildFault } from './repair.js';
+import { readBootId, PositionFile } from './position-file.js';
+import { damaged, describeDamage } from './record.js';
+import { formatErrorChain } from './read.js';
+import { verifyIdentity } from './recover.js';
+import { checkCanRebuild } from './repair.js';
 import { type Storage, StorageError } from './storage.js';
-import { diskSizeOf, tableFileBytes, writeBufferBytes } from './write-buffer.js';
+import { getDiskSize, tableFileBytes, writeBufferBytes } from './write-buffer.js';
 import { type Compactable, Compactor } from './compactor.js';
 
 export interface LevelStorageOptions {
@@ -35,7 +35,7 @@ export interface LevelStorageOptions {
   /** The initial configuration. Used at first boot only. */
   readonly bootstrap: Configuration;
   /** The most data that `recovered.tail` holds, but at least one entry. */
-  readonly tailBytesMax: number;
+  readonly maxTailBytes: number;
   /** Called at first boot. */
   readonly randomIncarnation: () => string;
   /** Called after each synced batch, for metrics. */
@@ -78,7 +78,7 @@ const OPEN_OPTIONS = {
 } as const;
 
 async function openLevelDevice(
-  directory: Directory,
+  directory: DataDirectory,
   options: LevelStorageOptions,
 ): Promise<LevelDevice> {
   let position: PositionFile | null = null;
@@ -90,7 +90,7 @@ async function openLevelDevice(
   try {
     if (position !== null) {
       // Checked first, because LevelDB changes its files as soon as it is opened.
-      checkStamp(position.stamp, options);
+      verifyIdentity(position.identityBytes, options);
       const opened = await openChecked(directory, options.serverId).catch((error: unknown) => {
         if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
         return error;
@@ -104,7 +104,7 @@ async function openLevelDevice(
         database,
         position,
         options.onSynced ?? null,
-        opened instanceof StorageError ? damageText(opened) : null,
+        opened instanceof StorageError ? describeDamage(opened) : null,
       );
     }
     return new LevelDevice(
@@ -121,7 +121,7 @@ async function openLevelDevice(
 }
 
 /** Opens the database after checking its files. Rejects with `storageDamaged`. */
-async function openChecked(directory: Directory, server: ServerId): Promise<Database> {
+async function openChecked(directory: DataDirectory, server: ServerId): Promise<Database> {
   if (directory.damage !== null) throw damaged(directory.damage);
   await checkInfoLog(directory, ['LOG.old', 'LOG']);
   await checkTables(directory);
@@ -138,20 +138,20 @@ async function openChecked(directory: Directory, server: ServerId): Promise<Data
  * lost. Rejects if the slots do not suffice for a repair.
  */
 async function replaceDatabase(
-  directory: Directory,
+  directory: DataDirectory,
   position: PositionFile,
   options: LevelStorageOptions,
   cause: StorageError,
 ): Promise<Database> {
-  const refusal = rebuildFault(position, cause, options);
-  if (refusal !== null) throw refusal;
-  const path = await lockPath(directory);
+  const failure = checkCanRebuild(position, cause, options);
+  if (failure !== null) throw failure;
+  const path = await prepareLockDirectory(directory);
   // Another process may still use the database: its lock must be taken first.
   let lock: Database | null = null;
   try {
     if (path !== null)
       lock = await openDatabase({ ...directory, databasePath: path }, options.serverId, true);
-    if (directory.damage === null) await markDamaged(directory, damageText(cause));
+    if (directory.damage === null) await markDamaged(directory, describeDamage(cause));
     await quarantineDatabase(directory);
     return await openDatabase(directory, options.serverId, true);
   } finally {
@@ -164,7 +164,7 @@ async function replaceDatabase(
  * Deletes a database that an interrupted first boot left unreadable: nothing in it was
  * acknowledged.
  */
-async function createDatabase(directory: Directory, server: ServerId): Promise<Database> {
+async function createDatabase(directory: DataDirectory, server: ServerId): Promise<Database> {
   try {
     return await openDatabase(directory, server, true);
   } catch (error) {
@@ -175,11 +175,11 @@ async function createDatabase(directory: Directory, server: ServerId): Promise<D
 }
 
 async function openDatabase(
-  directory: Directory,
+  directory: DataDirectory,
   server: ServerId,
   createIfMissing: boolean,
 ): Promise<Database> {
-  const diskBytes = diskSizeOf(directory.path);
+  const diskBytes = getDiskSize(directory.path);
   const sizes = {
     writeBufferSize: writeBufferBytes(server, diskBytes),
     maxFileSize: tableFileBytes(diskBytes),
@@ -202,15 +202,15 @@ async function openDatabase(
         { cause: error },
       );
     }
-    const text = messageOf(error);
+    const text = formatErrorChain(error);
     if (code === 'LEVEL_CORRUPTION' || /corrupt|does not exist|missing files|CURRENT/i.test(text))
       throw damaged(`The database in ${directory.path} does not open: ${text}`, error);
     throw openFailed(directory.path, cause);
   }
 }
 
-async function checkTables(directory: Directory): Promise<void> {
-  for (let before = await manifestOf(directory); ; ) {
+async function checkTables(directory: DataDirectory): Promise<void> {
+  for (let before = await readManifestVersion(directory); ; ) {
     const damage = await findTableDamage(directory.databasePath).catch(
       (error: NodeJS.ErrnoException) => {
         if (error.code === 'ENOENT') return `${error.path ?? 'a file'} is missing`;
@@ -220,14 +220,14 @@ async function checkTables(directory: Directory): Promise<void> {
     if (damage === null) return;
     // The lock is not held yet. If another process changed the files meanwhile, check again;
     // opening will then fail with storageLocked.
-    const after = await manifestOf(directory);
+    const after = await readManifestVersion(directory);
     if (after === before) throw damaged(`The database in ${directory.path} is damaged: ${damage}`);
     before = after;
   }
 }
 
 /** A text that changes whenever a table is added or deleted. */
-async function manifestOf(directory: Directory): Promise<string> {
+async function readManifestVersion(directory: DataDirectory): Promise<string> {
   const names = (await fsp.readdir(directory.databasePath).catch(() => []))
     .filter((name) => name.startsWith('MANIFEST'))
     .sort();
@@ -239,7 +239,7 @@ async function manifestOf(directory: Directory): Promise<string> {
       ),
     ),
   );
-  return names.map((name, at) => `${name} ${sizes[at]}`).join(', ');
+  return names.map((name, index) => `${name} ${sizes[index]}`).join(', ');
 }
 
 /**
@@ -247,7 +247,7 @@ async function manifestOf(directory: Directory): Promise<string> {
  * only in its info log. In tests it reported all of 255 losses, and nothing after 60 power cuts
  * without losses.
  */
-async function checkInfoLog(directory: Directory, names: readonly string[]): Promise<void> {
+async function checkInfoLog(directory: DataDirectory, names: readonly string[]): Promise<void> {
   for (const name of names) {
     const text = await fsp
       .readFile(join(directory.databasePath, name), 'utf8')
@@ -257,24 +257,24 @@ async function checkInfoLog(directory: Directory, names: readonly string[]): Pro
       });
     const line = text.split('\n').find((candidate) => /dropping \d|Corruption/.test(candidate));
     if (line === undefined) continue;
-    const what = `LevelDB in ${directory.path} reports lost or damaged records (${name}: ${line.trim()})`;
-    await markDamaged(directory, what);
-    throw damaged(what);
+    const description = `LevelDB in ${directory.path} reports lost or damaged records (${name}: ${line.trim()})`;
+    await markDamaged(directory, description);
+    throw damaged(description);
   }
 }
 
 /** LevelDB and the position file beside it, as one device. */
 class LevelDevice implements Device {
-  readonly #directory: Directory;
+  readonly #directory: DataDirectory;
   readonly #database: Database;
   readonly #onSynced: (() => void) | null;
   readonly damage: string | null;
-  readonly boot = machineBoot();
+  readonly boot = readBootId();
   #position: PositionFile | null;
   readonly compactor: Compactor;
 
   constructor(
-    directory: Directory,
+    directory: DataDirectory,
     database: Database,
     position: PositionFile | null,
     onSynced: (() => void) | null,
@@ -288,8 +288,8 @@ class LevelDevice implements Device {
     this.damage = damage;
   }
 
-  get stamp(): Uint8Array | null {
-    return this.#position?.stamp ?? null;
+  get identityBytes(): Uint8Array | null {
+    return this.#position?.identityBytes ?? null;
   }
   get slots(): readonly [Uint8Array | null, Uint8Array | null] {
     return this.#position?.slots ?? [null, null];
@@ -298,8 +298,8 @@ class LevelDevice implements Device {
     return this.#position?.note ?? null;
   }
 
-  async initialize(stamp: Uint8Array): Promise<void> {
-    this.#position = await PositionFile.create(this.#directory, stamp);
+  async initialize(identityBytes: Uint8Array): Promise<void> {
+    this.#position = await PositionFile.create(this.#directory, identityBytes);
   }
 
   initialized(): Promise<void> {
@@ -333,10 +333,10 @@ class LevelDevice implements Device {
     };
   }
 
-  writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
+  writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
     if (this.#position === null)
       throw new Error('storage: initialize comes before the first slot or note');
-    return this.#position.writeSlot(place, bytes);
+    return this.#position.writeSlot(slotIndex, bytes);
   }
 
   writeNote(bytes: Uint8Array): Promise<void> {
@@ -351,7 +351,7 @@ class LevelDevice implements Device {
       : this.#database.getSync(key as Buffer, { snapshot: (view as LevelReadView).snapshot });
   }
 
-  pages(range: Range, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
+  pages(range: ScanRange, view: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
     // Created here rather than at the first page, because an iterator reads the content as of its
     // creation.
     const iterator = this.#database.iterator({

@@ -33,8 +33,8 @@ export async function findTableDamage(databasePath: string): Promise<string | nu
     if (file === null) return `table file ${name} is missing`;
     if (file.byteLength !== bytes)
       return `table file ${name} has ${file.byteLength} bytes instead of ${bytes}`;
-    const what = findBlockDamage(file);
-    if (what !== null) return `table file ${name}: ${what}`;
+    const description = findBlockDamage(file);
+    if (description !== null) return `table file ${name}: ${description}`;
   }
   return null;
 }
@@ -113,7 +113,7 @@ function blockContent(file: Buffer, { offset, size }: Handle): Buffer | null {
  * A block: entries (shared, unshared, valueLength as varints, key, value), then restart points(4
  * each), then their count(4).
  */
-function forEachHandle(block: Buffer, take: (handle: Handle) => void): void {
+function forEachHandle(block: Buffer, visit: (handle: Handle) => void): void {
   const end = block.byteLength - 4 - 4 * block.readUInt32LE(block.byteLength - 4);
   const cursor = new Cursor(block, 0, end);
   while (!cursor.done) {
@@ -122,7 +122,7 @@ function forEachHandle(block: Buffer, take: (handle: Handle) => void): void {
     const valueBytes = cursor.varint();
     cursor.skip(keyBytes);
     const value = cursor.skip(valueBytes);
-    take(new Cursor(block, value, value + valueBytes).handle());
+    visit(new Cursor(block, value, value + valueBytes).handle());
   }
 }
 
@@ -137,31 +137,31 @@ const RECORD = { zero: 0, full: 1, first: 2, middle: 3, last: 4 } as const;
 function readLog(file: Buffer): Buffer[] | null {
   const records: Buffer[] = [];
   let parts: Buffer[] = [];
-  let at = 0;
-  while (at + LOG_HEADER_BYTES <= file.byteLength) {
-    const left = LOG_BLOCK_BYTES - (at % LOG_BLOCK_BYTES);
+  let offset = 0;
+  while (offset + LOG_HEADER_BYTES <= file.byteLength) {
+    const left = LOG_BLOCK_BYTES - (offset % LOG_BLOCK_BYTES);
     if (left < LOG_HEADER_BYTES) {
-      at += left;
+      offset += left;
       continue;
     }
-    const length = file.readUInt16LE(at + 4);
-    const type = file[at + 6] as number;
+    const length = file.readUInt16LE(offset + 4);
+    const type = file[offset + 6] as number;
     // Preallocated space.
     if (type === RECORD.zero && length === 0) {
-      at += left;
+      offset += left;
       continue;
     }
-    const end = at + LOG_HEADER_BYTES + length;
+    const end = offset + LOG_HEADER_BYTES + length;
     if (end > file.byteLength) return records;
     if (
       LOG_HEADER_BYTES + length > left ||
-      unmask(file.readUInt32LE(at)) !== crc32c(file, at + 6, end)
+      unmask(file.readUInt32LE(offset)) !== crc32c(file, offset + 6, end)
     )
       return null;
     if (type === RECORD.full || type === RECORD.first) parts = [];
-    parts.push(file.subarray(at + LOG_HEADER_BYTES, end));
+    parts.push(file.subarray(offset + LOG_HEADER_BYTES, end));
     if (type === RECORD.full || type === RECORD.last) records.push(Buffer.concat(parts));
-    at = end;
+    offset = end;
   }
   return records;
 }
@@ -201,18 +201,18 @@ function liveTables(records: readonly Buffer[]): Map<number, number> | null {
 class Cursor {
   readonly #bytes: Buffer;
   readonly #end: number;
-  #at: number;
+  #offset: number;
 
-  constructor(bytes: Buffer, at: number, end: number) {
-    if (end > bytes.byteLength || at > end || at < 0)
+  constructor(bytes: Buffer, offset: number, end: number) {
+    if (end > bytes.byteLength || offset > end || offset < 0)
       throw new RangeError('a length points beyond the end');
     this.#bytes = bytes;
-    this.#at = at;
+    this.#offset = offset;
     this.#end = end;
   }
 
   get done(): boolean {
-    return this.#at >= this.#end;
+    return this.#offset >= this.#end;
   }
 
   /** Up to 2^53: file numbers, sizes and sequences stay far below. */
@@ -220,7 +220,7 @@ class Cursor {
     let value = 0;
     for (let scale = 1; ; scale *= 128) {
       if (this.done) throw new RangeError('a number goes beyond the end');
-      const byte = this.#bytes[this.#at++] as number;
+      const byte = this.#bytes[this.#offset++] as number;
       value += (byte & 127) * scale;
       if (byte < 128) return value;
     }
@@ -228,9 +228,9 @@ class Cursor {
 
   /** Returns the offset of the skipped bytes. */
   skip(bytes: number): number {
-    const from = this.#at;
-    this.#at += bytes;
-    if (this.#at > this.#end) throw new RangeError('a length points beyond the end');
+    const from = this.#offset;
+    this.#offset += bytes;
+    if (this.#offset > this.#end) throw new RangeError('a length points beyond the end');
     return from;
   }
 
@@ -248,19 +248,19 @@ function unmask(masked: number): number {
  * CRC-32C (Castagnoli), eight bytes a step. PERF: about 1 GB/s; Node's zlib has only the other
  * CRC-32.
  */
-const TABLES = makeTables();
+const TABLES = createTables();
 
-function makeTables(): Int32Array {
+function createTables(): Int32Array {
   const tables = new Int32Array(8 * 256);
   for (let byte = 0; byte < 256; byte += 1) {
-    let word = byte;
+    let crc = byte;
     for (let bit = 0; bit < 8; bit += 1)
-      word = (word & 1) === 1 ? (word >>> 1) ^ 0x82f63b78 : word >>> 1;
-    tables[byte] = word;
+      crc = (crc & 1) === 1 ? (crc >>> 1) ^ 0x82f63b78 : crc >>> 1;
+    tables[byte] = crc;
   }
-  for (let at = 256; at < tables.length; at += 1) {
-    const word = tables[at - 256] as number;
-    tables[at] = (word >>> 8) ^ (tables[word & 255] as number);
+  for (let offset = 256; offset < tables.length; offset += 1) {
+    const crc = tables[offset - 256] as number;
+    tables[offset] = (crc >>> 8) ^ (tables[crc & 255] as number);
   }
   return tables;
 }
@@ -268,24 +268,24 @@ function makeTables(): Int32Array {
 export function crc32c(bytes: Uint8Array, from: number, to: number): number {
   const t = TABLES;
   let crc = -1;
-  let at = from;
-  for (; at + 8 <= to; at += 8) {
+  let offset = from;
+  for (; offset + 8 <= to; offset += 8) {
     const low =
       crc ^
-      ((bytes[at] as number) |
-        ((bytes[at + 1] as number) << 8) |
-        ((bytes[at + 2] as number) << 16) |
-        ((bytes[at + 3] as number) << 24));
+      ((bytes[offset] as number) |
+        ((bytes[offset + 1] as number) << 8) |
+        ((bytes[offset + 2] as number) << 16) |
+        ((bytes[offset + 3] as number) << 24));
     crc =
       (t[1792 + (low & 255)] as number) ^
       (t[1536 + ((low >>> 8) & 255)] as number) ^
       (t[1280 + ((low >>> 16) & 255)] as number) ^
       (t[1024 + (low >>> 24)] as number) ^
-      (t[768 + (bytes[at + 4] as number)] as number) ^
-      (t[512 + (bytes[at + 5] as number)] as number) ^
-      (t[256 + (bytes[at + 6] as number)] as number) ^
-      (t[bytes[at + 7] as number] as number);
+      (t[768 + (bytes[offset + 4] as number)] as number) ^
+      (t[512 + (bytes[offset + 5] as number)] as number) ^
+      (t[256 + (bytes[offset + 6] as number)] as number) ^
+      (t[bytes[offset + 7] as number] as number);
   }
-  for (; at < to; at += 1) crc = (crc >>> 8) ^ (t[(crc ^ (bytes[at] as number)) & 255] as number);
+  for (; offset < to; offset += 1) crc = (crc >>> 8) ^ (t[(crc ^ (bytes[offset] as number)) & 255] as number);
   return (crc ^ -1) >>> 0;
 }

@@ -3,16 +3,16 @@ import * as fsp from 'node:fs/promises';
 import { join, resolve } from 'node:path';
 import { CREATING, isIgnored, openDirectory, openFailed, POSITION } from './directory.js';
 import { PositionFile } from './position-file.js';
-import { readStamp } from './recover.js';
-import { type Identity, StorageError } from './storage.js';
+import { decodeIdentity } from './recover.js';
+import { type StorageIdentity, StorageError } from './storage.js';
 
 /**
  * Reads the identity of a data directory without opening its database. Resolves to null if the
  * directory belongs to no cluster yet. Rejects with a StorageError if Quorate may not use it.
  * Changes nothing.
  */
-export async function readIdentity(given: string): Promise<Identity | null> {
-  const path = resolve(given);
+export async function readIdentity(location: string): Promise<StorageIdentity | null> {
+  const path = resolve(location);
   if (!existsSync(path)) return null;
   try {
     const names = (await fsp.readdir(path)).filter((name) => !isIgnored(name));
@@ -22,7 +22,7 @@ export async function readIdentity(given: string): Promise<Identity | null> {
     if (!existsSync(join(path, POSITION))) return null;
     const position = await PositionFile.open(directory);
     try {
-      return readStamp(position.stamp);
+      return decodeIdentity(position.identityBytes);
     } finally {
       position.close();
     }

@@ -1,13 +1,13 @@
 import { join } from 'node:path';
 import type { LogIndex, ServerId } from '../raft/ids.js';
 import { PEERS, START } from './directory.js';
-import { readSealed, writeSealed } from './checksummed-file.js';
+import { readChecksummed, writeChecksummed } from './checksummed-file.js';
 
 /** One start of a disk, with the history that led to it (src/manager/peers/starts.ts). */
-export interface Start {
+export interface BootRecord {
   readonly number: number;
   /** Random, so that two copies of a disk never make the same start. */
-  readonly word: string;
+  readonly nonce: string;
   /**
    * The words of a bounded selection of the disk's earlier starts, by number. Absent at its first
    * start.
@@ -22,7 +22,7 @@ export interface DiskRejection {
 }
 
 interface Content {
-  readonly met: { readonly [server: string]: Start };
+  readonly seen: { readonly [server: string]: BootRecord };
   readonly book: { readonly index: LogIndex; readonly text: string };
   readonly rejection?: DiskRejection;
 }
@@ -32,19 +32,19 @@ interface Content {
  * newest committed address book. It is written when another manager has restarted, or when the
  * membership changes.
  */
-export class PeerBook {
+export class PeerStore {
   /**
    * Why the file could not be read, or null. The book then starts empty: it is a second line of
    * defence, the log is the first.
    */
   readonly damage: string | null;
   readonly #path: string;
-  #content: Content = { met: {}, book: { index: 0 as LogIndex, text: '' } };
+  #content: Content = { seen: {}, book: { index: 0 as LogIndex, text: '' } };
 
   /** The directory must exist. */
   constructor(directory: string) {
     this.#path = join(directory, PEERS);
-    const found = readSealed(this.#path);
+    const found = readChecksummed(this.#path);
     if (found != null) this.#content = found as Content;
     this.damage =
       found === null
@@ -52,9 +52,9 @@ export class PeerBook {
         : null;
   }
 
-  get seen(): ReadonlyMap<ServerId, Start> {
+  get seen(): ReadonlyMap<ServerId, BootRecord> {
     return new Map(
-      Object.entries(this.#content.met).map(([server, start]) => [
+      Object.entries(this.#content.seen).map(([server, start]) => [
         Number(server) as ServerId,
         start,
       ]),
@@ -66,8 +66,8 @@ export class PeerBook {
   }
 
   /** Durable when it returns. Throws the error of the file system. */
-  save(met: ReadonlyMap<ServerId, Start>): void {
-    this.#write({ ...this.#content, met: Object.fromEntries(met) });
+  save(seen: ReadonlyMap<ServerId, BootRecord>): void {
+    this.#write({ ...this.#content, seen: Object.fromEntries(seen) });
   }
 
   saveBook(book: Content['book']): void {
@@ -87,12 +87,12 @@ export class PeerBook {
    * peers knew about it.
    */
   reset(book: Content['book']): void {
-    this.#write({ met: {}, book });
+    this.#write({ seen: {}, book });
   }
 
   #write(content: Content): void {
     this.#content = content;
-    writeSealed(this.#path, content);
+    writeChecksummed(this.#path, content);
   }
 }
 
@@ -100,10 +100,10 @@ export class PeerBook {
  * Returns the next start of this disk, which is durable by then. If the file cannot be read, the
  * count starts again at 1, and the other managers refuse this disk with advice for the operator.
  */
-export function nextStart(directory: string, after: (previous: Start | null) => Start): Start {
+export function recordBoot(directory: string, after: (previous: BootRecord | null) => BootRecord): BootRecord {
   const path = join(directory, START);
-  const before = readSealed(path) as Start | null | undefined;
+  const before = readChecksummed(path) as BootRecord | null | undefined;
   const start = after(before ?? null);
-  writeSealed(path, start);
+  writeChecksummed(path, start);
   return start;
 }

@@ -1,8 +1,8 @@
 import type { Entry, HardState, SnapshotMeta } from '../raft/entry.js';
 import { type LogIndex, logIndex, type Term } from '../raft/ids.js';
 import { sameConfiguration } from '../raft/membership.js';
-import { hashOfMeta, type Head } from './head.js';
-import type { Batch } from './storage.js';
+import { hashMeta, type Head } from './head.js';
+import type { StorageBatch } from './storage.js';
 
 /**
  * The changes on disk that a batch needs, computed from the head and the batch. All orders become
@@ -42,43 +42,43 @@ export type RecordAt = (index: number) => { readonly term: number; readonly hash
 const GAPLESS = 'entries follow the log without a gap';
 const TERMS_RISE = 'terms in the log never decrease';
 
-function checkHardState(now: HardState, before: HardState): void {
-  assert(now.term >= before.term, 'the term never decreases', now.term, before.term);
-  const keepsVote = now.term > before.term || before.vote === 0 || now.vote === before.vote;
-  assert(keepsVote, 'a vote never changes within its term', now.term, now.vote, before.vote);
+function checkHardState(current: HardState, before: HardState): void {
+  assert(current.term >= before.term, 'the term never decreases', current.term, before.term);
+  const keepsVote = current.term > before.term || before.vote === 0 || current.vote === before.vote;
+  assert(keepsVote, 'a vote never changes within its term', current.term, current.vote, before.vote);
 }
 
 /**
  * Returns null if nothing changes. Throws an Error (not a StorageError) if the caller broke the
  * rules of the port.
  */
-export function planWrite(head: Head, batch: Batch, recordAt: RecordAt): WritePlan | null {
+export function planWrite(head: Head, batch: StorageBatch, recordAt: RecordAt): WritePlan | null {
   const log = new LogModel(head, recordAt);
   let hardState = head.hardState;
   let snapshot: SnapshotMeta | null = null;
 
-  for (const order of batch.orders) {
-    if (order.hardState !== null) hardState = order.hardState;
-    if (order.snapshot !== null) {
+  for (const request of batch.writes) {
+    if (request.hardState !== null) hardState = request.hardState;
+    if (request.snapshot !== null) {
       assert(
-        order.snapshot.index > head.applied.index,
+        request.snapshot.index > head.applied.index,
         'a snapshot moves the state forward',
-        order.snapshot.index,
+        request.snapshot.index,
         head.applied.index,
       );
-      log.restart(order.snapshot);
-      snapshot = order.snapshot;
+      log.restart(request.snapshot);
+      snapshot = request.snapshot;
     }
-    if (order.truncateFrom !== null) {
+    if (request.truncateFrom !== null) {
       assert(
-        order.truncateFrom > head.applied.index,
+        request.truncateFrom > head.applied.index,
         'an applied entry is never truncated',
-        order.truncateFrom,
+        request.truncateFrom,
         head.applied.index,
       );
-      log.truncate(order.truncateFrom);
+      log.truncate(request.truncateFrom);
     }
-    for (const entry of order.entries) log.append(entry);
+    for (const entry of request.entries) log.append(entry);
   }
   checkHardState(hardState, head.hardState);
 
@@ -220,7 +220,7 @@ class LogModel {
     } else {
       this.#entries = [];
       this.#kept = Math.min(this.#kept, meta.index);
-      this.#setBase(meta, hashOfMeta(meta));
+      this.#setBase(meta, hashMeta(meta));
     }
   }
 
@@ -237,7 +237,7 @@ class LogModel {
     } else {
       // The entry at the base is new and never written, so the chain starts again after it.
       this.#entries = this.#entries.slice(meta.index - this.#firstNew + 1);
-      this.#setBase(meta, hashOfMeta(meta));
+      this.#setBase(meta, hashMeta(meta));
     }
   }
 
@@ -292,9 +292,9 @@ const sameMeta = (a: SnapshotMeta, b: SnapshotMeta): boolean =>
 
 /** Throws if the caller broke a rule of the port. Nobody catches it. */
 export function assert(
-  holds: boolean,
+  condition: boolean,
   rule: string,
   ...numbers: readonly (number | undefined)[]
 ): void {
-  if (!holds) throw new Error(`storage: ${rule} (${numbers.join(', ')})`);
+  if (!condition) throw new Error(`storage: ${rule} (${numbers.join(', ')})`);
 }

@@ -2,9 +2,9 @@ import * as fs from 'node:fs';
 import * as fsp from 'node:fs/promises';
 import { join } from 'node:path';
 import { crc32 } from 'node:zlib';
-import { type Directory, POSITION, writeFileDurably } from './directory.js';
+import { type DataDirectory, POSITION, writeFileDurably } from './directory.js';
 import { SLOT_BYTES } from './position.js';
-import { damaged, PROMISES_UNKNOWN, unrepairable } from './record.js';
+import { damaged, HARD_STATE_UNKNOWN, unrepairable } from './record.js';
 
 const BLOCK_BYTES = 4096;
 const MAGIC = Buffer.from('QUORATE1');
@@ -13,7 +13,7 @@ const BLOCKS = 4;
 /**
  * Older formats had no note. Their header is still read, so that the error can name the version.
  */
-const BLOCKS_MIN = 3;
+const MIN_BLOCKS = 3;
 const NOTE = 3;
 const BOOT_ID = '/proc/sys/kernel/random/boot_id';
 
@@ -22,7 +22,7 @@ const BOOT_ID = '/proc/sys/kernel/random/boot_id';
  * KiB.
  */
 export class PositionFile {
-  readonly stamp: Uint8Array;
+  readonly identityBytes: Uint8Array;
   readonly slots: readonly [Uint8Array, Uint8Array];
   readonly note: Uint8Array;
   /** A descriptor whose writes return when they are on disk. */
@@ -33,45 +33,45 @@ export class PositionFile {
     syncedFile: number,
     bufferedFile: number,
     content: Buffer,
-    stamp: Uint8Array,
+    identityBytes: Uint8Array,
   ) {
     this.#syncedFile = syncedFile;
     this.#bufferedFile = bufferedFile;
-    this.stamp = stamp;
-    this.slots = [blockOf(content, 1), blockOf(content, 2)];
-    this.note = blockOf(content, NOTE);
+    this.identityBytes = identityBytes;
+    this.slots = [readBlock(content, 1), readBlock(content, 2)];
+    this.note = readBlock(content, NOTE);
   }
 
   /** Creates the file durably, with empty slots. */
-  static async create(directory: Directory, stamp: Uint8Array): Promise<PositionFile> {
+  static async create(directory: DataDirectory, identityBytes: Uint8Array): Promise<PositionFile> {
     const content = Buffer.alloc(BLOCKS * BLOCK_BYTES);
     MAGIC.copy(content);
-    content.writeUInt32BE(stamp.byteLength, 8);
-    content.set(stamp, 12);
-    content.writeUInt32BE(crc32(content.subarray(0, 12 + stamp.byteLength)), 12 + stamp.byteLength);
-    if (stamp.byteLength + 16 > BLOCK_BYTES)
+    content.writeUInt32BE(identityBytes.byteLength, 8);
+    content.set(identityBytes, 12);
+    content.writeUInt32BE(crc32(content.subarray(0, 12 + identityBytes.byteLength)), 12 + identityBytes.byteLength);
+    if (identityBytes.byteLength + 16 > BLOCK_BYTES)
       throw new RangeError(
-        `the cluster id is too long: the identity takes ${stamp.byteLength} bytes`,
+        `the cluster id is too long: the identity takes ${identityBytes.byteLength} bytes`,
       );
     await writeFileDurably(join(directory.path, POSITION), content);
     return PositionFile.open(directory);
   }
 
-  static async open(directory: Directory): Promise<PositionFile> {
+  static async open(directory: DataDirectory): Promise<PositionFile> {
     const path = join(directory.path, POSITION);
     const content = await fsp.readFile(path);
-    const whole =
+    const isComplete =
       content.byteLength === BLOCKS * BLOCK_BYTES ||
-      content.byteLength === BLOCKS_MIN * BLOCK_BYTES;
+      content.byteLength === MIN_BLOCKS * BLOCK_BYTES;
     const length =
-      whole && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
+      isComplete && content.subarray(0, 8).equals(MAGIC) ? content.readUInt32BE(8) : BLOCK_BYTES;
     if (
       length > BLOCK_BYTES - 16 ||
       content.readUInt32BE(12 + length) !== crc32(content.subarray(0, 12 + length))
     ) {
       throw unrepairable(
         damaged(`The header of the position file ${path} does not match its checksum`),
-        PROMISES_UNKNOWN,
+        HARD_STATE_UNKNOWN,
       );
     }
     // PERF: O_DSYNC saves the second trip to the thread pool that a separate fdatasync would take.
@@ -88,8 +88,8 @@ export class PositionFile {
     );
   }
 
-  writeSlot(place: 0 | 1, bytes: Uint8Array): Promise<void> {
-    return write(this.#syncedFile, place + 1, bytes);
+  writeSlot(slotIndex: 0 | 1, bytes: Uint8Array): Promise<void> {
+    return write(this.#syncedFile, slotIndex + 1, bytes);
   }
 
   /**
@@ -111,7 +111,7 @@ export class PositionFile {
 }
 
 /** Identifies the current boot of the machine, or is 0 on systems other than Linux. */
-export function machineBoot(): number {
+export function readBootId(): number {
   try {
     return crc32(fs.readFileSync(BOOT_ID));
   } catch {
@@ -119,20 +119,20 @@ export function machineBoot(): number {
   }
 }
 
-const shortWrite = (written: number, wanted: number): Error | null =>
-  written === wanted
+const shortWrite = (written: number, expected: number): Error | null =>
+  written === expected
     ? null
-    : new Error(`only ${written} of ${wanted} bytes were written to the position file`);
+    : new Error(`only ${written} of ${expected} bytes were written to the position file`);
 
 function write(file: number, block: number, bytes: Uint8Array): Promise<void> {
   return new Promise((done, failed) => {
     fs.write(file, bytes, 0, bytes.byteLength, block * BLOCK_BYTES, (error, written) => {
-      const fault = error ?? shortWrite(written, bytes.byteLength);
-      if (fault === null) done();
-      else failed(fault);
+      const problem = error ?? shortWrite(written, bytes.byteLength);
+      if (problem === null) done();
+      else failed(problem);
     });
   });
 }
 
-const blockOf = (content: Buffer, block: number): Uint8Array =>
+const readBlock = (content: Buffer, block: number): Uint8Array =>
   Buffer.from(content.subarray(block * BLOCK_BYTES, block * BLOCK_BYTES + SLOT_BYTES));

@@ -1,5 +1,5 @@
 import { crc32 } from 'node:zlib';
-import type { HardState, Repair } from '../raft/entry.js';
+import type { HardState, RepairMark } from '../raft/entry.js';
 import { logIndex, serverId, term } from '../raft/ids.js';
 import type { Device } from './device.js';
 import type { Head } from './head.js';
@@ -101,8 +101,8 @@ export function decodePosition(bytes: Uint8Array | null): Position | null {
 export function newestPosition({ slots, note }: Pick<Slots, 'slots' | 'note'>): Position | null {
   let newest: Position | null = null;
   for (const bytes of [...slots, note]) {
-    const one = decodePosition(bytes);
-    if (one !== null && (newest === null || one.slotSequence > newest.slotSequence)) newest = one;
+    const position = decodePosition(bytes);
+    if (position !== null && (newest === null || position.slotSequence > newest.slotSequence)) newest = position;
   }
   return newest;
 }
@@ -169,10 +169,10 @@ function isExact(newest: Position, { note, boot }: Slots): boolean {
  * The newest term and vote that this server may have given, and the last entry that it may have
  * acknowledged.
  */
-export function promisesOfPosition(
+export function repairBoundsFromPosition(
   newest: Position,
   slots: Slots,
-): { readonly hardState: HardState; readonly lost: Repair } {
+): { readonly hardState: HardState; readonly lost: RepairMark } {
   const lastIndex = isExact(newest, slots)
     ? newest.lastIndex
     : Math.max(newest.lastIndex, newest.reach.index);
@@ -188,7 +188,7 @@ export function promisesOfPosition(
  * After a crash of the machine it may be ahead by all batches that had notes only. Any other head
  * means that acknowledged batches were lost, or that an old copy was restored.
  */
-export function headFits(head: Head, hash: number, newest: Position, slots: Slots): boolean {
+export function isHeadConsistent(head: Head, hash: number, newest: Position, slots: Slots): boolean {
   const { acknowledged, next, reach } = newest;
   if (head.sequence === acknowledged.sequence) return hash === acknowledged.hash;
   if (head.sequence === next.sequence) return hash === next.hash;

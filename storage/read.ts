@@ -1,7 +1,7 @@
 import type { Device } from './device.js';
 import type { Head } from './head.js';
-import { END_KEY, generationEnd, generationOf, stateKey } from './keys.js';
-import { damaged, unseal } from './record.js';
+import { END_KEY, generationEnd, parseGeneration, stateKey } from './keys.js';
+import { damaged, decodeRecord } from './record.js';
 import { StorageError } from './storage.js';
 
 const PAGE_BYTES = 1 << 20;
@@ -17,7 +17,7 @@ export async function verifyState(device: Device, head: Head): Promise<void> {
     keysOnly: false,
   };
   for await (const page of readPages(device.pages(live, null), 'the state'))
-    for (const [key, value] of page) unseal(key, value);
+    for (const [key, value] of page) decodeRecord(key, value);
 }
 
 export async function newestGeneration(device: Device): Promise<number> {
@@ -28,25 +28,25 @@ export async function newestGeneration(device: Device): Promise<number> {
     ),
     'the state',
   )) {
-    for (const [key] of page) return generationOf(key);
+    for (const [key] of page) return parseGeneration(key);
   }
   return 0;
 }
 
 /** Adds to an error of the device what was being read. */
-export async function* readPages<T>(pages: AsyncIterable<T>, what: string): AsyncGenerator<T> {
+export async function* readPages<T>(pages: AsyncIterable<T>, description: string): AsyncGenerator<T> {
   try {
     yield* pages;
   } catch (error) {
     throw error instanceof StorageError
       ? error
-      : damaged(`Reading ${what} failed: ${messageOf(error)}`, error);
+      : damaged(`Reading ${description} failed: ${formatErrorChain(error)}`, error);
   }
 }
 
-export function messageOf(error: unknown): string {
+export function formatErrorChain(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   return error.cause instanceof Error
-    ? `${error.message}: ${messageOf(error.cause)}`
+    ? `${error.message}: ${formatErrorChain(error.cause)}`
     : error.message;
 }

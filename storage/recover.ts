@@ -1,28 +1,28 @@
 import { decodeConfiguration, entryKind } from '../raft/codec.js';
-import type { Configuration, ConfigurationAt, Entry, SnapshotMeta } from '../raft/entry.js';
+import type { Configuration, IndexedConfiguration, Entry, SnapshotMeta } from '../raft/entry.js';
 import { NO_INDEX, NO_SERVER, NO_TERM, type ServerId } from '../raft/ids.js';
 import type { Device } from './device.js';
-import { hashOfMeta, type Head, headHash, sealHead, unsealHead } from './head.js';
-import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, logIndexOf, logKey } from './keys.js';
+import { hashMeta, type Head, headHash, encodeHead, decodeHead } from './head.js';
+import { FORMAT_VERSION, HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
 import {
   damaged,
-  damageText,
-  entryOf,
+  describeDamage,
+  toEntry,
   type LogRecord,
-  seal,
-  unseal,
-  unsealEntry,
+  encodeRecord,
+  decodeRecord,
+  decodeLogRecord,
 } from './record.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
 import {
   encodePosition,
-  headFits,
+  isHeadConsistent,
   newestPosition,
   settledPosition,
   slotToOverwrite,
 } from './position.js';
 import { repairDevice } from './repair.js';
-import { type Identity, StorageError } from './storage.js';
+import { type StorageIdentity, StorageError } from './storage.js';
 
 export interface EngineOptions {
   readonly clusterId: string;
@@ -30,24 +30,24 @@ export interface EngineOptions {
   /** The initial configuration. Used at first boot only. */
   readonly bootstrap: Configuration;
   /** The most data that `recovered.tail` holds, but at least one entry. */
-  readonly tailBytesMax: number;
+  readonly maxTailBytes: number;
   /** Called at first boot. */
   readonly randomIncarnation: () => string;
 }
 
 /** The result of recovery. */
-export interface Opened {
-  readonly identity: Identity;
+export interface OpenResult {
+  readonly identity: StorageIdentity;
   readonly firstBoot: boolean;
   readonly head: Head;
   readonly headHash: number;
   readonly slotSequence: number;
   /** The slot to write next. */
-  readonly slotPlace: 0 | 1;
+  readonly nextSlot: 0 | 1;
   readonly tail: readonly Entry[];
-  readonly configurations: readonly ConfigurationAt[];
+  readonly configurations: readonly IndexedConfiguration[];
   /** The next generation that was never used on this device. */
-  readonly generationNext: number;
+  readonly nextGeneration: number;
   /**
    * The first log record on disk. It may lie before the base, because compacted records are deleted
    * later.
@@ -63,29 +63,29 @@ const PAGE_BYTES = 1 << 20;
  * Reads and verifies head, log and state. Damaged data that the other managers can restore is
  * dropped and marked (repair.ts). Rejects with a StorageError, and then changes nothing.
  */
-export async function openDevice(device: Device, options: EngineOptions): Promise<Opened> {
+export async function openDevice(device: Device, options: EngineOptions): Promise<OpenResult> {
   try {
     return await openIntact(device, options);
   } catch (error) {
     if (!(error instanceof StorageError) || error.code !== 'storageDamaged') throw error;
     await repairDevice(device, options, error);
-    return { ...(await openIntact(device, options)), damage: device.damage ?? damageText(error) };
+    return { ...(await openIntact(device, options)), damage: device.damage ?? describeDamage(error) };
   }
 }
 
-async function openIntact(device: Device, options: EngineOptions): Promise<Opened> {
-  const sealedIdentity = device.get(IDENTITY_KEY, null);
-  if (sealedIdentity === undefined) {
-    if (device.stamp !== null)
+async function openIntact(device: Device, options: EngineOptions): Promise<OpenResult> {
+  const encodedIdentity = device.get(IDENTITY_KEY, null);
+  if (encodedIdentity === undefined) {
+    if (device.identityBytes !== null)
       throw damaged('The identity record is missing, though first boot was completed here');
     return firstBoot(device, options);
   }
-  const stamp = unseal(IDENTITY_KEY, sealedIdentity);
+  const identityBytes = decodeRecord(IDENTITY_KEY, encodedIdentity);
   // First boot was interrupted. Nothing was acknowledged yet, so it starts again.
-  if (device.stamp === null) return firstBoot(device, options);
-  const identity = checkIdentity(stamp, device.stamp, options);
+  if (device.identityBytes === null) return firstBoot(device, options);
+  const identity = checkIdentity(identityBytes, device.identityBytes, options);
   const { head, hash, slotSequence } = checkHead(device);
-  const { tail, configurations } = await checkLog(device, head, options.tailBytesMax);
+  const { tail, configurations } = await checkLog(device, head, options.maxTailBytes);
   await verifyState(device, head);
   return {
     identity,
@@ -93,45 +93,45 @@ async function openIntact(device: Device, options: EngineOptions): Promise<Opene
     head,
     headHash: hash,
     slotSequence,
-    slotPlace: slotToOverwrite(device),
+    nextSlot: slotToOverwrite(device),
     tail,
     configurations,
-    generationNext: Math.max(head.generation, await newestGeneration(device)) + 1,
+    nextGeneration: Math.max(head.generation, await newestGeneration(device)) + 1,
     oldestRecord: await oldestRecord(device, head),
     damage: head.damage ?? null,
   };
 }
 
-async function firstBoot(device: Device, options: EngineOptions): Promise<Opened> {
-  const left = device.get(HEAD_KEY, null);
-  if (left !== undefined && unsealHead(left).sequence !== 1)
+async function firstBoot(device: Device, options: EngineOptions): Promise<OpenResult> {
+  const existing = device.get(HEAD_KEY, null);
+  if (existing !== undefined && decodeHead(existing).sequence !== 1)
     throw damaged('First boot is marked as unfinished, but the database holds later writes');
-  const identity: Identity = {
+  const identity: StorageIdentity = {
     clusterId: options.clusterId,
     serverId: options.serverId,
     incarnation: options.randomIncarnation(),
   };
-  const stamp = encodeStamp(identity);
+  const identityBytes = encodeIdentity(identity);
   const base: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration: options.bootstrap };
   const head: Head = {
     sequence: 1,
     previousHash: 0,
     hardState: { term: NO_TERM, vote: NO_SERVER, commit: NO_INDEX },
     base,
-    baseHash: hashOfMeta(base),
+    baseHash: hashMeta(base),
     lastIndex: NO_INDEX,
     lastTerm: NO_TERM,
-    lastHash: hashOfMeta(base),
+    lastHash: hashMeta(base),
     applied: base,
     generation: 1,
   };
-  await device.initialize(stamp);
-  const sealed = sealHead(head);
+  await device.initialize(identityBytes);
+  const encoded = encodeHead(head);
   const batch = device.batch();
-  batch.put(IDENTITY_KEY, seal(IDENTITY_KEY, stamp));
-  batch.put(HEAD_KEY, sealed);
+  batch.put(IDENTITY_KEY, encodeRecord(IDENTITY_KEY, identityBytes));
+  batch.put(HEAD_KEY, encoded);
   await batch.write(true);
-  const hash = headHash(sealed);
+  const hash = headHash(encoded);
   await device.writeSlot(0, encodePosition(settledPosition(head, hash, 2, device.boot)));
   await device.initialized();
   return {
@@ -140,68 +140,68 @@ async function firstBoot(device: Device, options: EngineOptions): Promise<Opened
     head,
     headHash: hash,
     slotSequence: 2,
-    slotPlace: 1,
+    nextSlot: 1,
     tail: [],
     configurations: [],
     damage: null,
-    generationNext: 2,
+    nextGeneration: 2,
     oldestRecord: 1,
   };
 }
 
-interface Stamp extends Identity {
+interface StoredIdentity extends StorageIdentity {
   readonly formatVersion: number;
 }
 
-const encodeStamp = (identity: Identity): Buffer =>
-  Buffer.from(JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies Stamp));
+const encodeIdentity = (identity: StorageIdentity): Buffer =>
+  Buffer.from(JSON.stringify({ formatVersion: FORMAT_VERSION, ...identity } satisfies StoredIdentity));
 
 /** Throws formatVersion or storageDamaged. */
-export function readStamp(bytes: Uint8Array): Identity {
-  let stamp: Stamp;
+export function decodeIdentity(bytes: Uint8Array): StorageIdentity {
+  let identityBytes: StoredIdentity;
   try {
-    stamp = JSON.parse(
+    identityBytes = JSON.parse(
       Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString(),
-    ) as Stamp;
+    ) as StoredIdentity;
   } catch (error) {
     throw damaged('The identity cannot be read, though its checksum holds', error);
   }
-  if (stamp.formatVersion !== FORMAT_VERSION) {
+  if (identityBytes.formatVersion !== FORMAT_VERSION) {
     throw new StorageError(
       'formatVersion',
-      `The data directory has format version ${stamp.formatVersion}; this version of Quorate reads ${FORMAT_VERSION}. Start the version that wrote it.`,
+      `The data directory has format version ${identityBytes.formatVersion}; this version of Quorate reads ${FORMAT_VERSION}. Start the version that wrote it.`,
     );
   }
-  return { clusterId: stamp.clusterId, serverId: stamp.serverId, incarnation: stamp.incarnation };
+  return { clusterId: identityBytes.clusterId, serverId: identityBytes.serverId, incarnation: identityBytes.incarnation };
 }
 
 /**
- * Throws as readStamp does, and `identityMismatch`. Called before LevelDB is opened, and again with
+ * Throws as decodeIdentity does, and `identityMismatch`. Called before LevelDB is opened, and again with
  * the identity in LevelDB.
  */
-export function checkStamp(
+export function verifyIdentity(
   bytes: Uint8Array,
   expected: { readonly clusterId: string; readonly serverId: ServerId },
-): Identity {
-  const stamp = readStamp(bytes);
-  if (stamp.clusterId !== expected.clusterId) {
+): StorageIdentity {
+  const identityBytes = decodeIdentity(bytes);
+  if (identityBytes.clusterId !== expected.clusterId) {
     throw new StorageError(
       'identityMismatch',
-      `The data directory belongs to cluster ${JSON.stringify(stamp.clusterId)}, and this manager is started for cluster ${JSON.stringify(expected.clusterId)}. Give it its own directory, or the right cluster id.`,
+      `The data directory belongs to cluster ${JSON.stringify(identityBytes.clusterId)}, and this manager is started for cluster ${JSON.stringify(expected.clusterId)}. Give it its own directory, or the right cluster id.`,
     );
   }
-  if (stamp.serverId !== expected.serverId) {
+  if (identityBytes.serverId !== expected.serverId) {
     throw new StorageError(
       'identityMismatch',
-      `The data directory belongs to server ${stamp.serverId}, and this manager is started as server ${expected.serverId}. Two managers may never share or swap directories: give it its own.`,
+      `The data directory belongs to server ${identityBytes.serverId}, and this manager is started as server ${expected.serverId}. Two managers may never share or swap directories: give it its own.`,
     );
   }
-  return stamp;
+  return identityBytes;
 }
 
-function checkIdentity(stamp: Uint8Array, fileStamp: Uint8Array, options: EngineOptions): Identity {
-  const identity = checkStamp(stamp, options);
-  if (!Buffer.from(stamp).equals(fileStamp)) {
+function checkIdentity(identityBytes: Uint8Array, fileIdentityBytes: Uint8Array, options: EngineOptions): StorageIdentity {
+  const identity = verifyIdentity(identityBytes, options);
+  if (!Buffer.from(identityBytes).equals(fileIdentityBytes)) {
     throw new StorageError(
       'identityMismatch',
       'The database and the position file beside it come from different directories: one of the two was copied or swapped. Put the matching one back.',
@@ -215,21 +215,21 @@ function checkHead(device: Device): {
   readonly hash: number;
   readonly slotSequence: number;
 } {
-  const sealed = device.get(HEAD_KEY, null);
-  if (sealed === undefined) throw damaged('The head record is missing');
-  const head = unsealHead(sealed);
-  const hash = headHash(sealed);
+  const encoded = device.get(HEAD_KEY, null);
+  if (encoded === undefined) throw damaged('The head record is missing');
+  const head = decodeHead(encoded);
+  const hash = headHash(encoded);
   const newest = newestPosition(device);
   if (newest === null) throw damaged('Neither slot of the position file can be read');
-  if (!headFits(head, hash, newest, device)) {
-    const order =
+  if (!isHeadConsistent(head, hash, newest, device)) {
+    const relation =
       head.sequence < newest.acknowledged.sequence
         ? 'older than'
         : head.sequence > newest.next.sequence + 1
           ? 'newer than'
           : 'another one than';
     throw damaged(
-      `The database stands at batch ${head.sequence} (last log entry ${head.lastIndex}), ${order} what the position file remembers: batch ${newest.acknowledged.sequence} was ` +
+      `The database stands at batch ${head.sequence} (last log entry ${head.lastIndex}), ${relation} what the position file remembers: batch ${newest.acknowledged.sequence} was ` +
         `acknowledged, and batch ${newest.next.sequence} led to log entry ${newest.lastIndex} in term ${newest.term}. Acknowledged writes were lost, or an old copy was put in place`,
     );
   }
@@ -248,9 +248,9 @@ function checkHead(device: Device): {
 async function checkLog(
   device: Device,
   head: Head,
-  tailBytesMax: number,
-): Promise<Pick<Opened, 'tail' | 'configurations'>> {
-  const configurations: ConfigurationAt[] = [];
+  maxTailBytes: number,
+): Promise<Pick<OpenResult, 'tail' | 'configurations'>> {
+  const configurations: IndexedConfiguration[] = [];
   const tail: LogRecord[] = [];
   let tailFrom = 0;
   let tailBytes = 0;
@@ -267,10 +267,10 @@ async function checkLog(
   };
   for await (const page of readPages(device.pages(all, null), 'the log')) {
     for (const [key, value] of page) {
-      const record = unsealEntry(key, value);
-      if (logIndexOf(key) !== index + 1)
+      const record = decodeLogRecord(key, value);
+      if (parseLogIndex(key) !== index + 1)
         throw damaged(
-          `Log entry ${index + 1} is missing: the next one on disk is ${logIndexOf(key)}`,
+          `Log entry ${index + 1} is missing: the next one on disk is ${parseLogIndex(key)}`,
         );
       if (record.index !== index + 1)
         throw damaged(`Log entry ${index + 1} contains entry ${record.index}`);
@@ -286,10 +286,10 @@ async function checkLog(
         );
       ({ index, hash, term } = record);
       if (entryKind(record.encoded) === 'configuration')
-        configurations.push(configurationOf(record));
+        configurations.push(toConfiguration(record));
       tail.push(record);
       tailBytes += record.dataBytes;
-      while (tailBytes > tailBytesMax && tailFrom < tail.length - 1) {
+      while (tailBytes > maxTailBytes && tailFrom < tail.length - 1) {
         tailBytes -= (tail[tailFrom] as LogRecord).dataBytes;
         tailFrom += 1;
       }
@@ -302,11 +302,11 @@ async function checkLog(
       `The log ends at entry ${index}; the head record says ${head.lastIndex}, term ${head.lastTerm}`,
     );
   }
-  return { tail: tail.map(entryOf), configurations };
+  return { tail: tail.map(toEntry), configurations };
 }
 
-function configurationOf(record: LogRecord): ConfigurationAt {
-  const { index, data } = entryOf(record);
+function toConfiguration(record: LogRecord): IndexedConfiguration {
+  const { index, data } = toEntry(record);
   try {
     return { index, configuration: decodeConfiguration(data) };
   } catch (error) {
@@ -327,7 +327,7 @@ async function oldestRecord(device: Device, head: Head): Promise<number> {
     keysOnly: true,
   };
   for await (const page of readPages(device.pages(before, null), 'the log')) {
-    for (const [key] of page) return logIndexOf(key);
+    for (const [key] of page) return parseLogIndex(key);
   }
   return head.base.index + 1;
 }

@@ -1,20 +1,20 @@
-import type { Configuration, Repair, SnapshotMeta } from '../raft/entry.js';
+import type { Configuration, RepairMark, SnapshotMeta } from '../raft/entry.js';
 import { logIndex, NO_INDEX, NO_TERM, type ServerId, term } from '../raft/ids.js';
 import type { Device } from './device.js';
-import { hashOfMeta, type Head, headHash, promisesOfHead, sealHead, unsealHead } from './head.js';
-import { HEAD_KEY, IDENTITY_KEY, LOG_END, logIndexOf, logKey } from './keys.js';
+import { hashMeta, type Head, headHash, repairBoundsFromHead, encodeHead, decodeHead } from './head.js';
+import { HEAD_KEY, IDENTITY_KEY, LOG_END, parseLogIndex, logKey } from './keys.js';
 import {
   decodePosition,
   encodePosition,
-  headFits,
+  isHeadConsistent,
   newestPosition,
-  promisesOfPosition,
+  repairBoundsFromPosition,
   settledPosition,
   type Slots,
   slotToOverwrite,
 } from './position.js';
 import { verifyState, newestGeneration, readPages } from './read.js';
-import { damageText, PROMISES_UNKNOWN, seal, unrepairable, unseal, unsealEntry } from './record.js';
+import { describeDamage, HARD_STATE_UNKNOWN, encodeRecord, unrepairable, decodeRecord, decodeLogRecord } from './record.js';
 import { StorageError } from './storage.js';
 
 /**
@@ -32,48 +32,48 @@ export async function repairDevice(
   options: RepairOptions,
   cause: StorageError,
 ): Promise<void> {
-  const { stamp } = device;
+  const { identityBytes } = device;
   const newest = newestPosition(device);
-  if (stamp === null)
+  if (identityBytes === null)
     throw unrepairable(cause, 'the position file says that nothing was ever acknowledged here');
-  if (newest === null) throw unrepairable(cause, PROMISES_UNKNOWN);
-  const damage = device.damage ?? damageText(cause);
-  const found = holdsIdentity(device, stamp) ? readHead(device) : null;
-  const fits = found !== null && headFits(found.head, found.hash, newest, device);
+  if (newest === null) throw unrepairable(cause, HARD_STATE_UNKNOWN);
+  const damage = device.damage ?? describeDamage(cause);
+  const found = hasIdentity(device, identityBytes) ? readHead(device) : null;
+  const isConsistent = found !== null && isHeadConsistent(found.head, found.hash, newest, device);
   // The head is newer than the slots, or differs from the one that they name.
-  if (found !== null && !fits && found.head.sequence >= newest.acknowledged.sequence)
+  if (found !== null && !isConsistent && found.head.sequence >= newest.acknowledged.sequence)
     throw unrepairable(cause, TWO_HISTORIES);
-  if (!fits) {
-    const fault = slotsFault(device);
-    if (fault !== null) throw unrepairable(cause, fault);
+  if (!isConsistent) {
+    const problem = validateSlots(device);
+    if (problem !== null) throw unrepairable(cause, problem);
   }
   const old = found?.head ?? null;
-  const { hardState, lost } = fits
-    ? promisesOfHead((found as Found).head)
-    : promisesOfPosition(newest, device);
-  const before = fits
-    ? { sequence: (found as Found).head.sequence, hash: (found as Found).hash }
+  const { hardState, lost } = isConsistent
+    ? repairBoundsFromHead((found as StoredHead).head)
+    : repairBoundsFromPosition(newest, device);
+  const before = isConsistent
+    ? { sequence: (found as StoredHead).head.sequence, hash: (found as StoredHead).hash }
     : newest.next;
   const kept =
-    old !== null && (await isStateIntact(device, old)) ? await intactLog(device, old) : null;
+    old !== null && (await isStateIntact(device, old)) ? await findIntactLog(device, old) : null;
   // With an intact head and the end of the log, no acknowledged entry is missing.
-  const whole =
-    fits &&
+  const isComplete =
+    isConsistent &&
     kept !== null &&
     kept.lastHash === (old as Head).lastHash &&
     kept.lastIndex === (old as Head).lastIndex;
   const configuration = old?.applied.configuration ?? options.bootstrap;
-  if (!whole && isAlone(configuration, options)) throw unrepairable(cause, ALONE, true);
+  if (!isComplete && isOnlyVoter(configuration, options)) throw unrepairable(cause, NO_PEERS, true);
 
   const empty: SnapshotMeta = { index: NO_INDEX, term: NO_TERM, configuration };
   const log = kept ?? {
     base: empty,
-    baseHash: hashOfMeta(empty),
+    baseHash: hashMeta(empty),
     lastIndex: NO_INDEX,
     lastTerm: NO_TERM,
-    lastHash: hashOfMeta(empty),
+    lastHash: hashMeta(empty),
   };
-  const repair: Repair | null = whole ? (hardState.repair ?? null) : lost;
+  const repair: RepairMark | null = isComplete ? (hardState.repair ?? null) : lost;
   const head: Head = {
     sequence: before.sequence + 1,
     previousHash: before.hash,
@@ -88,16 +88,16 @@ export async function repairDevice(
     generation: kept === null ? (await newestGeneration(device)) + 1 : (old as Head).generation,
     damage: repair === null ? null : (old?.damage ?? damage),
   };
-  const sealed = sealHead(head);
+  const encoded = encodeHead(head);
   const batch = device.batch();
-  for (const index of await strayRecords(device, head)) batch.delete(logKey(index));
-  batch.put(IDENTITY_KEY, seal(IDENTITY_KEY, stamp));
-  batch.put(HEAD_KEY, sealed);
+  for (const index of await findStrayRecords(device, head)) batch.delete(logKey(index));
+  batch.put(IDENTITY_KEY, encodeRecord(IDENTITY_KEY, identityBytes));
+  batch.put(HEAD_KEY, encoded);
   await batch.write(true);
   const slotSequence = newest.slotSequence + 1;
   await device.writeSlot(
     slotToOverwrite(device),
-    encodePosition(settledPosition(head, headHash(sealed), slotSequence, device.boot)),
+    encodePosition(settledPosition(head, headHash(encoded), slotSequence, device.boot)),
   );
   await device.repaired();
 }
@@ -106,21 +106,21 @@ export async function repairDevice(
  * Why the whole database cannot be rebuilt from the slots, or null if it can. Called before the
  * database is moved.
  */
-export function rebuildFault(
+export function checkCanRebuild(
   device: Pick<Slots, 'slots' | 'note'>,
   cause: StorageError,
   options: RepairOptions,
 ): StorageError | null {
-  if (isAlone(options.bootstrap, options)) return unrepairable(cause, ALONE, true);
-  const fault = slotsFault(device);
-  return fault === null ? null : unrepairable(cause, fault);
+  if (isOnlyVoter(options.bootstrap, options)) return unrepairable(cause, NO_PEERS, true);
+  const problem = validateSlots(device);
+  return problem === null ? null : unrepairable(cause, problem);
 }
 
 /**
  * Why the slots do not give the newest term and vote, or null if they do. A slot that cannot be
  * read may hold a newer vote.
  */
-function slotsFault({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
+function validateSlots({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | null {
   const unread = slots.filter(
     (slot) => slot?.some((byte) => byte !== 0) && decodePosition(slot) === null,
   );
@@ -131,9 +131,9 @@ function slotsFault({ slots, note }: Pick<Slots, 'slots' | 'note'>): string | nu
 
 const TWO_HISTORIES =
   'the database and the position file contradict each other, as if one of them was restored from a copy';
-const ALONE = 'this manager is alone in its cluster, so no other manager can restore the lost data';
+const NO_PEERS = 'this manager is alone in its cluster, so no other manager can restore the lost data';
 
-const isAlone = ({ voters }: Configuration, { serverId }: RepairOptions): boolean =>
+const isOnlyVoter = ({ voters }: Configuration, { serverId }: RepairOptions): boolean =>
   voters.length === 1 && voters[0] === serverId;
 
 export interface RepairOptions {
@@ -141,24 +141,24 @@ export interface RepairOptions {
   readonly bootstrap: Configuration;
 }
 
-interface Found {
+interface StoredHead {
   readonly head: Head;
   readonly hash: number;
 }
 
-function holdsIdentity(device: Device, stamp: Uint8Array): boolean {
+function hasIdentity(device: Device, identityBytes: Uint8Array): boolean {
   try {
-    const sealed = device.get(IDENTITY_KEY, null);
-    return sealed !== undefined && Buffer.from(unseal(IDENTITY_KEY, sealed)).equals(stamp);
+    const encoded = device.get(IDENTITY_KEY, null);
+    return encoded !== undefined && Buffer.from(decodeRecord(IDENTITY_KEY, encoded)).equals(identityBytes);
   } catch {
     return false;
   }
 }
 
-function readHead(device: Device): Found | null {
+function readHead(device: Device): StoredHead | null {
   try {
-    const sealed = device.get(HEAD_KEY, null);
-    return sealed === undefined ? null : { head: unsealHead(sealed), hash: headHash(sealed) };
+    const encoded = device.get(HEAD_KEY, null);
+    return encoded === undefined ? null : { head: decodeHead(encoded), hash: headHash(encoded) };
   } catch {
     return null;
   }
@@ -193,7 +193,7 @@ interface Link {
  * covers all entries before. Two parts may be intact: the one that is chained to the base, and the
  * one that is chained to the head.
  */
-async function intactLog(device: Device, head: Head): Promise<IntactLog> {
+async function findIntactLog(device: Device, head: Head): Promise<IntactLog> {
   const { base, baseHash, applied } = head;
   let first: Link = { index: base.index, term: base.term, hash: baseHash };
   // The newest run of chained records, and the previousHash of its first one.
@@ -240,7 +240,7 @@ async function intactLog(device: Device, head: Head): Promise<IntactLog> {
       lastTerm: term(first.term),
       lastHash: first.hash,
     };
-  const hash = applied.index === head.lastIndex ? head.lastHash : hashOfMeta(applied);
+  const hash = applied.index === head.lastIndex ? head.lastHash : hashMeta(applied);
   return {
     base: applied,
     baseHash: hash,
@@ -255,15 +255,15 @@ function readRecord(
   value: Uint8Array,
 ): (Link & { readonly previousHash: number }) | null {
   try {
-    const record = unsealEntry(key, value);
-    return record.index === logIndexOf(key) ? record : null;
+    const record = decodeLogRecord(key, value);
+    return record.index === parseLogIndex(key) ? record : null;
   } catch {
     return null;
   }
 }
 
 /** Log records after the end of the new head, which new entries would collide with. */
-async function strayRecords(device: Device, head: Head): Promise<number[]> {
+async function findStrayRecords(device: Device, head: Head): Promise<number[]> {
   const stray: number[] = [];
   const range = {
     gte: logKey(head.lastIndex + 1),
@@ -274,6 +274,6 @@ async function strayRecords(device: Device, head: Head): Promise<number[]> {
     keysOnly: true,
   };
   for await (const page of readPages(device.pages(range, null), 'the log'))
-    for (const [key] of page) stray.push(logIndexOf(key));
+    for (const [key] of page) stray.push(parseLogIndex(key));
   return stray;
 }

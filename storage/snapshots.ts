@@ -2,8 +2,8 @@ import { crc32 } from 'node:zlib';
 import type { SnapshotMeta } from '../raft/entry.js';
 import { completeConfiguration } from '../raft/membership.js';
 import type { DeviceRecord } from './device.js';
-import { stateName } from './keys.js';
-import { unseal } from './record.js';
+import { parseStateKey } from './keys.js';
+import { decodeRecord } from './record.js';
 import { type SnapshotSource, StorageError } from './storage.js';
 
 /**
@@ -22,10 +22,10 @@ export const CHUNK_BYTES = 256 << 10;
 const FORMAT = 1;
 const MAGIC = 0x51534e31;
 const HEADER_BYTES = 17;
-const CHECK_BYTES = 4;
+const CHECKSUM_BYTES = 4;
 const KIND = { first: 1, records: 2, last: 3 } as const;
 
-export interface FirstBody {
+export interface SnapshotHeader {
   readonly format: number;
   readonly clusterId: string;
   readonly meta: SnapshotMeta;
@@ -38,11 +38,11 @@ export interface FirstBody {
   readonly bare?: true;
 }
 
-const refuse = (what: string): StorageError =>
-  new StorageError('snapshotDamaged', `${what}. It was not used: request the snapshot again.`);
+const invalidSnapshot = (description: string): StorageError =>
+  new StorageError('snapshotDamaged', `${description}. It was not used: request the snapshot again.`);
 
 /** The first key of a chunk, and the sums before it. Takes about 100 bytes for each chunk. */
-interface Mark {
+interface Checkpoint {
   readonly key: Uint8Array;
   readonly recordCount: number;
   readonly total: number;
@@ -59,10 +59,10 @@ export class ChunkSource {
   readonly #end: Uint8Array;
   readonly #mapValue: (key: string, value: Uint8Array) => Uint8Array;
   /** #marks[n] belongs to chunk n + 1. */
-  readonly #marks: Mark[];
+  readonly #checkpoints: Checkpoint[];
 
   constructor(
-    body: Omit<FirstBody, 'format'>,
+    body: Omit<SnapshotHeader, 'format'>,
     range: { readonly gte: Uint8Array; readonly lt: Uint8Array },
     pages: (gte: Uint8Array) => AsyncIterable<readonly DeviceRecord[]>,
     mapValue: (key: string, value: Uint8Array) => Uint8Array = (_key, value) => value,
@@ -75,38 +75,38 @@ export class ChunkSource {
         meta,
         id,
         ...(bare === true ? { bare } : {}),
-      } satisfies FirstBody),
+      } satisfies SnapshotHeader),
     );
     this.#stream = crc32(first);
     this.#first = chunk(this.#stream, 0, KIND.first, [first], first.byteLength);
     this.#pages = pages;
     this.#mapValue = mapValue;
     this.#end = range.lt;
-    this.#marks = [{ key: range.gte, recordCount: 0, total: 0 }];
+    this.#checkpoints = [{ key: range.gte, recordCount: 0, total: 0 }];
   }
 
   /** The chunks from number `from` on. Reads from the last known mark at or before `from`. */
   async *chunks(from: number): AsyncGenerator<Uint8Array> {
     if (from < 1) yield this.#first;
-    let number = Math.min(Math.max(from, 1), this.#marks.length);
-    const mark = this.#marks[number - 1] as Mark;
-    let { recordCount, total } = mark;
+    let number = Math.min(Math.max(from, 1), this.#checkpoints.length);
+    const checkpoint = this.#checkpoints[number - 1] as Checkpoint;
+    let { recordCount, total } = checkpoint;
     let parts: Uint8Array[] = [];
     let bytes = 0;
     const flush = (next: Uint8Array): Uint8Array => {
       const full = chunk(this.#stream, number, KIND.records, parts, bytes);
       total = crc32(full.subarray(HEADER_BYTES, HEADER_BYTES + bytes), total);
       number += 1;
-      if (this.#marks.length < number) this.#marks.push({ key: next, recordCount, total });
+      if (this.#checkpoints.length < number) this.#checkpoints.push({ key: next, recordCount, total });
       parts = [];
       bytes = 0;
       return full;
     };
-    for await (const page of this.#pages(mark.key)) {
-      for (const [deviceKey, sealed] of page) {
-        const name = stateName(deviceKey);
+    for await (const page of this.#pages(checkpoint.key)) {
+      for (const [deviceKey, encoded] of page) {
+        const name = parseStateKey(deviceKey);
         const key = Buffer.from(name);
-        const value = this.#mapValue(name, unseal(deviceKey, sealed));
+        const value = this.#mapValue(name, decodeRecord(deviceKey, encoded));
         if (bytes > 0 && bytes + 8 + key.byteLength + value.byteLength > CHUNK_BYTES) {
           const full = flush(deviceKey);
           if (number > from) yield full;
@@ -140,18 +140,18 @@ function chunk(
   bodyBytes: number,
 ): Uint8Array {
   // Not from Buffer's pool, because the receiver may keep the chunk for long.
-  const bytes = Buffer.alloc(HEADER_BYTES + bodyBytes + CHECK_BYTES);
+  const bytes = Buffer.alloc(HEADER_BYTES + bodyBytes + CHECKSUM_BYTES);
   bytes.writeUInt32BE(MAGIC, 0);
   bytes.writeUInt32BE(stream, 4);
   bytes.writeUInt32BE(number, 8);
   bytes.writeUInt8(kind, 12);
   bytes.writeUInt32BE(bodyBytes, 13);
-  let at = HEADER_BYTES;
+  let offset = HEADER_BYTES;
   for (const part of parts) {
-    bytes.set(part, at);
-    at += part.byteLength;
+    bytes.set(part, offset);
+    offset += part.byteLength;
   }
-  bytes.writeUInt32BE(crc32(bytes.subarray(0, at)), at);
+  bytes.writeUInt32BE(crc32(bytes.subarray(0, offset)), offset);
   return bytes;
 }
 
@@ -188,53 +188,53 @@ export class ChunkReader {
    */
   read(bytes: Uint8Array): (readonly [key: string, value: Uint8Array])[] {
     const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
-    const at = `Snapshot chunk ${this.#number}`;
-    if (this.complete) throw refuse(`${at} follows the last one`);
-    if (bytes.byteLength < HEADER_BYTES + CHECK_BYTES || view.getUint32(0) !== MAGIC)
-      throw refuse(`${at} is not a snapshot chunk`);
-    const end = bytes.byteLength - CHECK_BYTES;
+    const label = `Snapshot chunk ${this.#number}`;
+    if (this.complete) throw invalidSnapshot(`${label} follows the last one`);
+    if (bytes.byteLength < HEADER_BYTES + CHECKSUM_BYTES || view.getUint32(0) !== MAGIC)
+      throw invalidSnapshot(`${label} is not a snapshot chunk`);
+    const end = bytes.byteLength - CHECKSUM_BYTES;
     if (
       view.getUint32(13) !== end - HEADER_BYTES ||
       view.getUint32(end) !== crc32(bytes.subarray(0, end))
     )
-      throw refuse(`${at} does not match its checksum`);
+      throw invalidSnapshot(`${label} does not match its checksum`);
     if (view.getUint32(8) !== this.#number)
-      throw refuse(`${at} was expected, but number ${view.getUint32(8)} was received`);
+      throw invalidSnapshot(`${label} was expected, but number ${view.getUint32(8)} was received`);
     const kind = view.getUint8(12);
     const body = bytes.subarray(HEADER_BYTES, end);
     if ((kind === KIND.first) !== (this.#number === 0))
-      throw refuse(`${at} has the wrong kind, ${kind}`);
+      throw invalidSnapshot(`${label} has the wrong kind, ${kind}`);
     if (kind === KIND.first) this.#begin(body);
-    else if (view.getUint32(4) !== this.#stream) throw refuse(`${at} belongs to another snapshot`);
+    else if (view.getUint32(4) !== this.#stream) throw invalidSnapshot(`${label} belongs to another snapshot`);
 
     const records: (readonly [string, Uint8Array])[] = [];
     if (kind === KIND.records) {
-      if (this.bare) throw refuse(`${at} has records, but the first chunk announced none`);
-      parseRecords(body, at, records);
+      if (this.bare) throw invalidSnapshot(`${label} has records, but the first chunk announced none`);
+      parseRecords(body, label, records);
       this.#total = crc32(body, this.#total);
       this.#recordCount += records.length;
     } else if (kind === KIND.last) {
       this.#end(body);
-    } else if (kind !== KIND.first) throw refuse(`${at} has an unknown kind, ${kind}`);
+    } else if (kind !== KIND.first) throw invalidSnapshot(`${label} has an unknown kind, ${kind}`);
     this.#number += 1;
     return records.filter(([key, value]) => this.#filter(key, value));
   }
 
   #begin(body: Uint8Array): void {
-    let first: FirstBody;
+    let first: SnapshotHeader;
     try {
-      first = JSON.parse(Buffer.from(body).toString()) as FirstBody;
+      first = JSON.parse(Buffer.from(body).toString()) as SnapshotHeader;
     } catch {
-      throw refuse('The first snapshot chunk cannot be read');
+      throw invalidSnapshot('The first snapshot chunk cannot be read');
     }
     if (first.format !== FORMAT)
-      throw refuse(`The snapshot has format ${first.format}; this version reads ${FORMAT}`);
+      throw invalidSnapshot(`The snapshot has format ${first.format}; this version reads ${FORMAT}`);
     if (first.clusterId !== this.#clusterId)
-      throw refuse(
+      throw invalidSnapshot(
         `The snapshot belongs to cluster ${first.clusterId}, this manager to ${this.#clusterId}`,
       );
     if (JSON.stringify(canonical(first.meta)) !== JSON.stringify(canonical(this.#meta))) {
-      throw refuse(
+      throw invalidSnapshot(
         `The snapshot is of index ${first.meta.index} and term ${first.meta.term}, but index ${this.#meta.index} and term ${this.#meta.term} were announced`,
       );
     }
@@ -244,10 +244,10 @@ export class ChunkReader {
 
   #end(body: Uint8Array): void {
     const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
-    if (body.byteLength !== 12) throw refuse('The last snapshot chunk cannot be read');
+    if (body.byteLength !== 12) throw invalidSnapshot('The last snapshot chunk cannot be read');
     const recordCount = view.getUint32(0) * 0x1_0000_0000 + view.getUint32(4);
     if (recordCount !== this.#recordCount || view.getUint32(8) !== this.#total) {
-      throw refuse(
+      throw invalidSnapshot(
         `The snapshot should have ${recordCount} records, but ${this.#recordCount} were received, or their content differs`,
       );
     }
@@ -257,22 +257,22 @@ export class ChunkReader {
 
 function parseRecords(
   body: Uint8Array,
-  what: string,
+  description: string,
   into: (readonly [string, Uint8Array])[],
 ): void {
   const view = new DataView(body.buffer, body.byteOffset, body.byteLength);
-  let at = 0;
-  while (at < body.byteLength) {
+  let offset = 0;
+  while (offset < body.byteLength) {
     const keyEnd =
-      at + 8 <= body.byteLength ? at + 8 + view.getUint32(at) : Number.POSITIVE_INFINITY;
+      offset + 8 <= body.byteLength ? offset + 8 + view.getUint32(offset) : Number.POSITIVE_INFINITY;
     const end =
-      keyEnd <= body.byteLength ? keyEnd + view.getUint32(at + 4) : Number.POSITIVE_INFINITY;
-    if (end > body.byteLength) throw refuse(`${what} ends within a record`);
+      keyEnd <= body.byteLength ? keyEnd + view.getUint32(offset + 4) : Number.POSITIVE_INFINITY;
+    if (end > body.byteLength) throw invalidSnapshot(`${description} ends within a record`);
     into.push([
-      Buffer.from(body.buffer, body.byteOffset + at + 8, keyEnd - at - 8).toString(),
+      Buffer.from(body.buffer, body.byteOffset + offset + 8, keyEnd - offset - 8).toString(),
       body.subarray(keyEnd, end),
     ]);
-    at = end;
+    offset = end;
   }
 }
 

@@ -8,7 +8,7 @@ export type StageState = 'open' | 'finished' | 'dropped' | 'live';
 export interface StageWork {
   write(records: readonly (readonly [string, Uint8Array])[]): Promise<void>;
   /** Throws if the storage is closed or has failed. */
-  refuse(): void;
+  assertUsable(): void;
   /** Deletes the generation. */
   drop(): void;
 }
@@ -41,7 +41,7 @@ export class Stage implements SnapshotStage {
   }
 
   async add(chunk: Uint8Array): Promise<void> {
-    this.#work.refuse();
+    this.#work.assertUsable();
     this.#checkOpen();
     const records = this.#reader.read(chunk);
     if (records.length === 0) return;
@@ -50,7 +50,7 @@ export class Stage implements SnapshotStage {
   }
 
   async finish(): Promise<void> {
-    this.#work.refuse();
+    this.#work.assertUsable();
     this.#checkOpen();
     if (!this.#reader.complete)
       throw new StorageError(

@@ -1,5 +1,5 @@
-import type { ConfigurationAt, Entry, HardState, SnapshotMeta } from '../raft/entry.js';
-import type { WriteOrder } from '../raft/effects.js';
+import type { IndexedConfiguration, Entry, HardState, SnapshotMeta } from '../raft/entry.js';
+import type { WriteRequest } from '../raft/effects.js';
 import type { LogIndex, ServerId, Term } from '../raft/ids.js';
 
 /**
@@ -18,12 +18,12 @@ export interface StateChange {
 }
 
 /** Written to disk atomically: after a crash either all of it is there or nothing. */
-export interface Batch {
+export interface StorageBatch {
   /**
    * In order of seq. An order with a `snapshot` makes the staged snapshot of that index and term
    * live.
    */
-  readonly orders: readonly WriteOrder[];
+  readonly writes: readonly WriteRequest[];
   /** Changes of the state machine. Empty if `applied` is null. */
   readonly state: readonly StateChange[];
   /** The last applied entry once `state` is written, or null if the batch has no state. */
@@ -34,7 +34,7 @@ export interface Batch {
   readonly force?: boolean;
 }
 
-export interface Identity {
+export interface StorageIdentity {
   readonly clusterId: string;
   readonly serverId: ServerId;
   /** Random, chosen at first boot. A wiped directory gets a new one (trap A7). */
@@ -42,8 +42,8 @@ export interface Identity {
 }
 
 /** The content of a directory when it was opened. */
-export interface Recovered {
-  readonly identity: Identity;
+export interface RecoveredState {
+  readonly identity: StorageIdentity;
   readonly firstBoot: boolean;
   readonly hardState: HardState;
   /** The last compacted entry: the log begins after it. */
@@ -51,12 +51,12 @@ export interface Recovered {
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   /**
-   * The newest entries up to lastIndex: at most `tailBytesMax` of data, but at least one entry if
+   * The newest entries up to lastIndex: at most `maxTailBytes` of data, but at least one entry if
    * there is any.
    */
   readonly tail: readonly Entry[];
   /** All configuration entries after the base, in order of index, also those before the tail. */
-  readonly configurations: readonly ConfigurationAt[];
+  readonly configurations: readonly IndexedConfiguration[];
   /** The last entry that the stored state includes: base.index <= applied.index <= lastIndex. */
   readonly applied: SnapshotMeta;
   /**
@@ -89,7 +89,7 @@ export interface SnapshotOptions {
 }
 
 /** A snapshot of this manager's own state. */
-export interface OwnSnapshot extends SnapshotReader {
+export interface LocalSnapshot extends SnapshotReader {
   /** One record, not passed through `mapValue`; undefined if there is none. */
   get(key: string): Uint8Array | undefined;
 }
@@ -120,17 +120,17 @@ export interface SnapshotStage {
 }
 
 export interface Storage {
-  readonly recovered: Recovered;
+  readonly recovered: RecoveredState;
   /**
    * Resolves when the batch is durable (fdatasync has returned). After the first rejection the
    * process must stop (raft/README.md, R4).
    */
-  write(batch: Batch): Promise<void>;
+  write(batch: StorageBatch): Promise<void>;
   /**
-   * Entries from <= index < to, up to bytesMax of data but at least one. Empty if `from` is
+   * Entries from <= index < to, up to maxBytes of data but at least one. Empty if `from` is
    * compacted or after the end.
    */
-  readEntries(from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]>;
+  readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]>;
   /**
    * Reads the stored state, without pending writes. Synchronous, because apply looks up finished
    * tasks.
@@ -143,7 +143,7 @@ export interface Storage {
     readonly limit: number;
     readonly reverse: boolean;
   }): AsyncIterable<readonly [string, Uint8Array]>;
-  openSnapshot(options?: SnapshotOptions): Promise<OwnSnapshot>;
+  openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot>;
   /**
    * `source` is for restoring a backup. By default the chunks must come from this cluster, and
    * every record is kept.

@@ -4,7 +4,7 @@ import { generationEnd, logKey, stateKey } from './keys.js';
 const BATCH_RECORDS = 256;
 const PAGE_BYTES = 64 << 10;
 
-type Task = { readonly kind: 'log' | 'generations'; readonly from: number; readonly to: number };
+type SweepJob = { readonly kind: 'log' | 'generations'; readonly from: number; readonly to: number };
 
 /**
  * Deletes log records before the base, and state generations that are not live. It uses small
@@ -14,7 +14,7 @@ type Task = { readonly kind: 'log' | 'generations'; readonly from: number; reado
 export class Sweeper {
   readonly #device: Device;
   readonly #failed: (error: unknown) => void;
-  readonly #tasks: Task[] = [];
+  readonly #tasks: SweepJob[] = [];
   #running: Promise<void> | null = null;
   #started = false;
   #halted = false;
@@ -49,7 +49,7 @@ export class Sweeper {
     await this.#running;
   }
 
-  #add(task: Task): void {
+  #add(task: SweepJob): void {
     if (task.from >= task.to || this.#halted) return;
     this.#tasks.push(task);
     this.#wake();
@@ -80,9 +80,9 @@ export class Sweeper {
   }
 
   async #sweepLog(from: number, to: number): Promise<void> {
-    for (let at = from; at < to && !this.#halted; at += BATCH_RECORDS) {
+    for (let offset = from; offset < to && !this.#halted; offset += BATCH_RECORDS) {
       const batch = this.#device.batch();
-      for (let index = at; index < Math.min(to, at + BATCH_RECORDS); index += 1)
+      for (let index = offset; index < Math.min(to, offset + BATCH_RECORDS); index += 1)
         batch.delete(logKey(index));
       await batch.write(false);
     }
@@ -98,9 +98,9 @@ export class Sweeper {
       keysOnly: true,
     };
     for await (const page of this.#device.pages(range, null)) {
-      for (let at = 0; at < page.length && !this.#halted; at += BATCH_RECORDS) {
+      for (let offset = 0; offset < page.length && !this.#halted; offset += BATCH_RECORDS) {
         const batch = this.#device.batch();
-        for (const [key] of page.slice(at, at + BATCH_RECORDS)) batch.delete(key);
+        for (const [key] of page.slice(offset, offset + BATCH_RECORDS)) batch.delete(key);
         await batch.write(false);
       }
       if (this.#halted) return;

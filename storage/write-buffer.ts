@@ -1,15 +1,15 @@
 import { statfsSync } from 'node:fs';
 import type { ServerId } from '../raft/ids.js';
 
-const MEBI = 1 << 20;
-const LEAST_MEBI = 36;
-const MOST_MEBI = 64;
-const LARGE_DISK_BYTES = 40 * 1024 * MEBI;
+const MIB = 1 << 20;
+const MIN_BUFFER_MIB = 36;
+const MAX_BUFFER_MIB = 64;
+const LARGE_DISK_BYTES = 40 * 1024 * MIB;
 /**
  * The fractional parts of its multiples are spread evenly, however many there are (three-distance
  * theorem, Sós 1958).
  */
-const GOLDEN = (Math.sqrt(5) - 1) / 2;
+const GOLDEN_RATIO = (Math.sqrt(5) - 1) / 2;
 
 /**
  * The size of LevelDB's write buffer, from 36 to 64 MiB on a large disk. It is large because many
@@ -18,13 +18,13 @@ const GOLDEN = (Math.sqrt(5) - 1) / 2;
  * slow down every quorum (docs/decisions/0003-state-writes.md).
  */
 export function writeBufferBytes(server: ServerId, diskBytes = LARGE_DISK_BYTES): number {
-  const turn = (server * GOLDEN) % 1;
-  return Math.round((LEAST_MEBI + (MOST_MEBI - LEAST_MEBI) * turn) * MEBI * scaleFor(diskBytes));
+  const fraction = (server * GOLDEN_RATIO) % 1;
+  return Math.round((MIN_BUFFER_MIB + (MAX_BUFFER_MIB - MIN_BUFFER_MIB) * fraction) * MIB * scaleFor(diskBytes));
 }
 
 /** The size of LevelDB's table files, from 1 to 8 MiB. */
 export const tableFileBytes = (diskBytes: number): number =>
-  Math.max(MEBI, Math.round(8 * MEBI * scaleFor(diskBytes)));
+  Math.max(MIB, Math.round(8 * MIB * scaleFor(diskBytes)));
 
 /**
  * A compaction writes several buffers or tables before it frees any. They are smaller on a small
@@ -34,7 +34,7 @@ const scaleFor = (diskBytes: number): number =>
   Math.min(1, Math.max(1 / 32, diskBytes / LARGE_DISK_BYTES));
 
 /** The size in bytes of the file system that holds `path`, or Infinity if it is unknown. */
-export function diskSizeOf(path: string): number {
+export function getDiskSize(path: string): number {
   try {
     const { blocks, bsize } = statfsSync(path);
     return blocks * bsize || Number.POSITIVE_INFINITY;

@@ -2,7 +2,7 @@
  * Tests that start many real processes, and so take much CPU. `make campaign ONLY=processes` runs
  * them and CI does, `make test` does not: it stays under 5 minutes of CPU (`make test-times`).
  */
-export const PROCESSES: readonly string[] = [
+export const E2E_FILES: readonly string[] = [
   'backlog',
   'cli',
   'credentials',

@@ -8,10 +8,10 @@ import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { count, duration, paint } from '../../src/cli/lib/output.js';
 import { packageRoot } from '../../src/package.js';
 import { ProgressBar } from '../../src/cli/lib/progress.js';
-import { everyView, readJournals, recordOf, sameRevision } from './evidence.js';
+import { everyView, readJournals, getRecord, sameRevision } from './evidence.js';
 import { report } from './report.js';
 import { type Acknowledgement, judge, longestGap, type TaskRecord } from './verdict.js';
-import { digestAll, filesBelow, type Piece, planPieces, seeded, taskOf } from './work.js';
+import { digestAll, filesBelow, type Piece, planPieces, seeded, getTask } from './work.js';
 
 /**
  * Three managers and four workers as real processes do real work while the leader and a worker are
@@ -32,7 +32,7 @@ const BATCHES_AT_ONCE = 4;
  * The maximum number of unfinished tasks. It paces the submits, so that tasks are still arriving
  * when the leader is killed.
  */
-const OPEN_MAX = 3000;
+const MAX_OPEN = 3000;
 const POLL_MS = 50;
 /** Completions between the failover and the death of a worker. */
 const WORK_BETWEEN = 300;
@@ -208,18 +208,18 @@ class Demo {
     return verdict.kept;
   }
 
-  /** Submits in batches, a few at a time, while fewer than OPEN_MAX tasks are unfinished. */
+  /** Submits in batches, a few at a time, while fewer than MAX_OPEN tasks are unfinished. */
   async #submit(client: QuorateClient, pieces: readonly Piece[]): Promise<void> {
     let next = 0;
     const lane = async (): Promise<void> => {
       while (next < pieces.length) {
-        if (this.#acknowledged.size - this.#completed > OPEN_MAX) {
+        if (this.#acknowledged.size - this.#completed > MAX_OPEN) {
           await sleep(systemClock, POLL_MS);
           continue;
         }
         const portion = pieces.slice(next, next + BATCH);
         next += portion.length;
-        for (const result of await client.submitMany(portion.map(taskOf))) {
+        for (const result of await client.submitMany(portion.map(getTask))) {
           if (result.error !== null)
             throw new Error(
               `${result.id} was refused: [${result.error.code}] ${result.error.detail}`,
@@ -282,7 +282,7 @@ class Demo {
     );
     const before: TaskRecord[] = [];
     for await (const task of client.tasks({ state: 'succeeded', limit: PAGE }))
-      before.push(recordOf(task));
+      before.push(getRecord(task));
     const leader = await cluster.leader();
     const victim = cluster.managers.get(leader);
     if (victim === undefined)

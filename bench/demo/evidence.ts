@@ -4,18 +4,18 @@ import type { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { createHttpCall } from '../../src/client/index.js';
 import type { TaskView } from '../../src/protocol/schemas.js';
 import type { Evidence, JournalLine, TaskRecord } from './verdict.js';
-import { digestOf } from './work.js';
+import { getDigest } from './work.js';
 
 /** Gathers what the verdict needs from a cluster of real processes. */
 
 const PAGE = 1000;
 
-export const recordOf = (task: TaskView): TaskRecord => ({
+export const getRecord = (task: TaskView): TaskRecord => ({
   id: task.id,
   state: task.state,
   epoch: task.epoch,
   finishedAtMs: task.finishedAtMs,
-  sha256: digestOf(task.result),
+  sha256: getDigest(task.result),
   attempts: task.attempts.map(({ epoch, nodeId, end }) => ({ epoch, nodeId, end })),
 });
 
@@ -53,7 +53,7 @@ export async function everyView(cluster: LocalCluster): Promise<Evidence['manage
             throw new Error(
               `manager ${serverId} could not list its tasks: ${page.kind === 'refused' ? page.problem.detail : page.reason}`,
             );
-          for (const task of page.answer.tasks) tasks.push(recordOf(task));
+          for (const task of page.answer.tasks) tasks.push(getRecord(task));
           cursor = page.answer.cursor;
         } while (cursor !== null);
         return {

@@ -7,7 +7,7 @@ import { defineHandlers } from '../../src/worker/index.js';
 /** The demo's handlers. `quorate worker --handlers` loads this file. */
 
 /** Files larger than this many bytes are streamed. */
-const WHOLE_FILE_MAX = 1 << 20;
+const MAX_WHOLE_FILE = 1 << 20;
 
 const directory = process.env['QUORATE_DEMO_JOURNAL'];
 const journal = directory === undefined ? null : join(directory, `${process.pid}.ndjson`);
@@ -25,7 +25,7 @@ export default defineHandlers({
   sha256: async ({ path }: { readonly path: string }, { signal, epoch, taskId }) => {
     note('begin', taskId, epoch);
     const hash = createHash('sha256');
-    if ((await stat(path)).size <= WHOLE_FILE_MAX) hash.update(await readFile(path, { signal }));
+    if ((await stat(path)).size <= MAX_WHOLE_FILE) hash.update(await readFile(path, { signal }));
     else
       for await (const chunk of createReadStream(path, { signal, highWaterMark: 1 << 18 }))
         hash.update(chunk as Uint8Array);

@@ -55,7 +55,7 @@ export function planPieces(
 }
 
 /** Allow many attempts, so that a dying worker does not exhaust them. */
-export const taskOf = ({ id, path, kind }: Piece): TaskRequest => ({
+export const getTask = ({ id, path, kind }: Piece): TaskRequest => ({
   id,
   run:
     kind === 'handler'
@@ -70,7 +70,7 @@ export const taskOf = ({ id, path, kind }: Piece): TaskRequest => ({
  * A task's digest: the handler's value, or the first word printed by `sha256sum` (which starts with
  * \ for unusual file names).
  */
-export function digestOf(
+export function getDigest(
   result: { readonly value: unknown; readonly output: string } | null,
 ): string | null {
   if (result === null) return null;

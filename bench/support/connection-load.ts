@@ -10,7 +10,7 @@ import { FrameReader, frame } from './frames.js';
 import type { Transport } from './connection-server.js';
 import { serve, waitFor } from './processes.js';
 
-export type LoadOrder =
+export type LoadCommand =
   | {
       readonly type: 'connect';
       readonly transport: Transport;
@@ -35,7 +35,7 @@ const body = (id: string): object => ({
   incarnation: 'aaaaaaaa-aaaa-4aaa-8aaa-aaaaaaaaaaaa',
   held: [],
 });
-const BEAT = JSON.stringify({ type: 'beat', session: 4711, stillMs: 3 });
+const HEARTBEAT = JSON.stringify({ type: 'beat', session: 4711, stillMs: 3 });
 
 /** A worker over plain HTTP: one connection for calls and another for the stream. */
 class HttpWorker implements WorkerEnd {
@@ -48,7 +48,7 @@ class HttpWorker implements WorkerEnd {
   }
 
   beat(): void {
-    void this.#post(`/v1/nodes/${this.#id}/reports`, BEAT);
+    void this.#post(`/v1/nodes/${this.#id}/reports`, HEARTBEAT);
   }
 
   async move(port: number): Promise<void> {
@@ -60,24 +60,24 @@ class HttpWorker implements WorkerEnd {
       connectTimeout: 60_000,
     });
     await this.#post('/v1/nodes', JSON.stringify(body(this.#id)));
-    const answer = await this.#stream.request({
+    const response = await this.#stream.request({
       method: 'GET',
       path: `/v1/nodes/${this.#id}/assignments`,
     });
     await new Promise<void>((resolve) => {
-      answer.body.on('data', () => resolve());
-      answer.body.on('error', () => {});
+      response.body.on('data', () => resolve());
+      response.body.on('error', () => {});
     });
   }
 
   async #post(path: string, text: string): Promise<void> {
-    const answer = await (this.#pool as Pool).request({
+    const response = await (this.#pool as Pool).request({
       method: 'POST',
       path,
       headers: { 'content-type': 'application/json' },
       body: text,
     });
-    await answer.body.text();
+    await response.body.text();
   }
 }
 
@@ -87,7 +87,7 @@ function standing(
   send: (text: string) => void,
 ): { readonly end: WorkerEnd; readonly heard: (text: string) => void } {
   return {
-    end: { beat: () => send(BEAT), move: () => Promise.resolve() },
+    end: { beat: () => send(HEARTBEAT), move: () => Promise.resolve() },
     heard: (text) => {
       if ((JSON.parse(text) as { type: string }).type === 'lead')
         send(JSON.stringify({ type: 'register', ...body(id) }));
@@ -98,8 +98,8 @@ function standing(
 function connectSocket(id: string, port: number): Promise<WorkerEnd> {
   return new Promise((resolve, reject) => {
     const socket = new WebSocket(`ws://127.0.0.1:${port}/v1/line`, { perMessageDeflate: false });
-    const { end, heard } = standing(id, (text) => socket.send(text));
-    socket.on('message', (data) => heard((data as Buffer).toString('utf8')));
+    const { end, heard: received } = standing(id, (text) => socket.send(text));
+    socket.on('message', (data) => received((data as Buffer).toString('utf8')));
     socket.on('open', () => resolve(end));
     socket.on('error', reject);
   });
@@ -114,8 +114,8 @@ function connectFrames(id: string, port: number): Promise<WorkerEnd> {
       headers: { connection: 'upgrade', upgrade: 'quorate' },
     });
     request.once('upgrade', (_answer, socket: Duplex) => {
-      const { end, heard } = standing(id, (text) => socket.write(frame(text)));
-      const reader = new FrameReader(heard);
+      const { end, heard: received } = standing(id, (text) => socket.write(frame(text)));
+      const reader = new FrameReader(received);
       socket.on('data', (chunk: Buffer) => reader.push(chunk));
       socket.on('error', () => {});
       resolve(end);
@@ -125,7 +125,7 @@ function connectFrames(id: string, port: number): Promise<WorkerEnd> {
   });
 }
 
-serve<LoadOrder, number>(async (order) => {
+serve<LoadCommand, number>(async (order) => {
   const startedMs = performance.now();
   if (order.type === 'connect') {
     const ids = Array.from({ length: order.workers }, (_, at) => `node-${at}`);

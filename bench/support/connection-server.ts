@@ -13,7 +13,7 @@ import { FrameReader, frame } from './frames.js';
 import { serve } from './processes.js';
 
 export type Transport = 'http' | 'websocket' | 'frames';
-export type ServerOrder =
+export type ServerCommand =
   | { readonly type: 'listen'; readonly transport: Transport }
   /**
    * This server becomes the leader. On persistent lines it invites the workers, `invited` at a
@@ -40,14 +40,14 @@ delay.enable();
 const lines = new Set<Line>();
 let port = 0;
 let registered = 0;
-let beats = 0;
+let heartbeats = 0;
 let waiting: Line[] = [];
 
 /** Handles a message, independent of the transport. */
-function heard(text: string): string | null {
+function received(text: string): string | null {
   const message = JSON.parse(text) as { readonly type: string; readonly id?: string };
   if (message.type === 'beat') {
-    beats += 1;
+    heartbeats += 1;
     return null;
   }
   registered += 1;
@@ -63,9 +63,9 @@ function heard(text: string): string | null {
 }
 
 function onLine(line: Line, text: string): void {
-  const answer = heard(text);
-  if (answer === null) return;
-  line.send(answer);
+  const response = received(text);
+  if (response === null) return;
+  line.send(response);
   line.send(SET);
   invite(1);
 }
@@ -85,11 +85,11 @@ function open(line: Line, socket: Duplex): void {
 async function http(): Promise<Server> {
   const app = fastify();
   app.post('/v1/nodes/:id/reports', (request, reply) => {
-    heard(JSON.stringify(request.body));
+    received(JSON.stringify(request.body));
     reply.header('content-type', 'application/json').send('{"verdicts":[],"revision":123456}');
   });
   app.post('/v1/nodes', (request, reply) => {
-    reply.header('content-type', 'application/json').send(heard(JSON.stringify(request.body)));
+    reply.header('content-type', 'application/json').send(received(JSON.stringify(request.body)));
   });
   app.get('/v1/nodes/:id/assignments', (request, reply) => {
     reply.hijack();
@@ -139,7 +139,7 @@ setInterval(() => {
   }
 }, 50);
 
-serve<ServerOrder, Look>(async (order) => {
+serve<ServerCommand, Look>(async (order) => {
   if (order.type === 'listen') {
     const server =
       order.transport === 'http'
@@ -161,7 +161,7 @@ serve<ServerOrder, Look>(async (order) => {
     port,
     lines: lines.size,
     registered,
-    beats,
+    beats: heartbeats,
     rssBytes: process.memoryUsage().rss,
     stillMs: delay.max / 1e6,
   };

@@ -69,13 +69,13 @@ export class EtcdProcesses {
       'an etcd leader',
       async () => {
         for (const [at, address] of this.addresses.entries()) {
-          const answer = await request(`${address}/v3/maintenance/status`, {
+          const response = await request(`${address}/v3/maintenance/status`, {
             method: 'POST',
             body: '{}',
             headersTimeout: 1000,
           }).catch(() => null);
-          if (answer === null) continue;
-          const status = (await answer.body.json()) as {
+          if (response === null) continue;
+          const status = (await response.body.json()) as {
             leader?: string;
             header?: { member_id?: string };
           };

@@ -14,7 +14,7 @@ import { dialWith } from '../../src/worker/connection/websocket.js';
 import { serve } from './processes.js';
 
 /** Starts workers for the nodes `NAME-0` and so on. Answered when the last one is registered. */
-export interface FleetOrder {
+export interface FleetCommand {
   readonly managers: readonly string[];
   readonly token: string | null;
   readonly name: string;
@@ -29,7 +29,7 @@ const MADE_AT_ONCE = 50;
  * With TLS at most this many workers join at once. One thread does the cryptography of all, so with
  * thousands every handshake would time out.
  */
-const JOINING_MAX = 50;
+const MAX_JOINING = 50;
 
 const handlers = defineHandlers({
   noop: async () => null,
@@ -52,7 +52,7 @@ function inTurns<What>(take: (what: What) => void): (what: What) => void {
   };
 }
 
-function openLines({ managers, token }: FleetOrder, nodeId: string): LinePort {
+function openLines({ managers, token }: FleetCommand, nodeId: string): LinePort {
   const keys = new WorkerKeys({ token, nodeId, file: null }, systemClock);
   const client: LineClient = new LineClient({
     managers,
@@ -71,7 +71,7 @@ function openLines({ managers, token }: FleetOrder, nodeId: string): LinePort {
   return client;
 }
 
-serve<FleetOrder, number>(async (order) => {
+serve<FleetCommand, number>(async (order) => {
   const startedMs = performance.now();
   const starts: Promise<void>[] = [];
   for (let at = 0; at < order.workers; at += 1) {
@@ -87,7 +87,7 @@ serve<FleetOrder, number>(async (order) => {
       logger: silentLogger,
     });
     starts.push(worker.start());
-    if (order.token !== null) await starts[at - JOINING_MAX];
+    if (order.token !== null) await starts[at - MAX_JOINING];
     if (at % MADE_AT_ONCE === MADE_AT_ONCE - 1)
       await new Promise((resolve) => setImmediate(resolve));
   }

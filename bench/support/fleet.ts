@@ -5,7 +5,7 @@ import { type buildConnector, Client } from 'undici';
 import { trustOf } from '../../src/client/trust.js';
 import { bearer } from '../../src/protocol/token.js';
 import { cpuMs } from './cpu-time.js';
-import type { FleetOrder } from './fleet-load.js';
+import type { FleetCommand } from './fleet-load.js';
 import { type LongPass, longPasses } from './long-passes.js';
 import { Remote, temporary } from './processes.js';
 
@@ -32,14 +32,14 @@ export const WATCHED = ['--import', `${import.meta.dirname}/long-passes.js`];
 process.env['LONG_PASSES'] = join(temporary('passes'), 'long');
 
 /** Workers in one process: each has three connections, and a process may open some 20,000 files. */
-const WORKERS_MAX = 5000;
+const MAX_WORKERS = 5000;
 const PATIENCE_MS = 480_000;
 const LOOK_MS = 200;
 
 export class Fleet {
   readonly cluster: FleetCluster;
   workers = 0;
-  readonly #loads: Remote<FleetOrder, number>[] = [];
+  readonly #loads: Remote<FleetCommand, number>[] = [];
   readonly #callers = new Map<string, Client>();
   /** The last numbers of each process, by its pid. */
   readonly #counted = new Map<number, Counts>();
@@ -51,11 +51,11 @@ export class Fleet {
   /** Starts more workers. Resolves to the seconds until the last one is registered. */
   async start(name: string, workers: number, slots: number): Promise<number> {
     const { addresses: managers, token = null } = this.cluster;
-    const processes = Math.ceil(workers / WORKERS_MAX);
+    const processes = Math.ceil(workers / MAX_WORKERS);
     const startedMs = performance.now();
     const starts: Promise<number>[] = [];
     for (let at = 0; at < processes; at += 1) {
-      const load = new Remote<FleetOrder, number>(process.execPath, [
+      const load = new Remote<FleetCommand, number>(process.execPath, [
         `${import.meta.dirname}/fleet-load.js`,
       ]);
       this.#loads.push(load);
@@ -80,7 +80,7 @@ export class Fleet {
   /** Kills the oldest process of workers, which must have a single worker. */
   async killFirstWorker(): Promise<void> {
     this.workers -= 1;
-    const { child, exited } = (this.#loads.shift() as Remote<FleetOrder, number>).started;
+    const { child, exited } = (this.#loads.shift() as Remote<FleetCommand, number>).started;
     child.kill('SIGKILL');
     await exited;
   }

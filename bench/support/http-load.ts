@@ -43,7 +43,7 @@ const PATH = {
   etcdTxn: '/v3/kv/txn',
 } as const;
 
-function bodyOf(load: HttpLoad, first: number): string {
+function getBody(load: HttpLoad, first: number): string {
   const ids = Array.from({ length: load.batch }, (_, at) => `${load.tag}-${first + at}`);
   if (load.kind === 'quorate') return task(ids[0] as string);
   if (load.kind === 'quorateArray') return `[${ids.map(task).join(',')}]`;
@@ -89,7 +89,7 @@ export async function runHttpLoad(load: HttpLoad): Promise<LoadResult> {
           resolve();
           return;
         }
-        const body = bodyOf(load, next);
+        const body = getBody(load, next);
         next += load.batch;
         socket.write(`${head}${Buffer.byteLength(body)}\r\n\r\n${body}`);
       };

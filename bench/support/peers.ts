@@ -9,9 +9,9 @@ export const peersInstalled = (): boolean =>
   existsSync(join(folder, 'node_modules', '.package-lock.json'));
 
 /** Null where `make bench` did not install the peers' packages. */
-export function peer<Request, Answer>(
+export function peer<Request, Reply>(
   script: 'bullmq.mjs' | 'etcd-grpc.mjs',
-): Remote<Request, Answer> | null {
+): Remote<Request, Reply> | null {
   if (!peersInstalled()) return null;
-  return new Remote<Request, Answer>(process.execPath, [join(folder, script)], folder);
+  return new Remote<Request, Reply>(process.execPath, [join(folder, script)], folder);
 }

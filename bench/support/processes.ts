@@ -115,21 +115,21 @@ export async function waitFor<T>(
 }
 
 /** A helper process that answers one request at a time over IPC. */
-export class Remote<Request, Answer> {
+export class Remote<Request, Reply> {
   readonly started: Started;
   constructor(command: string, args: readonly string[], cwd?: string) {
     this.started = start(command, args, { ipc: true, ...(cwd === undefined ? {} : { cwd }) });
   }
-  ask(request: Request): Promise<Answer> {
+  ask(request: Request): Promise<Reply> {
     return new Promise((resolve, reject) => {
       const { child } = this.started;
       const onExit = (): void =>
         reject(new Error(`the load process ended: ${this.started.said()}`));
       child.once('exit', onExit);
-      child.once('message', (answer: { ok: Answer } | { error: string }) => {
+      child.once('message', (response: { ok: Reply } | { error: string }) => {
         child.off('exit', onExit);
-        if ('error' in answer) reject(new Error(answer.error));
-        else resolve(answer.ok);
+        if ('error' in response) reject(new Error(response.error));
+        else resolve(response.ok);
       });
       child.send(request as object);
     });
@@ -140,7 +140,7 @@ export class Remote<Request, Answer> {
 }
 
 /** The other side of Remote. */
-export function serve<Request, Answer>(handle: (request: Request) => Promise<Answer>): void {
+export function serve<Request, Reply>(handle: (request: Request) => Promise<Reply>): void {
   process.on('message', (request: Request) => {
     handle(request).then(
       (ok) => process.send?.({ ok }),

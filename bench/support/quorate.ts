@@ -11,9 +11,9 @@ import { end, freePorts, remove, type Started, start, temporary, waitFor } from 
 const MAIN = join(packageRoot(), 'dist/bin/quorate.js');
 
 export async function getJson(url: string): Promise<unknown> {
-  const answer = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });
-  const body = await answer.body.json();
-  return answer.statusCode === 200 ? body : null;
+  const response = await request(url, { headersTimeout: 2000, bodyTimeout: 2000 });
+  const body = await response.body.json();
+  return response.statusCode === 200 ? body : null;
 }
 
 /** Benches of submits leave millions of tasks pending, which is beyond the default limit. */
@@ -115,10 +115,10 @@ export class QuorateProcesses {
       async () => {
         const votes = new Map<number, number>();
         for (const address of this.addresses) {
-          const answer = (await getJson(`${address}/v1/leader`).catch(
+          const response = (await getJson(`${address}/v1/leader`).catch(
             () => null,
           )) as LeaderAnswer | null;
-          const id = answer?.leader?.serverId;
+          const id = response?.leader?.serverId;
           if (id !== undefined) votes.set(id, (votes.get(id) ?? 0) + 1);
         }
         for (const [id, count] of votes)

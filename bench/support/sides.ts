@@ -66,11 +66,11 @@ const pass = ({ token }: BenchCluster): { readonly token?: string } =>
  * Uses that build's own load generator, because the client and the workers are part of the
  * comparison.
  */
-function generator<Request, Answer>(
+function generator<Request, Reply>(
   root: string,
   name: string,
-): { readonly remote: Remote<Request, Answer>; readonly pid: number; readonly end: Load['end'] } {
-  const remote = new Remote<Request, Answer>(process.execPath, [script(root, name)]);
+): { readonly remote: Remote<Request, Reply>; readonly pid: number; readonly end: Load['end'] } {
+  const remote = new Remote<Request, Reply>(process.execPath, [script(root, name)]);
   return { remote, pid: remote.started.child.pid as number, end: () => remote.end() };
 }
 export const script = (root: string, name: string): string =>

@@ -4,7 +4,7 @@ import type { ServerId } from '../../raft/ids.js';
 import { plainConfiguration, UNKNOWN_CLUSTER } from '../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../raft/raft-types.js';
 import { openLevelStorage } from '../../storage/level-storage.js';
-import { nextStart, PeerBook } from '../../storage/peer-book.js';
+import { recordBoot, PeerStore } from '../../storage/peer-book.js';
 import type { Storage } from '../../storage/storage.js';
 import { createHttpCall } from '../client/http-call.js';
 import { type Clock, systemClock } from '../clock.js';
@@ -134,7 +134,7 @@ export async function startManager(
   };
 
   try {
-    const book = new PeerBook(config.directory);
+    const book = new PeerStore(config.directory);
     if (book.damage !== null) logger.log('error', book.damage);
     // Before the storage gives the directory its identity, so that an interrupted first start can
     // be repeated.
@@ -143,7 +143,7 @@ export async function startManager(
       directory: config.directory,
       clusterId: config.clusterId,
       serverId: config.serverId,
-      tailBytesMax: DEFAULT_OPTIONS.tailBytesMax,
+      maxTailBytes: DEFAULT_OPTIONS.maxTailBytes,
       bootstrap: first?.bootstrap ?? laterStart(config.serverId, book.book),
       randomIncarnation: () => v4({ random: uuidBytes(random) }),
     });
@@ -165,7 +165,7 @@ export async function startManager(
       clusterId: config.clusterId,
       serverId: config.serverId,
       name: config.name,
-      start: nextStart(config.directory, (previous) =>
+      start: recordBoot(config.directory, (previous) =>
         nextBoot(previous, book.seen.get(config.serverId), wordOf(random, 12)),
       ),
       at: config.at,

@@ -1,6 +1,6 @@
 import { type Clock, systemClock } from '../clock.js';
 import type { Logger } from '../logger.js';
-import { PeerBook } from '../../storage/peer-book.js';
+import { PeerStore } from '../../storage/peer-book.js';
 import { enterCluster, readIntent, removeIntent, readJoinToken } from './bootstrap/enter.js';
 import { openKeyring } from './bootstrap/keyring.js';
 import { isolateFromOrigin, requireOwnAddress } from './bootstrap/live-cluster.js';
@@ -51,7 +51,7 @@ export async function openManager(
   const { config, newIdentity: first } = entered;
   const others = (): string[] => {
     const { managers } = parseAddressBook({
-      book: first?.known.text ?? new PeerBook(config.directory).book.text,
+      book: first?.known.text ?? new PeerStore(config.directory).book.text,
     });
     return [...new Set([...managers.filter(hasJoined).map(({ api }) => api), ...hints])].filter(
       (api) => api !== config.at.api,

@@ -1,5 +1,5 @@
 import { getHeapStatistics } from 'node:v8';
-import { diskSizeOf } from '../../storage/write-buffer.js';
+import { getDiskSize } from '../../storage/write-buffer.js';
 import type { Storage } from '../../storage/storage.js';
 import { decodeMeta, META_KEY } from '../cluster/codec/records.js';
 import { CHANGES_KEPT } from '../cluster/state/event-recorder.js';
@@ -13,7 +13,7 @@ import { asTooOld } from './shared/too-old.js';
 export function fitToMachine(config: ManagerConfig): ManagerConfig {
   const { limits, changesKept = CHANGES_KEPT } = config;
   const heapCapacityBytes = heapCapacityOf(getHeapStatistics().heap_size_limit);
-  const diskBytes = diskSizeOf(config.directory);
+  const diskBytes = getDiskSize(config.directory);
   return {
     ...config,
     ...(config.witness ? null : { heapCapacityBytes }),

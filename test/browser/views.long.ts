@@ -241,13 +241,13 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   if (key === null) throw new Error('the manager left no key');
   const call = createHttpCall({ token: key.token });
   t.teardown(() => call.close());
-  const made = await call.call(
+  const created = await call.call(
     key.address,
     'makeToken',
     { ...EMPTY_INPUT, body: { name: 'ann', role: 'read' } },
     { timeoutMs: 60_000 },
   );
-  if (made.kind !== 'ok') throw new Error(JSON.stringify(made));
+  if (created.kind !== 'ok') throw new Error(JSON.stringify(created));
   await call.call(
     key.address,
     'submitTasks',
@@ -259,7 +259,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
   await picture(page, 'enter');
-  await page.getByLabel('Token').fill(made.answer.token);
+  await page.getByLabel('Token').fill(created.answer.token);
   await page.keyboard.press('Enter');
   await page.getByText('Why it waits').waitFor();
   t.equal(await page.getByRole('button', { name: 'Cancel' }).count(), 0);

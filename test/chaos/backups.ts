@@ -36,7 +36,7 @@ const KILL_EVERY = 5;
 const HANDLERS = join(import.meta.dirname, '../e2e/handlers.js');
 
 /** The parts of a finished task that must never change. */
-const outcomeOf = ({ state, result }: TaskView): string => JSON.stringify({ state, result });
+const getOutcome = ({ state, result }: TaskView): string => JSON.stringify({ state, result });
 
 export async function backUp(
   backups: number,
@@ -73,7 +73,7 @@ export async function backUp(
         attemptsMax: 100,
       });
       acknowledged.add(id);
-      if (next % 10 === 0) finished.set(id, outcomeOf(await client.waitFor(id)));
+      if (next % 10 === 0) finished.set(id, getOutcome(await client.waitFor(id)));
       await sleep(systemClock, PAUSE_MS);
     }
   };
@@ -96,17 +96,17 @@ export async function backUp(
         Math.floor(fraction(random) * cluster.addresses.length)
       ] as string;
       const file = join(directory, 'backup');
-      let said = '';
+      let output = '';
       await waitFor(
         'a backup',
         async () => {
-          const answer = await download(address, 'getBackup', WAIT_MS, cluster.credentials);
+          const response = await download(address, 'getBackup', WAIT_MS, cluster.credentials);
           // A backup fails while there is no leader.
-          if (answer.kind === 'ok') return saveBackup(file, answer.bytes);
-          said = JSON.stringify(answer);
+          if (response.kind === 'ok') return saveBackup(file, response.bytes);
+          output = JSON.stringify(response);
           return false;
         },
-        () => said,
+        () => output,
       );
       faults.push(
         ...(await compare(file, join(directory, 'restored'), before, ended)).map(
@@ -174,8 +174,8 @@ async function compare(
       if (!held.has(id)) faults.push(`${id} was acknowledged, and is missing`);
     for (const [id, outcome] of finished) {
       const task = held.get(id);
-      if (task !== undefined && outcomeOf(task) !== outcome)
-        faults.push(`${id} finished with ${outcome}, but was restored as ${outcomeOf(task)}`);
+      if (task !== undefined && getOutcome(task) !== outcome)
+        faults.push(`${id} finished with ${outcome}, but was restored as ${getOutcome(task)}`);
     }
     for (const { id, state } of held.values())
       if (state === 'assigned' || state === 'running')

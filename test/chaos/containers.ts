@@ -94,10 +94,10 @@ async function main(containers: number, seed: number): Promise<void> {
     process.stdout.write(`${[...met].map(([fault, times]) => `${fault} ${times}`).join(', ')}\n`);
     for (const [at, view] of views.entries()) {
       const { end, request } = plans[at] as Plan;
-      const told = `${request.id} is reported as ${view.state} (${view.result?.error}), expected ${end}`;
+      const reported = `${request.id} is reported as ${view.state} (${view.result?.error}), expected ${end}`;
       // A task may finish before its cancellation arrives.
       if (view.state !== end && !(end === 'cancelled' && view.state === 'succeeded'))
-        throw new Error(told);
+        throw new Error(reported);
       if (view.state === 'succeeded' && !view.result?.output.endsWith(`last ${request.id}\n`))
         throw new Error(`${request.id} lost its last line: ${view.result?.output}`);
     }

@@ -10,7 +10,7 @@ import { fraction, type Random } from '../../src/random.js';
 import { type Operation, toLine } from '../history/history.js';
 import { judge, type Judgement } from '../history/judge.js';
 import { seededRandom } from '../seeded-random.js';
-import { ask, type Name, read, type Observed, viewOf } from './request.js';
+import { ask, type Name, read, type Observed, getView } from './request.js';
 import { FAULTS, type Fault, type Stage, strike } from './faults.js';
 import { Links } from './links.js';
 import type { Pipeline } from './pipeline.js';
@@ -55,7 +55,7 @@ const WEIGHTS: Record<Fault, number> = {
 };
 /** Longer than most faults, so that a frozen manager can answer its requests when it wakes. */
 const ATTEMPT_MS = 6000;
-const WAITING_MAX = 3;
+const MAX_WAITING = 3;
 /** Only catches hangs. It is long enough that a slow machine does not reach it. */
 const WAIT_MS = 90_000;
 const POLL_MS = 10;
@@ -158,7 +158,7 @@ class Run implements Stage {
     while (!this.#over) {
       const other = this.#fraction() < 0.2 ? this.#pick(this.#serverIds) : own;
       // Keep the clients from all waiting at the unavailable manager.
-      const serverId = (this.#waiting.get(other) ?? 0) < WAITING_MAX ? other : own;
+      const serverId = (this.#waiting.get(other) ?? 0) < MAX_WAITING ? other : own;
       const name = this.#pick<Name>([
         'submit',
         'submit',
@@ -197,7 +197,7 @@ class Run implements Stage {
     const address = this.cluster.addressOf(serverId);
     this.#count(this.#waiting, serverId, 1);
     const start = nowUs() - this.#startedUs;
-    const told = await (pipeline === null
+    const reported = await (pipeline === null
       ? ask(this.#call, address, name, id, payload, ATTEMPT_MS)
       : read(pipeline, id, WAIT_MS));
     const end = nowUs() - this.#startedUs;
@@ -205,14 +205,14 @@ class Run implements Stage {
       process,
       op: name,
       input,
-      output: told.ok === true ? told.output : null,
+      output: reported.ok === true ? reported.output : null,
       start,
       end,
-      ok: told.ok,
+      ok: reported.ok,
     });
     this.#count(this.#waiting, serverId, -1);
-    if (told.ok === true) this.#count(this.#answered, serverId, 1);
-    return told;
+    if (reported.ok === true) this.#count(this.#answered, serverId, 1);
+    return reported;
   }
 
   #count(counts: Map<number, number>, serverId: number, by: number): void {
@@ -263,7 +263,7 @@ class Run implements Stage {
       `one of the managers ${serverIds.join(', ')} to lead`,
       async () => {
         const views = await Promise.all(
-          serverIds.map((id) => viewOf(this.#call, this.cluster.addressOf(id), 1000)),
+          serverIds.map((id) => getView(this.#call, this.cluster.addressOf(id), 1000)),
         );
         seen = views
           .map(

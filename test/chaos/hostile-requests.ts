@@ -15,7 +15,7 @@ export interface Dice {
   one<T>(of: readonly T[]): T;
 }
 
-export const diceOf = (random: Random): Dice => {
+export const getDice = (random: Random): Dice => {
   const below = (bound: number): number => Math.floor((random.uint32() / 2 ** 32) * bound);
   return {
     below,
@@ -201,7 +201,7 @@ const HEADERS = [
   'content-length: -1',
 ];
 
-function pathOf(dice: Dice, { path }: Route, contract: Contract): string {
+function getPath(dice: Dice, { path }: Route, contract: Contract): string {
   const text = (): string => (dice.chance(0.75) ? dice.one(IDS) : dice.one(JUNK_TEXT));
   const filled = path.replace(/:\w+/g, () => encoded(text()));
   const query = fitting(dice, contract.query) as Record<string, unknown>;
@@ -230,11 +230,11 @@ export function hostileRequest(dice: Dice, host: string): Buffer {
   const route: Route = routes[name];
   const contract: Contract = contracts[name];
   const method = dice.chance(0.85) ? route.method : dice.one(METHODS);
-  const path = dice.chance(0.95) ? pathOf(dice, route, contract) : dice.one(OTHER_PATHS);
+  const path = dice.chance(0.95) ? getPath(dice, route, contract) : dice.one(OTHER_PATHS);
   let body =
     contract.body === null && dice.chance(0.9)
       ? ''
-      : (JSON.stringify(bodyOf(dice, contract.body)) ?? '');
+      : (JSON.stringify(getBody(dice, contract.body)) ?? '');
   if (body !== '' && dice.chance(0.1)) body = body.slice(0, dice.below(body.length));
   if (body !== '' && dice.chance(0.05)) body += dice.one(['}', '\n{}', '\u0000', ' '.repeat(5000)]);
   const bytes = Buffer.from(body);
@@ -262,7 +262,7 @@ export function hostileRequest(dice: Dice, host: string): Buffer {
   return Buffer.concat([Buffer.from(`${head.join('\r\n')}\r\n\r\n`, 'latin1'), sent]);
 }
 
-function bodyOf(dice: Dice, schema: TSchema | null): unknown {
+function getBody(dice: Dice, schema: TSchema | null): unknown {
   const value = schema === null ? dice.one(JUNK) : fitting(dice, schema);
   return dice.chance(0.5) ? value : corrupted(dice, value);
 }

@@ -1,5 +1,5 @@
 import t from 'tap';
-import { GROWTH_MIB_MAX, runHostile } from './hostile.js';
+import { MAX_GROWTH_MIB, runHostile } from './hostile.js';
 
 const seed = Number(process.env['SEED'] ?? Date.now() % 1_000_000);
 const count = Number(process.env['VISITS'] ?? 1500);
@@ -7,9 +7,9 @@ t.setTimeout(300_000 + count * 50);
 
 t.test('random requests and peer frames: no crash, no 500, no growth', async (t) => {
   t.comment(`SEED=${seed} VISITS=${count}`);
-  const { answers, faults, grownMiB } = await runHostile(count, seed, (line) => t.comment(line));
+  const { answers: responses, faults, grownMiB } = await runHostile(count, seed, (line) => t.comment(line));
   t.same(faults, []);
-  t.ok(grownMiB < GROWTH_MIB_MAX, `the heap grew by ${grownMiB} MiB`);
+  t.ok(grownMiB < MAX_GROWTH_MIB, `the heap grew by ${grownMiB} MiB`);
   for (const status of ['200', '400', '404', '405', '409'])
-    t.ok((answers[status] ?? 0) > 0, `${answers[status]} answers with ${status}`);
+    t.ok((responses[status] ?? 0) > 0, `${responses[status]} answers with ${status}`);
 });

@@ -11,7 +11,7 @@ import type { Child } from '../../src/cli/lib/local/children.js';
 import { LocalCluster } from '../../src/cli/lib/local/local-cluster.js';
 import { FRAME_TYPES, encodeFrameHeader, PREAMBLE } from '../../src/manager/peers/frames.js';
 import { seededRandom } from '../seeded-random.js';
-import { type Dice, diceOf, hostileRequest, corrupted } from './hostile-requests.js';
+import { type Dice, getDice, hostileRequest, corrupted } from './hostile-requests.js';
 
 export interface HostileReport {
   /** Answers by status. */
@@ -27,11 +27,11 @@ const QUIET_MS = 100;
 const POLL_MS = 200;
 const LOOKS = 10;
 /** Allows for the connections of the test and the cluster itself. */
-const CONNECTIONS_LEFT_MAX = 8;
+const MAX_CONNECTIONS_LEFT = 8;
 /** A manager detects a vanished client after 90 s of silence. */
 const LEAVING_MS = 120_000;
 /** Over 100,000 connections, this detects a leak of a few hundred bytes each. */
-export const GROWTH_MIB_MAX = 32;
+export const MAX_GROWTH_MIB = 32;
 /** Collects garbage on SIGUSR2, so that uncollected garbage does not count as growth. */
 const COLLECTS = `import v8 from 'node:v8'; import vm from 'node:vm'; v8.setFlagsFromString('--expose-gc'); const gc = vm.runInNewContext('gc'); process.on('SIGUSR2', () => gc());`;
 
@@ -60,14 +60,14 @@ export async function runHostile(
     const { clusterId, serverId, name } = (await (
       await fetch(`${address}/v1/manager`)
     ).json()) as Card;
-    const answers: Record<string, number> = {};
+    const responses: Record<string, number> = {};
     const request = async (dice: Dice): Promise<void> => {
       const sent = Array.from({ length: 1 + dice.below(3) }, () =>
         hostileRequest(dice, `127.0.0.1:${apiPort}`),
       );
       const text = (await visit(dice, apiPort, Buffer.concat(sent))).toString('latin1');
       for (const [, status = ''] of text.matchAll(/HTTP\/1\.1 (\d{3}) /g))
-        answers[status] = (answers[status] ?? 0) + 1;
+        responses[status] = (responses[status] ?? 0) + 1;
       if (/HTTP\/1\.1 50[^3] /.test(text))
         faults.push(`${sent.join('\n---\n').slice(0, 2000)}\n=> ${text.slice(0, 2000)}`);
     };
@@ -81,7 +81,7 @@ export async function runHostile(
       const each = Math.ceil((count * share) / VISITORS);
       await Promise.all(
         Array.from({ length: VISITORS }, async (_, visitor) => {
-          const dice = diceOf(seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)));
+          const dice = getDice(seededRandom(seed * 1000 + visitor + (act === knock ? 500 : 0)));
           for (let at = 0; at < each; at += 1) await act(dice);
         }),
       );
@@ -99,14 +99,14 @@ export async function runHostile(
     const grownMiB = (await heapMiB(address, pid)) - before;
     const untilMs = performance.now() + LEAVING_MS;
     let left = await gauge(address, 'quorate_http_connections');
-    while (left > CONNECTIONS_LEFT_MAX && performance.now() < untilMs) {
+    while (left > MAX_CONNECTIONS_LEFT && performance.now() < untilMs) {
       await new Promise((resolve) => setTimeout(resolve, POLL_MS));
       left = await gauge(address, 'quorate_http_connections');
     }
-    if (left > CONNECTIONS_LEFT_MAX)
+    if (left > MAX_CONNECTIONS_LEFT)
       faults.push(`${left} connections are still open after all clients have left`);
     await cluster.client.submit({ id: 'still-there', run: { type: 'handler', name: 'noop' } });
-    return { answers, faults, grownMiB };
+    return { answers: responses, faults, grownMiB };
   } finally {
     for (const { name, exit } of await cluster.close())
       faults.push(`${name} did not exit cleanly: ${JSON.stringify(exit)}`);
@@ -147,14 +147,14 @@ function visit(dice: Dice, port: number, bytes: Buffer): Promise<Buffer> {
   const cut = dice.chance(0.2) ? dice.below(bytes.length) : bytes.length;
   const manner = dice.one(['half', 'half', 'wait', 'abrupt'] as const);
   return new Promise((resolve) => {
-    const heard: Buffer[] = [];
+    const received: Buffer[] = [];
     const socket: Socket = connect({ port, host: '127.0.0.1', allowHalfOpen: true });
     const leave = (): void => void socket.destroy();
     socket.setTimeout(QUIET_MS, leave);
-    socket.on('data', (data: Buffer) => heard.push(data));
+    socket.on('data', (data: Buffer) => received.push(data));
     socket.on('error', leave);
     socket.on('end', leave);
-    socket.on('close', () => resolve(Buffer.concat(heard)));
+    socket.on('close', () => resolve(Buffer.concat(received)));
     socket.once('connect', () => {
       socket.write(bytes.subarray(0, cut));
       setImmediate(() => {
@@ -173,7 +173,7 @@ function hostileFrames(dice: Dice, { clusterId, serverId, name }: Card): Buffer 
     clusterId,
     serverId: serverId + dice.below(3),
     name,
-    start: { number: dice.below(5), word: 'w' },
+    start: { number: dice.below(5), nonce: 'w' },
     at: { peer: '127.0.0.1:1', api: 'http://127.0.0.1:2' },
     book: { index: 0, text: '' },
     purpose: dice.one(['messages', 'snapshot']),
@@ -199,13 +199,13 @@ const frame = (type: (typeof FRAME_TYPES)[number], payload: Uint8Array): Buffer 
 if (process.argv[1] === import.meta.filename) {
   const seed = Number(process.argv[3] ?? Date.now() % 1_000_000);
   process.stdout.write(`seed ${seed}\n`);
-  const { answers, faults, grownMiB } = await runHostile(
+  const { answers: responses, faults, grownMiB } = await runHostile(
     Number(process.argv[2] ?? 10_000),
     seed,
     (line) => process.stdout.write(`${line}\n`),
   );
   process.stdout.write(
-    `answers ${JSON.stringify(answers)}; the heap grew by ${grownMiB.toFixed(1)} MiB\n${faults.slice(0, 20).join('\n')}\n`,
+    `answers ${JSON.stringify(responses)}; the heap grew by ${grownMiB.toFixed(1)} MiB\n${faults.slice(0, 20).join('\n')}\n`,
   );
-  process.exitCode = faults.length > 0 || grownMiB > GROWTH_MIB_MAX ? 1 : 0;
+  process.exitCode = faults.length > 0 || grownMiB > MAX_GROWTH_MIB ? 1 : 0;
 }

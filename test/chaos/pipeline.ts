@@ -12,7 +12,7 @@ import { bearer } from '../../src/protocol/token.js';
 export class Pipeline {
   readonly #socket: Socket;
   readonly #headers: string;
-  #waiting: ((answer: { readonly status: number; readonly body: unknown } | null) => void)[] = [];
+  #waiting: ((response: { readonly status: number; readonly body: unknown } | null) => void)[] = [];
   #bytes: Buffer = Buffer.alloc(0);
 
   /** Connects with TLS. The manager must not be frozen before its first response. */
@@ -49,9 +49,9 @@ export class Pipeline {
         return;
       }
       const timer = setTimeout(() => this.#socket.destroy(), timeoutMs);
-      this.#waiting.push((answer) => {
+      this.#waiting.push((response) => {
         clearTimeout(timer);
-        resolve(answer);
+        resolve(response);
       });
       this.#socket.write(`GET ${path} HTTP/1.1\r\n${this.#headers}\r\n\r\n`);
     });

@@ -205,7 +205,7 @@ async function round(
 /** Checks that the cluster reports the actual outcome. */
 function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
   const { end, ignoresSigterm, code, signal, lines, id } = plan;
-  const told = {
+  const reported = {
     state: task.state,
     end: task.attempts.at(-1)?.end,
     exitCode: task.result?.exitCode,
@@ -219,17 +219,17 @@ function judge(plan: Plan, task: TaskView, lastLine: boolean): void {
         : signal > 0 || code > 0
           ? { state: 'failed', end: 'failed' }
           : { state: 'succeeded', end: 'succeeded' };
-  if (told.state !== wanted.state || told.end !== wanted.end)
-    throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
+  if (reported.state !== wanted.state || reported.end !== wanted.end)
+    throw broken(plan, `was wrongly reported as ${JSON.stringify(reported)}`);
   if (end === 'itself') {
-    const number = told.signal == null ? 0 : NUMBERS[told.signal];
+    const number = reported.signal == null ? 0 : NUMBERS[reported.signal];
     const fits =
       signal === 0
-        ? told.exitCode === code && told.signal === null
+        ? reported.exitCode === code && reported.signal === null
         : signal >= 34
-          ? told.exitCode === 128 + signal
+          ? reported.exitCode === 128 + signal
           : number === signal;
-    if (!fits) throw broken(plan, `was wrongly reported as ${JSON.stringify(told)}`);
+    if (!fits) throw broken(plan, `was wrongly reported as ${JSON.stringify(reported)}`);
   }
   const output = task.result?.output ?? '';
   if (

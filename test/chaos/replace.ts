@@ -74,14 +74,14 @@ export async function replaceDisks(
   const managers = async (
     holds: (managers: readonly ManagerView[]) => boolean,
   ): Promise<boolean> => {
-    const answer = await client.listManagers().catch((error: Error) => error);
+    const response = await client.listManagers().catch((error: Error) => error);
     seen =
-      answer instanceof Error
-        ? answer.message
-        : answer.managers
+      response instanceof Error
+        ? response.message
+        : response.managers
             .map(({ name, role, serverId, silentMs }) => `${name}/${serverId} ${role} ${silentMs}`)
             .join(', ');
-    return !(answer instanceof Error) && holds(answer.managers);
+    return !(response instanceof Error) && holds(response.managers);
   };
   const until = (what: string, holds: () => Promise<boolean> | boolean): Promise<unknown> =>
     waitFor(what, holds, () => `${seen}${cluster.lastLines()}`, WAIT_MS);

@@ -34,7 +34,7 @@ export async function ask(
       // The same task exists and has finished. There are no workers here, so it was cancelled.
       if (result.kind === 'refused' && result.problem.code === 'taskFinished')
         return { ok: true, output: { result: 'existing', cancelled: true } };
-      if (result.kind !== 'ok') return refused(result, 'taskConflict', { result: 'conflict' });
+      if (result.kind !== 'ok') return rejected(result, 'taskConflict', { result: 'conflict' });
       const [one] = 'results' in result.answer ? result.answer.results : [result.answer];
       if (one?.error?.code === 'taskConflict') return { ok: true, output: { result: 'conflict' } };
       if (one === undefined || one.error !== null)
@@ -53,7 +53,7 @@ export async function ask(
         { params: { id }, query: {}, body: null },
         limits,
       );
-      if (result.kind !== 'ok') return onlyRead(refused(result, 'taskNotFound', { found: false }));
+      if (result.kind !== 'ok') return onlyRead(rejected(result, 'taskNotFound', { found: false }));
       return seen(result.answer);
     }
     case 'cancel': {
@@ -65,7 +65,7 @@ export async function ask(
       );
       return result.kind === 'ok'
         ? { ok: true, output: { found: true } }
-        : refused(result, 'taskNotFound', { found: false });
+        : rejected(result, 'taskNotFound', { found: false });
     }
     case 'revision': {
       const result = await call.call(
@@ -83,16 +83,16 @@ export async function ask(
 
 /** A read that is pipelined with others on one connection. */
 export async function read(pipeline: Pipeline, id: string, timeoutMs: number): Promise<Observed> {
-  const answer = await pipeline.get(`/v1/tasks/${id}`, timeoutMs);
-  if (answer === null) return { ok: false };
-  if (answer.status === 200) return seen(answer.body);
-  return (answer.body as { readonly code?: string }).code === 'taskNotFound'
+  const response = await pipeline.get(`/v1/tasks/${id}`, timeoutMs);
+  if (response === null) return { ok: false };
+  if (response.status === 200) return seen(response.body);
+  return (response.body as { readonly code?: string }).code === 'taskNotFound'
     ? { ok: true, output: { found: false } }
     : { ok: false };
 }
 
 /** A manager's own view of the cluster, or null if it does not respond. */
-export async function viewOf(
+export async function getView(
   call: CallPort,
   address: string,
   timeoutMs: number,
@@ -121,7 +121,7 @@ function seen(task: unknown): Observed {
  * The `expected` code is a valid result. The listed codes guarantee that nothing happened.
  * Otherwise the outcome is unknown.
  */
-function refused(
+function rejected(
   result: Exclude<CallResult<'submitTasks'>, { readonly kind: 'ok' }>,
   expected: string,
   output: NonNullable<Operation['output']>,
@@ -135,4 +135,4 @@ function refused(
   throw new Error(`an operation was refused: ${code}: ${detail}`);
 }
 
-const onlyRead = (told: Observed): Observed => (told.ok === null ? { ok: false } : told);
+const onlyRead = (reported: Observed): Observed => (reported.ok === null ? { ok: false } : reported);

@@ -33,7 +33,7 @@ const OPENING_MS = 90;
  * The maximum number of batches to wait for before the kill. Counting batches rather than time lets
  * a slow disk write some too.
  */
-const WRITES_MAX = 8;
+const MAX_WRITES = 8;
 const WRITING_MS = 20;
 
 /** `neverOpens`: the process is killed before it has touched the directory, however fast it is. */
@@ -109,7 +109,7 @@ async function writeUntilKilled(
   const out = collect(child);
   const whileOpening = random.uint32() % 4 === 0;
   if (!whileOpening)
-    await Promise.race([out.lines(1 + (random.uint32() % (WRITES_MAX + 1))), gone]);
+    await Promise.race([out.lines(1 + (random.uint32() % (MAX_WRITES + 1))), gone]);
   await new Promise((done) => {
     setTimeout(done, fraction(random) * (whileOpening ? OPENING_MS : WRITING_MS));
   });
@@ -133,20 +133,20 @@ function collect(child: ChildProcess): {
 } {
   let text = '';
   let errors = '';
-  let heard: () => void = () => {};
+  let received: () => void = () => {};
   child.stderr?.setEncoding('utf8').on('data', (data: string) => {
     errors += data;
   });
   child.stdout?.setEncoding('utf8').on('data', (data: string) => {
     text += data;
-    heard();
+    received();
   });
   const lines = (count: number): Promise<void> =>
     new Promise((done) => {
-      heard = () => {
+      received = () => {
         if (text.split('\n').length > count) done();
       };
-      heard();
+      received();
     });
   return { lines, text: () => text, errors: () => errors };
 }

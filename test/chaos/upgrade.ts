@@ -116,7 +116,7 @@ class Fleet {
 
   async #run({ cluster }: Stage, caller: Build, worker: string): Promise<void> {
     const word = `task-${++this.#tasks}`;
-    const said = await quorate(caller, cluster, [
+    const output = await quorate(caller, cluster, [
       'run',
       '--constraint',
       `build=${worker}`,
@@ -124,8 +124,8 @@ class Fleet {
       'echo',
       word,
     ]);
-    if (said.code !== 0 || said.stdout.trim() !== word)
-      throw new Error(`run by ${caller.name}, on the worker ${worker}: ${JSON.stringify(said)}`);
+    if (output.code !== 0 || output.stdout.trim() !== word)
+      throw new Error(`run by ${caller.name}, on the worker ${worker}: ${JSON.stringify(output)}`);
   }
 }
 
@@ -191,13 +191,13 @@ const finishing = (fleet: Fleet): Step => {
     });
     const submit = async (): Promise<string> => {
       const address = cluster.addressOf(await stage.leaderAmong(MANAGERS));
-      const answer = await fetchWith(cluster.credentials, `${address}/v1/tasks`, {
+      const response = await fetchWith(cluster.credentials, `${address}/v1/tasks`, {
         method: 'POST',
         headers: { 'content-type': 'application/json' },
         body,
       });
-      const said = (await answer.json()) as { readonly code?: string };
-      return said.code ?? 'taken';
+      const output = (await response.json()) as { readonly code?: string };
+      return output.code ?? 'taken';
     };
     expect('the new field before the upgrade is finished', await submit(), 'upgradeUnfinished');
     const status = await quorate(fleet.after, cluster, ['status']);
@@ -215,14 +215,14 @@ const finishing = (fleet: Fleet): Step => {
     const child = cluster.managers.get(3);
     if (child === undefined) throw new Error('manager 3 is not running');
     await cluster.stopOne(child);
-    const refused = cluster.startManager(3, fleet.before.main);
-    const exit = await cluster.stopsItself(refused);
-    expect('the older build', exit.code, EXIT_OUT, refused.lastLines());
+    const rejected = cluster.startManager(3, fleet.before.main);
+    const exit = await cluster.stopsItself(rejected);
+    expect('the older build', exit.code, EXIT_OUT, rejected.lastLines());
     expect(
       'its final error message',
-      refused.lastLines().includes('Start Quorate 0.2.0 or a newer release'),
+      rejected.lastLines().includes('Start Quorate 0.2.0 or a newer release'),
       true,
-      refused.lastLines(),
+      rejected.lastLines(),
     );
     await cluster.startManager(3).ready;
     await stage.acknowledged(1, [3]);

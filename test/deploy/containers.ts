@@ -87,7 +87,7 @@ esac`,
     return must('bash', ['-c', line], { env: this.#env, cwd: this.folder });
   }
 
-  async until(what: string, line: string, wanted: (said: string) => boolean): Promise<void> {
+  async until(what: string, line: string, wanted: (output: string) => boolean): Promise<void> {
     const startedMs = performance.now();
     for (;;) {
       const { stdout, stderr } = spawnSync('bash', ['-c', line], {
@@ -106,8 +106,8 @@ esac`,
   }
 }
 
-const voters = (said: string): number => said.match(/"role":"(?:leader|voter)"/g)?.length ?? 0;
-const ready = (said: string): number => said.match(/"state":"ready"/g)?.length ?? 0;
+const voters = (output: string): number => output.match(/"role":"(?:leader|voter)"/g)?.length ?? 0;
+const ready = (output: string): number => output.match(/"state":"ready"/g)?.length ?? 0;
 
 /** Programs are unprivileged, and cannot take their worker down. */
 function checkIsolation(terminal: Terminal): void {
@@ -132,13 +132,13 @@ function checkIsolation(terminal: Terminal): void {
 }
 
 async function compose(terminal: Terminal): Promise<void> {
-  const said = commandsUnder('Containers').map((line) => terminal.type(line));
-  if (!said.at(-1)?.endsWith('hello\n'))
-    throw new Error(`the last command of the page said ${said.at(-1)}`);
+  const output = commandsUnder('Containers').map((line) => terminal.type(line));
+  if (!output.at(-1)?.endsWith('hello\n'))
+    throw new Error(`the last command of the page said ${output.at(-1)}`);
   await terminal.until(
     'two workers',
     'docker compose exec m2 quorate nodes --json',
-    (said) => ready(said) === 2,
+    (output) => ready(output) === 2,
   );
   checkIsolation(terminal);
   for (const off of ['stop', 'kill']) {
@@ -148,7 +148,7 @@ async function compose(terminal: Terminal): Promise<void> {
     await terminal.until(
       'three managers',
       'docker compose exec m3 quorate managers --json',
-      (said) => voters(said) === 3,
+      (output) => voters(output) === 3,
     );
     const after = terminal.type('docker compose exec m3 quorate tasks --json').trim();
     if (after !== before)
@@ -228,13 +228,13 @@ async function kubernetes(terminal: Terminal): Promise<void> {
     await terminal.until(
       'three managers',
       'kubectl exec quorate-0 -- quorate managers --json',
-      (said) => voters(said) === 3,
+      (output) => voters(output) === 3,
     );
     const offered = /"capacity":\{"cpuMillis":\d+,"memoryMiB":1024,/g;
     await terminal.until(
       'two workers that offer what their containers may use',
       'kubectl exec quorate-0 -- quorate nodes --json',
-      (said) => ready(said) === 2 && said.match(offered)?.length === 2,
+      (output) => ready(output) === 2 && output.match(offered)?.length === 2,
     );
     terminal.type('kubectl exec quorate-0 -- quorate run -- true');
   };

@@ -142,9 +142,9 @@ class Shell {
         const prompt = /(?:^|\n)prompt (\d+)\n/.exec(this.#said);
         if (prompt === null) return;
         this.#look = () => {};
-        const said = this.#said.slice(0, prompt.index);
+        const output = this.#said.slice(0, prompt.index);
         this.#said = this.#said.slice(prompt.index + prompt[0].length);
-        resolve({ code: Number(prompt[1]), said });
+        resolve({ code: Number(prompt[1]), said: output });
       };
       this.#process.stdin?.write(`${command}\nprintf '\\nprompt %s\\n' $?\n`);
     });

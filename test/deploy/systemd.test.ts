@@ -89,14 +89,14 @@ for (const verb of ['manager', 'worker'])
       managers: [`http://127.0.0.1:${port}`],
       env: { NOTIFY_SOCKET: socket, WATCHDOG_USEC: '600000' },
     });
-    const said = (wanted: RegExp) =>
+    const output = (wanted: RegExp) =>
       until(
         () => messages.some((each) => wanted.test(each)),
         () => `${wanted} in ${JSON.stringify(messages)}`,
       );
-    await said(/^WATCHDOG=1$/);
+    await output(/^WATCHDOG=1$/);
     t.equal(messages[0], 'READY=1');
-    await said(verb === 'manager' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
+    await output(verb === 'manager' ? /^STATUS=serves http:/ : /^STATUS=connects to http:/);
     cli.process.kill('SIGTERM');
-    await said(/^STOPPING=1$/);
+    await output(/^STOPPING=1$/);
   });

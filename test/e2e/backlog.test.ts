@@ -34,7 +34,7 @@ const KINDS: Record<string, readonly [number, (n: number) => TaskRequest]> = {
   programs: [100, (n) => ({ run: { type: 'exec', argv: ['true'], env: pairs(1024, n) } })],
 };
 
-for (const [kind, [atOnce, taskOf]] of Object.entries(KINDS)) {
+for (const [kind, [atOnce, getTask]] of Object.entries(KINDS)) {
   if ((process.env.KIND ?? kind) !== kind) continue;
   t.test(
     `a backlog of ${kind} tasks is rejected before a small heap runs out, also after a restart`,
@@ -46,7 +46,7 @@ for (const [kind, [atOnce, taskOf]] of Object.entries(KINDS)) {
         onLog: (name, line) => void (line.includes('heapTooSmall') && warned.add(name)),
       });
       const { local, client } = cluster;
-      const ids = await submitUntil('stateFull', cluster, atOnce, taskOf);
+      const ids = await submitUntil('stateFull', cluster, atOnce, getTask);
       const before = await client.getSettings();
       t.comment(`${ids.length} tasks, ${JSON.stringify(before)}`);
       t.equal(warned.size, 3, 'each manager warns at startup');
@@ -59,12 +59,12 @@ for (const [kind, [atOnce, taskOf]] of Object.entries(KINDS)) {
       await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
       await Promise.all([1, 2, 3].map((id) => cluster.restart(id)));
       t.same(await client.getSettings(), before);
-      await t.rejects(client.submit(taskOf(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
+      await t.rejects(client.submit(getTask(1e9)), { code: 'stateFull', retryAfterMs: 5000 });
       t.equal((await local.view())?.tasks.pending, ids.length);
       t.equal((await cluster.cli('tasks')).code, 0);
 
       await Promise.all(ids.slice(0, 128).map(async (id) => void (await client.cancel(id))));
-      await client.submit(taskOf(1e9));
+      await client.submit(getTask(1e9));
       t.match(
         (await cluster.cli('settings', '--max-state-size', '8MiB')).stdout,
         /max-state-size +8 MiB/,

@@ -23,7 +23,7 @@ import { freePort, until } from '../unit/manager/process-helpers.js';
 
 t.setTimeout(300_000);
 
-interface Answer {
+interface Reply {
   readonly status: number;
   readonly body: unknown;
 }
@@ -34,7 +34,7 @@ function ask(
   path: string,
   body?: string | Buffer | object,
   headers: Record<string, string> = {},
-): Promise<Answer> {
+): Promise<Reply> {
   return new Promise((resolve, reject) => {
     const bytes =
       body === undefined || typeof body === 'string' || Buffer.isBuffer(body)
@@ -348,19 +348,19 @@ t.test('invalid requests', async (t) => {
   for (const [name, method, path, body, status, code, detail] of cases) {
     const headers: Record<string, string> =
       code === 'unsupportedMediaType' ? { 'content-type': 'text/plain' } : {};
-    const answer = await ask(base, method, path, body === '' ? undefined : body, headers).catch(
+    const response = await ask(base, method, path, body === '' ? undefined : body, headers).catch(
       (error: NodeJS.ErrnoException) => error,
     );
     // Refusing an unread body may reset the connection while the client is still writing. That
     // counts as a refusal.
-    if (answer instanceof Error)
+    if (response instanceof Error)
       t.ok(
-        name === 'a body that is too large' && /EPIPE|ECONNRESET/.test(String(answer)),
-        `${name}: ${answer.message}`,
+        name === 'a body that is too large' && /EPIPE|ECONNRESET/.test(String(response)),
+        `${name}: ${response.message}`,
       );
     else {
-      t.equal(answer.status, status, `${name}: status`);
-      t.match(answer.body, { code, status, detail, type: `urn:quorate:error:${code}` }, name);
+      t.equal(response.status, status, `${name}: status`);
+      t.match(response.body, { code, status, detail, type: `urn:quorate:error:${code}` }, name);
     }
   }
   t.match(
@@ -398,7 +398,7 @@ function listen(
   const over = new AbortController();
   t.teardown(() => over.abort());
   fetch(`${base}/v1/nodes/${node}/assignments?session=${session}`, { signal: over.signal })
-    .then((answer) => answer.text())
+    .then((response) => response.text())
     .catch(() => {});
 }
 
@@ -418,7 +418,7 @@ t.test('a worker that reports attempts it was never assigned', async (t) => {
         held: [{ taskId: 'invented', epoch: 7 }],
       })
     ).body as RegisterAnswer;
-  const report = async (node: string, session: number, items: object[]): Promise<Answer> =>
+  const report = async (node: string, session: number, items: object[]): Promise<Reply> =>
     ask(base, 'POST', `/v1/nodes/${node}/reports`, { session, items });
 
   const { session, keep } = await register('n1');

@@ -45,7 +45,7 @@ t.test('the CLI commands', async (t) => {
       .map((line) => JSON.parse(line) as Record<string, unknown>);
 
   await t.test('schedules: create, show, run, remove', async (t) => {
-    const made = await cluster.cli(
+    const created = await cluster.cli(
       'schedules',
       'add',
       'tick',
@@ -57,7 +57,7 @@ t.test('the CLI commands', async (t) => {
       'echo',
       'tock',
     );
-    t.match(made, { code: 0, stdout: /^runs +echo tock$/m });
+    t.match(created, { code: 0, stdout: /^runs +echo tock$/m });
     t.match(await cluster.cli('schedules', 'add', 'never', '--cron', '0 0 30 2 *', '--', 'true'), {
       code: 2,
       stderr: /schedule\.cron: .*never comes due/,

@@ -249,16 +249,16 @@ t.test('tasks in containers', { skip: missing ?? false }, async (t) => {
       sh('ends-alone', 'echo alone; sleep 1; exit 7'),
     ]);
     await until('both run', async () => (await runs('goes-on')) && (await runs('ends-alone')));
-    const nameOf = (id: string): string =>
+    const getName = (id: string): string =>
       engine.docker('ps', '-f', `label=quorate.task=${id}`, '--format', '{{.Names}}');
-    const name = nameOf('goes-on');
+    const name = getName('goes-on');
     await cluster.kill(cluster.workers.get('n1') as never);
     await until(
       'one ends without its worker',
       () => engine.docker('ps', '-q', '-f', 'label=quorate.task=ends-alone') === '',
     );
     await cluster.startWorker('n1').ready;
-    t.not(nameOf('goes-on'), name, 'the guard of the dead worker no longer applies to it');
+    t.not(getName('goes-on'), name, 'the guard of the dead worker no longer applies to it');
     writeFileSync(join(folder, 'data', 'go'), '');
     const view = await client.waitFor('goes-on', WAIT);
     t.match(view, { state: 'succeeded', attempt: 1, result: { output: 'first\nlast\n' } });

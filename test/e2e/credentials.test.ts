@@ -90,7 +90,7 @@ async function responseTo(sent: ClientRequest) {
   return { status: response.statusCode, headers: response.headers, body: await text(response) };
 }
 type Response = Awaited<ReturnType<typeof responseTo>>;
-const codeOf = ({ status, body }: Response): string =>
+const getCode = ({ status, body }: Response): string =>
   status === 200 ? 'ok' : JSON.parse(body).code;
 
 /** Retries during an election, and if the manager has just closed an idle connection. */
@@ -120,8 +120,8 @@ async function issue(node: string, server: string, ttlMs: number) {
   const tokens = await Promise.all(
     ROLES.map((role) => admin.makeToken({ name: `${node}-${role}`, role, endsAtMs })),
   );
-  const tokenOf = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
-  const joiner = withToken('worker', tokenOf('worker').token);
+  const getToken = (role: Role) => tokens[ROLES.indexOf(role)] as (typeof tokens)[number];
+  const joiner = withToken('worker', getToken('worker').token);
   await send(joiner, m1, 'POST', routes.certify.path, {
     kind: 'worker',
     name: node,
@@ -140,7 +140,7 @@ async function issue(node: string, server: string, ttlMs: number) {
     };
   };
   const { headers } = await send(joiner, managers[2] as RunningManager, 'POST', '/session', {
-    token: tokenOf('execute').token,
+    token: getToken('execute').token,
   });
   const login = credential('login', 'execute', {
     cookie: String(headers['set-cookie']).split(';')[0] as string,
@@ -148,7 +148,7 @@ async function issue(node: string, server: string, ttlMs: number) {
   const all = [
     ...tokens.map(({ role, token }) => withToken(role, token)),
     login,
-    credential('workerCertificate', 'worker', {}, node, tls('worker', node, tokenOf('worker').id)),
+    credential('workerCertificate', 'worker', {}, node, tls('worker', node, getToken('worker').id)),
     credential('managerCertificate', 'manager', {}, server, tls('manager', server)),
     credential(
       'forwardedCaller',
@@ -191,7 +191,7 @@ async function walk(
   // An authorized request fails validation, and so changes nothing.
   const knock = async (route: RouteName, who = caller): Promise<string> => {
     const { method, path } = routes[route];
-    return codeOf(
+    return getCode(
       await send(who, manager, method, `${path.replace(':id', 'nobody')}?nonsense=1`),
     ).replace('invalidRequest', 'ok');
   };
@@ -199,7 +199,7 @@ async function walk(
   compare(
     'forwarded',
     'getCaller',
-    codeOf(await send(caller, manager, 'GET', routes.getCaller.path)),
+    getCode(await send(caller, manager, 'GET', routes.getCaller.path)),
   );
   if (rejection !== undefined)
     await until(
@@ -209,7 +209,7 @@ async function walk(
     );
   for (const route of Object.keys(routes) as RouteName[])
     compare('direct', route, await knock(route));
-  compare('/metrics', 'listTargets', codeOf(await send(caller, manager, 'GET', '/metrics')));
+  compare('/metrics', 'listTargets', getCode(await send(caller, manager, 'GET', '/metrics')));
   compare(
     'new connection',
     'getCaller',
@@ -223,7 +223,7 @@ async function walk(
     compare(
       'renewal',
       'certify',
-      codeOf(await send(caller, manager, 'POST', routes.certify.path, renewal)),
+      getCode(await send(caller, manager, 'POST', routes.certify.path, renewal)),
     );
   return wrong;
 }
@@ -431,7 +431,7 @@ t.test(
     const responses = Promise.all(requests.map(responseTo));
     await admin.revokeToken(id);
     for (const sent of requests) sent.end(JSON.stringify({ id: 'late', ...TASK }));
-    for (const response of await responses) t.equal(codeOf(response), 'tokenUnknown');
+    for (const response of await responses) t.equal(getCode(response), 'tokenUnknown');
     await t.rejects(admin.getTask('late'), { code: 'taskNotFound' });
     await t.rejects(events.next(), { code: 'tokenUnknown' });
   },
@@ -449,23 +449,23 @@ for (const [index, { name, ttlHours = 100, server = m1, enter, rejected }] of ST
     });
     for (const caller of issued.all)
       streams.set(caller, await atAll((manager) => openStreams(caller, manager)));
-    const namesOf = (valid: boolean, select: (stream: Stream) => boolean): string[] =>
+    const getNames = (valid: boolean, select: (stream: Stream) => boolean): string[] =>
       [...streams].flatMap(([{ kind, role }, list]) =>
         kind in rejected === valid
           ? []
           : list.filter(select).map(({ name }) => `${kind} (${role}): ${name}`),
       );
     const endedEarly = ({ ended, needsLeader }: Stream): boolean => ended && !needsLeader;
-    t.strictSame(namesOf(false, endedEarly), [], 'streams are open at first');
+    t.strictSame(getNames(false, endedEarly), [], 'streams are open at first');
 
     await enter(issued);
-    const remaining = (): string[] => namesOf(false, ({ ended }) => !ended);
+    const remaining = (): string[] => getNames(false, ({ ended }) => !ended);
     await until(
       () => remaining().length === 0,
       () => `the end of ${remaining().join(', ')}`,
       MAX_WAIT_MS,
     );
-    t.strictSame(namesOf(true, endedEarly), [], 'streams of valid credentials stay open');
+    t.strictSame(getNames(true, endedEarly), [], 'streams of valid credentials stay open');
     for (const caller of issued.all) {
       const rejection = rejected[caller.kind];
       t.strictSame(

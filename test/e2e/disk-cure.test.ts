@@ -25,7 +25,7 @@ const task = () =>
     run: { type: 'handler', name: 'nobody', input: randomBytes(75_000).toString('base64') },
   }) as const;
 
-function spaceOf(disk: string) {
+function getSpace(disk: string) {
   const { bavail, blocks, bsize } = statfsSync(disk);
   return { freeBytes: bavail * bsize, sizeBytes: blocks * bsize };
 }
@@ -49,9 +49,9 @@ async function cure(t: Test): Promise<void> {
   if (OTHER_MIB > 0)
     for (const disk of disks)
       execFileSync('fallocate', ['--length', `${OTHER_MIB}M`, join(disk, 'other-at-start')]);
-  const freeAtStart = spaceOf(disks[0] as string).freeBytes;
+  const freeAtStart = getSpace(disks[0] as string).freeBytes;
   const free = (): string =>
-    `free MiB: ${disks.map((disk) => Math.round(spaceOf(disk).freeBytes / 2 ** 20))}`;
+    `free MiB: ${disks.map((disk) => Math.round(getSpace(disk).freeBytes / 2 ** 20))}`;
   const step = async (...args: string[]): Promise<void> => {
     const { code, stderr } = await cluster.cli(...args);
     local.assertNobodyDied();
@@ -81,7 +81,7 @@ async function cure(t: Test): Promise<void> {
     await cancel();
     await step('forget', '--older', '0');
     const isFree = (disk: string): boolean =>
-      spaceOf(disk).freeBytes > thresholdsOf(spaceOf(disk).sizeBytes).short;
+      getSpace(disk).freeBytes > thresholdsOf(getSpace(disk).sizeBytes).short;
     await waitFor('free space', () => disks.every(isFree), free);
     const { id } = await submit();
     t.match(await client.getTask(id), { state: 'pending' }, free());
@@ -92,18 +92,18 @@ async function cure(t: Test): Promise<void> {
   await recover();
   await waitFor(
     'the space to be reclaimed',
-    () => disks.every((disk) => spaceOf(disk).freeBytes > 0.7 * freeAtStart),
+    () => disks.every((disk) => getSpace(disk).freeBytes > 0.7 * freeAtStart),
     free,
   );
   t.comment(free());
 
   // Other files take the space that was kept for cancelling the backlog, and stay.
-  const count = (1.5 * thresholdsOf(spaceOf(disks[0] as string).sizeBytes).short) / 100_000;
+  const count = (1.5 * thresholdsOf(getSpace(disks[0] as string).sizeBytes).short) / 100_000;
   for (let done = 0; done < count; done += 16)
     await Promise.all(Array.from({ length: 16 }, submit));
   await Promise.all([...local.managers.values()].map((child) => local.kill(child)));
   for (const disk of disks) {
-    const { freeBytes, sizeBytes } = spaceOf(disk);
+    const { freeBytes, sizeBytes } = getSpace(disk);
     execFileSync('fallocate', [
       '--length',
       String(Math.max(1, Math.floor(freeBytes - 0.9 * thresholdsOf(sizeBytes).short))),

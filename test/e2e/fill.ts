@@ -10,7 +10,7 @@ export async function submitUntil(
   code: string,
   { client, local }: TestCluster,
   atOnce: number,
-  taskOf: (n: number) => TaskRequest,
+  getTask: (n: number) => TaskRequest,
 ): Promise<string[]> {
   const ids: string[] = [];
   let count = 0;
@@ -18,7 +18,7 @@ export async function submitUntil(
     for (;;) {
       local.assertNobodyDied();
       try {
-        ids.push((await client.submit(taskOf(count++))).id);
+        ids.push((await client.submit(getTask(count++))).id);
       } catch (error) {
         local.assertNobodyDied();
         if ((error as QuorateError).code === code) return;

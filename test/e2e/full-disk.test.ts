@@ -41,9 +41,9 @@ t.test(
       env: { ...process.env, DISK: disk },
       stdio: ['pipe', 'ignore', 'pipe'],
     });
-    let said = '';
+    let output = '';
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
-      said += text;
+      output += text;
     });
     const gone = new Promise<number | null>((resolve) => child.once('close', resolve));
     t.teardown(() => {
@@ -55,7 +55,7 @@ t.test(
     });
     const ready = () =>
       fetch(`${address}/readyz`).then(
-        (answer) => answer.ok,
+        (response) => response.ok,
         () => false,
       );
     const acknowledged: string[] = [];
@@ -64,51 +64,51 @@ t.test(
     const submit = async (): Promise<number> => {
       const id = `t${acknowledged.length}`;
       try {
-        const answer = await fetch(`${address}/v1/tasks`, {
+        const response = await fetch(`${address}/v1/tasks`, {
           method: 'POST',
           headers: { 'content-type': 'application/json' },
           body: JSON.stringify({ id, run: { type: 'handler', name: 'x', input: INPUT } }),
         });
-        last = `${answer.headers.get('retry-after')} ${await answer.text()}`;
-        if (answer.ok) acknowledged.push(id);
-        return answer.status;
+        last = `${response.headers.get('retry-after')} ${await response.text()}`;
+        if (response.ok) acknowledged.push(id);
+        return response.status;
       } catch {
         return 0;
       }
     };
     const say = (word: string): boolean => child.stdin.write(`${word}\n`);
-    const refused = () =>
+    const rejected = () =>
       waitFor(
         'a refusal',
         async () => (await submit()) === 507,
-        () => said,
+        () => output,
       );
     const taken = () =>
       waitFor(
         'a task to be accepted',
         async () => (await submit()) === 200,
-        () => said,
+        () => output,
       );
-    await waitFor('the manager to serve', ready, () => said);
+    await waitFor('the manager to serve', ready, () => output);
     await taken();
 
     say('168m');
-    await refused();
+    await rejected();
     t.match(last, /^10 .*"code":"storageNearlyFull".*quorate forget/);
     t.equal((await fetch(`${address}/v1/tasks/t0`)).status, 200, 'reads still work');
     say('400m');
     await taken();
 
     // A disk can fill up between two checks.
-    while (!said.includes('error [storageWriteFailed]')) {
+    while (!output.includes('error [storageWriteFailed]')) {
       say('full');
       let status = 200;
       while (status === 200) status = await submit();
       if (status !== 507)
         await waitFor(
           'its final error message',
-          () => said.includes('error [storageWriteFailed]'),
-          () => said,
+          () => output.includes('error [storageWriteFailed]'),
+          () => output,
         );
       else {
         say('400m');
@@ -116,21 +116,21 @@ t.test(
       }
     }
     t.match(
-      said,
+      output,
       /^error \[storageWriteFailed\]: Writing to the data directory failed: .*No space left on device.* free space, then start the manager again\.$/m,
     );
     say('400m');
     say('again');
-    await waitFor('the manager to serve again', ready, () => said);
-    t.match(said, /^ended with [1-9]/m);
+    await waitFor('the manager to serve again', ready, () => output);
+    t.match(output, /^ended with [1-9]/m);
     for (const id of acknowledged) {
-      const answer = await fetch(`${address}/v1/tasks/${id}`);
-      const task = (await answer.json()) as {
+      const response = await fetch(`${address}/v1/tasks/${id}`);
+      const task = (await response.json()) as {
         readonly state: string;
         readonly run: { readonly input: string };
       };
-      if (answer.status !== 200 || task.state !== 'pending' || task.run.input !== INPUT)
-        t.fail(`${id} is lost`, { status: answer.status });
+      if (response.status !== 200 || task.state !== 'pending' || task.run.input !== INPUT)
+        t.fail(`${id} is lost`, { status: response.status });
     }
     await taken();
     process.kill(-(child.pid as number), 'SIGTERM');

@@ -16,7 +16,7 @@ import { freePort } from '../unit/manager/process-helpers.js';
 t.setTimeout(300_000);
 
 /** File name to text. */
-const examplesOf = (document: string): [string, string][] =>
+const getExamples = (document: string): [string, string][] =>
   [
     ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
       /```ts\n\/\/ (\w+\.ts)\n([\s\S]*?)```/g,
@@ -48,7 +48,7 @@ declare global {
 `;
 
 /** Blocks that name no file, each as a module of its own. Node.js has another global Worker. */
-const fragmentsOf = (document: string): string[] =>
+const getFragments = (document: string): string[] =>
   [
     ...readFileSync(join(packageRoot(), document), 'utf8').matchAll(
       /```ts\n(?!\/\/ \w+\.ts\n)([\s\S]*?)```/g,
@@ -72,14 +72,14 @@ function run(args: readonly string[]): {
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...process.env, QUORATE_STATE: join(tmpdir(), `quorate-guides-${process.pid}`) },
   });
-  let said = '';
+  let output = '';
   for (const stream of [child.stdout, child.stderr])
     stream.on('data', (text) => {
-      said += text;
+      output += text;
     });
   return {
     child,
-    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said }))),
+    ended: new Promise((resolve) => child.once('close', (code) => resolve({ code, said: output }))),
   };
 }
 
@@ -99,7 +99,7 @@ t.test(
       bullmq: 'docs/from-bullmq.md',
       readme: 'README.md',
     })) {
-      const examples = examplesOf(document);
+      const examples = getExamples(document);
       t.same(
         examples.map(([name]) => name).sort(),
         guide === 'bullmq'
@@ -120,7 +120,7 @@ t.test(
     for (const name of readdirSync(join(packageRoot(), 'docs')).filter((each) =>
       each.endsWith('.md'),
     ))
-      for (const [at, text] of fragmentsOf(`docs/${name}`).entries()) {
+      for (const [at, text] of getFragments(`docs/${name}`).entries()) {
         const source = join(folder, `${name.replace('.md', '')}-${at + 1}.ts`);
         writeFileSync(source, text);
         sources.push(source);

@@ -18,14 +18,14 @@ function start(t: Test, managers: readonly string[], state: string): Program {
     stdio: ['ignore', 'ignore', 'pipe'],
     env: { ...process.env, ...environmentFor(managers), QUORATE_STATE: state },
   });
-  let said = '';
+  let output = '';
   child.stderr?.setEncoding('utf8').on('data', (text: string) => {
-    said += text;
+    output += text;
   });
   t.teardown(() => child.kill('SIGKILL'));
   return {
     child,
-    said: () => said,
+    said: () => output,
     ended: new Promise((resolve) =>
       child.once('exit', (code, signal) => resolve({ code, signal })),
     ),
@@ -133,12 +133,12 @@ t.test(
       incarnation: 'another',
       held: [],
     });
-    const answer = await fetchWith(local.credentials, `${local.addresses[0]}/v1/nodes`, {
+    const response = await fetchWith(local.credentials, `${local.addresses[0]}/v1/nodes`, {
       method: 'POST',
       headers: { 'content-type': 'application/json' },
       body,
     });
-    t.equal(answer.status, 200);
+    t.equal(response.status, 200);
     t.same(await program.ended, { code: 1, signal: null });
     t.match(program.said(), /node images-1 was taken over by another worker/);
   },

@@ -44,7 +44,7 @@ const checked = <Schema extends TSchema>(schema: Schema): StandardSchema<Static<
   },
 });
 
-let refusedCalls = 0;
+let rejectedCalls = 0;
 const jobs = defineHandlers({
   zod: {
     input: z.object({ path: z.string(), width: z.number().default(640) }),
@@ -68,7 +68,7 @@ const jobs = defineHandlers({
   never: {
     input: z.never(),
     run: () => {
-      refusedCalls++;
+      rejectedCalls++;
     },
   },
   breaks: function openTheFile({ final }: { readonly final: boolean }) {
@@ -135,7 +135,7 @@ t.test('typed handlers, over a real manager', async (t) => {
         t.match(error.message, /^the input of '\w+' is not valid: ./);
       }
       t.same(ended, new Array(6).fill(['invalidInput', 'failed', 1]));
-      t.equal(refusedCalls, 0);
+      t.equal(rejectedCalls, 0);
     },
   );
 

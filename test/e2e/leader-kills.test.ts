@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto';
 import t, { type Test } from 'tap';
-import { recordOf } from '../../bench/demo/evidence.js';
+import { getRecord } from '../../bench/demo/evidence.js';
 import { type Acknowledgement, longestGap, type TaskRecord } from '../../bench/demo/verdict.js';
 import { QuorateClient } from '../../src/client/index.js';
 import { sleep, systemClock } from '../../src/clock.js';
@@ -14,14 +14,14 @@ t.setTimeout(0);
  */
 const KILLS = Number(process.env['KILLS'] ?? '2');
 const BATCH = 20;
-const OPEN_MAX = 300;
+const MAX_OPEN = 300;
 /**
  * New completions that must be seen between a restart and the next kill: every kill hits a cluster
  * at work.
  */
 const WORK_BETWEEN = 100;
 
-const digestOf = (text: string): string => createHash('sha256').update(text).digest('hex');
+const getDigest = (text: string): string => createHash('sha256').update(text).digest('hex');
 
 /**
  * Submits continuously, in batches and singly. The cluster must complete every acknowledged task.
@@ -64,7 +64,7 @@ class Load {
   }
 
   #task(id: string) {
-    this.#cluster.expected.set(id, digestOf(id));
+    this.#cluster.expected.set(id, getDigest(id));
     return {
       id,
       run: { type: 'handler' as const, name: 'digest', input: { text: id } },
@@ -75,7 +75,7 @@ class Load {
 
   async #batches(): Promise<void> {
     for (let next = 1; !this.#over; ) {
-      if (this.#cluster.acknowledged.size - this.completed > OPEN_MAX) {
+      if (this.#cluster.acknowledged.size - this.completed > MAX_OPEN) {
         await sleep(systemClock, 10);
         continue;
       }
@@ -127,7 +127,7 @@ async function campaign(
     );
     // Tasks reported as finished before this kill must be unchanged at the end.
     for (const task of (await cluster.client.listTasks({ state: 'succeeded', limit: 200 })).tasks)
-      if (!seen.has(task.id)) seen.set(task.id, recordOf(task));
+      if (!seen.has(task.id)) seen.set(task.id, getRecord(task));
     const { serverId, killedMs } = await cluster.killLeader();
     await waitFor(
       'an acknowledged submit after the kill',

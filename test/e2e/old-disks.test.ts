@@ -7,7 +7,7 @@ import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import t from 'tap';
 import { serverId } from '../../raft/ids.js';
-import { PeerBook } from '../../storage/peer-book.js';
+import { PeerStore } from '../../storage/peer-book.js';
 import { sameRevision } from '../../bench/demo/evidence.js';
 import { QuorateClient } from '../../src/client/index.js';
 import type { Child } from '../../src/cli/lib/local/children.js';
@@ -97,7 +97,7 @@ t.test(
     await local.startManager(3).ready;
     await waitFor(
       'm2 to see the new start',
-      () => new PeerBook(m2).seen.get(serverId(3))?.number === 2,
+      () => new PeerStore(m2).seen.get(serverId(3))?.number === 2,
     );
     await local.kill(manager(2));
     await client.submit({ id: 'acknowledged', run: { type: 'handler', name: 'digest' } });

@@ -79,7 +79,7 @@ async function follow(
 
 const threePlaces = async (): Promise<[ManagerPlace, ManagerPlace, ManagerPlace]> =>
   (await placeManagers(3, '.', null)) as [ManagerPlace, ManagerPlace, ManagerPlace];
-const apiOf = ({ apiPort }: ManagerPlace): string => `127.0.0.1:${apiPort}`;
+const getApi = ({ apiPort }: ManagerPlace): string => `127.0.0.1:${apiPort}`;
 /** The default peer port may be in use. */
 const withPeerPort = ({ peerPort }: ManagerPlace): Replacements => ({
   'quorate manager ': `quorate manager --listen-peer 127.0.0.1:${peerPort} `,
@@ -137,8 +137,8 @@ t.test(
       '/var/lib/quorate/manager': place.directory,
       '/etc/prometheus/': '',
       '--name m2': `--name ${place.name}`,
-      '10.0.0.1:7101': apiOf(m1),
-      '10.0.0.2:7101': apiOf(place),
+      '10.0.0.1:7101': getApi(m1),
+      '10.0.0.2:7101': getApi(place),
     });
     const untilManagers = (count: number, role: RegExp): Promise<unknown> =>
       waitFor(
@@ -163,7 +163,7 @@ t.test(
     const token = readFileSync(join(terminal.home, 'quorate-token'), 'utf8').trim();
     t.match(
       await terminal.run(
-        `curl --fail --cacert quorate.pem -H 'authorization: Bearer ${token}' https://${apiOf(m1)}/metrics`,
+        `curl --fail --cacert quorate.pem -H 'authorization: Bearer ${token}' https://${getApi(m1)}/metrics`,
       ),
       /^quorate_tasks/m,
     );
@@ -205,8 +205,8 @@ t.test(
       ...withPeerPort(place),
       '/var/lib/quorate/manager': place.directory,
       'find /var/lib/quorate': 'find state',
-      '10.0.0.1:7101': apiOf(m1),
-      '10.0.0.2:7101': apiOf(m2),
+      '10.0.0.1:7101': getApi(m1),
+      '10.0.0.2:7101': getApi(m2),
     });
     const step = (heading: string, place = m1): Promise<string> =>
       follow(terminal, 'docs/stolen-disk.md', { heading, replace: on(place) });
@@ -236,7 +236,7 @@ t.test(
       Promise.all(
         credentials.map((flags) =>
           terminal.run(
-            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${apiOf(place)}/v1/caller`,
+            `curl -sk --retry 5 -o /dev/null -w '%{http_code}' ${flags} https://${getApi(place)}/v1/caller`,
           ),
         ),
       );
@@ -263,8 +263,8 @@ t.test(
   async (t) => {
     const places = await threePlaces();
     const [m1, , m3] = places;
-    const terminal = new Terminal(t, { QUORATE_MANAGERS: apiOf(m1) });
-    const expect = places.map((place) => `${place.name}=${apiOf(place)}`).join(',');
+    const terminal = new Terminal(t, { QUORATE_MANAGERS: getApi(m1) });
+    const expect = places.map((place) => `${place.name}=${getApi(place)}`).join(',');
     const found = (place: ManagerPlace): Promise<string> =>
       follow(terminal, 'docs/cli.md', {
         heading: place === m3 ? 'Witnesses' : 'manager',
@@ -281,7 +281,7 @@ t.test(
     await waitFor('the witness', async () =>
       (await terminal.run('quorate managers')).includes('witness'),
     );
-    const replace = { 'HOST:PORT': apiOf(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
+    const replace = { 'HOST:PORT': getApi(m1), DIR: '"$(mktemp -d ./data.XXXXXX)"' };
     t.match(
       await follow(terminal, 'docs/cli.md', { only: /^quorate (init|join) /, replace }),
       /joins cluster/,

@@ -96,9 +96,9 @@ t.test(
       'docs/events.md': (await cluster.cli('audit', '--task', 'example', '--limit', '1', '--json'))
         .stdout,
     };
-    const fieldsOf = (json: string): string[] => Object.keys(JSON.parse(json) as object).sort();
+    const getFields = (json: string): string[] => Object.keys(JSON.parse(json) as object).sort();
     for (const { page, text } of blocksIn('json'))
-      t.strictSame(fieldsOf(text), fieldsOf(responses[page] ?? '{}'), page);
+      t.strictSame(getFields(text), getFields(responses[page] ?? '{}'), page);
   },
 );
 

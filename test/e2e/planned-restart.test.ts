@@ -6,12 +6,12 @@ t.setTimeout(300_000);
 
 /** Managers restarted one after the other on purpose, on real processes, while clients submit. */
 t.test('a rolling restart: each leader hands over, and nothing is lost', async (t) => {
-  const said: string[] = [];
+  const output: string[] = [];
   // A transfer may take two election timeouts. Long timeouts keep a slow machine from missing that
   // limit or starting an election.
   const cluster = await TestCluster.start(t, {
     managerArgs: ['--election-ticks', '40'],
-    onLog: (name, line) => said.push(`${name}: ${line}`),
+    onLog: (name, line) => output.push(`${name}: ${line}`),
   });
   const { local, client } = cluster;
   let over = false;
@@ -37,9 +37,9 @@ t.test('a rolling restart: each leader hands over, and nothing is lost', async (
     const serverId = await local.leader();
     const child = local.managers.get(serverId);
     if (child === undefined) throw new Error(`manager ${serverId} was never started`);
-    said.length = 0;
+    output.length = 0;
     t.ok((await local.stopOne(child)).clean, `manager ${serverId} ends by itself`);
-    const words = said.filter((line) => line.startsWith(child.name)).join('\n');
+    const words = output.filter((line) => line.startsWith(child.name)).join('\n');
     t.match(words, /no longer the leader/, 'its leadership ended while it still served');
     t.notMatch(words, /could not be handed over/);
     await cluster.restart(serverId);

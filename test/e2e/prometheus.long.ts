@@ -56,8 +56,8 @@ t.test(
       await ended;
     });
     const ask = async <Data>(path: string): Promise<Data | null> => {
-      const answer = await fetch(`http://${at}/api/v1/${path}`).catch(() => null);
-      return answer?.ok === true ? ((await answer.json()) as { data: Data }).data : null;
+      const response = await fetch(`http://${at}/api/v1/${path}`).catch(() => null);
+      return response?.ok === true ? ((await response.json()) as { data: Data }).data : null;
     };
     let seen = '';
     const targets = async (): Promise<string> => {

@@ -45,7 +45,7 @@ export async function openDoor(
   const server = createServer(async (incoming, outgoing) => {
     const call = `${incoming.method} ${incoming.url}`;
     const { held: now, until } = { held, until: opened };
-    const body = await textOf(incoming);
+    const body = await getText(incoming);
     came.push(call);
     if (now.call?.test(call) === true) await until;
     const { host: _, 'content-length': __, ...headers } = incoming.headers;
@@ -83,7 +83,7 @@ export async function openDoor(
     address: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
     came,
     hold: (call) => hold({ call, answer: null }),
-    holdAnswers: (answer) => hold({ call: null, answer }),
+    holdAnswers: (response) => hold({ call: null, answer: response }),
     dropResponse: (call, meanwhile = async () => {}) => {
       drop = { call, meanwhile };
     },
@@ -92,7 +92,7 @@ export async function openDoor(
   return door;
 }
 
-async function textOf(message: IncomingMessage): Promise<string> {
+async function getText(message: IncomingMessage): Promise<string> {
   const parts: Buffer[] = [];
   for await (const part of message) parts.push(part as Buffer);
   return Buffer.concat(parts).toString();

@@ -51,7 +51,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
   );
   other.process.kill('SIGTERM');
   await other.done;
-  const told = await run(
+  const reported = await run(
     '--device',
     'gpu=1',
     '--secret',
@@ -61,7 +61,7 @@ t.test('GPUs and secrets of a worker', { timeout: 0 }, async (t) => {
     '-c',
     `[ $TOKEN = $(cat ${secrets}/TOKEN) ] && echo $CUDA_VISIBLE_DEVICES $QUORATE_DEVICE_GPU $TOKEN; echo $TOKEN >&2`,
   );
-  t.match(told, { code: 0, stdout: `${a} ${a} ***\n`, stderr: '***\n' });
+  t.match(reported, { code: 0, stdout: `${a} ${a} ***\n`, stderr: '***\n' });
   t.match(await run('--', 'sh', '-c', 'echo "[$CUDA_VISIBLE_DEVICES] [$TOKEN]"'), {
     code: 0,
     stdout: '[] []\n',

@@ -16,7 +16,7 @@ const AHEAD = `data:text/javascript,const now = Date.now; Date.now = () => now()
  * The commands of a section, without `quorate`. Flags whose placeholder is not in `names` are
  * dropped, because the token comes from the environment.
  */
-function commandsOf(section: string, names: Readonly<Record<string, string>>): string[][] {
+function getCommands(section: string, names: Readonly<Record<string, string>>): string[][] {
   const text = RUNBOOK.split(`\n## ${section}\n`)[1]?.split('\n## ')[0] ?? '';
   const lines = [...text.matchAll(/```sh\n([\s\S]*?)```/g)].flatMap(([, block]) =>
     (block as string).trim().split('\n'),
@@ -49,7 +49,7 @@ async function type(
   commands: readonly string[][],
   more: readonly string[] = [],
 ): Promise<CliResult[]> {
-  const said: CliResult[] = [];
+  const output: CliResult[] = [];
   for (const words of commands) {
     if (words[0] === 'manager') {
       const manager = startCli(t, [
@@ -66,12 +66,12 @@ async function type(
         () => manager.stdout().includes('serves'),
         () => manager.stdout() + manager.stderr(),
       );
-    } else said.push(await cluster.cli(...words, ...more));
+    } else output.push(await cluster.cli(...words, ...more));
   }
-  return said;
+  return output;
 }
 
-const namesOf = (place: ManagerPlace, other: ManagerPlace): Record<string, string> => ({
+const getNames = (place: ManagerPlace, other: ManagerPlace): Record<string, string> => ({
   DIRECTORY: place.directory,
   NAME: place.name,
   'HOST:PORT': other.address.replace('https://', ''),
@@ -91,7 +91,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   };
   /** `quorate join` contacts a running manager. The new manager listens at the old address. */
   const replace = async (place: ManagerPlace, by: ManagerPlace): Promise<void> => {
-    const [join, manager] = commandsOf('QuorateManagerDown', namesOf(place, by)) as [
+    const [join, manager] = getCommands('QuorateManagerDown', getNames(place, by)) as [
       string[],
       string[],
     ];
@@ -118,7 +118,7 @@ t.test('a machine is gone; then two are gone', async (t) => {
   await waitFor(
     'status to say that nobody leads',
     async () =>
-      (await type(t, cluster, first, commandsOf('QuorateNoLeader', {}).slice(0, 1)))[0]?.code === 3,
+      (await type(t, cluster, first, getCommands('QuorateNoLeader', {}).slice(0, 1)))[0]?.code === 3,
   );
   await local.kill(
     local.managers.get(first.serverId) as NonNullable<ReturnType<typeof local.managers.get>>,
@@ -127,11 +127,11 @@ t.test('a machine is gone; then two are gone', async (t) => {
     t,
     cluster,
     first,
-    commandsOf('QuorateNoLeader', namesOf(first, first)).slice(1, 2),
+    getCommands('QuorateNoLeader', getNames(first, first)).slice(1, 2),
     ['--yes'],
   );
   t.equal(recovered?.code, 0, recovered?.stderr ?? '');
-  await type(t, cluster, first, commandsOf('QuorateNoLeader', namesOf(first, first)).slice(2));
+  await type(t, cluster, first, getCommands('QuorateNoLeader', getNames(first, first)).slice(2));
   await waitFor(
     'the survivor to serve',
     async () => (await client.getTask('before').catch(() => null))?.state === 'pending',
@@ -180,11 +180,11 @@ t.test('a clock is wrong, a task does not run, and a disk needs room', async (t)
     t,
     cluster,
     place,
-    commandsOf('QuorateHighQueueLatency', { ID: 'stuck' }),
+    getCommands('QuorateHighQueueLatency', { ID: 'stuck' }),
   );
   t.match(listed?.stdout, /stuck/);
   t.match(explained?.stdout, /nobodyHasIt/);
 
-  const [forgot] = await type(t, cluster, place, commandsOf('QuorateDiskFull', {}));
+  const [forgot] = await type(t, cluster, place, getCommands('QuorateDiskFull', {}));
   t.same([forgot?.code, forgot?.stdout.trim()], [0, 'no task finished that long ago']);
 });

@@ -32,17 +32,17 @@ for (const managers of [5]) {
     t.equal(verdict.completedOnce, TASKS);
     const status = await cluster.cli('status', '--json');
     t.equal(status.code, 0, status.stderr);
-    const said = JSON.parse(status.stdout) as {
+    const output = JSON.parse(status.stdout) as {
       cluster: { managers: unknown[]; tasks: { succeeded: number } };
       managers: { view: { role: string } | null }[];
     };
-    t.equal(said.managers.length, managers);
+    t.equal(output.managers.length, managers);
     t.equal(
-      said.managers.filter(({ view }) => view?.role === 'leader').length,
+      output.managers.filter(({ view }) => view?.role === 'leader').length,
       1,
       'one of them leads',
     );
-    t.equal(said.cluster.tasks.succeeded, TASKS);
+    t.equal(output.cluster.tasks.succeeded, TASKS);
     t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
     t.strictSame(cluster.leftBehind(), []);
   });

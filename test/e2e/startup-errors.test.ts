@@ -48,7 +48,7 @@ function handlers(name: string, code: string): string[] {
   return ['--handlers', file];
 }
 
-async function exitOf({ process, done, stderr }: CliCall): Promise<CliResult> {
+async function getExit({ process, done, stderr }: CliCall): Promise<CliResult> {
   await waitFor('the process to exit', () => process.exitCode ?? process.signalCode, stderr);
   return done;
 }
@@ -85,7 +85,7 @@ const FAILURES: readonly (readonly [name: string, args: string[], code: number, 
   ];
 for (const [name, args, code, error] of FAILURES)
   await t.test(`${name} exits with ${error}`, async (t) => {
-    t.match(await exitOf(startCli(t, args, { env })), { code, stderr: `error [${error}]` });
+    t.match(await getExit(startCli(t, args, { env })), { code, stderr: `error [${error}]` });
   });
 
 const WAITS: readonly (readonly [name: string, args: string[], output: string])[] = [
@@ -114,5 +114,5 @@ for (const [name, args, output] of WAITS)
     const call = startCli(t, args, { env });
     await waitFor(output, () => call.stdout().includes(output), call.stderr);
     call.process.kill('SIGTERM');
-    t.equal((await exitOf(call)).code, 0, call.stderr());
+    t.equal((await getExit(call)).code, 0, call.stderr());
   });

@@ -95,7 +95,7 @@ t.test(
       ).adminToken,
     );
     // None of these errors is transient, so none is retried.
-    const refused = async (
+    const rejected = async (
       code: string,
       exit: number,
       args: readonly string[],
@@ -109,21 +109,21 @@ t.test(
     const blank = ['--data', join(folder, 'm4')];
     const plain = `http://${api[0]}`;
     for (const verb of [['status'], ['tasks']])
-      await refused('certificateForeign', 1, [...verb, '--within', '1h'], {
+      await rejected('certificateForeign', 1, [...verb, '--within', '1h'], {
         QUORATE_TOKEN_FILE: stranger,
       });
-    await refused('certificateForeign', 1, ['tasks', '--within', '1h']);
-    await refused('wrongScheme', 2, ['tasks', '--within', '1h', '--managers', plain]);
-    await refused('roleMissing', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
-    await refused('certificateForeign', 1, [
+    await rejected('certificateForeign', 1, ['tasks', '--within', '1h']);
+    await rejected('wrongScheme', 2, ['tasks', '--within', '1h', '--managers', plain]);
+    await rejected('roleMissing', 1, ['join', api[0] as string, ...blank, '--token-file', work]);
+    await rejected('certificateForeign', 1, [
       'join',
       api[0] as string,
       ...blank,
       '--token-file',
       stranger,
     ]);
-    await refused('wrongScheme', 2, ['join', api[0] as string, ...blank]);
-    await refused('roleMissing', 1, [
+    await rejected('wrongScheme', 2, ['join', api[0] as string, ...blank]);
+    await rejected('roleMissing', 1, [
       'manager',
       ...blank,
       '--name',
@@ -136,9 +136,9 @@ t.test(
       '--token-file',
       work,
     ]);
-    const answer = await fetch(plain);
+    const response = await fetch(plain);
     t.match(
-      [answer.status, await answer.json()],
+      [response.status, await response.json()],
       [400, { code: 'wrongScheme', detail: new RegExp(`https://${api[0]}`) }],
       'curl gets the explanation too',
     );
@@ -174,15 +174,15 @@ t.test(
     });
 
     t.match(await cli(t, ['authority', 'change'], admin), { code: 0, stdout: /\nno .*\nyes / });
-    const ringOf = (at: number): string => readFileSync(join(data(at), 'keys', 'ring'), 'utf8');
+    const getRing = (at: number): string => readFileSync(join(data(at), 'keys', 'ring'), 'utf8');
     const newest = JSON.parse(
       (await cli(t, ['authority', '--json'], admin)).stdout.trim().split('\n').at(-1) as string,
     ) as { certificate: string };
     await waitFor('every manager to have a certificate from the new certificate authority', () =>
       [1, 2, 3].every(
         (at) =>
-          ringOf(at).includes(JSON.stringify(newest.certificate).slice(1, -1)) &&
-          (ringOf(at).match(/"authorities"/g) ?? []).length === 1,
+          getRing(at).includes(JSON.stringify(newest.certificate).slice(1, -1)) &&
+          (getRing(at).match(/"authorities"/g) ?? []).length === 1,
       ),
     );
     await works('with a different certificate authority');

@@ -16,7 +16,7 @@ const BATCH = 60;
  * Mostly LevelDB's own files (its write-ahead log alone may reach 4 MiB). A copy of the submitted
  * data would be many times larger.
  */
-const DIRECTORY_BYTES_MAX = 4 << 20;
+const MAX_DIRECTORY_BYTES = 4 << 20;
 
 function bytesIn(directory: string): number {
   return readdirSync(directory, { recursive: true, encoding: 'utf8' }).reduce((sum, name) => {
@@ -43,7 +43,7 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
     timeoutMs: 90_000,
   });
   t.teardown(() => throughWitness.close());
-  const directoryOf = (serverId: number): string =>
+  const getDirectory = (serverId: number): string =>
     local.places.find((place) => place.serverId === serverId)?.directory as string;
   const child = (serverId: number) => {
     const found = local.managers.get(serverId);
@@ -77,9 +77,9 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
     passed += BATCH * TASK_BYTES;
   };
   const small = (when: string): void => {
-    const bytes = bytesIn(directoryOf(WITNESS));
+    const bytes = bytesIn(getDirectory(WITNESS));
     t.ok(
-      bytes < DIRECTORY_BYTES_MAX,
+      bytes < MAX_DIRECTORY_BYTES,
       `${when}: ${bytes} bytes in the witness's directory, ${passed} bytes submitted`,
     );
   };
@@ -160,15 +160,15 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   }
   await cluster.restart(WITNESS);
   // This may happen more than once if the leader changes meanwhile.
-  let told = '';
+  let reported = '';
   const installed = async (): Promise<boolean> => {
     const text = await (await cluster.fetch(`${witness}/metrics`)).text();
-    told = (
+    reported = (
       text.match(/^quorate_(snapshots_total|raft_(first|last|commit|applied)\w*)\b.*$/gm) ?? []
     ).join('; ');
     return /^quorate_snapshots_total\{outcome="received"\} [1-9]/m.test(text);
   };
-  await waitFor('the witness to receive a snapshot', installed, () => told);
+  await waitFor('the witness to receive a snapshot', installed, () => reported);
   small('it received a snapshot in place of the compacted log');
 
   // The witness can now form a quorum with either full manager.
@@ -176,15 +176,15 @@ t.test('two full managers and a witness: any one of them may die', async (t) => 
   await submit(throughWitness);
   await cluster.settle();
   await cluster.restart(second.serverId);
-  t.ok(passed > 4 * DIRECTORY_BYTES_MAX, `${passed} bytes of tasks were submitted`);
+  t.ok(passed > 4 * MAX_DIRECTORY_BYTES, `${passed} bytes of tasks were submitted`);
   small('at the end');
-  t.ok(bytesIn(directoryOf(killed)) > DIRECTORY_BYTES_MAX, 'a full manager holds them');
+  t.ok(bytesIn(getDirectory(killed)) > MAX_DIRECTORY_BYTES, 'a full manager holds them');
 
   const verdict = await cluster.verdict();
   t.strictSame(faults(verdict), {});
   t.equal(verdict.completedOnce, next);
   t.comment(
-    `${next} tasks; the other full manager led ${Math.round(pauseMs)} ms after the kill; ${bytesIn(directoryOf(WITNESS))} bytes on the witness`,
+    `${next} tasks; the other full manager led ${Math.round(pauseMs)} ms after the kill; ${bytesIn(getDirectory(WITNESS))} bytes on the witness`,
   );
   t.strictSame(await cluster.stop(), [], 'every process ended cleanly');
   t.strictSame(cluster.leftBehind(), []);

@@ -94,12 +94,12 @@ export class PrivateEngine {
       ...places,
       ...alone,
     ]);
-    const answers = (): Promise<boolean> =>
+    const responses = (): Promise<boolean> =>
       run('docker', ['version'], { env: this.env }).then(
         () => true,
         () => false,
       );
-    for (let attempt = 0; !(await answers()); attempt += 1) {
+    for (let attempt = 0; !(await responses()); attempt += 1) {
       if (attempt === 300)
         throw new Error(`dockerd does not answer: ${readFileSync(at('log'), 'utf8').slice(-2000)}`);
       await new Promise((resolve) => setTimeout(resolve, 200));

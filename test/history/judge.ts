@@ -69,7 +69,7 @@ export function judge(history: readonly Operation[]): Judgement {
 function revisions(history: readonly Operation[]): string[] {
   const known = history.filter((operation) => operation.op === 'revision' && operation.ok === true);
   const byEnd = [...known].sort((a, b) => a.end - b.end);
-  const revisionOf = (operation: Operation): number =>
+  const getRevision = (operation: Operation): number =>
     (operation.output as RevisionOutput).revision;
   let newest: Operation | null = null;
   let ended = 0;
@@ -77,9 +77,9 @@ function revisions(history: readonly Operation[]): string[] {
   for (const operation of [...known].sort((a, b) => a.start - b.start)) {
     for (; ended < byEnd.length && (byEnd[ended] as Operation).end < operation.start; ended += 1) {
       const one = byEnd[ended] as Operation;
-      if (newest === null || revisionOf(one) > revisionOf(newest)) newest = one;
+      if (newest === null || getRevision(one) > getRevision(newest)) newest = one;
     }
-    if (newest !== null && revisionOf(operation) < revisionOf(newest)) {
+    if (newest !== null && getRevision(operation) < getRevision(newest)) {
       faults.push(
         `the revision went back: ${text(newest)}\n  and after that had ended ${text(operation)}`,
       );

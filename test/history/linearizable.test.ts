@@ -15,16 +15,16 @@ const op = (
   payload: string | null,
   from: number,
   to: number,
-  told?: Operation['output'],
+  reported?: Operation['output'],
   id = 'a',
 ): Operation => ({
   process,
   op: name,
   input: name === 'revision' ? null : payload === null ? { id } : { id, payload },
-  output: told ?? null,
+  output: reported ?? null,
   start: from,
   end: to,
-  ok: told === undefined ? null : true,
+  ok: reported === undefined ? null : true,
 });
 const created = { result: 'created' } as const;
 const existing = { result: 'existing' } as const;
@@ -197,10 +197,10 @@ t.test('the search agrees with trying every order', async (t) => {
     const calls: Call<TaskInput, TaskOutput>[] = Array.from({ length: 2 + below(4) }, (_, at) => {
       const name = (['submit', 'get', 'cancel'] as const)[below(3)] as 'submit';
       const start = below(12);
-      const told = outputs[name] as readonly (TaskOutput | null)[];
+      const reported = outputs[name] as readonly (TaskOutput | null)[];
       return {
         input: { process: at, op: name, input: { id: 'a', payload: below(2) === 0 ? 'x' : 'y' } },
-        output: told[below(told.length)] as TaskOutput | null,
+        output: reported[below(reported.length)] as TaskOutput | null,
         start,
         end: start + 1 + below(6),
       };
@@ -241,16 +241,16 @@ t.test('one wrong response in a long, contended history is found quickly', async
     const name = (['submit', 'get', 'get', 'cancel'] as const)[random.uint32() % 4] as 'get';
     const payload = `p${random.uint32() % 3}`;
     const input = { process: at % 20, op: name, input: { id: 'a', payload } };
-    const told = tell(state, name, payload);
+    const reported = tell(state, name, payload);
     state = TASK.step(state, input, null) as TaskState;
-    history.push(op(at % 20, name, payload, nowUs - (random.uint32() % 100), nowUs, told));
+    history.push(op(at % 20, name, payload, nowUs - (random.uint32() % 100), nowUs, reported));
   }
   t.match(judge(history), { faults: [], known: 400 });
   const lie = history.findIndex((operation, at) => at > 300 && operation.op === 'get');
-  const told = [...history];
-  told[lie] = { ...(told[lie] as Operation), output: none };
+  const reported = [...history];
+  reported[lie] = { ...(reported[lie] as Operation), output: none };
   const startedMs = performance.now();
-  t.equal(judge(told).faults.length, 1);
+  t.equal(judge(reported).faults.length, 1);
   t.ok(performance.now() - startedMs < 5000);
 });
 

@@ -59,10 +59,10 @@ export function check<State, Input, Output>(
   let longest: readonly Call<Input, Output>[] = [];
   let stuckAt: Call<Input, Output> | null = null;
   let node = head.next;
-  const callOf = (one: Node): Call<Input, Output> => calls[one.at] as Call<Input, Output>;
+  const getCall = (one: Node): Call<Input, Output> => calls[one.at] as Call<Input, Output>;
   while (known > 0) {
     if (node?.call === true) {
-      const { input, output } = callOf(node);
+      const { input, output } = getCall(node);
       const after = model.step(state, input, output);
       looked += 1;
       if (after !== undefined) {
@@ -85,21 +85,21 @@ export function check<State, Input, Output>(
     }
     // Reached the return of a call that is not linearized yet, so backtrack.
     if (order.length >= longest.length && node !== null) {
-      longest = order.map((step) => callOf(step.node));
-      stuckAt = callOf(node);
+      longest = order.map((step) => getCall(step.node));
+      stuckAt = getCall(node);
     }
     const last = order.pop();
     if (last === undefined) return { linearizable: false, looked, longest, stuckAt };
     state = last.before;
     flip(done, last.node.at);
-    if (callOf(last.node).output !== null) known += 1;
+    if (getCall(last.node).output !== null) known += 1;
     unlift(last.node);
     node = last.node.next;
   }
   return {
     linearizable: true,
     looked,
-    longest: order.map((step) => callOf(step.node)),
+    longest: order.map((step) => getCall(step.node)),
     stuckAt: null,
   };
 }

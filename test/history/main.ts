@@ -14,11 +14,11 @@ if (path === undefined) {
   try {
     const { faults, ...figures } = judge(await readHistory(path));
     for (const fault of faults) process.stdout.write(`${fault}\n`);
-    const said = Object.entries(figures)
+    const output = Object.entries(figures)
       .map(([name, value]) => `${value} ${name}`)
       .join(', ');
     process.stdout.write(
-      `${faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${said}; ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`,
+      `${faults.length === 0 ? 'linearizable' : 'NOT LINEARIZABLE'}: ${output}; ${((performance.now() - startedMs) / 1000).toFixed(1)} s\n`,
     );
     process.exitCode = faults.length === 0 ? 0 : 1;
   } catch (error) {

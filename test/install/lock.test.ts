@@ -21,10 +21,10 @@ const shipped = Object.entries(packages).filter(([path, { dev }]) => path !== ''
 t.test('every locked dependency accepts each supported Node.js release', async (t) => {
   t.ok(shipped.length > 30, `${shipped.length} packages`);
   for (const release of NODES) {
-    const refusing = shipped.filter(
+    const rejecting = shipped.filter(
       ([, { engines }]) => engines?.node !== undefined && !intersects(engines.node, `${release}`),
     );
-    t.same(refusing, [], `Node.js ${release}`);
+    t.same(rejecting, [], `Node.js ${release}`);
   }
 });
 

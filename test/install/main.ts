@@ -81,10 +81,10 @@ async function useWith(bin: string, project: string): Promise<void> {
   );
   try {
     const address = await new Promise<string>((resolve, reject) => {
-      let said = '';
+      let output = '';
       dev.child.stdout?.on('data', (text: string) => {
-        said += text;
-        const ready = said
+        output += text;
+        const ready = output
           .split('\n')
           .find((line) => line.includes('"event":"ready"') && line.endsWith('}'));
         if (ready !== undefined)

@@ -1,5 +1,5 @@
 import { PARTS } from './parts.js';
-import { runCampaign } from './run.js';
+import { runParts } from './run.js';
 
 /** The command behind `make campaign`: every part, or those that are named. */
 const wanted = process.argv.slice(2);
@@ -11,5 +11,5 @@ if (unknown.length > 0) {
   process.exitCode = 2;
 } else {
   const parts = wanted.length === 0 ? PARTS : PARTS.filter(({ name }) => wanted.includes(name));
-  process.exitCode = (await runCampaign(parts, (text) => process.stdout.write(text))) ? 0 : 1;
+  process.exitCode = (await runParts(parts, (text) => process.stdout.write(text))) ? 0 : 1;
 }

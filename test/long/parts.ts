@@ -1,6 +1,6 @@
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { PROCESSES } from '../e2e-files.js';
+import { E2E_FILES } from '../e2e-files.js';
 import type { Part } from './run.js';
 
 /** The timeout only catches hangs. */
@@ -89,7 +89,7 @@ export const PARTS: readonly Part[] = [
   {
     name: 'processes',
     what: 'the tests that start many real processes, which `make test` leaves out',
-    args: [...TEST, '--test-concurrency=2', ...PROCESSES.map((name) => `dist/${name}`)],
+    args: [...TEST, '--test-concurrency=2', ...E2E_FILES.map((name) => `dist/${name}`)],
     env: { TAP_TIMEOUT: '400' },
   },
   {

@@ -1,6 +1,6 @@
 import t from 'tap';
 import { PARTS } from './parts.js';
-import { CANNOT_RUN, type Part, runCampaign } from './run.js';
+import { CANNOT_RUN, type Part, runParts } from './run.js';
 
 const part = (name: string, script: string): Part => ({
   name,
@@ -9,36 +9,36 @@ const part = (name: string, script: string): Part => ({
 });
 
 async function run(...parts: Part[]): Promise<{ readonly good: boolean; readonly said: string }> {
-  let said = '';
-  const good = await runCampaign(parts, (text) => {
-    said += text;
+  let output = '';
+  const good = await runParts(parts, (text) => {
+    output += text;
   });
-  return { good, said };
+  return { good, said: output };
 }
 
 t.test(
   'every part runs, its output is forwarded, and the last line is the summary for CI',
   async (t) => {
-    const { good, said } = await run(part('one', 'console.log("seed 7")'), part('two', ''));
+    const { good, said: output } = await run(part('one', 'console.log("seed 7")'), part('two', ''));
     t.equal(good, true);
-    t.match(said, /1\/2 one: a part\nseed 7\n/);
-    t.match(said, /\n2 passed, 0 failed, 0 skipped\n$/);
+    t.match(output, /1\/2 one: a part\nseed 7\n/);
+    t.match(output, /\n2 passed, 0 failed, 0 skipped\n$/);
   },
 );
 
 t.test('the first failure ends the campaign and prints how to rerun that part', async (t) => {
-  const { good, said } = await run(
+  const { good, said: output } = await run(
     part('one', ''),
     part('two', 'process.exitCode = 3'),
     part('three', ''),
   );
   t.equal(good, false);
-  t.match(said, /FAILED two: exit code 3\..* make campaign ONLY=two\n/);
-  t.match(said, /\nnot run {2}three\n1 passed, 1 failed, 0 skipped\n$/);
+  t.match(output, /FAILED two: exit code 3\..* make campaign ONLY=two\n/);
+  t.match(output, /\nnot run {2}three\n1 passed, 1 failed, 0 skipped\n$/);
 });
 
 t.test('a part that this machine cannot run is skipped with its reason', async (t) => {
-  const { good, said } = await run(
+  const { good, said: output } = await run(
     part(
       'one',
       `console.error('one'); console.error('no tape drive'); process.exitCode = ${CANNOT_RUN}`,
@@ -46,20 +46,20 @@ t.test('a part that this machine cannot run is skipped with its reason', async (
     part('two', ''),
   );
   t.equal(good, true);
-  t.match(said, /SKIPPED one: no tape drive\n/);
+  t.match(output, /SKIPPED one: no tape drive\n/);
   t.match(
-    said,
+    output,
     /\nskipped {2}one, \d+ s: no tape drive\npassed {3}two, \d+ s\n1 passed, 0 failed, 1 skipped\n$/,
   );
 });
 
 t.test('a part that lacks a required tool fails', async (t) => {
   process.env['REQUIRED_TOOLS'] = 'docker';
-  const { good, said } = await run(
+  const { good, said: output } = await run(
     part('one', `console.error('no Docker here'); process.exitCode = ${CANNOT_RUN}`),
   );
   t.equal(good, false);
-  t.match(said, /FAILED one: no Docker here/);
+  t.match(output, /FAILED one: no Docker here/);
 });
 
 t.test('part names are unique', async (t) => {

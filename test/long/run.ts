@@ -27,7 +27,7 @@ type Outcome =
  * Runs the parts one after the other and stops at the first that fails. Returns true if none
  * failed.
  */
-export async function runCampaign(
+export async function runParts(
   parts: readonly Part[],
   write: (text: string) => void,
 ): Promise<boolean> {

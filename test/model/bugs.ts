@@ -1,11 +1,11 @@
 import type {
   Effects,
-  Event,
-  Outcome,
+  RaftEvent,
+  StepResult,
   RaftInit,
   RaftOptions,
   ServerId,
-  Status,
+  RaftStatus,
   WriteSeq,
 } from '../../raft/index.js';
 import type { Core } from './core.js';
@@ -20,7 +20,7 @@ class Wrapper implements Core {
   constructor(inner: Core) {
     this.inner = inner;
   }
-  step(event: Event): Outcome {
+  step(event: RaftEvent): StepResult {
     return this.inner.step(event);
   }
   drain(effects: Effects): boolean {
@@ -32,7 +32,7 @@ class Wrapper implements Core {
   encodeTo(numbers: Numbers): void {
     this.inner.encodeTo(numbers);
   }
-  status(): Status {
+  status(): RaftStatus {
     return this.inner.status();
   }
   get isLeader(): boolean {
@@ -63,8 +63,8 @@ class ReportsDurableEarly extends Wrapper {
 }
 
 /** Counts every vote response as granted. */
-class CountsRefusals extends Wrapper {
-  override step(event: Event): Outcome {
+class CountsRejections extends Wrapper {
+  override step(event: RaftEvent): StepResult {
     if (event.type === 'message' && event.message.type === 'voteResponse') {
       return this.inner.step({ type: 'message', message: { ...event.message, granted: true } });
     }
@@ -76,9 +76,9 @@ class CountsRefusals extends Wrapper {
  * Answers reads from the leader's own commit index, without asking whether it still leads (trap
  * A44).
  */
-class ReadsAlone extends Wrapper {
+class ReadsWithoutQuorum extends Wrapper {
   #context = 0;
-  override step(event: Event): Outcome {
+  override step(event: RaftEvent): StepResult {
     if (event.type !== 'read' || !this.inner.isLeader) return this.inner.step(event);
     this.#context = event.context;
     return { code: 'ok' };
@@ -100,8 +100,8 @@ const around = (name: string, make: (inner: Core) => Core): Shell => ({
 
 export const BUGS: readonly Shell[] = [
   around('tells-early', (inner) => new ReportsDurableEarly(inner)),
-  around('counts-refusals', (inner) => new CountsRefusals(inner)),
-  around('reads-alone', (inner) => new ReadsAlone(inner)),
+  around('counts-refusals', (inner) => new CountsRejections(inner)),
+  around('reads-alone', (inner) => new ReadsWithoutQuorum(inner)),
   {
     ...honestShell,
     name: 'forgets-votes',

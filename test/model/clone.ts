@@ -1,7 +1,7 @@
 import type { Raft, RaftInit } from '../../raft/index.js';
-import type { Log } from '../../raft/log.js';
-import type { Progress, Window } from '../../raft/progress.js';
-import type { WriteQueue, Role, State } from '../../raft/state.js';
+import type { RaftLog } from '../../raft/log.js';
+import type { Progress, InflightWindow } from '../../raft/progress.js';
+import type { WriteQueue, RoleState, RaftState } from '../../raft/state.js';
 
 /**
  * Returns an independent copy of a core. Entries and messages are immutable and shared. Uses the
@@ -9,7 +9,7 @@ import type { WriteQueue, Role, State } from '../../raft/state.js';
  */
 export function cloneRaft(raft: Raft): Raft {
   const { state } = raft;
-  return new (raft.constructor as new (state: RaftInit, options: State['options']) => Raft)(
+  return new (raft.constructor as new (state: RaftInit, options: RaftState['options']) => Raft)(
     cloneState(state) as unknown as RaftInit,
     state.options,
   );
@@ -19,7 +19,7 @@ export function cloneRaft(raft: Raft): Raft {
  * PERF: every field by name, in the order of newState: copies have the shape of the original. A
  * spread costs twice as much.
  */
-function cloneState(state: State): State {
+function cloneState(state: RaftState): RaftState {
   return {
     id: state.id,
     options: state.options,
@@ -49,13 +49,13 @@ function cloneState(state: State): State {
             first: range.first,
             last: range.last,
           })),
-    fetchNext: state.fetchNext,
+    nextFetchId: state.nextFetchId,
     applyFetch: state.applyFetch,
     applyReady: state.applyReady,
     gapFetch: state.gapFetch,
     forward: state.forward,
     halted: state.halted,
-    leaderHeardAt: state.leaderHeardAt,
+    leaderContactAt: state.leaderContactAt,
     outbox: copy(state.outbox),
     grants: copy(state.grants),
     fetches: copy(state.fetches),
@@ -67,7 +67,7 @@ function cloneState(state: State): State {
 /** PERF: most lists are empty most of the time, and an empty one costs a tenth of a copy. */
 const copy = <Item>(list: readonly Item[]): Item[] => (list.length === 0 ? [] : list.slice());
 
-function cloneRole(role: Role): Role {
+function cloneRole(role: RoleState): RoleState {
   switch (role.name) {
     case 'follower':
       return {
@@ -86,7 +86,7 @@ function cloneRole(role: Role): Role {
         first: role.first,
         uncommittedBytes: role.uncommittedBytes,
         round: role.round,
-        beatAt: role.beatAt,
+        heartbeatAt: role.heartbeatAt,
         changing: role.changing,
         reads: role.reads.length === 0 ? [] : role.reads.map((read) => ({ ...read })),
         transferTo: role.transferTo,
@@ -98,9 +98,9 @@ function cloneRole(role: Role): Role {
   }
 }
 
-function cloneLog(log: Log): Log {
+function cloneLog(log: RaftLog): RaftLog {
   const tail = log.first > log.last ? [] : log.slice(log.first, log.last, Number.POSITIVE_INFINITY);
-  const copy = new (log.constructor as typeof Log)(
+  const copy = new (log.constructor as typeof RaftLog)(
     log.baseIndex,
     log.baseTerm,
     log.last,
@@ -144,24 +144,24 @@ function cloneProgress(peer: Progress): Progress {
     next: peer.next,
     probeSent: peer.probeSent,
     commitSent: peer.commitSent,
-    heardAt: peer.heardAt,
+    lastContactAt: peer.lastContactAt,
     roundAcked: peer.roundAcked,
-    matchAtBeat: peer.matchAtBeat,
+    matchAtHeartbeat: peer.matchAtHeartbeat,
     snapshotAt: peer.snapshotAt,
     fetchId: peer.fetchId,
     fetchNext: peer.fetchNext,
     knownIndex: peer.knownIndex,
     knownTerm: peer.knownTerm,
     witness: peer.witness,
-    goal: peer.goal,
-    goalAt: peer.goalAt,
+    catchUpIndex: peer.catchUpIndex,
+    catchUpStartedAt: peer.catchUpStartedAt,
     roundTicks: peer.roundTicks,
     window: cloneWindow(peer.window),
   };
 }
 
 /** The capacity of an empty window does not matter. */
-const cloneWindow = ({ last, cost, head, count, bytes }: Window): Window =>
+const cloneWindow = ({ last, cost, head, count, bytes }: InflightWindow): InflightWindow =>
   count === 0
     ? { last: [], cost: [], head: 0, count: 0, bytes: 0 }
     : { last: last.slice(), cost: cost.slice(), head, count, bytes };

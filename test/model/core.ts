@@ -1,11 +1,11 @@
 import type {
   Effects,
-  Event,
+  RaftEvent,
   LogIndex,
-  Outcome,
+  StepResult,
   Raft,
   ServerId,
-  Status,
+  RaftStatus,
   Term,
 } from '../../raft/index.js';
 import { cloneRaft } from './clone.js';
@@ -17,7 +17,7 @@ import { Numbers } from './numbers.js';
  * bugs that wrap it (bugs.ts).
  */
 export interface Core {
-  step(event: Event): Outcome;
+  step(event: RaftEvent): StepResult;
   drain(effects: Effects): boolean;
   /** Independent of the original. */
   clone(): Core;
@@ -26,7 +26,7 @@ export interface Core {
    * equal.
    */
   encodeTo(numbers: Numbers): void;
-  status(): Status;
+  status(): RaftStatus;
   readonly isLeader: boolean;
   readonly term: Term;
   readonly leader: ServerId;
@@ -40,7 +40,7 @@ export class CheckedRaft implements Core {
   constructor(raft: Raft) {
     this.#raft = raft;
   }
-  step(event: Event): Outcome {
+  step(event: RaftEvent): StepResult {
     return this.#raft.step(event);
   }
   drain(effects: Effects): boolean {
@@ -52,7 +52,7 @@ export class CheckedRaft implements Core {
   encodeTo(numbers: Numbers): void {
     encodeState(this.#raft.state, numbers);
   }
-  status(): Status {
+  status(): RaftStatus {
     return this.#raft.status();
   }
   get isLeader(): boolean {
@@ -73,7 +73,7 @@ export class CheckedRaft implements Core {
 }
 
 /** The whole state of a core as numbers. */
-export function numbersOf(raft: Raft): number[] {
+export function getNumbers(raft: Raft): number[] {
   const numbers = new Numbers();
   encodeState(raft.state, numbers);
   return [...numbers.values.subarray(0, numbers.length)];

@@ -1,23 +1,23 @@
 import type {
   Effects,
-  Event,
+  RaftEvent,
   LogIndex,
   Message,
-  Outcome,
+  StepResult,
   SnapshotMeta,
   Term,
-  WriteOrder,
+  WriteRequest,
 } from '../../raft/index.js';
 import type { Core } from './core.js';
 import {
   type Disk,
   type Grant,
-  keyOf,
+  getKey,
   newestConfiguration,
   type Order,
   type Parcel,
   type Server,
-  termOf,
+  getTerm,
 } from './server.js';
 import type { Workshop } from './workshop.js';
 
@@ -51,7 +51,7 @@ export class Draft {
     this.lapsed = server === null ? false : server.lapsed;
   }
 
-  event(event: Event): Outcome {
+  event(event: RaftEvent): StepResult {
     const outcome = (this.core as Core).step(event);
     this.turn();
     return outcome;
@@ -117,7 +117,7 @@ export class Draft {
     );
     const meta: SnapshotMeta = {
       index,
-      term: termOf(this.machine[index - 1] as number) as Term,
+      term: getTerm(this.machine[index - 1] as number) as Term,
       configuration,
     };
     this.disk = {
@@ -144,7 +144,7 @@ export class Draft {
       for (const entry of apply) {
         if (entry.index !== this.machine.length + 1)
           this.fault ??= `applied in order: entry ${entry.index} follows entry ${this.machine.length}`;
-        this.machine = [...this.machine, keyOf(entry)];
+        this.machine = [...this.machine, getKey(entry)];
       }
       for (const read of effects.reads)
         this.grants.push({ context: read.context, granted: read.granted, index: read.index });
@@ -176,16 +176,16 @@ export class Draft {
     if (this.#workshop.promptDisk && this.orders.length > 0) this.persist(this.orders.length);
   }
 
-  #order(order: WriteOrder): void {
+  #order(order: WriteRequest): void {
     const { snapshot, truncateFrom, entries } = order;
     this.orders.push({ order, state: snapshot === null ? null : this.#staged });
     if (snapshot !== null) {
       const { index } = snapshot;
       const agrees =
-        this.log.length >= index && termOf(this.log[index - 1] as number) === snapshot.term;
+        this.log.length >= index && getTerm(this.log[index - 1] as number) === snapshot.term;
       if (!agrees) this.log = this.#staged as readonly number[];
     }
     if (truncateFrom !== null) this.log = this.log.slice(0, truncateFrom - 1);
-    if (entries.length > 0) this.log = this.log.concat(entries.map(keyOf));
+    if (entries.length > 0) this.log = this.log.concat(entries.map(getKey));
   }
 }

@@ -7,9 +7,9 @@ import {
 import { unreachable } from '../../raft/invariant.js';
 import { MESSAGE_TYPES, type Message } from '../../raft/message.js';
 import type { Progress, ProgressState } from '../../raft/progress.js';
-import { identityOf } from './identity.js';
+import { getIdentity } from './identity.js';
 import type { Numbers } from './numbers.js';
-import type { Leader, Role, State } from '../../raft/state.js';
+import type { Leader, RoleState, RaftState } from '../../raft/state.js';
 
 /**
  * Encodes the state as numbers. Equal states give equal numbers. Ticks are encoded relative to now,
@@ -19,9 +19,9 @@ import type { Leader, Role, State } from '../../raft/state.js';
  * PERF: parts that are usually empty take one presence bit, and follow only if it is set. The other
  * parts are written in one go. Three servers take about 120 numbers, regardless of their logs.
  */
-export function encodeState(state: State, out: Numbers): void {
+export function encodeState(state: RaftState, out: Numbers): void {
   const { tick, log, writes, role } = state;
-  const identity = identityOf(log);
+  const identity = getIdentity(log);
   const present = presentIn(state);
   const v = out.room(22);
   let at = out.length;
@@ -35,7 +35,7 @@ export function encodeState(state: State, out: Numbers): void {
   v[at++] = tick - state.timerAt;
   v[at++] = state.timerTicks;
   v[at++] = state.random;
-  v[at++] = state.fetchNext;
+  v[at++] = state.nextFetchId;
   // PERF: as two small integers, which are hashed faster than one large number.
   v[at++] = Math.floor(state.forward / 0x1_0000_0000);
   v[at++] = state.forward | 0;
@@ -84,7 +84,7 @@ const REJECTED = 1 << 17;
 const SNAPSHOTS = 1 << 18;
 const REMOVED = 1 << 19;
 
-function presentIn(state: State): number {
+function presentIn(state: RaftState): number {
   const { writes, log } = state;
   return (
     (state.halted ? HALTED : 0) |
@@ -110,7 +110,7 @@ function presentIn(state: State): number {
   );
 }
 
-function rest(state: State, present: number, out: Numbers): void {
+function rest(state: RaftState, present: number, out: Numbers): void {
   const { tick, log, writes, installing, repair } = state;
   if ((present & COMPACTED) !== 0) {
     out.put(log.baseIndex);
@@ -162,7 +162,7 @@ function rest(state: State, present: number, out: Numbers): void {
 }
 
 /** Encodes the effects that wait for the next drain. */
-function undrained(state: State, present: number, out: Numbers): void {
+function undrained(state: RaftState, present: number, out: Numbers): void {
   if ((present & OUTBOX) !== 0) {
     out.put(state.outbox.length);
     for (const message of state.outbox) encodeMessageTo(message, out);
@@ -181,7 +181,7 @@ function undrained(state: State, present: number, out: Numbers): void {
       out.put(order.id);
       out.put(order.from);
       out.put(order.to);
-      out.put(order.bytesMax);
+      out.put(order.maxBytes);
     }
   }
   if ((present & REJECTED) !== 0) {
@@ -202,8 +202,8 @@ function undrained(state: State, present: number, out: Numbers): void {
 }
 
 /** Encoded only when leases are enabled. All ages beyond an election timeout are equivalent. */
-function lease({ role, tick, leaderHeardAt, options }: State, out: Numbers): void {
-  out.put(Math.min(tick - leaderHeardAt, options.electionTicks));
+function lease({ role, tick, leaderContactAt, options }: RaftState, out: Numbers): void {
+  out.put(Math.min(tick - leaderContactAt, options.electionTicks));
   if (role.name !== 'leader') return;
   out.put(role.leaseAfter);
   out.put(role.roundsBefore.length);
@@ -246,7 +246,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
       {
         out.put(message.accepted ? 1 : 0);
         out.put(message.matchIndex);
-        out.put(message.refusedIndex);
+        out.put(message.rejectedIndex);
         out.put(message.hintIndex);
         out.put(message.hintTerm);
       }
@@ -292,7 +292,7 @@ export function encodeMessageTo(message: Message, out: Numbers): void {
   }
 }
 
-function encodeRole(role: Role, tick: number, out: Numbers): void {
+function encodeRole(role: RoleState, tick: number, out: Numbers): void {
   // The role's number comes first: follower 0, pre-candidate 1, candidate 2, leader 3.
   switch (role.name) {
     case 'follower':
@@ -333,7 +333,7 @@ function leader(role: Leader, tick: number, out: Numbers): void {
   v[at++] = role.first;
   v[at++] = role.uncommittedBytes;
   v[at++] = role.round;
-  v[at++] = tick - role.beatAt;
+  v[at++] = tick - role.heartbeatAt;
   v[at++] = role.changing ? 1 : 0;
   v[at++] = role.peers.length;
   v[at++] = role.reads.length;
@@ -361,7 +361,7 @@ const KNOWN = 32;
 const IN_FLIGHT = 64;
 
 function progress(peer: Progress, tick: number, out: Numbers): void {
-  const { window, state, fetchId, goal } = peer;
+  const { window, state, fetchId, catchUpIndex: goal } = peer;
   const known = peer.knownIndex !== 0 || peer.knownTerm !== 0;
   const v = out.room(18);
   let at = out.length;
@@ -376,9 +376,9 @@ function progress(peer: Progress, tick: number, out: Numbers): void {
   v[at++] = peer.match;
   v[at++] = peer.next;
   v[at++] = peer.commitSent;
-  v[at++] = tick - peer.heardAt;
+  v[at++] = tick - peer.lastContactAt;
   v[at++] = peer.roundAcked;
-  v[at++] = peer.matchAtBeat;
+  v[at++] = peer.matchAtHeartbeat;
   v[at++] = peer.roundTicks;
   if (state === 'snapshot') v[at++] = tick - peer.snapshotAt;
   if (fetchId !== 0) {
@@ -387,7 +387,7 @@ function progress(peer: Progress, tick: number, out: Numbers): void {
   }
   if (goal !== 0) {
     v[at++] = goal;
-    v[at++] = tick - peer.goalAt;
+    v[at++] = tick - peer.catchUpStartedAt;
   }
   if (known) {
     v[at++] = peer.knownIndex;

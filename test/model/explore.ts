@@ -25,7 +25,7 @@ export interface Result {
   /** Worlds reached but not explored. 0 means that the family is exhausted. */
   readonly left: number;
   readonly cpuMs: number;
-  readonly wireMax: number;
+  readonly maxInFlight: number;
   /** The largest number of worlds at one depth. */
   readonly widest: number;
   readonly found: Found | null;
@@ -44,13 +44,13 @@ export interface Progress {
 const PROGRESS_EVERY = 1 << 14;
 
 /**
- * Stops when all worlds are explored, `statesMax` worlds are reached, or `onProgress` returns
+ * Stops when all worlds are explored, `maxStates` worlds are reached, or `onProgress` returns
  * false.
  */
 export function explore(
   model: Model,
   first: Int32Array,
-  statesMax: number,
+  maxStates: number,
   onProgress: (progress: Progress) => boolean = () => true,
 ): Result {
   const started = process.cpuUsage();
@@ -68,7 +68,7 @@ export function explore(
   let layerFrom = 0;
   let depth = 0;
   let steps = 0;
-  let wireMax = 0;
+  let maxInFlight = 0;
   let widest = 1;
   let left = 0;
   let found: Found | null = null;
@@ -79,7 +79,7 @@ export function explore(
       const proceed =
         (at & (PROGRESS_EVERY - 1)) !== 0 ||
         onProgress({ states: parents.length, depth, at, layer: layer.count, next: next.count });
-      if (parents.length >= statesMax || !proceed) {
+      if (parents.length >= maxStates || !proceed) {
         left = layer.count - at + next.count;
         break walk;
       }
@@ -104,7 +104,7 @@ export function explore(
         parents.push(layerFrom + at);
         ordinals.push(ordinal);
         next.push(model.next, model.nextLength);
-        if (model.nextLength > wireMax) wireMax = model.nextLength;
+        if (model.nextLength > maxInFlight) maxInFlight = model.nextLength;
       }
     }
     layer.release();
@@ -121,7 +121,7 @@ export function explore(
     depth,
     left,
     cpuMs,
-    wireMax: Math.max(0, wireMax - model.bare),
+    maxInFlight: Math.max(0, maxInFlight - model.bare),
     widest,
     found,
   };

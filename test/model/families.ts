@@ -251,7 +251,7 @@ export const FAMILIES: readonly Family[] = [
     long: [{ elections: 1, proposals: 1, heartbeats: 1, crashes: 1 }],
     symmetric: true,
     promptDisk: false,
-    options: { inflightCountMax: 1, appendBytesMax: 1, applyBytesMax: 1, tailBytesMax: 1 },
+    options: { maxInflightCount: 1, maxAppendBytes: 1, maxApplyBytes: 1, maxTailBytes: 1 },
     start: (stage) => {
       stage.play('elections', 1, 3);
       stage.play('proposals', 1, 3);
@@ -270,7 +270,7 @@ export const FAMILIES: readonly Family[] = [
     ],
     symmetric: true,
     promptDisk: true,
-    options: { inflightCountMax: 1, appendBytesMax: 1 },
+    options: { maxInflightCount: 1, maxAppendBytes: 1 },
     start: (stage) => {
       stage.play('elections', 1);
       stage.play('proposals', 1, () => true);

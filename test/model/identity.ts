@@ -1,6 +1,6 @@
 import { ENTRY_KINDS, type Entry } from '../../raft/entry.js';
 import { plus } from '../../raft/ids.js';
-import type { Log } from '../../raft/log.js';
+import type { RaftLog } from '../../raft/log.js';
 
 /**
  * A 64-bit hash (two words) of the terms, kinds and data of a list of entries. Two different lists
@@ -48,7 +48,7 @@ export class Identity {
 }
 
 /** Hashes the entries that a log holds in memory. */
-export function identityOf(log: Log): Identity {
+export function getIdentity(log: RaftLog): Identity {
   const identity = new Identity();
   for (let index = log.first; index <= log.last; index = plus(index, 1))
     identity.add(log.entryAt(index));

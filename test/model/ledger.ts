@@ -1,6 +1,6 @@
 import type { Configuration } from '../../raft/index.js';
 import type { Hasher } from './canonical.js';
-import { configurationOf, newestConfiguration, showKey, standsFor, termOf } from './server.js';
+import { getConfiguration, newestConfiguration, showKey, standsFor, getTerm } from './server.js';
 import { Column, PairMap } from './tables.js';
 import type { Workshop } from './workshop.js';
 
@@ -141,9 +141,9 @@ export class Ledgers {
     const code = kind * 2 ** SHIFT + by;
     const known = this.#changes.get(number, code);
     if (known >= 0) return known;
-    const made = this.add(make(this.at(number)));
-    this.#changes.set(number, code, made);
-    return made;
+    const created = this.add(make(this.at(number)));
+    this.#changes.set(number, code, created);
+    return created;
   }
 
   spend(number: number, choice: number): number {
@@ -258,7 +258,7 @@ export class Ledgers {
     const first = this.#list(one);
     const second = this.#list(other);
     let at = Math.min(first.length, second.length) - 1;
-    while (at >= 0 && termOf(first[at] as number) !== termOf(second[at] as number)) at -= 1;
+    while (at >= 0 && getTerm(first[at] as number) !== getTerm(second[at] as number)) at -= 1;
     let good = true;
     for (; at >= 0; at -= 1) if (!same(first[at] as number, second[at] as number)) good = false;
     this.#matching.set(one, other, good ? 1 : 0);
@@ -315,7 +315,7 @@ export class Ledgers {
   onQuorum(number: number, disks: readonly number[]): boolean {
     const committed = this.committed.words[number] as number;
     const quorum =
-      this.#quorums[committed] ?? quorumOf(this.#list(committed), this.#workshop.bootstrap);
+      this.#quorums[committed] ?? getQuorum(this.#list(committed), this.#workshop.bootstrap);
     this.#quorums[committed] = quorum;
     const holds = (disk: number): number => (disk < 0 ? quorum.all : this.#holds(disk, committed));
     if (held(disks, holds, quorum.voters) !== quorum.all) return false;
@@ -332,19 +332,19 @@ export class Ledgers {
 const same = (one: number, other: number): boolean =>
   standsFor(one, other) || standsFor(other, one);
 
-const bitsOf = (servers: readonly number[]): number =>
+const getBits = (servers: readonly number[]): number =>
   servers.reduce((bits, server) => bits | (1 << (server - 1)), 0);
 
-function quorumOf(
+function getQuorum(
   committed: readonly number[],
   bootstrap: Configuration,
 ): { voters: number; outgoing: number; joint: number; all: number } {
   const { voters, outgoing } = newestConfiguration(committed, bootstrap);
   let index = committed.length;
-  while (index > 0 && configurationOf(committed[index - 1] as number) === null) index -= 1;
+  while (index > 0 && getConfiguration(committed[index - 1] as number) === null) index -= 1;
   return {
-    voters: bitsOf(voters),
-    outgoing: outgoing === null ? 0 : bitsOf(outgoing),
+    voters: getBits(voters),
+    outgoing: outgoing === null ? 0 : getBits(outgoing),
     joint: (1 << index) - 1,
     all: (1 << committed.length) - 1,
   };

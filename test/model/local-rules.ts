@@ -1,13 +1,13 @@
 import { isVoter, type ServerId } from '../../raft/index.js';
 import {
-  configurationOf,
+  getConfiguration,
   isCommand,
   isOmitted,
   newestConfiguration,
   type Server,
   showConfiguration,
   showKey,
-  termOf,
+  getTerm,
 } from './server.js';
 
 /** Checks the rules that concern a single server. `from` is null if it has just started. */
@@ -58,11 +58,11 @@ export function localFault(from: Server | null, to: Server, witness: boolean): s
  * committed an entry of its own term.
  */
 function changeFault(from: Server, to: Server): string | null {
-  const own = to.log.findIndex((key) => termOf(key) === to.term);
+  const own = to.log.findIndex((key) => getTerm(key) === to.term);
   let open = 0;
   for (let at = to.commit; at < to.log.length; at += 1) {
     const key = to.log[at] as number;
-    if (configurationOf(key) === null || termOf(key) !== to.term) continue;
+    if (getConfiguration(key) === null || getTerm(key) !== to.term) continue;
     open += 1;
     if (at >= from.log.length && to.commit <= own)
       return `no change before a commit in the current term: server ${to.id} appended ${showKey(key)}, commit is ${to.commit}`;

@@ -51,7 +51,7 @@ if (values.help) {
   process.stdout.write(`${USAGE}\n`);
   process.exit(0);
 }
-const statesMax = number('states');
+const maxStates = number('states');
 const untilMs = number('minutes') * 60_000;
 const inside = values.bug === undefined ? undefined : INSIDE[values.bug];
 const bug =
@@ -93,7 +93,7 @@ const runs: Run[] = families.flatMap((family) => {
   if (values.long) return family.long.map((budget) => ({ family, budget }));
   return { family, budget: values.short ? family.short : family.budget };
 });
-let statesLeft = statesMax;
+let statesLeft = maxStates;
 let broken = false;
 runs.forEach((run, at) => {
   process.stdout.write(`\n${run.family.name}: ${run.family.what}\n  ${budgetWords(run.budget)}\n`);
@@ -106,7 +106,7 @@ runs.forEach((run, at) => {
   if (values.write) write(report);
 });
 process.stdout.write(
-  `\n${count(statesMax - statesLeft)} states in ${count(performance.now() / 1000)} s\nnot covered:\n${NOT_COVERED.map((line) => `  ${line}\n`).join('')}`,
+  `\n${count(maxStates - statesLeft)} states in ${count(performance.now() / 1000)} s\nnot covered:\n${NOT_COVERED.map((line) => `  ${line}\n`).join('')}`,
 );
 process.exitCode = broken ? 1 : 0;
 
@@ -169,7 +169,7 @@ function check({ family, budget }: Run, states: number, mayEndMs: number): Repor
     ...{
       serverStates: model.workshop.servers.length,
       coreSteps: model.workshop.transitionCount,
-      messagesOnWireMax: result.wireMax,
+      messagesOnWireMax: result.maxInFlight,
     },
     ...{ sometimes: marks, never, found: result.found === null ? null : result.found.text },
   };
@@ -191,7 +191,7 @@ function printResult(model: Model, result: Result, seconds: number): void {
   const { workshop } = model;
   process.stdout.write(
     `  ${count(result.states)} states, ${count(result.steps)} steps, depth ${result.depth}, ${count(result.states / seconds)} states a second (${count(perCpuSecond(result))} per CPU second)\n` +
-      `  ${count(workshop.servers.length)} states of one server, ${count(workshop.transitionCount)} steps of the core, at most ${result.wireMax} messages in flight; ` +
+      `  ${count(workshop.servers.length)} states of one server, ${count(workshop.transitionCount)} steps of the core, at most ${result.maxInFlight} messages in flight; ` +
       `probability of a hash collision: ${collision(model, result.states).toExponential(1)}\n` +
       `  ${result.left === 0 && result.found === null ? 'exhausted' : `${count(result.left)} states reached but not explored`}\n`,
   );
@@ -221,11 +221,11 @@ function write(report: Report): void {
     ? (JSON.parse(readFileSync(path, 'utf8')) as { commit?: string; families: Report[] })
     : { families: [] };
   const kept =
-    before.commit === commit ? before.families.filter((one) => nameOf(one) !== nameOf(report)) : [];
+    before.commit === commit ? before.families.filter((one) => getName(one) !== getName(report)) : [];
   const names = FAMILIES.flatMap(({ name, short, budget, long }) =>
     [short, budget, ...long].map((one) => `${name}: ${budgetWords(one)}`),
   );
-  const order = (one: Report): number => names.indexOf(nameOf(one));
+  const order = (one: Report): number => names.indexOf(getName(one));
   const families = [...kept, report].sort((a, b) => order(a) - order(b));
   const machine = {
     cores: cpus().length,
@@ -247,7 +247,7 @@ function write(report: Report): void {
   writeFileSync(path, `${JSON.stringify(whole, null, 2)}\n`);
 }
 
-function nameOf(report: Report): string {
+function getName(report: Report): string {
   return `${report.family}: ${budgetWords(report.budget)}`;
 }
 

@@ -65,9 +65,9 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'leader-cuts': [
     {
       file: 'leader.js',
-      find: "import { appendOwn, noteProposed } from './append.js';",
+      find: "import { appendAsLeader, trackProposed } from './append.js';",
       replace:
-        "import { appendOwn, noteProposed } from './append.js';\nimport { writeTruncation } from './write-queue.js';",
+        "import { appendAsLeader, trackProposed } from './append.js';\nimport { writeTruncation } from './write-queue.js';",
     },
     {
       file: 'leader.js',
@@ -101,7 +101,7 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'tells-beyond-match': [
     {
       file: 'heartbeat.js',
-      find: 'const commit = lesser(state.commit, peer.match);',
+      find: 'const commit = minIndex(state.commit, peer.match);',
       replace: 'const commit = state.commit;',
     },
     // With the term of that entry the follower would notice.
@@ -177,8 +177,8 @@ export const INSIDE: Readonly<Record<string, readonly Edit[]>> = {
   'starts-free': [
     {
       file: 'start.js',
-      find: 'leaderHeardAt: 0',
-      replace: 'leaderHeardAt: -options.electionTicks',
+      find: 'leaderContactAt: 0',
+      replace: 'leaderContactAt: -options.electionTicks',
     },
   ],
   // Trap A1: a vote is sent before it is durable.

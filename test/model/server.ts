@@ -10,7 +10,7 @@ import {
   type RaftOptions,
   type RoleName,
   type SnapshotMeta,
-  type WriteOrder,
+  type WriteRequest,
 } from '../../raft/index.js';
 import { CheckedRaft, type Core } from './core.js';
 
@@ -29,7 +29,7 @@ export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 512, he
  * Encodes an entry's term and content as one number. Content 0 is a noop, 1 to 62 a command, 63 a
  * command without data, 64 and up a configuration.
  */
-export const keyOf = (entry: Entry): number => entry.term * 256 + whatOf(entry);
+export const getKey = (entry: Entry): number => entry.term * 256 + whatOf(entry);
 function whatOf({ kind, data }: Entry): number {
   if (kind === 'command') return data[0] as number;
   if (kind === 'omitted') return OMITTED;
@@ -40,13 +40,13 @@ export const isOmitted = (key: number): boolean => key % 256 === OMITTED;
 export const isCommand = (key: number): boolean => key % 256 > 0 && key % 256 < OMITTED;
 /** Whether `held` is the entry `whole` or its witness form. */
 export const standsFor = (held: number, whole: number): boolean =>
-  held === whole || (isOmitted(held) && isCommand(whole) && termOf(held) === termOf(whole));
-export const termOf = (key: number): number => Math.floor(key / 256);
+  held === whole || (isOmitted(held) && isCommand(whole) && getTerm(held) === getTerm(whole));
+export const getTerm = (key: number): number => Math.floor(key / 256);
 export const showKey = (key: number): string => {
   const what = key % 256;
   if (what >= 64)
-    return `${termOf(key)}.${showConfiguration(CONFIGURATIONS[what - 64] as Configuration)}`;
-  return `${termOf(key)}.${isOmitted(key) ? '-' : what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
+    return `${getTerm(key)}.${showConfiguration(CONFIGURATIONS[what - 64] as Configuration)}`;
+  return `${getTerm(key)}.${isOmitted(key) ? '-' : what === 0 ? 'noop' : String.fromCharCode(96 + what)}`;
 };
 
 /** Every configuration seen in an entry, so that a key can refer to it. */
@@ -63,7 +63,7 @@ function configurationNumber(data: Uint8Array): number {
   return number;
 }
 /** Returns null if the key is not a configuration entry. */
-export const configurationOf = (key: number): Configuration | null =>
+export const getConfiguration = (key: number): Configuration | null =>
   key % 256 < 64 ? null : (CONFIGURATIONS[(key % 256) - 64] as Configuration);
 /** The newest configuration in a log; `bootstrap` where it holds none. */
 export function newestConfiguration(
@@ -71,7 +71,7 @@ export function newestConfiguration(
   bootstrap: Configuration,
 ): Configuration {
   for (let at = keys.length - 1; at >= 0; at -= 1) {
-    const found = configurationOf(keys[at] as number);
+    const found = getConfiguration(keys[at] as number);
     if (found !== null) return found;
   }
   return bootstrap;
@@ -108,7 +108,7 @@ export interface Disk {
 
 /** `state` is the state machine of the snapshot that this order installs. */
 export interface Order {
-  readonly order: WriteOrder;
+  readonly order: WriteRequest;
   readonly state: readonly number[] | null;
 }
 
@@ -167,7 +167,7 @@ export function writeOrder(disk: Disk, { order, state }: Order): Disk {
     if (state === null || state.length !== index)
       throw new Error('model: a snapshot was installed without being staged');
     const agrees =
-      keys.length >= index && termOf(keys[index - 1] as number) === order.snapshot.term;
+      keys.length >= index && getTerm(keys[index - 1] as number) === order.snapshot.term;
     entries = agrees ? entries.filter((entry) => entry.index > index) : [];
     keys = agrees ? keys : state;
     base = order.snapshot;
@@ -181,7 +181,7 @@ export function writeOrder(disk: Disk, { order, state }: Order): Disk {
       throw new Error(
         `model: entry ${(order.entries[0] as Entry).index} was written after entry ${keys.length}`,
       );
-    keys = keys.concat(order.entries.map(keyOf));
+    keys = keys.concat(order.entries.map(getKey));
     entries = entries.concat(order.entries);
   }
   return { hardState, base, keys, entries };

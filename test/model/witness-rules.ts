@@ -1,4 +1,4 @@
-import { keyOf, type Parcel, type Server, showKey, standsFor } from './server.js';
+import { getKey, type Parcel, type Server, showKey, standsFor } from './server.js';
 import type { Workshop } from './workshop.js';
 
 /**
@@ -23,7 +23,7 @@ export function sentAhead(
     const { message } = workshop.parcels[workshop.sent.words[at] as number] as Parcel;
     if (message.type !== 'appendRequest' || !workshop.isWitness(message.to)) continue;
     for (const entry of message.entries) {
-      const key = keyOf(entry);
+      const key = getKey(entry);
       if (
         entry.index > committedCount &&
         !servers.some(

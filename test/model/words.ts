@@ -1,6 +1,6 @@
 import type { Message } from '../../raft/index.js';
 import type { Found } from './explore.js';
-import { keyOf, type Parcel, type Server, showKey } from './server.js';
+import { getKey, type Parcel, type Server, showKey } from './server.js';
 import type { Action, World } from './world.js';
 
 /** Formats a violation as a trace, with one line per action and one per changed server. */
@@ -83,7 +83,7 @@ function parcelWords(parcel: Parcel): string {
 /** Formats a message for traces and scenario scripts. */
 export function messageWords(
   message: Message,
-  showEntry: (entry: Parameters<typeof keyOf>[0]) => string = (entry) => showKey(keyOf(entry)),
+  showEntry: (entry: Parameters<typeof getKey>[0]) => string = (entry) => showKey(getKey(entry)),
 ): string {
   const { term } = message;
   switch (message.type) {
@@ -103,7 +103,7 @@ export function messageWords(
     case 'appendResponse':
       return message.accepted
         ? `I hold your log up to ${message.matchIndex} (term ${term})`
-        : `I do not hold ${message.refusedIndex}; we may agree at ${message.hintIndex} of term ${message.hintTerm} (term ${term})`;
+        : `I do not hold ${message.rejectedIndex}; we may agree at ${message.hintIndex} of term ${message.hintTerm} (term ${term})`;
     case 'heartbeat':
       return `heartbeat ${message.round}, commit ${message.commit} (term ${term})`;
     case 'heartbeatResponse':

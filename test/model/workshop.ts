@@ -4,14 +4,14 @@ import {
   type LogIndex,
   MESSAGE_TYPES,
   type Message,
-  newEffects,
+  createEffects,
   type RaftOptions,
-  type Repair,
+  type RepairMark,
   type RoleName,
   type ServerId,
   type SnapshotMeta,
-  type Status,
-  type Target,
+  type RaftStatus,
+  type TargetMembership,
   type Term,
 } from '../../raft/index.js';
 import { Hasher, PERMUTATIONS } from './canonical.js';
@@ -20,16 +20,16 @@ import { Draft } from './draft.js';
 import { encodeMessageTo } from './encode.js';
 import { localFault } from './local-rules.js';
 import {
-  configurationOf,
+  getConfiguration,
   type Disk,
   type Grant,
   honestShell,
-  keyOf,
+  getKey,
   OPTIONS,
   type Parcel,
   type Server,
   type Shell,
-  termOf,
+  getTerm,
 } from './server.js';
 import { Numbers } from './numbers.js';
 import { Column, PairMap } from './tables.js';
@@ -45,7 +45,7 @@ export interface Setting {
   readonly promptDisk: boolean;
   readonly reads: boolean;
   readonly options?: Partial<RaftOptions>;
-  readonly targets?: readonly Target[];
+  readonly targets?: readonly TargetMembership[];
 }
 
 const UNKNOWN: Configuration = {
@@ -133,7 +133,7 @@ export class Workshop {
   readonly #listNumbers = new Map<string, number>();
   readonly #hasher: Hasher;
   readonly #options: RaftOptions;
-  readonly #effects = newEffects();
+  readonly #effects = createEffects();
   readonly #numbers = new Numbers();
 
   constructor(setting: Setting) {
@@ -203,9 +203,9 @@ export class Workshop {
   damage(number: number, code: number, kept: number): number {
     const server = this.servers[number] as Server;
     const { hardState, base, keys, entries } = server.disk;
-    const repair: Repair = {
+    const repair: RepairMark = {
       index: Math.max(keys.length, hardState.repair?.index ?? 0) as LogIndex,
-      term: Math.max(termOf(keys[keys.length - 1] as number), hardState.repair?.term ?? 0) as Term,
+      term: Math.max(getTerm(keys[keys.length - 1] as number), hardState.repair?.term ?? 0) as Term,
     };
     const left: Disk = {
       hardState: { ...hardState, commit: Math.min(hardState.commit, kept) as LogIndex, repair },
@@ -299,15 +299,15 @@ export class Workshop {
     )
       flags |= WITNESSED;
     const { transition } = this;
-    const made = transition.to.push(to);
+    const created = transition.to.push(to);
     transition.flags.push(flags);
     transition.sentAt.push(this.sent.length);
     transition.sentCount.push(draft.sent.length);
     for (const parcel of draft.sent) this.sent.push(parcel.number);
     transition.grants.push(draft.grants.length === 0 ? -1 : this.grants.push(draft.grants) - 1);
     transition.fault.push(fault === null ? -1 : this.faults.push(fault) - 1);
-    this.#transitions.set(number, code, made);
-    return made;
+    this.#transitions.set(number, code, created);
+    return created;
   }
 
   #note(from: Server | null, to: Server): void {
@@ -326,7 +326,7 @@ export class Workshop {
       if (members(status.configuration).includes(to.id))
         this.marks.add('a removed server was told so by another member');
     }
-    if (to.leads && to.commit > from.commit && termOf(to.log[from.commit] as number) < to.term)
+    if (to.leads && to.commit > from.commit && getTerm(to.log[from.commit] as number) < to.term)
       this.marks.add('an entry of an older term was committed by a newer one');
     if (
       (from.disk.hardState.repair ?? null) !== null &&
@@ -338,7 +338,7 @@ export class Workshop {
       same += 1;
     if (same < to.log.length && same < from.log.length)
       this.marks.add('a log was truncated and rewritten');
-    if (from.log.slice(same).some((key) => configurationOf(key) !== null))
+    if (from.log.slice(same).some((key) => getConfiguration(key) !== null))
       this.marks.add('a configuration was truncated from a log');
     const before = from.core.status().configuration;
     if (status.configuration === before) return;
@@ -372,7 +372,7 @@ export class Workshop {
       for (const { order, state } of draft.orders) {
         hasher.put(order.truncateFrom ?? -1);
         hardState(hasher, order.hardState);
-        list(hasher, order.entries.map(keyOf));
+        list(hasher, order.entries.map(getKey));
         hasher.put(order.snapshot?.index ?? -1);
         if (state !== null) list(hasher, state);
       }
@@ -389,7 +389,7 @@ export class Workshop {
         draft.fault ??= `equal encodings mean equal states: server ${status.id} is both ${one} and ${other}`;
       return known;
     }
-    const made: Server = {
+    const created: Server = {
       number: this.servers.length,
       id: status.id,
       core,
@@ -406,26 +406,26 @@ export class Workshop {
       follows: status.role === 'follower' ? status.leader : 0,
       commit: status.commit,
     };
-    if (made.orders.length > 15)
+    if (created.orders.length > 15)
       throw new Error('model: too many orders in flight to encode in a transition');
-    this.servers.push(made);
-    this.#serverNumbers.set(name, made.number);
+    this.servers.push(created);
+    this.#serverNumbers.set(name, created.number);
     const { server } = this;
-    server.term.push(made.term);
-    server.role.push(ROLES.indexOf(made.role));
-    server.follows.push(made.follows);
-    server.lapsed.push(made.lapsed ? 1 : 0);
-    server.orders.push(made.orders.length);
-    server.log.push(this.list(made.log));
-    server.machine.push(this.list(made.machine));
-    server.disk.push(this.list(made.disk.keys));
-    server.prefix.push(this.list(made.log.slice(0, made.commit)));
-    server.commit.push(made.commit);
-    server.durableTerm.push(made.disk.hardState.term);
-    server.repairing.push((made.disk.hardState.repair ?? null) === null ? 0 : 1);
-    server.room.push(made.machine.length > made.disk.base.index ? 1 : 0);
+    server.term.push(created.term);
+    server.role.push(ROLES.indexOf(created.role));
+    server.follows.push(created.follows);
+    server.lapsed.push(created.lapsed ? 1 : 0);
+    server.orders.push(created.orders.length);
+    server.log.push(this.list(created.log));
+    server.machine.push(this.list(created.machine));
+    server.disk.push(this.list(created.disk.keys));
+    server.prefix.push(this.list(created.log.slice(0, created.commit)));
+    server.commit.push(created.commit);
+    server.durableTerm.push(created.disk.hardState.term);
+    server.repairing.push((created.disk.hardState.repair ?? null) === null ? 0 : 1);
+    server.room.push(created.machine.length > created.disk.base.index ? 1 : 0);
     for (const word of hashes) server.hash.push(word);
-    return made.number;
+    return created.number;
   }
 
   wrap(
@@ -446,9 +446,9 @@ export class Workshop {
     const name = `${hashes[0]}:${hashes[1]}`;
     const known = this.#parcelNumbers.get(name);
     if (known !== undefined) return this.parcels[known] as Parcel;
-    const made: Parcel = { number: this.parcels.length, kind, message, state, ok };
-    this.parcels.push(made);
-    this.#parcelNumbers.set(name, made.number);
+    const created: Parcel = { number: this.parcels.length, kind, message, state, ok };
+    this.parcels.push(created);
+    this.#parcelNumbers.set(name, created.number);
     const { parcel } = this;
     parcel.kind.push(KINDS.indexOf(kind));
     parcel.type.push(MESSAGE_TYPES.indexOf(message.type));
@@ -456,7 +456,7 @@ export class Workshop {
     parcel.to.push(message.to);
     parcel.term.push(message.term);
     for (const word of hashes) parcel.hash.push(word);
-    return made;
+    return created;
   }
 
   /** Returns two hash words per permutation, mixed so that they can be summed. */
@@ -491,7 +491,7 @@ function picture({
   configuration,
   removedAt,
   halted,
-}: Status): string {
+}: RaftStatus): string {
   return JSON.stringify({
     id,
     role,

@@ -1,4 +1,4 @@
-import { MESSAGE_TYPES, type ServerId, type Target } from '../../raft/index.js';
+import { MESSAGE_TYPES, type ServerId, type TargetMembership } from '../../raft/index.js';
 import type { Draft } from './draft.js';
 import { CHOICES, type Choice, keys, type Ledger, Ledgers, Violation } from './ledger.js';
 import { newestConfiguration, OPTIONS, type Parcel, type Server } from './server.js';
@@ -66,7 +66,7 @@ export interface World {
   readonly ledger: Ledger;
 }
 
-const WIRE_MAX = 256;
+const MAX_IN_FLIGHT = 256;
 const choice = (name: Choice): number => CHOICES.indexOf(name);
 const ELECTIONS = choice('elections');
 const SILENCES = choice('silences');
@@ -95,12 +95,12 @@ export class Model {
   readonly workshop: Workshop;
   readonly ledgers: Ledgers;
   /** The possible targets of a membership change. */
-  readonly targets: readonly Target[];
+  readonly targets: readonly TargetMembership[];
   readonly #count: number;
   // PERF: the current and the next world live in reused arrays, so a step allocates nothing.
   readonly #servers: Int32Array;
   #ledger = 0;
-  readonly #wire = new Int32Array(WIRE_MAX);
+  readonly #wire = new Int32Array(MAX_IN_FLIGHT);
   #wireCount = 0;
   readonly #sums: Int32Array;
   #waysCount = 0;
@@ -129,7 +129,7 @@ export class Model {
     this.#servers = new Int32Array(setting.servers);
     this.#sums = new Int32Array(2 * this.workshop.permutations.length);
     this.#hash = new Int32Array(2 * this.workshop.permutations.length);
-    this.next = new Int32Array(setting.servers + 1 + WIRE_MAX);
+    this.next = new Int32Array(setting.servers + 1 + MAX_IN_FLIGHT);
   }
 
   /** Clears the marks, so that events in a family's opening do not count for its exploration. */
@@ -409,7 +409,7 @@ export class Model {
       else if (chosen === TRANSFERS)
         draft.event({ type: 'transferLeadership', to: argument as ServerId });
       else if (chosen === CHANGES)
-        draft.event({ type: 'changeMembership', target: this.targets[argument] as Target });
+        draft.event({ type: 'changeMembership', target: this.targets[argument] as TargetMembership });
     }
   }
 
@@ -418,14 +418,14 @@ export class Model {
     const known = this.#breakNotices[number];
     if (known !== undefined) return known;
     const { message } = this.workshop.parcels[number] as Parcel;
-    const told = this.workshop.wrap(
+    const reported = this.workshop.wrap(
       'sent',
       { ...message, from: message.to, to: message.from } as Parcel['message'],
       null,
       false,
     ).number;
-    this.#breakNotices[number] = told;
-    return told;
+    this.#breakNotices[number] = reported;
+    return reported;
   }
 
   /**

@@ -1,7 +1,7 @@
 import type { LogIndex, ServerId } from '../../raft/ids.js';
 import type { BootstrapIntent } from '../../src/manager/bootstrap/bootstrapper.js';
 import type { KnownBook } from '../../src/manager/members/members.js';
-import { type Start, type BootStore, nextBoot } from '../../src/manager/peers/starts.js';
+import { type BootRecord, type BootStore, nextBoot } from '../../src/manager/peers/starts.js';
 
 /**
  * The small files next to the database in a data directory: this disk's identity, and the peers it
@@ -11,16 +11,16 @@ export class Beside implements BootStore {
   /** The `joining` file. Exists only until the disk has joined. */
   intent: BootstrapIntent | null = null;
   /** The `start` file. */
-  start: Start = { number: 0, word: 'none' };
+  start: BootRecord = { number: 0, nonce: 'none' };
   /** The `peers` file. */
-  seen: ReadonlyMap<ServerId, Start> = new Map();
+  seen: ReadonlyMap<ServerId, BootRecord> = new Map();
   known: KnownBook;
 
   constructor(bookText: string) {
     this.known = { index: 0 as LogIndex, text: bookText };
   }
 
-  save(met: ReadonlyMap<ServerId, Start>): void {
+  save(met: ReadonlyMap<ServerId, BootRecord>): void {
     this.seen = new Map(met);
   }
 

@@ -15,7 +15,7 @@ import type { TransportTable } from './transport.js';
 import type { World } from './world.js';
 
 /** One disk of one manager, and the process that runs on it. */
-export interface ManagerBox {
+export interface SimManager {
   readonly endpoint: string;
   /** The versions supported by the build that starts next, and by the running build. */
   build: Versions;
@@ -52,15 +52,15 @@ export interface ManagerBox {
 /** Hooks for planting bugs. A checker must detect each one (see planted.test.ts). */
 export interface Planted {
   /** Wraps the disk, below its tap. */
-  readonly storage?: (inner: Storage, box: ManagerBox, world: World) => Storage;
+  readonly storage?: (inner: Storage, box: SimManager, world: World) => Storage;
   /** Accept the contents of a lying disk, so that the other checkers see the consequences. */
   readonly lenientDisk?: boolean;
   /** Alters a message between managers in transit, after the checks on its sender. */
   readonly message?: (message: Message) => Message;
   /** Wraps the API handlers. */
-  readonly handlers?: (inner: Handlers, box: ManagerBox) => Handlers;
+  readonly handlers?: (inner: Handlers, box: SimManager) => Handlers;
   /** Alters a manager's response in transit. */
-  readonly answer?: (route: string, answer: unknown) => unknown;
+  readonly answer?: (route: string, response: unknown) => unknown;
   /** The handlers of workers run every attempt a second time. */
   readonly runTwice?: boolean;
 }

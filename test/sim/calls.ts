@@ -33,7 +33,7 @@ export interface CallHooks {
   /** Ends the run because a rule was violated. */
   broken(failure: SimFailure): SimFailure;
   /** Called with every response of a manager. Returns the response to send. */
-  answered(endpoint: string, route: RouteName, answer: unknown): unknown;
+  answered(endpoint: string, route: RouteName, response: unknown): unknown;
 }
 
 type AnyHandler = (
@@ -98,15 +98,15 @@ export class SimCallPort implements CallPort {
         ] as AnyHandler;
         run(() => handler(parsed, connection.context(options.forwarded ?? false)))
           .then(
-            (answer) => {
-              const complaint = responseViolation(route, answer);
+            (response) => {
+              const complaint = responseViolation(route, response);
               if (complaint !== null)
                 throw new SimFailure(
                   'protocol',
                   `the response of ${server.endpoint} to ${route} violates the schema: ${complaint}`,
                 );
               connection.answer(
-                JSON.stringify(this.#hooks.answered(server.endpoint, route, answer)),
+                JSON.stringify(this.#hooks.answered(server.endpoint, route, response)),
                 (text) => {
                   timer?.cancel();
                   resolve({ kind: 'ok', answer: JSON.parse(text) } as CallResult<Name>);
@@ -171,7 +171,7 @@ export class SimCallPort implements CallPort {
       input: CallInput<Name>,
       context: CallContext,
     ) => Promise<AsyncIterable<Opened>>,
-    textOf: (opened: Opened) => string,
+    getText: (opened: Opened) => string,
     parse: (text: string) => Line[],
   ): Promise<Watched<Line>> {
     return new Promise((resolve) => {
@@ -217,7 +217,7 @@ export class SimCallPort implements CallPort {
           try {
             for await (const opened of source) {
               if (connection.over && connection.serverSignal.aborted) break;
-              connection.push(textOf(opened), (text) => {
+              connection.push(getText(opened), (text) => {
                 for (const line of parse(text)) lines.add(line);
               });
             }

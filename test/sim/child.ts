@@ -1,4 +1,4 @@
-import type { Answer, Task } from './pool.js';
+import type { Reply, Task } from './pool.js';
 import { runSeed } from './run.js';
 
 /** A child process of a campaign. Runs the seeds it receives, one at a time. */
@@ -6,14 +6,14 @@ process.on('message', (message) => {
   const { seed, options } = message as Task;
   void runSeed(seed, options).then((result) => {
     const { failure } = result;
-    const answer: Answer = {
+    const response: Reply = {
       result: { ...result, failure: null, log: failure === null ? [] : result.log },
       failure:
         failure === null
           ? null
           : { checker: failure.checker, message: failure.message, atMs: failure.atMs },
     };
-    process.send?.(answer);
+    process.send?.(response);
   });
 });
 process.on('disconnect', () => process.exit());

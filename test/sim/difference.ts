@@ -1,7 +1,7 @@
 import type { ClusterState } from '../../src/cluster/state/state.js';
 
 /** Describes how a manager's state differs from the oracle's, which may be at a later revision. */
-export function differenceOf(state: ClusterState, expected: ClusterState): string {
+export function getDifference(state: ClusterState, expected: ClusterState): string {
   if (state.revision !== expected.revision)
     return `(the oracle is at revision ${expected.revision})`;
   for (const task of expected.tasks.values()) {

@@ -4,7 +4,7 @@ import type { Beside } from './beside.js';
 import { incomplete } from './new-disks.js';
 import type { FaultName } from './profiles.js';
 import type { SimRandom } from './random.js';
-import type { ManagerBox } from './box.js';
+import type { SimManager } from './box.js';
 import type { Workload } from './workload.js';
 import type { World } from './world.js';
 
@@ -31,7 +31,7 @@ export class DiskFaults {
   /** Undoes a fault after a delay, unless the whole world has been healed by then. */
   readonly #later: (ms: number, undo: () => void) => void;
   /** An earlier copy of each disk, for rollbacks. */
-  readonly #oldDisks = new Map<ManagerBox, OldDisk>();
+  readonly #oldDisks = new Map<SimManager, OldDisk>();
 
   constructor(world: World, random: SimRandom, later: (ms: number, undo: () => void) => void) {
     this.#world = world;
@@ -39,7 +39,7 @@ export class DiskFaults {
     this.#later = later;
   }
 
-  strike(fault: DiskFault, box: ManagerBox): void {
+  strike(fault: DiskFault, box: SimManager): void {
     const world = this.#world;
     switch (fault) {
       case 'loseDisk': {
@@ -82,11 +82,11 @@ export class DiskFaults {
     }
   }
 
-  #startSoon(box: ManagerBox, withinMs: number): void {
+  #startSoon(box: SimManager, withinMs: number): void {
     this.#later(this.#random.real(5, withinMs), () => this.#world.startManager(box));
   }
 
-  #replace(box: ManagerBox): void {
+  #replace(box: SimManager): void {
     this.#startSoon(this.#world.newDisk(box), 3000);
   }
 
@@ -94,7 +94,7 @@ export class DiskFaults {
    * Retries the removal until its outcome is known. A removed manager rejoins with an empty disk.
    * Continues after the heal.
    */
-  #leave(box: ManagerBox, client: QuorateClient): void {
+  #leave(box: SimManager, client: QuorateClient): void {
     const world = this.#world;
     const left = (): void => {
       world.leaving = null;
@@ -112,7 +112,7 @@ export class DiskFaults {
    * An old copy is detectable only if peers have seen a later start of the disk
    * (docs/decisions/0027-disk-history.md).
    */
-  #isSeenByPeers({ config, beside }: ManagerBox): boolean {
+  #isSeenByPeers({ config, beside }: SimManager): boolean {
     return this.#world.managers.every(
       (other) =>
         other.config === config ||
@@ -124,7 +124,7 @@ export class DiskFaults {
    * Restores an old copy of the disk if there is one and all peers have seen a later start.
    * Otherwise makes a copy.
    */
-  #rollBack(box: ManagerBox): void {
+  #rollBack(box: SimManager): void {
     const world = this.#world;
     const { start } = box.beside;
     if (box.process === null || box.bootstrap === null || box.fate !== 'fine') return;
@@ -158,7 +158,7 @@ export class DiskFaults {
    * reconnected to its peers. Skips a manager that was alone, because its copy knows no peer that
    * could refuse it.
    */
-  #copy(box: ManagerBox): void {
+  #copy(box: SimManager): void {
     const world = this.#world;
     if (box.process === null || incomplete(world) !== null) return;
     world.crashManager(box);
@@ -187,8 +187,8 @@ export class DiskFaults {
     const { managers, raft } = world;
     const last = raft.committed.at(-1);
     if (last === undefined || incomplete(world) !== null) return;
-    const termOf = ({ record }: ManagerBox): number => record.issued?.hardState.term ?? 0;
-    const newest = Math.max(...managers.map(termOf));
+    const getTerm = ({ record }: SimManager): number => record.issued?.hardState.term ?? 0;
+    const newest = Math.max(...managers.map(getTerm));
     const survivor = this.#random
       .shuffled(managers)
       .find(

@@ -1,9 +1,9 @@
 import type { Clock } from '../../src/clock.js';
 import { fraction, type Random } from '../../src/random.js';
-import type { Device, DeviceBatch, DeviceRecord, ReadView, Range } from '../../storage/device.js';
+import type { Device, DeviceBatch, DeviceRecord, ReadView, ScanRange } from '../../storage/device.js';
 import { openStorage } from '../../storage/engine.js';
-import { headHash, unsealHead } from '../../storage/head.js';
-import { decodePosition, headFits, newestPosition } from '../../storage/position.js';
+import { headHash, decodeHead } from '../../storage/head.js';
+import { decodePosition, isHeadConsistent, newestPosition } from '../../storage/position.js';
 import type { EngineOptions } from '../../storage/recover.js';
 import { type Storage, StorageError } from '../../storage/storage.js';
 
@@ -174,12 +174,12 @@ export class SimDisk {
     if (copy !== null && fraction(random) < 0.3 && !torn) {
       const now = this.copy();
       this.restore(copy, 'database');
-      const sealed = this.#image.records.get('h');
+      const encoded = this.#image.records.get('h');
       const newest = newestPosition(this.#image);
       if (
-        sealed !== undefined &&
+        encoded !== undefined &&
         newest !== null &&
-        !headFits(unsealHead(sealed), headHash(sealed), newest, this.#image)
+        !isHeadConsistent(decodeHead(encoded), headHash(encoded), newest, this.#image)
       )
         return 'an old copy of the database was put back';
       this.restore(now);
@@ -236,7 +236,7 @@ interface Saved {
 }
 
 /** The maximum number of older values that the note can revert to. */
-const NOTES_MAX = 100;
+const MAX_NOTES = 100;
 
 /**
  * The contents of the medium. Keys are byte strings (one character per byte), so JavaScript's
@@ -349,7 +349,7 @@ function lowerBound(keys: readonly string[], key: string): number {
   return low;
 }
 
-const nameOf = (key: Uint8Array): string =>
+const getName = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1');
 
 const systemError = (code: string): Error =>
@@ -391,7 +391,7 @@ class SimDevice implements Device {
     this.#synced = synced;
   }
 
-  get stamp(): Uint8Array | null {
+  get identityBytes(): Uint8Array | null {
     return this.#image.booted ? this.#image.stamp : null;
   }
   get slots(): readonly [Uint8Array | null, Uint8Array | null] {
@@ -434,11 +434,11 @@ class SimDevice implements Device {
     return {
       put: (key, value) => {
         bytes += key.byteLength + value.byteLength;
-        operations.push({ key: nameOf(key), value: new Uint8Array(value) });
+        operations.push({ key: getName(key), value: new Uint8Array(value) });
       },
       delete: (key) => {
         bytes += key.byteLength;
-        operations.push({ key: nameOf(key), value: null });
+        operations.push({ key: getName(key), value: null });
       },
       write: (sync) => this.#write(operations, bytes, sync),
     };
@@ -501,19 +501,19 @@ class SimDevice implements Device {
     const image = this.#image;
     if (this.#inFlight.some((item) => item.sync)) this.#noteInDoubt = { before: image.note };
     image.notes.push(image.note);
-    if (image.notes.length > NOTES_MAX) image.notes.shift();
+    if (image.notes.length > MAX_NOTES) image.notes.shift();
     image.note = new Uint8Array(bytes);
   }
 
   get(key: Uint8Array, picture: ReadView | null): Uint8Array | undefined {
     this.#assertAlive();
     const value = (picture === null ? this.#image.records : (picture as SimPicture).records).get(
-      nameOf(key),
+      getName(key),
     );
     return value === undefined ? undefined : new Uint8Array(value);
   }
 
-  pages(range: Range, picture: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
+  pages(range: ScanRange, picture: ReadView | null): AsyncIterable<readonly DeviceRecord[]> {
     this.#assertAlive();
     // Without a picture, read everything at once. Sharing the whole disk for a few records would
     // make the next write copy it.
@@ -588,10 +588,10 @@ async function* given<T>(items: Iterable<T>): AsyncGenerator<T> {
 
 function* readPages(
   source: { readonly keys: readonly string[]; readonly records: ReadonlyMap<string, Uint8Array> },
-  range: Range,
+  range: ScanRange,
 ): Generator<readonly DeviceRecord[]> {
-  const low = lowerBound(source.keys, nameOf(range.gte));
-  const high = lowerBound(source.keys, nameOf(range.lt));
+  const low = lowerBound(source.keys, getName(range.gte));
+  const high = lowerBound(source.keys, getName(range.lt));
   let left = range.limit;
   let page: DeviceRecord[] = [];
   let bytes = 0;

@@ -1,9 +1,9 @@
 import t from 'tap';
 import type { LogIndex } from '../../raft/ids.js';
 import type { Message } from '../../raft/message.js';
-import { planOf } from './profiles.js';
+import { getPlan } from './profiles.js';
 import { SimRandom } from './random.js';
-import type { ManagerBox } from './box.js';
+import type { SimManager } from './box.js';
 import { World } from './world.js';
 
 /**
@@ -20,7 +20,7 @@ t.test(
   async (t) => {
     const random = new SimRandom(8, 'figure 8');
     const plan = {
-      ...planOf(8, random.fork('plan'), 'quiet', 5000),
+      ...getPlan(8, random.fork('plan'), 'quiet', 5000),
       managers: 5,
       workers: 0,
       clients: 0,
@@ -49,20 +49,20 @@ t.test(
     async function play(world: World): Promise<void> {
       const s1 = await leader(world, 0);
       await until(world, 'a first commit everywhere', () =>
-        world.managers.every((box) => statusOf(box).commit === statusOf(s1).lastIndex),
+        world.managers.every((box) => getStatus(box).commit === getStatus(s1).lastIndex),
       );
-      const agreed = statusOf(s1).lastIndex;
-      const first = statusOf(s1).term;
+      const agreed = getStatus(s1).lastIndex;
+      const first = getStatus(s1).term;
       const disputed = (agreed + 1) as LogIndex;
       const [s2, ...rest] = world.managers.filter((box) => box !== s1) as [
-        ManagerBox,
-        ...ManagerBox[],
+        SimManager,
+        ...SimManager[],
       ];
 
       // (a) S1 leads, and its entry reaches S2 alone.
       for (const box of rest) world.network.cutBoth(s1.endpoint, box.endpoint);
       s1.replica?.propose([{ type: 'tick' }], 16, 'internal').catch(() => {});
-      await until(world, 'the entry on S2', () => statusOf(s2).lastIndex === disputed);
+      await until(world, 'the entry on S2', () => getStatus(s2).lastIndex === disputed);
       await world.scheduler.sleep(50);
 
       // (b) S1 crashes; S5 leads a later term, with another entry at the same index, which reaches
@@ -71,9 +71,9 @@ t.test(
       world.crashManager(s1);
       carriedUpTo = NOTHING;
       const s5 = await leader(world, first);
-      const second = statusOf(s5).term;
+      const second = getStatus(s5).term;
       await world.scheduler.sleep(50);
-      t.equal(statusOf(s5).lastIndex, disputed);
+      t.equal(getStatus(s5).lastIndex, disputed);
       world.crashManager(s5);
 
       // (c) S1 or S2 leads a third term and brings the old entry to a majority, but nothing of its
@@ -85,11 +85,11 @@ t.test(
       t.ok(third === s1 || third === s2, 'only a server that has the entry can win');
       const others = world.managers.filter((box) => box !== s5 && box !== third);
       await until(world, 'the entry on four servers', () =>
-        others.every((box) => statusOf(box).lastIndex === disputed),
+        others.every((box) => getStatus(box).lastIndex === disputed),
       );
       await world.scheduler.sleep(300);
       t.equal(world.leader, third);
-      t.equal(statusOf(third).commit, agreed, '(c) on four of five, and not committed');
+      t.equal(getStatus(third).commit, agreed, '(c) on four of five, and not committed');
 
       // (d) It crashes, and S5 comes back and overwrites the entry everywhere.
       world.crashManager(third);
@@ -98,11 +98,11 @@ t.test(
           if (box !== other) world.network.cut(box.endpoint, other.endpoint);
       carriedUpTo = EVERYTHING;
       world.startManager(s5);
-      const last = await leader(world, statusOf(others[0] as ManagerBox).term);
+      const last = await leader(world, getStatus(others[0] as SimManager).term);
       t.equal(last, s5);
       world.heal();
       await until(world, 'agreement', () =>
-        world.managers.every((box) => box.replica !== null && statusOf(box).commit > disputed),
+        world.managers.every((box) => box.replica !== null && getStatus(box).commit > disputed),
       );
       t.ok(
         world.managers.every((box) => box.record.durable?.at(disputed)?.term === second),
@@ -112,18 +112,18 @@ t.test(
   },
 );
 
-const statusOf = (box: ManagerBox) => {
+const getStatus = (box: SimManager) => {
   if (box.replica === null) throw new Error(`${box.endpoint} is not running`);
   return box.replica.status();
 };
 
-async function leader(world: World, afterTerm: number): Promise<ManagerBox> {
+async function leader(world: World, afterTerm: number): Promise<SimManager> {
   await until(
     world,
     `a leader of a term after ${afterTerm}`,
-    () => world.leader !== null && statusOf(world.leader).term > afterTerm,
+    () => world.leader !== null && getStatus(world.leader).term > afterTerm,
   );
-  return world.leader as ManagerBox;
+  return world.leader as SimManager;
 }
 
 async function until(world: World, what: string, holds: () => boolean): Promise<void> {

@@ -11,7 +11,7 @@ import { logLine } from './workers.js';
 t.setTimeout(0);
 
 const LINES = 300;
-const textOf = (epoch: number): string =>
+const getText = (epoch: number): string =>
   Array.from({ length: LINES }, (_, line) => `${logLine(epoch, line)}\n`).join('');
 
 interface Seen {
@@ -47,7 +47,7 @@ function follow(seed: number): Promise<Seen> {
         'logs',
         `epoch ${epoch}: ${before} bytes were read, ${skipped} were skipped, and the next ones begin at ${from}`,
       );
-    const expected = textOf(epoch).slice(from, next.from);
+    const expected = getText(epoch).slice(from, next.from);
     if (bytes.toString() !== expected)
       fail(
         'logs',
@@ -108,7 +108,7 @@ t.test(
           whole++;
           t.equal(
             seen.read.get(epoch),
-            textOf(epoch).length,
+            getText(epoch).length,
             `seed ${seed}: epoch ${epoch} on ${nodeId}, which has ${end}, was read to its end`,
           );
         }

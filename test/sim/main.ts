@@ -2,10 +2,10 @@ import { availableParallelism } from 'node:os';
 import { parseArgs } from 'node:util';
 import { writeResult } from '../../bench/support/report.js';
 import { Campaign, failureText, summary } from './campaign.js';
-import { deal, runnersOf } from './pool.js';
+import { deal, getRunners } from './pool.js';
 import { HASTY_BELOW_MS, PROFILE_NAMES, type ProfileName } from './profiles.js';
 import { DEFAULT_FAULTS_MS } from './run.js';
-import { seedsOf } from './seeds.js';
+import { getSeeds } from './seeds.js';
 
 /** A campaign with at least this much virtual time must cover every expected event. */
 const FULL_COVERAGE_MS = 3 * 3_600_000;
@@ -46,14 +46,14 @@ async function main(): Promise<number> {
   const faultsMs = Number(values['faults-ms']);
   if (!(faultsMs > 0))
     throw new Error(`--faults-ms ${values['faults-ms']} is not a number of milliseconds`);
-  const seeds = seedsOf(values.seeds);
+  const seeds = getSeeds(values.seeds);
   const asked = values.jobs === undefined ? availableParallelism() : Number(values.jobs);
   if (!(Number.isSafeInteger(asked) && asked > 0))
     throw new Error(`--jobs ${values.jobs} is not a number of processes`);
   const jobs = Math.min(asked, seeds.length);
   const rerunEvery = values.twice ? 1 : seeds.length >= RERUN_EVERY ? RERUN_EVERY : 0;
   const campaign = new Campaign();
-  const runners = runnersOf(jobs, { profile, faultsMs, verbose: values.verbose });
+  const runners = getRunners(jobs, { profile, faultsMs, verbose: values.verbose });
   const startedMs = performance.now();
   let lastMs = 0;
   let reruns = 0;

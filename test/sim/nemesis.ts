@@ -4,7 +4,7 @@ import { DiskFaults } from './disk-faults.js';
 import type { FaultName } from './profiles.js';
 import { SimRandom } from './random.js';
 import type { SimWorker } from './workers.js';
-import type { ManagerBox } from './box.js';
+import type { SimManager } from './box.js';
 import type { World } from './world.js';
 
 const DISK_BYTES = 2 ** 40;
@@ -27,7 +27,7 @@ export class Nemesis {
   readonly #pauses: SimRandom;
   #over = false;
   /** An earlier copy of each disk, for rollbacks. */
-  readonly #copies = new Map<ManagerBox, unknown>();
+  readonly #copies = new Map<SimManager, unknown>();
   readonly #disks: DiskFaults;
 
   constructor(world: World, random: SimRandom) {
@@ -329,7 +329,7 @@ export class Nemesis {
     }
   }
 
-  #crash(boxes: readonly ManagerBox[]): void {
+  #crash(boxes: readonly SimManager[]): void {
     for (const box of boxes) {
       if (box.process === null) continue;
       this.#world.crashManager(box);
@@ -341,7 +341,7 @@ export class Nemesis {
   }
 
   /** Damages at most a minority of the disks, so that peers can still restore the lost entries. */
-  #damage(box: ManagerBox): void {
+  #damage(box: SimManager): void {
     const { managers } = this.#world;
     const bad = managers.filter((one) => one !== box && one.record.lost.length > 0).length;
     if (
@@ -365,7 +365,7 @@ export class Nemesis {
     );
   }
 
-  #stop(box: ManagerBox): void {
+  #stop(box: SimManager): void {
     const ms = this.#random.real(5, 3000) / this.#world.plan.haste;
     // Restart even after the heal, because the stop was requested before it.
     this.#world.stopManager(box, () =>
@@ -382,7 +382,7 @@ export class Nemesis {
     );
   }
 
-  #pauseManager(box: ManagerBox): void {
+  #pauseManager(box: SimManager): void {
     const { process } = box;
     if (process === null || process.paused) return;
     const ms =
@@ -398,7 +398,7 @@ export class Nemesis {
   }
 
   /** Directs reads to this manager while the others elect a new leader. */
-  #suspect(box: ManagerBox, ms: number): void {
+  #suspect(box: SimManager, ms: number): void {
     const world = this.#world;
     world.suspect = world.addresses[world.managers.indexOf(box)] ?? null;
     world.scheduler.at(ms / world.plan.haste, null, 'suspicion ends', () => {

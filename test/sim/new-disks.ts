@@ -7,7 +7,7 @@ import { QuorateError } from '../../src/protocol/errors.js';
 import { type CallInput, contracts } from '../../src/protocol/http.js';
 import type { SimRandom } from './random.js';
 import type { Process } from './scheduler.js';
-import type { ManagerBox } from './box.js';
+import type { SimManager } from './box.js';
 import type { World } from './world.js';
 
 /**
@@ -16,7 +16,7 @@ import type { World } from './world.js';
  */
 export async function joinCluster(
   world: World,
-  box: ManagerBox,
+  box: SimManager,
   process: Process,
   random: SimRandom,
   logger: Logger,
@@ -45,7 +45,7 @@ export async function joinCluster(
 }
 
 function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
-  const answer =
+  const response =
     (route: string) =>
     async (input: CallInput<'getLeader'>): Promise<unknown> => {
       if (route === 'getManager') return bootstrapper.identity;
@@ -55,7 +55,7 @@ function bootstrapHandlers(bootstrapper: Bootstrapper): Handlers {
       throw new QuorateError(code, detail, retryAfterMs ?? null);
     };
   return Object.fromEntries(
-    Object.keys(contracts).map((route) => [route, answer(route)]),
+    Object.keys(contracts).map((route) => [route, response(route)]),
   ) as unknown as Handlers;
 }
 

@@ -26,7 +26,7 @@ import { Ledger } from './checkers/ledger.js';
 import { ReadChecker } from './checkers/reads.js';
 import { ScheduleChecker } from './checkers/schedules.js';
 import { SimFailure } from './failure.js';
-import { RecordDigest, type Share, shareOf } from './record-digest.js';
+import { RecordDigest, type Share, getShare } from './record-digest.js';
 
 const DIGESTS_KEPT = 4000;
 
@@ -101,7 +101,7 @@ export class Oracle {
       this.ledger.block(block, outcomes, entry.index);
       this.schedules.block(block, outcomes, entry.index);
       this.asked.block(block, outcomes, entry.index);
-      const touched = tasksOf(block, outcomes);
+      const touched = getTasks(block, outcomes);
       while (!this.#tail.atEnd) {
         for (const change of this.#tail.next(1000)) {
           this.#all.add(...changeRecord(change));
@@ -142,10 +142,10 @@ export class Oracle {
       }
       if (value === null) this.#known.delete(key);
       else {
-        const share = shareOf(key, value);
+        const share = getShare(key, value);
         this.#all.put(share);
         this.#live.put(share);
-        const lines = key.startsWith('t/') ? new Set(linesOf(value)) : null;
+        const lines = key.startsWith('t/') ? new Set(getLines(value)) : null;
         // Only the tasks whose line changed. A task that left the pack has finished and is handled
         // with the finished tasks.
         if (lines !== null)
@@ -161,7 +161,7 @@ export class Oracle {
   #forget(seq: number, touched: Set<string>): void {
     const line = this.#lines.get(seq);
     if (line === undefined) return;
-    touched.add(idOfLine(textOf(line)));
+    touched.add(idOfLine(getText(line)));
     this.#all.add(`f/${seq}`, line, -1);
     this.#lines.delete(seq);
   }
@@ -194,8 +194,8 @@ const changeRecord = (change: Change): [key: string, value: Uint8Array] => [
   Buffer.from(JSON.stringify(change)),
 ];
 
-const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
-const linesOf = (record: Uint8Array): string[] => textOf(record).split('\n').slice(1);
+const getText = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
+const getLines = (record: Uint8Array): string[] => getText(record).split('\n').slice(1);
 
 /** A task's line is JSON, followed by a tab and its input. */
 const idOfLine = (line: string): string =>
@@ -206,7 +206,7 @@ export function finishedLines(
   record: Uint8Array,
 ): { readonly seq: number; readonly id: string; readonly line: Uint8Array }[] {
   const { first, ids } = finishedHeader(record);
-  return linesOf(record).map((line, at) => ({
+  return getLines(record).map((line, at) => ({
     seq: first + at,
     id: ids[at] as string,
     line: Buffer.from(line),
@@ -242,7 +242,7 @@ export function digestOfState(state: ClusterState): string {
 }
 
 /** The tasks that a block mentions. Other affected tasks are found through the changed records. */
-function tasksOf(block: Block, outcomes: readonly Outcome[]): Set<string> {
+function getTasks(block: Block, outcomes: readonly Outcome[]): Set<string> {
   const ids = new Set<string>();
   for (let at = 0; at < block.commands.length; at++) {
     const command = block.commands[at];

@@ -1,5 +1,5 @@
 import t from 'tap';
-import type { Batch, Storage } from '../../storage/storage.js';
+import type { StorageBatch, Storage } from '../../storage/storage.js';
 import type { Plan } from './profiles.js';
 import { runSeed } from './run.js';
 import type { Planted } from './box.js';
@@ -24,12 +24,12 @@ interface Bug {
 /** Reports a write as durable when it is only queued. A crash loses the queue. */
 function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
   let last: Promise<void> = Promise.resolve();
-  const queued = new Map<string, { readonly value: Uint8Array | null; readonly by: Batch }>();
+  const queued = new Map<string, { readonly value: Uint8Array | null; readonly by: StorageBatch }>();
   return {
     recovered: inner.recovered,
-    write(batch: Batch): Promise<void> {
-      const kept: Batch = {
-        orders: [...batch.orders],
+    write(batch: StorageBatch): Promise<void> {
+      const kept: StorageBatch = {
+        writes: [...batch.writes],
         state: [...batch.state],
         applied: batch.applied,
         compact: batch.compact,
@@ -48,7 +48,7 @@ function lyingDisk(inner: Storage, world: World, endpoint: string): Storage {
         .then(written, () => undefined);
       return Promise.resolve();
     },
-    readEntries: (from, to, bytesMax) => inner.readEntries(from, to, bytesMax),
+    readEntries: (from, to, maxBytes) => inner.readEntries(from, to, maxBytes),
     getState: (key) =>
       queued.has(key) ? (queued.get(key)?.value ?? undefined) : inner.getState(key),
     scanState: (range) => inner.scanState(range),
@@ -63,7 +63,7 @@ function altered(inner: Storage, changes: Partial<Storage>): Storage {
   return {
     recovered: changes.recovered ?? inner.recovered,
     write: changes.write ?? ((batch) => inner.write(batch)),
-    readEntries: (from, to, bytesMax) => inner.readEntries(from, to, bytesMax),
+    readEntries: (from, to, maxBytes) => inner.readEntries(from, to, maxBytes),
     getState: changes.getState ?? ((key) => inner.getState(key)),
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),
@@ -223,11 +223,11 @@ const BUGS: readonly Bug[] = [
     named: ['linearizable reads', 'one completion', 'stale reads'],
     profile: 'quiet',
     planted: () => ({
-      answer: (route, answer) => {
-        const view = answer as { state?: string; result?: { value?: unknown } | null };
+      answer: (route, response) => {
+        const view = response as { state?: string; result?: { value?: unknown } | null };
         return route === 'getTask' && view.state === 'succeeded'
           ? { ...view, result: { ...view.result, value: 'made up' } }
-          : answer;
+          : response;
       },
     }),
   },

@@ -20,7 +20,7 @@ export interface Task {
   readonly seed: number;
   readonly options: TaskOptions;
 }
-export interface Answer {
+export interface Reply {
   readonly result: RunResult;
   /** A plain object, because serialization drops an Error's fields. */
   readonly failure: {
@@ -30,7 +30,7 @@ export interface Answer {
   } | null;
 }
 
-export function runnersOf(jobs: number, options: TaskOptions): Runner[] {
+export function getRunners(jobs: number, options: TaskOptions): Runner[] {
   if (jobs === 1) return [{ run: (seed) => runSeed(seed, options), close: () => {} }];
   return Array.from({ length: jobs }, () => new ChildRunner(options));
 }
@@ -48,7 +48,7 @@ class ChildRunner implements Runner {
       execArgv: [...process.execArgv, '--max-semi-space-size=32'],
     });
     this.#child.on('message', (message) => {
-      const { result, failure } = message as Answer;
+      const { result, failure } = message as Reply;
       const waiting = this.#waiting;
       this.#waiting = null;
       waiting?.resolve({

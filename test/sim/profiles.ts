@@ -220,7 +220,7 @@ export const HASTY_BELOW_MS = 3000;
 
 const HASTE = 4;
 
-export function planOf(
+export function getPlan(
   seed: number,
   random: SimRandom,
   forced: ProfileName | null,
@@ -246,7 +246,7 @@ export function planOf(
     seed,
     profile: PROFILES[name],
     managers: name === 'disks' ? 3 : Number(managers),
-    witness: witnessOf(seed, name, Number(managers)),
+    witness: getWitness(seed, name, Number(managers)),
     founds: name === 'disks' && new SimRandom(seed, 'founding').chance(0.5),
     workers: random.between(1, 5),
     clients: random.between(1, 3),
@@ -304,7 +304,7 @@ function hasty(plan: Plan, random: SimRandom): Plan {
  * that other seeds are unaffected. Profiles that damage disks get no witness: with one full manager
  * down, the other holds the only copy of the data (see raft/README.md).
  */
-function witnessOf(seed: number, profile: ProfileName, managers: number): number {
+function getWitness(seed: number, profile: ProfileName, managers: number): number {
   const random = new SimRandom(seed, 'witness');
   return managers > 1 && profile !== 'rot' && profile !== 'disks' && random.chance(0.15)
     ? random.between(1, managers)

@@ -6,7 +6,7 @@ export class RecordDigest {
   #b = 0;
 
   add(key: string, value: Uint8Array, sign: 1 | -1 = 1): void {
-    this.put(shareOf(key, value), sign);
+    this.put(getShare(key, value), sign);
   }
 
   /** Adds or removes one record's share. A share can be used in several digests. */
@@ -25,7 +25,7 @@ export interface Share {
   readonly b: number;
 }
 
-export function shareOf(key: string, value: Uint8Array): Share {
+export function getShare(key: string, value: Uint8Array): Share {
   let a = hashText(key);
   let b = a ^ 0x9e3779b9;
   for (let at = 0; at < value.length; at++) {

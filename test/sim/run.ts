@@ -1,6 +1,6 @@
 import { SimFailure } from './failure.js';
 import { Nemesis } from './nemesis.js';
-import { type Plan, planOf, type ProfileName } from './profiles.js';
+import { type Plan, getPlan, type ProfileName } from './profiles.js';
 import { SimRandom } from './random.js';
 import { settle } from './settle.js';
 import type { Planted } from './box.js';
@@ -64,7 +64,7 @@ function guard(): void {
 export async function runSeed(seed: number, options: RunOptions = {}): Promise<RunResult> {
   guard();
   const random = new SimRandom(seed, 'quorate');
-  const drawn = planOf(
+  const drawn = getPlan(
     seed,
     random.fork('plan'),
     options.profile ?? null,
@@ -126,12 +126,12 @@ export async function runSeed(seed: number, options: RunOptions = {}): Promise<R
     cpuMs: (cpu.user + cpu.system) / 1000,
     events: world.scheduler.events,
     traceHash: world.scheduler.traceHash,
-    counts: countsOf(world, nemesis),
+    counts: getCounts(world, nemesis),
     log: world.log,
   };
 }
 
-function countsOf(world: World, nemesis: Nemesis): Record<string, number> {
+function getCounts(world: World, nemesis: Nemesis): Record<string, number> {
   const { stats, network, raft, oracle, runs } = world;
   const { workload, ...managers } = stats;
   const counts: Record<string, number> = {};

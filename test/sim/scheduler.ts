@@ -3,7 +3,7 @@ import { Heap } from '../../src/cluster/state/heap.js';
 import { SimFailure } from './failure.js';
 import { hashText } from './random.js';
 
-const ASKED_MAX = 1_000_000;
+const MAX_REQUESTS = 1_000_000;
 
 interface Scheduled {
   timeMs: number;
@@ -60,7 +60,7 @@ export class Scheduler {
    * starve a real process too.
    */
   asked(): void {
-    if (++this.#asked < ASKED_MAX) return;
+    if (++this.#asked < MAX_REQUESTS) return;
     this.breakWith(
       new SimFailure(
         'starvation',

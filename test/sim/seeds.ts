@@ -1,5 +1,5 @@
 /** Parses '7', '1..500' or '3,9,12..20' into a list of seeds. */
-export function seedsOf(text: string): number[] {
+export function getSeeds(text: string): number[] {
   return text.split(',').flatMap((part) => {
     const [from, to] = part.split('..').map(Number);
     if (

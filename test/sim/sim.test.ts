@@ -7,7 +7,7 @@ import type { Plan } from './profiles.js';
 import { SimRandom } from './random.js';
 import { runSeed } from './run.js';
 import { Scheduler } from './scheduler.js';
-import { seedsOf } from './seeds.js';
+import { getSeeds } from './seeds.js';
 
 t.setTimeout(600_000);
 
@@ -23,7 +23,7 @@ t.test(
   async (t) => {
     const campaign = new Campaign();
     for (const { what, faultsMs, seeds } of SEEDS) {
-      for (const seed of seedsOf(seeds)) {
+      for (const seed of getSeeds(seeds)) {
         const result = await runSeed(seed, { faultsMs });
         campaign.add(result);
         if (result.failure !== null) t.fail(failureText(result, null, faultsMs));
@@ -221,7 +221,7 @@ function withStage(inner: Storage, change: (stage: SnapshotStage) => SnapshotSta
   return {
     recovered: inner.recovered,
     write: (batch) => inner.write(batch),
-    readEntries: (from, to, bytesMax) => inner.readEntries(from, to, bytesMax),
+    readEntries: (from, to, maxBytes) => inner.readEntries(from, to, maxBytes),
     getState: (key) => inner.getState(key),
     scanState: (range) => inner.scanState(range),
     openSnapshot: (options) => inner.openSnapshot(options),

@@ -44,9 +44,9 @@ export function simLines(
 export const simDial =
   (network: Network, process: Process, endpoint: string, servers: ServerTable): Dial =>
   (address, events) =>
-    new SimWire(network, process, endpoint, servers.get(address) ?? null, events);
+    new SimSocket(network, process, endpoint, servers.get(address) ?? null, events);
 
-class SimWire implements Wire {
+class SimSocket implements Wire {
   readonly #network: Network;
   readonly #worker: Process;
   readonly #from: string;
@@ -221,9 +221,9 @@ export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: Cal
           ),
         );
       try {
-        const answer = await handle(input, context);
-        if (name === 'watchAssignments') return answer;
-        const wrong = responseViolation(name, answer);
+        const response = await handle(input, context);
+        if (name === 'watchAssignments') return response;
+        const wrong = responseViolation(name, response);
         if (wrong !== null)
           throw hooks.broken(
             new SimFailure(
@@ -231,7 +231,7 @@ export function checkedHandlers(handlers: Handlers, endpoint: string, hooks: Cal
               `the response of ${endpoint} to ${name} violates the schema: ${wrong}`,
             ),
           );
-        return hooks.answered(endpoint, name, answer);
+        return hooks.answered(endpoint, name, response);
       } catch (error) {
         if (error instanceof QuorateError) hooks.refused(endpoint, name, error.code);
         if (!(error instanceof QuorateError) || error.code === 'internal')

@@ -1,6 +1,6 @@
 import type { Task } from '../../src/model/model.js';
-import type { ManagerBox } from './box.js';
-import { type Plan, planOf } from './profiles.js';
+import type { SimManager } from './box.js';
+import { type Plan, getPlan } from './profiles.js';
 import { SimRandom } from './random.js';
 import type { WorkInput } from './workload.js';
 import { World } from './world.js';
@@ -17,7 +17,7 @@ export class Story {
 
   constructor(name: string, seed: number, plan: Partial<Plan>) {
     this.random = new SimRandom(seed, name);
-    const drawn = planOf(seed, this.random.fork('plan'), 'quiet', 5000);
+    const drawn = getPlan(seed, this.random.fork('plan'), 'quiet', 5000);
     this.world = new World(
       { ...drawn, witness: 0, clients: 0, unordered: false, ...plan },
       this.random.fork('world'),
@@ -40,7 +40,7 @@ export class Story {
   }
 
   /** The leader, once its leadership has started. */
-  get leader(): ManagerBox | null {
+  get leader(): SimManager | null {
     const { leader } = this.world;
     return leader?.replica?.leadership == null ? null : leader;
   }

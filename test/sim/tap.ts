@@ -1,9 +1,9 @@
 import type { Entry, HardState, SnapshotMeta } from '../../raft/entry.js';
 import type { LogIndex } from '../../raft/ids.js';
 import type {
-  Batch,
-  OwnSnapshot,
-  Recovered,
+  StorageBatch,
+  LocalSnapshot,
+  RecoveredState,
   SnapshotOptions,
   SnapshotStage,
   Storage,
@@ -85,8 +85,8 @@ export class DiskView {
     return copy;
   }
 
-  put(batch: Batch): void {
-    for (const order of batch.orders) {
+  put(batch: StorageBatch): void {
+    for (const order of batch.writes) {
       if (order.hardState !== null) this.hardState = order.hardState;
       if (order.snapshot !== null) {
         this.rebase(order.snapshot);
@@ -121,10 +121,10 @@ export class DiskView {
   }
 
   /** Describes how `recovered` differs from this view, or returns null if they match. */
-  difference(recovered: Recovered): string | null {
-    const told = recovered.hardState;
-    if (told.term !== this.hardState.term || told.vote !== this.hardState.vote)
-      return `term ${told.term} vote ${told.vote}, not term ${this.hardState.term} vote ${this.hardState.vote}`;
+  difference(recovered: RecoveredState): string | null {
+    const reported = recovered.hardState;
+    if (reported.term !== this.hardState.term || reported.vote !== this.hardState.vote)
+      return `term ${reported.term} vote ${reported.vote}, not term ${this.hardState.term} vote ${this.hardState.vote}`;
     if (recovered.lastIndex !== this.lastIndex || recovered.lastTerm !== this.lastTerm)
       return `last entry ${recovered.lastIndex}/${recovered.lastTerm}, not ${this.lastIndex}/${this.lastTerm}`;
     if (recovered.base.index !== this.base.index)
@@ -147,7 +147,7 @@ export class DiskRecord {
   durable: DiskView | null = null;
   /** The acknowledged writes plus those in flight. */
   issued: DiskView | null = null;
-  underWay: Batch | null = null;
+  underWay: StorageBatch | null = null;
   /**
    * The contents before each damage. Until the disk is repaired, they still count as acknowledged
    * and the manager must not vote.
@@ -167,7 +167,7 @@ export class DiskRecord {
    * vote. It must also either hold its whole log after the applied index, or report an upper bound
    * on the lost entries.
    */
-  openedDamaged(recovered: Recovered, entries: readonly Entry[], name: string): boolean {
+  openedDamaged(recovered: RecoveredState, entries: readonly Entry[], name: string): boolean {
     const before = this.durable as DiskView;
     const more = before.clone();
     if (this.underWay !== null) more.put(this.underWay);
@@ -222,7 +222,7 @@ export class DiskRecord {
    * flight. Otherwise the disk lied, and no guarantee above it can hold. `lenient` accepts the
    * contents anyway, so that the other checkers get to detect a planted bug.
    */
-  opened(recovered: Recovered, lenient: boolean, name: string): void {
+  opened(recovered: RecoveredState, lenient: boolean, name: string): void {
     let view = this.durable;
     if (view === null)
       view = new DiskView(recovered.hardState, recovered.base, recovered.applied.index);
@@ -254,13 +254,13 @@ export class DiskRecord {
 
 export interface TapHooks {
   /** Called before a batch is passed to the disk. */
-  issued(batch: Batch): void;
-  durable(batch: Batch): void;
+  issued(batch: StorageBatch): void;
+  durable(batch: StorageBatch): void;
 }
 
 /** Sits between a manager and its disk, and records all writes without changing them. */
 export class TappedStorage implements Storage {
-  readonly recovered: Recovered;
+  readonly recovered: RecoveredState;
   readonly #inner: Storage;
   readonly #record: DiskRecord;
   readonly #hooks: TapHooks;
@@ -272,12 +272,12 @@ export class TappedStorage implements Storage {
     this.#hooks = hooks;
   }
 
-  async write(batch: Batch): Promise<void> {
+  async write(batch: StorageBatch): Promise<void> {
     if (this.#record.underWay !== null)
       fail('storage port', 'a write was issued while another was in flight');
     // Copy the arrays, because the caller may reuse them.
-    const kept: Batch = {
-      orders: [...batch.orders],
+    const kept: StorageBatch = {
+      writes: [...batch.writes],
       state: [...batch.state],
       applied: batch.applied,
       compact: batch.compact,
@@ -292,8 +292,8 @@ export class TappedStorage implements Storage {
     this.#hooks.durable(kept);
   }
 
-  readEntries(from: LogIndex, to: LogIndex, bytesMax: number): Promise<Entry[]> {
-    return this.#inner.readEntries(from, to, bytesMax);
+  readEntries(from: LogIndex, to: LogIndex, maxBytes: number): Promise<Entry[]> {
+    return this.#inner.readEntries(from, to, maxBytes);
   }
   getState(key: string): Uint8Array | undefined {
     return this.#inner.getState(key);
@@ -306,7 +306,7 @@ export class TappedStorage implements Storage {
   }): AsyncIterable<readonly [string, Uint8Array]> {
     return this.#inner.scanState(range);
   }
-  openSnapshot(options?: SnapshotOptions): Promise<OwnSnapshot> {
+  openSnapshot(options?: SnapshotOptions): Promise<LocalSnapshot> {
     return this.#inner.openSnapshot(options);
   }
   stageSnapshot(meta: SnapshotMeta): Promise<SnapshotStage> {

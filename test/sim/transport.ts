@@ -5,7 +5,7 @@ import { decodeMessage, encodeMessage } from '../../raft/codec.js';
 import type { SnapshotReader } from '../../storage/storage.js';
 import { type Handshake, isFatal } from '../../src/manager/peers/handshake.js';
 import { type CheckContext, checkPeer } from '../../src/manager/peers/check-peer.js';
-import type { Start } from '../../src/manager/peers/starts.js';
+import type { BootRecord } from '../../src/manager/peers/starts.js';
 import type {
   HandoffState,
   MachineStatus,
@@ -46,7 +46,7 @@ const standing = (table: TransportTable): SimTransport[] => [
 
 /** A manager's identity, as its peers see it in the handshake. */
 export interface Identity extends CheckContext {
-  readonly start: Start;
+  readonly start: BootRecord;
   card(): Handshake;
 }
 
@@ -183,9 +183,9 @@ export class SimTransport implements PeerTransport {
       [theirs, ours, this.#hooks, target.endpoint],
       [ours, theirs, target.#hooks, this.endpoint],
     ] as const) {
-      const refusal = checkPeer(host, guest.card());
-      if (refusal !== null) {
-        const [code, text] = refusal;
+      const rejection = checkPeer(host, guest.card());
+      if (rejection !== null) {
+        const [code, text] = rejection;
         guest.log.log(
           `refused ${code}`,
           'warn',
@@ -314,7 +314,7 @@ export class SimTransport implements PeerTransport {
     )
       return false;
     const inbox = new ChunkInbox(target.process);
-    const answer = deferred<boolean>();
+    const response = deferred<boolean>();
     let waiting: ((ok: boolean) => void) | null = null;
     /** Delivers one item. Resolves with true on arrival, or false if it was lost. */
     const carry = (label: string, deliver: () => void): Promise<boolean> =>
@@ -343,7 +343,7 @@ export class SimTransport implements PeerTransport {
     const forget = target.process.onEnd(() => {
       this.process.at(1, 'snapshotReset', () => {
         waiting?.(false);
-        answer.resolve(false);
+        response.resolve(false);
       });
     });
     const gone = this.process.onEnd(() => {
@@ -367,7 +367,7 @@ export class SimTransport implements PeerTransport {
               network.latencyMs(target.endpoint, this.endpoint),
               'snapshotResult',
               () => {
-                if (!network.isCut(target.endpoint, this.endpoint)) answer.resolve(ok);
+                if (!network.isCut(target.endpoint, this.endpoint)) response.resolve(ok);
               },
             );
           });
@@ -387,8 +387,8 @@ export class SimTransport implements PeerTransport {
       let next = 1;
       for (const pass of [0, 1]) {
         for await (const chunk of reader.chunks(pass === 0 ? 0 : next)) {
-          if (answer.settled) return await answer.promise;
-          if (!(await carryChunk(chunk))) return answer.settled ? await answer.promise : false;
+          if (response.settled) return await response.promise;
+          if (!(await carryChunk(chunk))) return response.settled ? await response.promise : false;
           if (pass === 1) continue;
           // Send the first chunk alone. After inspecting it, the receiver may ask to resume at a
           // later chunk.
@@ -401,14 +401,14 @@ export class SimTransport implements PeerTransport {
           });
           next = await resume.promise;
           timer.cancel();
-          if (next === 0) return answer.settled ? await answer.promise : false;
+          if (next === 0) return response.settled ? await response.promise : false;
           if (next > 1) this.#hooks.snapshotResumed();
           break;
         }
       }
       if (!(await carry('snapshotEnd', () => inbox.end()))) return false;
-      this.process.at(CHUNK_TIMEOUT_MS, 'snapshotTimeout', () => answer.resolve(false));
-      return await answer.promise;
+      this.process.at(CHUNK_TIMEOUT_MS, 'snapshotTimeout', () => response.resolve(false));
+      return await response.promise;
     } finally {
       forget();
       gone();

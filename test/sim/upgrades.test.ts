@@ -4,7 +4,7 @@
  */
 import t from 'tap';
 import type { ClusterVersion } from '../../src/model/versions.js';
-import type { ManagerBox } from './box.js';
+import type { SimManager } from './box.js';
 import { NEXT_BUILD, THIS_BUILD } from './builds.js';
 import { PROFILES } from './profiles.js';
 import { runSeed } from './run.js';
@@ -21,7 +21,7 @@ t.test(
     const { world } = story;
     for (const box of world.managers) box.build = THIS_BUILD;
     const version = (): ClusterVersion => world.oracle.state.version;
-    const change = async (box: ManagerBox, build: typeof THIS_BUILD): Promise<void> => {
+    const change = async (box: SimManager, build: typeof THIS_BUILD): Promise<void> => {
       box.build = build;
       let gone = false;
       world.stopManager(box, () => {
@@ -41,18 +41,18 @@ t.test(
         keepLog: 1000,
       };
       const leader = await story.until('a leader', () => story.leader);
-      const answer = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {
+      const response = leader.server.handlers?.submitTasks({ params: {}, query: {}, body } as never, {
         forwarded: false,
         signal: new AbortController().signal,
       });
-      return (answer as Promise<unknown>).then(
+      return (response as Promise<unknown>).then(
         () => 'taken',
         (error: { code: string }) => error.code,
       );
     };
     await story.run(async () => {
       await story.until('a leader', () => story.leader);
-      const [m1, m2, m3] = world.managers as [ManagerBox, ManagerBox, ManagerBox];
+      const [m1, m2, m3] = world.managers as [SimManager, SimManager, SimManager];
       t.equal(await news('a'), 'invalidRequest', 'the current build does not support the option');
       await change(m1, NEXT_BUILD);
       await change(m2, NEXT_BUILD);

@@ -17,7 +17,7 @@ interface Checks {
 const compiled = new Map<RouteName, Checks>();
 const compile = (schema: TSchema): Check => Compile(schema) as Check;
 
-function checksOf(name: RouteName): Checks {
+function getChecks(name: RouteName): Checks {
   let checks = compiled.get(name);
   if (checks === undefined) {
     const contract: Contract = contracts[name];
@@ -40,7 +40,7 @@ export function requestViolation(
   name: RouteName,
   input: { params: unknown; query: unknown; body: unknown },
 ): string | null {
-  const checks = checksOf(name);
+  const checks = getChecks(name);
   if (!checks.params.Check(input.params)) return complaint('params', checks.params, input.params);
   if (!checks.query.Check(input.query)) return complaint('query', checks.query, input.query);
   if (checks.body !== null && !checks.body.Check(input.body))
@@ -52,7 +52,7 @@ export function requestViolation(
  * Validates a response. Returns the violation, or null. fastify would silently drop fields that are
  * not in the schema.
  */
-export function responseViolation(name: RouteName, answer: unknown): string | null {
-  const check = checksOf(name).answer;
-  return check === null || check.Check(answer) ? null : complaint('answer', check, answer);
+export function responseViolation(name: RouteName, response: unknown): string | null {
+  const check = getChecks(name).answer;
+  return check === null || check.Check(response) ? null : complaint('answer', check, response);
 }

@@ -187,22 +187,22 @@ export class Workload {
           run: { type: 'handler', name: 'work', input },
           keepLog: 1000,
         };
-        const said = await this.#port.call(
+        const output = await this.#port.call(
           this.#newFeatureRandom.pick(addresses),
           'submitTasks',
           { params: {}, query: {}, body: request },
           { timeoutMs: plan.clientTimeoutMs },
         );
-        if (said.kind === 'ok') {
+        if (output.kind === 'ok') {
           this.#acknowledged(
             { request, acknowledged: false, disputed: false },
-            said.answer as SubmitResult,
+            output.answer as SubmitResult,
             who,
           );
           stats.news++;
         } else if (
-          said.kind === 'refused' &&
-          (said.problem.code === 'upgradeUnfinished' || said.problem.code === 'invalidRequest')
+          output.kind === 'refused' &&
+          (output.problem.code === 'upgradeUnfinished' || output.problem.code === 'invalidRequest')
         )
           stats.newsRefused++;
       });
@@ -330,7 +330,7 @@ export class Workload {
         try {
           this.#acknowledged(entry, await client.submit(request), who);
         } catch (error) {
-          if (!isRefusal(error, request)) throw error;
+          if (!isRejection(error, request)) throw error;
         }
         return;
       }
@@ -353,7 +353,7 @@ export class Workload {
         results.forEach((result, at) => {
           const entry = entries[at] as Known;
           if (result.error === null) this.#acknowledged(entry, result, who);
-          else if (!mayRefuse(entry.request, result.error.code))
+          else if (!mayReject(entry.request, result.error.code))
             fail('client', `${who}: task ${at} was refused: ${result.error.code}`);
         });
         return;
@@ -364,7 +364,7 @@ export class Workload {
           this.#acknowledged(known, await client.submit(known.request), who);
         } catch (error) {
           if (
-            isRefusal(error, known.request) ||
+            isRejection(error, known.request) ||
             (error instanceof QuorateError && error.code === 'taskConflict' && known.disputed)
           )
             return;
@@ -385,7 +385,7 @@ export class Workload {
           await client.submit({ ...known.request, priority: (known.request.priority ?? 0) + 1 });
         } catch (error) {
           if (
-            !isRefusal(error, known.request) &&
+            !isRejection(error, known.request) &&
             (!(error instanceof QuorateError) || error.code !== 'taskConflict')
           )
             throw error;
@@ -432,15 +432,15 @@ export class Workload {
         const state = random.chance(0.5)
           ? random.pick(['pending', 'running', 'succeeded'] as const)
           : undefined;
-        const answer = await client.listTasks({ limit, ...(state === undefined ? {} : { state }) });
-        if (answer.revision > raft.committed.length)
+        const response = await client.listTasks({ limit, ...(state === undefined ? {} : { state }) });
+        if (response.revision > raft.committed.length)
           fail(
             'linearizable reads',
-            `${who} got a list at revision ${answer.revision}, but the commit index is only ${raft.committed.length}`,
+            `${who} got a list at revision ${response.revision}, but the commit index is only ${raft.committed.length}`,
           );
-        for (const view of answer.tasks) oracle.reads.sawAt(view, answer.revision, who);
-        if (state === undefined && answer.cursor === null)
-          oracle.reads.sawAll(answer.tasks, committed, raft.committed.length, who);
+        for (const view of response.tasks) oracle.reads.sawAt(view, response.revision, who);
+        if (state === undefined && response.cursor === null)
+          oracle.reads.sawAll(response.tasks, committed, raft.committed.length, who);
         return;
       }
       case 'cancel':
@@ -477,7 +477,7 @@ export class Workload {
           oracle.reads.saw(of, await client.retry(of), committed, raft.committed.length, who);
         } catch (error) {
           if (
-            !isRefusal(error, chosen.request) &&
+            !isRejection(error, chosen.request) &&
             (!(error instanceof QuorateError) ||
               (error.code !== 'taskFinished' && error.code !== 'taskNotFound'))
           )
@@ -534,7 +534,7 @@ export class Workload {
         else if (
           result.kind === 'refused' &&
           !OUTAGE.has(result.problem.code) &&
-          !mayRefuse(entry.request, result.problem.code)
+          !mayReject(entry.request, result.problem.code)
         )
           fail('client', `${who} got ${result.problem.code}: ${result.problem.detail}`);
         return;
@@ -736,12 +736,12 @@ export class Workload {
  * Whether a task with these options may be refused with `code`. The checkers verify that the
  * refusal was justified.
  */
-function mayRefuse({ unique, startBefore, endBefore }: TaskRequest, code: string): boolean {
+function mayReject({ unique, startBefore, endBefore }: TaskRequest, code: string): boolean {
   return (
     (code === 'uniqueTaken' && unique !== undefined) ||
     (code === 'deadlinePassed' && (startBefore !== undefined || endBefore !== undefined))
   );
 }
 
-const isRefusal = (error: unknown, request: TaskRequest | null): boolean =>
-  error instanceof QuorateError && request !== null && mayRefuse(request, error.code);
+const isRejection = (error: unknown, request: TaskRequest | null): boolean =>
+  error instanceof QuorateError && request !== null && mayReject(request, error.code);

@@ -23,7 +23,7 @@ import { lineSource } from '../../src/manager/api/workers/relay.js';
 import type { LinePort } from '../../src/worker/connection/port.js';
 import { checkedHandlers, simDial, simLines } from './sockets.js';
 import { type CallHooks, type ServerTable, SimCallPort } from './calls.js';
-import type { ManagerBox, Planted } from './box.js';
+import type { SimManager, Planted } from './box.js';
 import { RaftChecker } from './checkers/raft.js';
 import { checkDisk, checkState } from './checkers/states.js';
 import { newStats } from './stats.js';
@@ -73,7 +73,7 @@ export class World {
   readonly oracle = new Oracle();
   readonly raft: RaftChecker;
   readonly runs = new RunChecker();
-  readonly managers: ManagerBox[] = [];
+  readonly managers: SimManager[] = [];
   readonly workers: SimWorker[] = [];
   readonly clients: Workload[] = [];
   readonly zones: readonly string[];
@@ -88,13 +88,13 @@ export class World {
   /** The time at which the last fault ended, or null while faults continue. */
   healthySinceMs: number | null = null;
   /** A manager that is being removed. Meanwhile no disk is lost. */
-  leaving: ManagerBox | null = null;
+  leaving: SimManager | null = null;
   /**
    * The remaining manager after the majority was lost. The cluster will be recovered from its disk.
    */
-  survivor: ManagerBox | null = null;
+  survivor: SimManager | null = null;
   /** Stale copies of disks, running alongside the real managers. */
-  readonly copies: ManagerBox[] = [];
+  readonly copies: SimManager[] = [];
   /** The number of operator calls in flight. */
   operatorCalls = 0;
   /**
@@ -105,7 +105,7 @@ export class World {
   readonly #founded: Founded;
   readonly #servers: ServerTable = new Map();
   readonly #transports: TransportTable = new Map();
-  readonly #boxes = new Map<Process, ManagerBox>();
+  readonly #boxes = new Map<Process, SimManager>();
   /** Processes that are exiting. */
   readonly #ending = new WeakSet<Process>();
   #starts = 0;
@@ -155,7 +155,7 @@ export class World {
       refused: (_endpoint, _route, code) => {
         this.refusals[code] = (this.refusals[code] ?? 0) + 1;
       },
-      answered: (_endpoint, route, answer) => this.planted.answer?.(route, answer) ?? answer,
+      answered: (_endpoint, route, response) => this.planted.answer?.(route, response) ?? response,
     };
     this.#founded = founded(plan.managers, {
       witnesses: plan.witness === 0 ? [] : [plan.witness],
@@ -259,8 +259,8 @@ export class World {
     return make({});
   }
 
-  get leader(): ManagerBox | null {
-    let best: ManagerBox | null = null;
+  get leader(): SimManager | null {
+    let best: SimManager | null = null;
     let term = 0;
     for (const box of this.managers) {
       if (box.replica === null || box.process?.alive !== true || !box.replica.isLeader) continue;
@@ -288,7 +288,7 @@ export class World {
   }
 
   /** Called when an empty disk has joined a cluster. */
-  belongs(box: ManagerBox, clusterId: string): void {
+  belongs(box: SimManager, clusterId: string): void {
     if (this.#clusterId === null) this.stats.foundings++;
     this.#clusterId ??= clusterId;
     if (clusterId !== this.#clusterId)
@@ -299,7 +299,7 @@ export class World {
   }
 
   /** Replaces a lost disk with an empty one. Its manager must join the cluster by itself. */
-  newDisk(old: ManagerBox): ManagerBox {
+  newDisk(old: SimManager): SimManager {
     this.crashManager(old);
     old.fate = 'gone';
     const box = this.#newBox(old.endpoint, old.config, new Beside(''), null);
@@ -313,7 +313,7 @@ export class World {
    * Starts a stale copy of a disk, which the managers must refuse. Copies started with the same
    * `places` can reach each other.
    */
-  startCopy(of: ManagerBox, disk: unknown, beside: Beside, places = this.oldPlaces()): void {
+  startCopy(of: SimManager, disk: unknown, beside: Beside, places = this.oldPlaces()): void {
     const endpoint = `${of.endpoint}-old-${this.copies.length}`;
     const box = this.#newBox(
       endpoint,
@@ -335,7 +335,7 @@ export class World {
    * Managers of an old era may not reach any manager of the new one. They then learn of it from the
    * first worker that connects.
    */
-  #expectWorker(box: ManagerBox): void {
+  #expectWorker(box: SimManager): void {
     this.scheduler.at(WORKER_COMES_MS, null, 'a worker comes', () => {
       const { process, replica, fate } = box;
       if (fate !== 'stale') return;
@@ -361,7 +361,7 @@ export class World {
    * Simulates `quorate recover` on this disk. Resolves once the recovery is durable. Never settles
    * if it is interrupted.
    */
-  async recover(box: ManagerBox): Promise<void> {
+  async recover(box: SimManager): Promise<void> {
     const process = this.newProcess(`${box.endpoint} recover`);
     box.process = process;
     const random = this.random.fork(`${process.name} ${++box.boot}`);
@@ -380,7 +380,7 @@ export class World {
     config: ManagerConfig,
     beside: Beside,
     bootstrap: Configuration | null,
-  ): ManagerBox {
+  ): SimManager {
     const first = this.newProcess(endpoint);
     first.end();
     const random = this.random.fork(`disk ${endpoint}`);
@@ -405,7 +405,7 @@ export class World {
       new SimRandom(this.plan.seed, `build of ${endpoint}`).chance(0.7)
         ? NEXT_BUILD
         : THIS_BUILD;
-    const box: ManagerBox = {
+    const box: SimManager = {
       endpoint,
       build,
       running: THIS_BUILD,
@@ -430,7 +430,7 @@ export class World {
     return box;
   }
 
-  startManager(box: ManagerBox): void {
+  startManager(box: SimManager): void {
     if (box.process !== null || box.fate === 'out' || box.fate === 'gone') return;
     const process = this.newProcess(box.endpoint);
     box.process = process;
@@ -463,7 +463,7 @@ export class World {
     });
   }
 
-  async #boot(box: ManagerBox, process: Process): Promise<void> {
+  async #boot(box: SimManager, process: Process): Promise<void> {
     const random = this.random.fork(`${box.endpoint} ${box.boot}`);
     const incarnation = `${box.endpoint}-${box.boot}`;
     const logger = this.logger(process);
@@ -535,7 +535,7 @@ export class World {
       clock: process.clock,
       random,
       logger,
-      raft: { tailBytesMax: this.plan.tailBytes, appendBytesMax: 16_000, inflightCountMax: 8 },
+      raft: { maxTailBytes: this.plan.tailBytes, maxAppendBytes: 16_000, maxInflightCount: 8 },
       disk: () => box.room,
       hotTasks: HOT_TASKS[Math.max(0, this.managers.indexOf(box)) % HOT_TASKS.length] as number,
       onFatal: (error) => this.#fatal(box, process, error),
@@ -576,7 +576,7 @@ export class World {
    * Opens the disk with the storage engine. Attaches the checkers unless the disk is a stale copy.
    */
   async #openDisk(
-    box: ManagerBox,
+    box: SimManager,
     incarnation: string,
     bootstrap: Configuration,
   ): Promise<Storage> {
@@ -585,7 +585,7 @@ export class World {
       clusterId,
       serverId: id,
       bootstrap,
-      tailBytesMax: this.plan.tailBytes,
+      maxTailBytes: this.plan.tailBytes,
       randomIncarnation: () => incarnation,
     });
     const inner = this.planted.storage?.(opened, box, this) ?? opened;
@@ -611,7 +611,7 @@ export class World {
    * Ends a manager that its peers have rejected, and restarts it. The rejection is not stored, as
    * after a failed write, so the peers must detect the disk again.
    */
-  #stopForGood(box: ManagerBox, process: Process, code: string, text: string): void {
+  #stopForGood(box: SimManager, process: Process, code: string, text: string): void {
     if (!process.alive || (box.fate !== 'fine' && box.fate !== 'stale')) return;
     this.note(`${box.endpoint} is out (${code}): ${text}`);
     if (code === 'versionTooOld') {
@@ -629,7 +629,7 @@ export class World {
    * Ends a process after its current microtasks, and restarts it whatever the reason was, as Docker
    * and Kubernetes do.
    */
-  #exit(box: ManagerBox, process: Process, maxDelayMs: number): void {
+  #exit(box: SimManager, process: Process, maxDelayMs: number): void {
     this.#ending.add(process);
     process.at(0, 'exit', () => {
       this.crashManager(box);
@@ -640,7 +640,7 @@ export class World {
   }
 
   /** Acts as the operator who starts a newer build after this one was refused as too old. */
-  #upgrade(box: ManagerBox, process: Process): void {
+  #upgrade(box: SimManager, process: Process): void {
     const { number } = this.oracle.state.version;
     const newest = newestOf(box.running);
     if (newest >= number)
@@ -658,7 +658,7 @@ export class World {
    * Handles a manager that stopped itself. This is correct after a failed write, and a failure
    * otherwise.
    */
-  #fatal(box: ManagerBox, process: Process, error: Error): void {
+  #fatal(box: SimManager, process: Process, error: Error): void {
     if (!process.alive) return;
     this.note(`${box.endpoint} stops itself: ${error.message}`);
     if (error instanceof TooOldError) {
@@ -680,7 +680,7 @@ export class World {
     this.#exit(box, process, 5000);
   }
 
-  crashManager(box: ManagerBox): void {
+  crashManager(box: SimManager): void {
     const { process } = box;
     if (process === null) return;
     this.note(`${box.endpoint} crashes${box.replica?.isLeader === true ? ' (leading)' : ''}`);
@@ -690,7 +690,7 @@ export class World {
   }
 
   /** Stops a manager gracefully, as SIGTERM does. */
-  stopManager(box: ManagerBox, then: () => void): void {
+  stopManager(box: SimManager, then: () => void): void {
     const { process, replica } = box;
     if (process === null || replica === null || process.paused) return;
     this.note(`${box.endpoint} is stopped`);
@@ -715,7 +715,7 @@ export class World {
     });
   }
 
-  #gone(box: ManagerBox, process: Process): void {
+  #gone(box: SimManager, process: Process): void {
     process.end();
     this.#boxes.delete(process);
     box.process = null;
@@ -735,7 +735,7 @@ export class World {
     if (++box.events % DIGEST_EVERY === 0) checkState(this, box, box.replica);
   }
 
-  observe(box: ManagerBox, replica: Replica): void {
+  observe(box: SimManager, replica: Replica): void {
     const status = replica.status();
     this.raft.observe(box.config.serverId, {
       role: status.role,
@@ -748,7 +748,7 @@ export class World {
   }
 
   /** In the end all managers are upgraded. */
-  #lastBuild(box: ManagerBox): void {
+  #lastBuild(box: SimManager): void {
     if (this.plan.profile.name !== 'upgrades') return;
     box.build = NEXT_BUILD;
     if (box.running !== NEXT_BUILD) this.crashManager(box);

@@ -1,4 +1,4 @@
-import type { OwnSnapshot } from '../../../storage/storage.js';
+import type { LocalSnapshot } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import {
   ACCESS_KEY,
@@ -65,7 +65,7 @@ export async function makeBackup({
 }
 
 function headOf(
-  snapshot: OwnSnapshot,
+  snapshot: LocalSnapshot,
   of: Pick<BackupHead, 'clusterId' | 'madeBy' | 'madeAtMs' | 'version'>,
 ): BackupHead {
   const { meta } = snapshot;
@@ -102,7 +102,7 @@ const withoutKeys = (key: string, value: Uint8Array): Uint8Array =>
  * Yields the chunks of a snapshot, and closes it after the last one or after HELD_MS_MAX, even if
  * nobody reads them.
  */
-function closeAfter(snapshot: OwnSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
+function closeAfter(snapshot: LocalSnapshot, clock: Clock): AsyncIterable<Uint8Array> {
   const chunks = snapshot.chunks()[Symbol.asyncIterator]();
   let reading = false;
   let late = false;

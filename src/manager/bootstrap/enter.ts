@@ -2,8 +2,8 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { JOINING, createDirectory, openFailed } from '../../../storage/directory.js';
 import { readIdentity } from '../../../storage/peek.js';
-import { PeerBook } from '../../../storage/peer-book.js';
-import { readSealed, writeSealed } from '../../../storage/checksummed-file.js';
+import { PeerStore } from '../../../storage/peer-book.js';
+import { readChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 import { StorageError } from '../../../storage/storage.js';
 import { createHttpCall } from '../../client/http-call.js';
 import { sleep, systemClock } from '../../clock.js';
@@ -45,7 +45,7 @@ export async function inspectDirectory(
   const { directory, tls } = settings;
   const identity = await readIdentity(directory);
   if (identity !== null) {
-    const config = withIdentity(settings, { ...identity, known: new PeerBook(directory).book });
+    const config = withIdentity(settings, { ...identity, known: new PeerStore(directory).book });
     if (tls === true) requireKeyring(directory, () => token() ?? readJoinToken(directory));
     return { config };
   }
@@ -222,7 +222,7 @@ export const readJoinToken = (directory: string): string | undefined =>
 /** Returns null if there is none. */
 export function readIntent(directory: string): BootstrapIntent | null {
   const path = join(directory, JOINING);
-  const inspected = readSealed(path);
+  const inspected = readChecksummed(path);
   if (inspected === null)
     throw new StorageError(
       'storageDamaged',
@@ -232,5 +232,5 @@ export function readIntent(directory: string): BootstrapIntent | null {
 }
 
 export function writeIntent(directory: string, intent: BootstrapIntent): void {
-  writeSealed(join(directory, JOINING), intent);
+  writeChecksummed(join(directory, JOINING), intent);
 }

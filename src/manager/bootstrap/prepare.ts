@@ -96,7 +96,7 @@ async function requireUnlocked(
       clusterId: identity.clusterId,
       serverId: identity.serverId as never,
       bootstrap: UNKNOWN_CLUSTER,
-      tailBytesMax: 0,
+      maxTailBytes: 0,
       randomIncarnation: () => 'none',
     });
     await storage.close();

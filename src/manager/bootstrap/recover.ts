@@ -3,7 +3,7 @@ import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { DEFAULT_OPTIONS } from '../../../raft/raft-types.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { readIdentity } from '../../../storage/peek.js';
-import { PeerBook } from '../../../storage/peer-book.js';
+import { PeerStore } from '../../../storage/peer-book.js';
 import type { Storage } from '../../../storage/storage.js';
 import { newState } from '../../cluster/state/state.js';
 import { eraText } from '../../protocol/timeline.js';
@@ -65,7 +65,7 @@ export class Recovery {
       clusterId,
       serverId,
       bootstrap: UNKNOWN_CLUSTER,
-      tailBytesMax: DEFAULT_OPTIONS.tailBytesMax,
+      maxTailBytes: DEFAULT_OPTIONS.maxTailBytes,
       randomIncarnation: () => 'none',
     });
     try {
@@ -97,7 +97,7 @@ export class Recovery {
   /** Begins a new era, in which this manager is the only one. Returns the era. */
   async begin(random: Random): Promise<string> {
     const { era, known } = await beginEra(this.#storage, random);
-    new PeerBook(this.#directory).reset(known);
+    new PeerStore(this.#directory).reset(known);
     return eraText(era);
   }
 

@@ -2,7 +2,7 @@ import { v4 } from 'uuid';
 import { plus, type ServerId, serverId, term, type WriteSeq } from '../../../raft/ids.js';
 import { UNKNOWN_CLUSTER } from '../../../raft/membership.js';
 import { fillDirectory } from '../../../storage/fill.js';
-import { PeerBook } from '../../../storage/peer-book.js';
+import { PeerStore } from '../../../storage/peer-book.js';
 import {
   ACCESS_KEY,
   decodeNode,
@@ -136,7 +136,7 @@ export async function restore(
   if (cas === null) createInitialCa(random, directory, clusterId, wallMs);
   else writeKeyring(directory, { authorities: cas, own: null });
   const entries = () => createTimelineEntries({ after: meta.index, term: newTerm, self, book }, commands);
-  new PeerBook(directory).saveBook({ index: plus(meta.index, 1), text: book });
+  new PeerStore(directory).saveBook({ index: plus(meta.index, 1), text: book });
   await fillDirectory(
     {
       directory,
@@ -149,7 +149,7 @@ export async function restore(
       meta,
       source: { clusterId: originId, filter },
       chunks: backup.chunks(),
-      order: () => ({
+      createWrite: () => ({
         seq: 1 as WriteSeq,
         hardState: { term: newTerm, vote: self, commit: meta.index },
         truncateFrom: null,

@@ -73,7 +73,7 @@ export async function beginEra(
   const newTerm = term(hardState.term + 1);
   const entries = createTimelineEntries({ after: lastIndex, term: newTerm, self: self.id, book }, []);
   await storage.write({
-    orders: [
+    writes: [
       {
         seq: 1 as WriteSeq,
         hardState: { term: newTerm, vote: self.id, commit: hardState.commit },

@@ -1,7 +1,7 @@
 import { existsSync, mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { KEYS } from '../../../storage/directory.js';
-import { readSealed, removeSealed, writeSealed } from '../../../storage/checksummed-file.js';
+import { readChecksummed, removeChecksummed, writeChecksummed } from '../../../storage/checksummed-file.js';
 
 /**
  * Files in the folder `keys` of a data directory are readable only for the user that runs the
@@ -16,12 +16,12 @@ function keysFolder(directory: string): string {
 }
 
 export const writeSecret = (directory: string, name: string, value: unknown): void =>
-  writeSealed(join(keysFolder(directory), name), value, OWNER_ONLY);
+  writeChecksummed(join(keysFolder(directory), name), value, OWNER_ONLY);
 /** Returns undefined if the secret does not exist, and null if its file is damaged. */
 export const readSecret = (directory: string, name: string): unknown =>
-  readSealed(join(directory, KEYS, name));
+  readChecksummed(join(directory, KEYS, name));
 /** Durable when it returns, so that a used secret does not come back after a power cut. */
 export function removeSecret(directory: string, name: string): void {
   const path = join(directory, KEYS, name);
-  if (existsSync(path)) removeSealed(path);
+  if (existsSync(path)) removeChecksummed(path);
 }

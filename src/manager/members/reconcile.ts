@@ -1,4 +1,4 @@
-import type { Configuration, Target } from '../../../raft/entry.js';
+import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
 import { type AddressBook, parseAddressBook, encodeAddressBook, hasJoined } from './address-book.js';
@@ -19,7 +19,7 @@ export interface Reachability {
  * 1. A disk that takes over a name also takes over the vote of the disk before it.
  * 2. The number of voters stays odd: the second manager is a learner until there is a third.
  */
-export function reconcile(configuration: Configuration, reachability: Reachability): Target | null {
+export function reconcile(configuration: Configuration, reachability: Reachability): TargetMembership | null {
   if (configuration.outgoing !== null) return null;
   const book = parseAddressBook(configuration);
   if (book.managers.length === 0) return null;
@@ -105,7 +105,7 @@ function withoutReplaced({ voters, next }: Configuration, book: AddressBook): Ad
  * The membership with these voters. All other managers that have joined are learners, except
  * witnesses.
  */
-export function toTarget(book: AddressBook, voters: readonly ServerId[]): Target {
+export function toTarget(book: AddressBook, voters: readonly ServerId[]): TargetMembership {
   const learners = book.managers
     .filter((entry) => hasJoined(entry) && !entry.witness && !voters.includes(entry.id))
     .map(({ id }) => id);
@@ -115,7 +115,7 @@ export function toTarget(book: AddressBook, voters: readonly ServerId[]): Target
   return { voters, learners, witnesses, book: encodeAddressBook(book) };
 }
 
-function isCurrent({ voters, learners, next, book }: Configuration, target: Target): boolean {
+function isCurrent({ voters, learners, next, book }: Configuration, target: TargetMembership): boolean {
   const current = next ?? { voters, learners };
   return (
     sameSet(current.voters, target.voters) &&

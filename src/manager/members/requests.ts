@@ -1,4 +1,4 @@
-import type { Configuration, Target } from '../../../raft/entry.js';
+import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { majority } from '../../../raft/quorum.js';
 import type { ErrorCode } from '../../protocol/errors.js';
@@ -35,7 +35,7 @@ export interface ProbedHealth extends PeerHealth {
 
 export type MembershipDecision =
   /** `manager` is the changed entry. */
-  | { readonly code: 'target'; readonly target: Target; readonly manager: ManagerEntry }
+  | { readonly code: 'target'; readonly target: TargetMembership; readonly manager: ManagerEntry }
   /** Nothing needs to change. */
   | { readonly code: 'done'; readonly manager: ManagerEntry }
   | MembershipRejection;

@@ -2,7 +2,7 @@ import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { isId } from '../../model/ids.js';
 import type { Addresses, KnownBook } from '../members/members.js';
 import { MAX_HANDSHAKE_BYTES } from './frames.js';
-import { MAX_EARLIER_BOOTS, type SeenBoots, type Start } from './starts.js';
+import { MAX_EARLIER_BOOTS, type SeenBoots, type BootRecord } from './starts.js';
 
 /** A connection is for Raft messages in one direction, or for one snapshot. */
 export type ConnectionPurpose = 'messages' | 'snapshot';
@@ -12,7 +12,7 @@ export interface Handshake {
   readonly clusterId: string;
   readonly serverId: ServerId;
   readonly name: string;
-  readonly start: Start;
+  readonly start: BootRecord;
   /** The newest cluster version that its build knows. */
   readonly maxVersion: number;
   /** Its current addresses, which may be newer than the address book. */
@@ -104,12 +104,12 @@ const asText = (value: unknown): string =>
     ? value.replace(/[^\x20-\x7e]/g, '?').slice(0, MAX_HANDSHAKE_BYTES)
     : '';
 
-function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Start | null {
+function asBoot(value: unknown, asNonce: (value: unknown) => string | null): BootRecord | null {
   const raw = asObject(value);
   const number = asCount(raw?.number);
-  const nonce = asNonce(raw?.word);
+  const nonce = asNonce(raw?.nonce);
   if (number === null || nonce === null) return null;
-  if (raw?.earlier === undefined) return { number, word: nonce };
+  if (raw?.earlier === undefined) return { number, nonce: word: nonce };
   const earlier = asObject(raw.earlier);
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
@@ -118,7 +118,7 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Sta
     entries.every(
       ([key, other]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(other) !== null,
     );
-  return isValid ? { number, word: nonce, earlier: earlier as Record<number, string> } : null;
+  return isValid ? { number, nonce: word: nonce, earlier: earlier as Record<number, string> } : null;
 }
 
 /** Returns null if any field is missing or invalid. */
@@ -175,7 +175,7 @@ export const encodeBoots = (seen: SeenBoots): Uint8Array => encodeJson(Object.fr
 
 /** Returns null if the bytes are invalid. */
 export function decodeBoots(payload: Uint8Array): SeenBoots | null {
-  const seen = new Map<ServerId, Start>();
+  const seen = new Map<ServerId, BootRecord>();
   for (const [key, value] of Object.entries(decodeJson(payload) ?? { none: null })) {
     const server = asServer(Number(key));
     const start = asBoot(value, asShortString);

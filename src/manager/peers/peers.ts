@@ -21,14 +21,14 @@ import { PeerLink } from './peer-link.js';
 import { PeerServer } from './peer-server.js';
 import { sendSnapshotTo } from './snapshot-stream.js';
 import type { PeerKeys } from './tls.js';
-import { type Start, type BootStore, BootCounters } from './starts.js';
+import { type BootRecord, type BootStore, BootCounters } from './starts.js';
 import type { HandoffState, MachineStatus, PeerTransport, TransportEvents } from './transport.js';
 
 export interface TcpTransportOptions {
   readonly clusterId: string;
   readonly serverId: ServerId;
   readonly name: string;
-  readonly start: Start;
+  readonly start: BootRecord;
   /** The addresses at which others reach this manager. */
   readonly at: Addresses;
   readonly members: Members;

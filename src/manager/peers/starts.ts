@@ -1,12 +1,12 @@
 import type { ServerId } from '../../../raft/ids.js';
-import type { Start } from '../../../storage/peer-book.js';
+import type { BootRecord } from '../../../storage/peer-book.js';
 
 /**
  * Detects copies of a disk. Each start is durable before the manager connects to others, and a peer
  * accepts it only if its history contains the last start that the peer has seen
  * (docs/decisions/0027-disk-history.md).
  */
-export type { Start };
+export type { BootRecord };
 
 /** How many starts a history keeps up to the newest one that a peer has confirmed. */
 export const MAX_CONFIRMED_BOOTS = 128;
@@ -22,11 +22,11 @@ export const MAX_EARLIER_BOOTS = MAX_CONFIRMED_BOOTS + 2 * MAX_UNCONFIRMED_BOOTS
  * peer has reported back.
  */
 export function nextBoot(
-  previous: Start | null,
-  confirmed: Start | undefined,
+  previous: BootRecord | null,
+  confirmed: BootRecord | undefined,
   nonce: string,
-): Start {
-  if (previous === null) return { number: 1, word: nonce };
+): BootRecord {
+  if (previous === null) return { number: 1, nonce: word: nonce };
   const all = listHistory(previous);
   const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
   const later = all.slice(known.length);
@@ -35,29 +35,29 @@ export function nextBoot(
     ...later.slice(0, MAX_UNCONFIRMED_BOOTS),
     ...later.slice(-MAX_UNCONFIRMED_BOOTS),
   ];
-  return { number: previous.number + 1, word: nonce, earlier: Object.fromEntries(kept) };
+  return { number: previous.number + 1, nonce: word: nonce, earlier: Object.fromEntries(kept) };
 }
 
 /** Oldest first, including `boot` itself. */
-const listHistory = (boot: Start): [number, string][] =>
-  Object.entries({ ...boot.earlier, [boot.number]: boot.word }).map(([number, nonce]) => [
+const listHistory = (boot: BootRecord): [number, string][] =>
+  Object.entries({ ...boot.earlier, [boot.number]: boot.nonce }).map(([number, nonce]) => [
     Number(number),
     nonce,
   ]);
 
-const getNonce = (boot: Start, number: number): string | undefined =>
-  number === boot.number ? boot.word : boot.earlier?.[number];
+const getNonce = (boot: BootRecord, number: number): string | undefined =>
+  number === boot.number ? boot.nonce : boot.earlier?.[number];
 
 /** Whether two histories cannot belong to the same disk. */
-function haveDiverged(a: Start, b: Start): boolean {
-  if (a.word === DIVERGED || b.word === DIVERGED) return true;
+function haveDiverged(a: BootRecord, b: BootRecord): boolean {
+  if (a.nonce === DIVERGED || b.nonce === DIVERGED) return true;
   // A shared start implies a shared history before it.
-  if (getNonce(b, a.number) === a.word) return false;
+  if (getNonce(b, a.number) === a.nonce) return false;
   return listHistory(a).some(([number, nonce]) => (getNonce(b, number) ?? nonce) !== nonce);
 }
 
 /** The newest start that was seen of each server. */
-export type SeenBoots = ReadonlyMap<ServerId, Start>;
+export type SeenBoots = ReadonlyMap<ServerId, BootRecord>;
 
 export interface BootStore {
   readonly seen: SeenBoots;
@@ -82,7 +82,7 @@ const DIVERGED = '';
 export type BootVerdict = 'ok' | 'older' | 'copied' | 'unproven' | 'connected';
 
 export class BootCounters {
-  readonly #seen: Map<ServerId, Start>;
+  readonly #seen: Map<ServerId, BootRecord>;
   readonly #connections = new Map<ServerId, number>();
   readonly #store: BootStore | null;
   readonly #listeners: ((outdated: readonly ServerId[]) => void)[] = [];
@@ -104,7 +104,7 @@ export class BootCounters {
     this.#listeners.push(listener);
   }
 
-  check(server: ServerId, boot: Start): BootVerdict {
+  check(server: ServerId, boot: BootRecord): BootVerdict {
     const known = this.#seen.get(server);
     if (known === undefined) return 'ok';
     if (boot.number < known.number) return 'older';
@@ -118,7 +118,7 @@ export class BootCounters {
    * Records a start that `check` has accepted. Throws if the book cannot save it; it still counts
    * until the process ends.
    */
-  record(server: ServerId, boot: Start): void {
+  record(server: ServerId, boot: BootRecord): void {
     if (this.#seen.get(server)?.number === boot.number) return;
     this.#seen.set(server, boot);
     this.#changed([]);
@@ -129,11 +129,11 @@ export class BootCounters {
     const updated: ServerId[] = [];
     for (const [server, boot] of reported) {
       const known = this.#seen.get(server);
-      if (known?.word === DIVERGED) continue;
+      if (known?.nonce === DIVERGED) continue;
       const isNewer = known === undefined || boot.number > known.number;
       const isOther = known !== undefined && haveDiverged(known, boot);
       if (!isNewer && !isOther) continue;
-      this.#seen.set(server, isOther ? { number: 0, word: DIVERGED } : boot);
+      this.#seen.set(server, isOther ? { number: 0, nonce: DIVERGED } : boot);
       updated.push(server);
     }
     if (updated.length > 0)

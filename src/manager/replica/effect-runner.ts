@@ -1,6 +1,6 @@
 import type { Effects } from '../../../raft/effects.js';
 import type { Entry, SnapshotMeta } from '../../../raft/entry.js';
-import type { Event } from '../../../raft/event.js';
+import type { RaftEvent } from '../../../raft/event.js';
 import { decodeConfiguration, type Raft } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Logger } from '../../logger.js';
@@ -31,7 +31,7 @@ export interface EffectRunnerOptions {
   readonly isAlive: () => boolean;
   /** False as soon as this manager is stopping. */
   readonly isRunning: () => boolean;
-  readonly step: (event: Event) => void;
+  readonly step: (event: RaftEvent) => void;
   readonly wake: () => void;
   readonly fail: (error: unknown) => void;
 }
@@ -83,7 +83,7 @@ export class EffectRunner {
     }
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
-    for (const { id, from, to, bytesMax: maxBytes } of effects.fetch) {
+    for (const { id, from, to, maxBytes: bytesMax: maxBytes } of effects.fetch) {
       storage
         .readEntries(from, to, maxBytes)
         .then((entries) => step({ type: 'fetched', id, entries }), fail);

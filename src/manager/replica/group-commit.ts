@@ -1,5 +1,5 @@
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { WriteOrder } from '../../../raft/effects.js';
+import type { WriteRequest } from '../../../raft/effects.js';
 import type { WriteSeq } from '../../../raft/ids.js';
 import type { Clock } from '../../clock.js';
 import type { StateChange, Storage } from '../../../storage/storage.js';
@@ -59,7 +59,7 @@ export class GroupCommit {
   readonly #storage: Storage;
   readonly #clock: Clock;
   readonly #host: GroupCommitHost;
-  #queue: WriteOrder[] = [];
+  #queue: WriteRequest[] = [];
   #writing: Promise<void> | null = null;
   #closed = false;
   readonly #forced: (() => void)[] = [];
@@ -70,7 +70,7 @@ export class GroupCommit {
     this.#host = host;
   }
 
-  push(order: WriteOrder): void {
+  push(order: WriteRequest): void {
     if (!this.#closed) this.#queue.push(order);
   }
 
@@ -97,7 +97,7 @@ export class GroupCommit {
       return;
     const forced = this.#forced.splice(0);
     this.#queue = [];
-    const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteOrder).seq;
+    const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteRequest).seq;
     const startedAt = this.#clock.nowMs();
     const batch = {
       orders,
@@ -129,7 +129,7 @@ export class GroupCommit {
     if (this.#writing !== null) await this.#writing;
   }
 
-  #count(orders: readonly WriteOrder[], state: StateWrite | null, elapsedMs: number): void {
+  #count(orders: readonly WriteRequest[], state: StateWrite | null, elapsedMs: number): void {
     const stats = this.stats;
     stats.writes += 1;
     stats.writeMs += elapsedMs;

@@ -1,6 +1,6 @@
 import type { ServerId } from '../../../raft/ids.js';
 import type { MonotonicTime } from '../../model/time.js';
-import type { Status } from '../../../raft/index.js';
+import type { RaftStatus } from '../../../raft/index.js';
 
 interface Peer {
   /** The peer has all entries that the log held at this time. */
@@ -18,7 +18,7 @@ export class ReplicationLag {
   #peers = new Map<ServerId, Peer>();
 
   /** Called at intervals, with null while this manager does not lead. */
-  observe(status: Pick<Status, 'progress' | 'lastIndex'> | null, nowMs: MonotonicTime): void {
+  observe(status: Pick<RaftStatus, 'progress' | 'lastIndex'> | null, nowMs: MonotonicTime): void {
     const peers = new Map<ServerId, Peer>();
     for (const { server, match } of status?.progress ?? []) {
       const target = status?.lastIndex as number;

@@ -1,4 +1,4 @@
-import type { Event, Outcome } from '../../../raft/event.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId } from '../../../raft/ids.js';
 import type { Raft } from '../../../raft/raft.js';
 import { type Clock, sleep } from '../../clock.js';
@@ -9,7 +9,7 @@ const POLL_MS = 2;
 
 export interface TransferHost {
   readonly raft: Raft;
-  readonly step: (event: Event) => Outcome;
+  readonly step: (event: RaftEvent) => StepResult;
   readonly alive: () => boolean;
 }
 

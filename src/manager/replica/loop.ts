@@ -1,9 +1,9 @@
 import type { Effects } from '../../../raft/effects.js';
 import type { SnapshotMeta } from '../../../raft/entry.js';
-import type { Event, Outcome as RaftOutcome } from '../../../raft/event.js';
+import type { RaftEvent, StepResult as RaftOutcome } from '../../../raft/event.js';
 import { NO_SERVER, type ServerId, type WriteSeq } from '../../../raft/ids.js';
 import type { InstallSnapshot } from '../../../raft/message.js';
-import { DEFAULT_OPTIONS, newEffects, Raft, type RaftOptions } from '../../../raft/index.js';
+import { DEFAULT_OPTIONS, createEffects, Raft, type RaftOptions } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import type { Clock } from '../../clock.js';
 import { encodeBlock } from '../../cluster/codec/command-batch.js';
@@ -65,8 +65,8 @@ const WITNESS_LOG_BYTES = 1 << 20;
 const STALL_MS = 500;
 const REPAIRING =
   'the data directory may have lost acknowledged entries: this manager will not vote until the others have restored them';
-const TICK: Event = { type: 'tick' };
-const STALLED_TICK: Event = { type: 'tick', stalled: true };
+const TICK: RaftEvent = { type: 'tick' };
+const STALLED_TICK: RaftEvent = { type: 'tick', stalled: true };
 
 /**
  * Drives the Raft core. Events are stepped into the core as they arrive. A *turn*, scheduled once
@@ -97,7 +97,7 @@ export class Loop {
   readonly #raftOptions: RaftOptions;
   readonly #transfer: LeadershipTransfer;
   readonly monitor: MachineMonitor;
-  readonly #effects: Effects = newEffects();
+  readonly #effects: Effects = createEffects();
   readonly #effectRunner: EffectRunner;
   #raft: Raft | null = null;
   #iterationScheduled = false;
@@ -371,7 +371,7 @@ export class Loop {
   }
 
   /** Steps an event into the Raft core. The next turn carries out its effects. */
-  step(event: Event): RaftOutcome {
+  step(event: RaftEvent): RaftOutcome {
     if (!this.alive || this.#raft === null) return { code: 'halted' };
     try {
       const outcome = this.#raft.step(event);

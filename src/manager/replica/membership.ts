@@ -1,7 +1,7 @@
 import type { Configuration } from '../../../raft/entry.js';
-import type { Event, Outcome } from '../../../raft/event.js';
+import type { RaftEvent, StepResult } from '../../../raft/event.js';
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
-import type { Status } from '../../../raft/index.js';
+import type { RaftStatus } from '../../../raft/index.js';
 import type { Clock } from '../../clock.js';
 import type { Logger } from '../../logger.js';
 import type { MonotonicTime } from '../../model/time.js';
@@ -23,8 +23,8 @@ export interface MembershipHost {
   readonly logger: Logger;
   readonly members: Members;
   /** Null while this manager does not lead. */
-  status(): Status | null;
-  step(event: Event): Outcome;
+  status(): RaftStatus | null;
+  step(event: RaftEvent): StepResult;
   silentMs(server: ServerId): number;
   connectedMs(server: ServerId): number;
 }
@@ -118,11 +118,11 @@ export class Membership {
     const outcome = this.#host.step({ type: 'changeMembership', target: decision.target });
     if (outcome.code === 'proposed')
       pending.proposed = { index: outcome.first, manager: decision.manager };
-    else if (outcome.code === 'refused' && outcome.reason === 'nothingChanges')
+    else if (outcome.code === 'rejected' && outcome.reason === 'unchanged')
       this.#settle(pending, { code: 'done', manager: decision.manager });
     else if (
-      outcome.code === 'refused' &&
-      (outcome.reason === 'badTarget' || outcome.reason === 'roleFixed')
+      outcome.code === 'rejected' &&
+      (outcome.reason === 'invalidTarget' || outcome.reason === 'roleFixed')
     )
       this.#settle(pending, {
         code: 'rejected',
@@ -166,7 +166,7 @@ export class Membership {
       });
   }
 
-  #settleDone({ commit }: Status, nowMs: MonotonicTime): void {
+  #settleDone({ commit }: RaftStatus, nowMs: MonotonicTime): void {
     for (const pending of [...this.#pending]) {
       if (pending.proposed !== null && pending.proposed.index <= commit)
         this.#settle(pending, { code: 'done', manager: pending.proposed.manager });

@@ -1,9 +1,9 @@
 import type { RaftInit } from '../../../raft/raft-types.js';
-import type { Recovered } from '../../../storage/storage.js';
+import type { RecoveredState } from '../../../storage/storage.js';
 import type { Random } from '../../random.js';
 
 /** The initial state of the Raft core: the recovered storage, and a random seed of 53 bits. */
-export function createRaftInit(recovered: Recovered, witness: boolean, random: Random): RaftInit {
+export function createRaftInit(recovered: RecoveredState, witness: boolean, random: Random): RaftInit {
   return {
     id: recovered.identity.serverId,
     hardState: recovered.hardState,

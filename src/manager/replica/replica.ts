@@ -1,5 +1,5 @@
 import type { LogIndex, ServerId } from '../../../raft/ids.js';
-import type { Status } from '../../../raft/index.js';
+import type { RaftStatus } from '../../../raft/index.js';
 import type { Storage } from '../../../storage/storage.js';
 import { type Clock, sleep } from '../../clock.js';
 import type { Command, Outcome } from '../../model/command.js';
@@ -194,7 +194,7 @@ export class Replica {
     return this.#loop.role.versionsKnown;
   }
 
-  status(): Status {
+  status(): RaftStatus {
     return this.#loop.core.status();
   }
 

@@ -14,12 +14,12 @@ export class EventChecker {
   readonly #read = new Map<string, number>();
 
   committed(change: Change): void {
-    this.#texts.push(textOf(change));
+    this.#texts.push(getText(change));
   }
 
   saw(reader: string, event: ChangeView): void {
     const at = this.#read.get(reader) ?? 0;
-    const text = textOf(event);
+    const text = getText(event);
     if (text !== this.#texts[at]) {
       const is = this.#texts.lastIndexOf(text);
       const what =
@@ -44,7 +44,7 @@ export class EventChecker {
 }
 
 /** Omits the time, because it is reported as a date and so depends on the managers' clocks. */
-const textOf = ({
+const getText = ({
   revision,
   place,
   by,

@@ -3,7 +3,7 @@ import type { Configuration } from '../../../raft/entry.js';
 import type { ServerId } from '../../../raft/ids.js';
 import { isQuorum, plainConfiguration } from '../../../raft/membership.js';
 import type { Message } from '../../../raft/message.js';
-import type { Batch } from '../../../storage/storage.js';
+import type { StorageBatch } from '../../../storage/storage.js';
 import { fail } from '../failure.js';
 import { type DiskRecord, type Mark, markOf, sameContent } from '../tap.js';
 
@@ -105,14 +105,14 @@ export class RaftChecker {
   }
 
   /** Checks a batch of write orders before it reaches the disk. */
-  issued(id: number, batch: Batch): void {
+  issued(id: number, batch: StorageBatch): void {
     const member = this.#member(id);
     const disk = member.disk;
     // Apply the orders one by one to a copy: a later order in the batch may truncate entries that
     // an earlier one appended.
     const view = disk.issued?.clone();
     if (view === undefined) fail('storage port', `manager ${id} writes before its disk is open`);
-    for (const order of batch.orders) {
+    for (const order of batch.writes) {
       const next = order.hardState;
       const { term, vote } = view.hardState;
       if (next !== null) {
@@ -152,7 +152,7 @@ export class RaftChecker {
             `manager ${id} truncates its log from ${order.truncateFrom}, which removes a committed entry`,
           );
       }
-      view.put({ orders: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
+      view.put({ writes: [{ ...order, entries: [] }], state: [], applied: null, compact: null });
       for (const entry of order.entries) {
         const mark = markOf(entry);
         if (mark.term > view.hardState.term)
@@ -194,7 +194,7 @@ export class RaftChecker {
             `entry ${mark.index} of term ${mark.term} follows term ${before} on manager ${id}, and term ${seen.before} elsewhere`,
           );
         view.put({
-          orders: [
+          writes: [
             {
               seq: order.seq,
               hardState: null,

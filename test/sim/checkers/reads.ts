@@ -30,7 +30,7 @@ export class ReadChecker {
     }
     const version = {
       revision,
-      text: view === null ? null : textOf(view),
+      text: view === null ? null : getText(view),
       state: view?.state ?? 'gone',
     };
     const last = versions[versions.length - 1];
@@ -156,7 +156,7 @@ export class ReadChecker {
  * Omits dates, because a clock correction changes them without changing the task. The state checker
  * compares the underlying times.
  */
-const textOf = (view: TaskView): string =>
+const getText = (view: TaskView): string =>
   JSON.stringify(view, (name, value) => (DATES.has(name) ? undefined : value));
 const DATES: ReadonlySet<string> = new Set([
   'submittedAtMs',
@@ -175,7 +175,7 @@ const DATES: ReadonlySet<string> = new Set([
 /** Compares by value, because a JSON round trip can occasionally reorder fields. */
 function same(version: Version, view: TaskView): boolean {
   if (version.text === null) return false;
-  const text = textOf(view);
+  const text = getText(view);
   return (
     version.text === text || canonical(JSON.parse(version.text)) === canonical(JSON.parse(text))
   );

@@ -1,7 +1,7 @@
 import type { Replica } from '../../../src/manager/replica/replica.js';
 import type { Storage } from '../../../storage/storage.js';
-import type { ManagerBox } from '../box.js';
-import { differenceOf } from '../difference.js';
+import type { SimManager } from '../box.js';
+import { getDifference } from '../difference.js';
 import { fail } from '../failure.js';
 import { digestOfState, DiskDigest } from '../oracle.js';
 import type { World } from '../world.js';
@@ -9,7 +9,7 @@ import type { World } from '../world.js';
 /** Checks that a manager's state equals the oracle's state at the same revision. */
 export function checkState(
   { oracle, stats }: World,
-  { endpoint }: ManagerBox,
+  { endpoint }: SimManager,
   replica: Replica,
 ): void {
   const { revision } = replica.state;
@@ -22,7 +22,7 @@ export function checkState(
   if (own !== expected.live)
     fail(
       'replicas agree',
-      `${endpoint} at revision ${revision} has state ${own}; the committed log gives ${expected.live}: ${differenceOf(replica.state, oracle.state)}`,
+      `${endpoint} at revision ${revision} has state ${own}; the committed log gives ${expected.live}: ${getDifference(replica.state, oracle.state)}`,
     );
 }
 
@@ -32,7 +32,7 @@ export function checkState(
  */
 export async function checkDisk(
   { oracle, plan, stats }: World,
-  { endpoint, config }: ManagerBox,
+  { endpoint, config }: SimManager,
   storage: Storage,
 ): Promise<void> {
   const applied = storage.recovered.applied.index;

@@ -152,7 +152,7 @@ export class VirtualCluster {
       clusterId: 'virtual',
       serverId: serverId(manager.id),
       bootstrap: this.#founded.bootstrap,
-      tailBytesMax: 1 << 20,
+      maxTailBytes: 1 << 20,
       randomIncarnation: () => `m${manager.id}`,
     });
     const trace = (what: Step): void => this.#options.trace?.(manager.id, what);

@@ -407,7 +407,7 @@ t.test('a follower acknowledges a completed write before it starts the next one'
 t.test(
   'proposals that are not yet in the log are refused as soon as leadership is lost',
   async (t) => {
-    const sim = await VirtualCluster.open({ managers: 3, raft: { uncommittedCountMax: 2 } });
+    const sim = await VirtualCluster.open({ managers: 3, raft: { maxUncommittedCount: 2 } });
     const { leader } = sim;
     for (const manager of sim.followers) sim.network.cutBoth(`m${leader.id}`, `m${manager.id}`);
     const codes: string[] = [];

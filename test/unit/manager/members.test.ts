@@ -3,7 +3,7 @@
  * refuses.
  */
 import t from 'tap';
-import type { Configuration, Target } from '../../../raft/entry.js';
+import type { Configuration, TargetMembership } from '../../../raft/entry.js';
 import { type LogIndex, type ServerId, serverId } from '../../../raft/ids.js';
 import { plainConfiguration } from '../../../raft/membership.js';
 import {
@@ -76,7 +76,7 @@ const facts = (away: number[] = [], silentMs = 100_000, behind: number[] = []): 
   silentMs: (server) => (away.includes(server) ? silentMs : 0),
   connectedMs: (server) => (away.includes(server) ? 0 : 90_000),
 });
-const targetOf = (ordered: MembershipDecision): Target => {
+const targetOf = (ordered: MembershipDecision): TargetMembership => {
   if (ordered.code !== 'target') throw new Error(JSON.stringify(ordered));
   return ordered.target;
 };

@@ -22,7 +22,7 @@ import {
 import type { Endpoint } from '../../../src/manager/shared/config.js';
 import { Members } from '../../../src/manager/members/members.js';
 import type { TransportEvents } from '../../../src/manager/peers/transport.js';
-import { PeerBook } from '../../../storage/peer-book.js';
+import { PeerStore } from '../../../storage/peer-book.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { ManualClock } from '../../manual-clock.js';
 import { frame, memoryLogger, until } from './process-helpers.js';
@@ -90,7 +90,7 @@ async function server(
     ...SELF,
     serverId: A,
     name: 'm1',
-    start: { number: 1, word: 'one' },
+    start: { number: 1, nonce: 'one' },
     members: directoryOf(founded(3, { peer: () => 'nowhere' })),
     listen: { host: '127.0.0.1', port: 0 },
     logger,
@@ -427,7 +427,7 @@ t.test(
     const directory = await mkdtemp(join(tmpdir(), 'quorate-peers-'));
     t.teardown(() => rm(directory, { recursive: true, force: true }));
     const responses = async (...starts: [number, string][]): Promise<string[]> => {
-      const { transport } = await server({ bootStore: new PeerBook(directory) });
+      const { transport } = await server({ bootStore: new PeerStore(directory) });
       const list: string[] = [];
       for (const [number, nonce] of starts) list.push(await responseTo(transport, number, nonce));
       await transport.close();
@@ -447,16 +447,16 @@ t.test(
       'welcome',
       'diskRolledBack',
     ]);
-    t.same([...new PeerBook(directory).seen], [[B, startOf(3, 'd')]]);
+    t.same([...new PeerStore(directory).seen], [[B, startOf(3, 'd')]]);
 
     await writeFile(join(directory, 'peers'), 'dust');
-    t.match(new PeerBook(directory).damage, /peers cannot be read/);
+    t.match(new PeerStore(directory).damage, /peers cannot be read/);
     t.same(
       await responses([2, 'b'], [3, 'd'], [2, 'b']),
       ['welcome', 'welcome', 'diskRolledBack'],
       'after the file was damaged, tracking starts over',
     );
-    t.equal(new PeerBook(directory).damage, null);
+    t.equal(new PeerStore(directory).damage, null);
   },
 );
 

@@ -12,7 +12,7 @@ async function open(witnesses: number[] = []) {
     managers: 3,
     witnesses,
     writeMs: (id) => writeMs.get(id) ?? 1,
-    raft: { appendBytesMax: 200, inflightCountMax: 1 },
+    raft: { maxAppendBytes: 200, maxInflightCount: 1 },
   });
   await sim.elapse(5000);
   const [healthy, faulty] = sim.followers as [VirtualManager, VirtualManager];

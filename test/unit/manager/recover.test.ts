@@ -24,7 +24,7 @@ t.test('recover begins a new era, in which the survivor is the only voter', asyn
       clusterId: 'c',
       serverId: serverId(2),
       bootstrap,
-      tailBytesMax: 1 << 20,
+      maxTailBytes: 1 << 20,
       randomIncarnation: () => 'i',
     });
   await (await open()).close();

@@ -60,7 +60,7 @@ async function tryConnect(
       at: { peer: `127.0.0.1:${ports[at]}`, api: 'http://127.0.0.1:2' },
       serverId: serverId(at + 1),
       name: `m${at + 1}`,
-      start: { number: 1, word: `w${at}` },
+      start: { number: 1, nonce: `w${at}` },
       members: directoryOf(cluster),
       listen: { host: '127.0.0.1', port: ports[at] as number },
       keys: own,

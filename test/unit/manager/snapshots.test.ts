@@ -320,7 +320,7 @@ t.test(
         clusterId: 'c',
         serverId: serverId(id),
         name: `m${id}`,
-        start: { number: 1, word: 'w' },
+        start: { number: 1, nonce: 'w' },
         at: { peer: 'nowhere', api: 'http://nowhere' },
         members: directoryOf(founded(2, { peer: () => peer })),
         listen: { host: '127.0.0.1', port: 0 },

@@ -6,20 +6,20 @@ import {
   MAX_CONFIRMED_BOOTS,
   MAX_EARLIER_BOOTS,
   type SeenBoots,
-  type Start,
+  type BootRecord,
   BootCounters,
   nextBoot,
 } from '../../../src/manager/peers/starts.js';
 
 const C = serverId(3);
-const start = (number: number, nonce = `w${number}`): Start => ({
+const start = (number: number, nonce = `w${number}`): BootRecord => ({
   number,
-  word: nonce,
+  nonce: word: nonce,
   earlier: Object.fromEntries(
     Array.from({ length: number - 1 }, (_, at) => [at + 1, `w${at + 1}`]),
   ),
 });
-const told = (of: Start): SeenBoots => new Map([[C, of]]);
+const told = (of: BootRecord): SeenBoots => new Map([[C, of]]);
 
 function manager(): { starts: BootCounters; outdated: ServerId[][]; saved: () => number } {
   let count = 0;
@@ -83,7 +83,7 @@ t.test(
  * The next `count` starts of a disk. With `confirmed` they meet no peer; without it a peer confirms
  * each one.
  */
-function restarts(from: Start, count: number, disk: string, confirmed?: Start): Start[] {
+function restarts(from: BootRecord, count: number, disk: string, confirmed?: BootRecord): BootRecord[] {
   let last = from;
   return Array.from({ length: count }, (_, at) => {
     last = nextBoot(last, confirmed ?? last, `${disk}${at}`);
@@ -96,14 +96,14 @@ t.test(
   async (t) => {
     for (const since of [1, 2, 50, 300]) {
       const { starts } = manager();
-      const seen = restarts(start(3), since, 'original').at(-1) as Start;
+      const seen = restarts(start(3), since, 'original').at(-1) as BootRecord;
       starts.record(C, seen);
-      const admitted = (all: Start[]): number =>
+      const admitted = (all: BootRecord[]): number =>
         all.filter((each) => starts.check(C, each) === 'ok').length;
       t.equal(admitted(restarts(start(3), 500, 'copy', start(3))), 0, `copied ${since} starts ago`);
       const crashLoop = restarts(seen, 500, 'loop', seen);
       t.equal(admitted(crashLoop), 500);
-      const last = crashLoop.at(-1) as Start;
+      const last = crashLoop.at(-1) as BootRecord;
       t.same(
         decodeBoots(encodeBoots(told(last))),
         told(last),
@@ -120,8 +120,8 @@ t.test(
     const { starts } = manager();
     starts.record(C, start(1));
     const [within, beyond] = restarts(start(1), MAX_CONFIRMED_BOOTS + 1, 'later').slice(-2) as [
-      Start,
-      Start,
+      BootRecord,
+      BootRecord,
     ];
     t.equal(starts.check(C, within), 'ok');
     t.equal(starts.check(C, beyond), 'unproven');
@@ -133,7 +133,7 @@ t.test(
 t.test(
   'a copy with a higher start is not trusted because an unaware peer has admitted it',
   async (t) => {
-    const copy = restarts(start(3), 9, 'copy').at(-1) as Start;
+    const copy = restarts(start(3), 9, 'copy').at(-1) as BootRecord;
     for (const [own, reported] of [
       [start(4), copy],
       [copy, start(4)],

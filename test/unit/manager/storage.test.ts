@@ -63,7 +63,7 @@ t.test(
     const sim = await VirtualCluster.open({
       managers: 3,
       limits: { logBytesKept: 20_000 },
-      raft: { tailBytesMax: 10_000, appendBytesMax: 10_000 },
+      raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
     sim.crash(late);
@@ -130,7 +130,7 @@ t.test(
     const sim = await VirtualCluster.open({
       managers: 3,
       limits: { logBytesKept: 20_000 },
-      raft: { tailBytesMax: 10_000, appendBytesMax: 10_000 },
+      raft: { maxTailBytes: 10_000, maxAppendBytes: 10_000 },
     });
     const [late] = sim.followers as [typeof sim.leader];
     const ids = Array.from({ length: 5 }, (_, at) => `t${at}`);

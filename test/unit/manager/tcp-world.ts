@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { type ServerId, serverId } from '../../../raft/ids.js';
 import { silentLogger } from '../../../src/logger.js';
 import { createTcpTransport, type TcpTransport } from '../../../src/manager/peers/peers.js';
-import { type Start, nextBoot } from '../../../src/manager/peers/starts.js';
+import { type BootRecord, nextBoot } from '../../../src/manager/peers/starts.js';
 import type { PeerKeys } from '../../../src/manager/peers/tls.js';
 import { directoryOf, founded } from '../../bootstrapped.js';
 import { freePort, until } from './process-helpers.js';
@@ -17,7 +17,7 @@ export async function tcpWorld(
   const ports = new Map<ServerId, number>();
   for (const id of ids) ports.set(id, await freePort());
   const cluster = founded(3, { peer: (id) => `127.0.0.1:${ports.get(serverId(id))}` });
-  const starts = new Map<ServerId, Start>();
+  const starts = new Map<ServerId, BootRecord>();
   return {
     open(id) {
       const start = nextBoot(starts.get(id) ?? null, undefined, `w${open.length}`);

@@ -1,6 +1,6 @@
 import {
   type Configuration,
-  type ConfigurationAt,
+  type IndexedConfiguration,
   decodeConfiguration,
   isVoter,
   isWitness,
@@ -10,7 +10,7 @@ import {
   type LogIndex,
   type ServerId,
   type SnapshotMeta,
-  type WriteOrder,
+  type WriteRequest,
 } from '../../../raft/index.js';
 import type { Disk, Network, Server } from './network.js';
 
@@ -42,7 +42,7 @@ export class Checker {
   /** The configuration that each server used before the current step. */
   readonly #counted = new Map<ServerId, Configuration>();
   /** Committed configurations by index. */
-  readonly configurations: ConfigurationAt[] = [];
+  readonly configurations: IndexedConfiguration[] = [];
 
   constructor(network: Network, on: boolean) {
     this.#network = network;
@@ -59,7 +59,7 @@ export class Checker {
    * Entries with the same index and term must have the same command and predecessor (log matching,
    * by induction).
    */
-  written(server: Server, order: WriteOrder): void {
+  written(server: Server, order: WriteRequest): void {
     for (const one of order.entries) {
       const before =
         one.index - 1 === server.expectedDisk.base.index
@@ -246,7 +246,7 @@ export class Checker {
         this.#fail(
           `server ${server.id} has match ${peer.match} >= next ${peer.next} of ${peer.server}`,
         );
-      if (peer.inflightCount > this.#network.options.inflightCountMax)
+      if (peer.inflightCount > this.#network.options.maxInflightCount)
         this.#fail('a window is over its bound');
       if (peer.inflightCount === 0 && peer.inflightBytes !== 0) this.#fail('a window leaks bytes');
     }

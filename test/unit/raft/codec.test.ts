@@ -77,7 +77,7 @@ const message = fc.oneof(
     ...head,
     accepted: bool,
     matchIndex: number,
-    refusedIndex: number,
+    rejectedIndex: number,
     hintIndex: number,
     hintTerm: number,
   }),

@@ -31,11 +31,11 @@ function leased(start: SoloStart = {}): Solo {
   solo.persist();
   for (const peer of [2, 3]) solo.accept(peer, solo.raft.lastIndex);
   solo.tick(heartbeatTicks);
-  answer(solo, 2);
+  response(solo, 2);
   return solo;
 }
 
-function answer(solo: Solo, peer: number): void {
+function response(solo: Solo, peer: number): void {
   const heartbeat = solo.take('heartbeat', peer).pop();
   if (heartbeat === undefined) throw new Error(`no heartbeat has left for ${peer}`);
   solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: heartbeat.round });
@@ -44,7 +44,7 @@ function answer(solo: Solo, peer: number): void {
 t.test('leases are off by default, and the option is range-checked', (t) => {
   const solo = Solo.leading();
   solo.tick(heartbeatTicks);
-  answer(solo, 2);
+  response(solo, 2);
   t.notOk(readsAlone(solo), 'a read needs a round of heartbeats');
   for (const [value, fits] of [
     [0, true],
@@ -105,7 +105,7 @@ t.test('there is no lease before the first commit of the term (trap A44)', (t) =
     solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
   solo.persist();
   solo.tick(heartbeatTicks);
-  answer(solo, 2);
+  response(solo, 2);
   t.ok(solo.raft.isLeader);
   t.notOk(readsAlone(solo));
   t.equal(solo.reads.length, 0, 'it waits');
@@ -144,7 +144,7 @@ t.test('a stall voids the lease, because ticks do not measure its length (trap A
   solo.step({ type: 'tick', stalled: true });
   t.notOk(readsAlone(solo));
   solo.tick(heartbeatTicks);
-  answer(solo, 2);
+  response(solo, 2);
   t.ok(readsAlone(solo), 'until a quorum answers a later round');
   const other = leased();
   const [heartbeat] = other.take('heartbeat', 3);
@@ -167,24 +167,24 @@ t.test(
     t.equal(waiting.take('timeoutNow').length, 0, 'the successor is not up to date yet');
     t.notOk(readsAlone(waiting));
 
-    const told = leased();
-    told.step({ type: 'transferLeadership', to: sid(2) });
-    t.equal(told.take('timeoutNow').length, 1);
-    t.notOk(readsAlone(told));
+    const reported = leased();
+    reported.step({ type: 'transferLeadership', to: sid(2) });
+    t.equal(reported.take('timeoutNow').length, 1);
+    t.notOk(readsAlone(reported));
     for (let at = 0; at < electionTicks; at += 1) {
-      told.tick();
-      const heartbeat = told.take('heartbeat', 3).pop();
+      reported.tick();
+      const heartbeat = reported.take('heartbeat', 3).pop();
       if (heartbeat !== undefined)
-        told.receive(3, {
+        reported.receive(3, {
           type: 'heartbeatResponse',
-          term: told.raft.term,
+          term: reported.raft.term,
           round: heartbeat.round,
         });
     }
-    t.equal(told.raft.transferringTo, 0, 'the transfer has ended');
-    t.ok(told.raft.isLeader);
+    t.equal(reported.raft.transferringTo, 0, 'the transfer has ended');
+    t.ok(reported.raft.isLeader);
     t.notOk(
-      readsAlone(told),
+      readsAlone(reported),
       "but TimeoutNow may still arrive, and override the followers' promises",
     );
     t.end();

@@ -9,7 +9,7 @@ import {
   type RaftInit,
   type RaftOptions,
 } from '../../../raft/index.js';
-import { numbersOf } from '../../model/core.js';
+import { getNumbers } from '../../model/core.js';
 import { change, ids, of, target } from './membership-helpers.js';
 import { entry, OPTIONS, text } from './network.js';
 import { initOf, Solo } from './solo.js';
@@ -23,7 +23,7 @@ const SAMPLES: { readonly [Type in Message['type']]: Record<string, unknown> } =
   voteRequest: { lastIndex: 1, lastTerm: 1, transfer: false },
   voteResponse: { granted: true },
   appendRequest: { prevIndex: 1, prevTerm: 1, commit: 1, entries: [entry(2, 1), entry(3, 1)] },
-  appendResponse: { accepted: true, matchIndex: 1, refusedIndex: 0, hintIndex: 0, hintTerm: 0 },
+  appendResponse: { accepted: true, matchIndex: 1, rejectedIndex: 0, hintIndex: 0, hintTerm: 0 },
   heartbeat: { commit: 1, commitTerm: 1, round: 1 },
   heartbeatResponse: { round: 1 },
   installSnapshot: { snapshot: { index: 9, term: 1, configuration: of(1, 2, 3) } },
@@ -61,7 +61,7 @@ const ROLES: readonly (() => Solo)[] = [
   () => Solo.leading({ eager: true }),
 ];
 
-const picture = ({ raft }: Solo): string => numbersOf(raft).join();
+const picture = ({ raft }: Solo): string => getNumbers(raft).join();
 
 /** No field of a message may hold any of these. */
 const JUNK = [
@@ -201,7 +201,7 @@ t.test(
           .record({
             type: fc.constantFrom(...MESSAGE_TYPES),
             matchIndex: small,
-            refusedIndex: small,
+            rejectedIndex: small,
             hintIndex: small,
             hintTerm: small,
             index: small,
@@ -295,14 +295,14 @@ t.test('the core refuses an incomplete initial state, and names the missing part
 t.test('a malformed membership change is refused', (t) => {
   const solo = Solo.leading({ eager: true });
   t.match(solo.step({ type: 'changeMembership', target: undefined as never }), {
-    code: 'refused',
-    reason: 'badTarget',
+    code: 'rejected',
+    reason: 'invalidTarget',
   });
   for (const junk of JUNK) {
     for (const changed of spoilt(target(1, 2), junk)) {
       t.match(
         solo.step({ type: 'changeMembership', target: changed as ReturnType<typeof target> }),
-        { code: 'refused', reason: 'badTarget' },
+        { code: 'rejected', reason: 'invalidTarget' },
       );
     }
   }

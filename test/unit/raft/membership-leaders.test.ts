@@ -30,7 +30,7 @@ t.test("A34 at most one of two leaders' competing changes is committed", (t) => 
   const others = [1, 2, 3, 4].filter((server) => server !== first.id);
   net.isolate(first.id);
   t.equal(net.change(first.id, [...others, first.id, 5]).code, 'proposed');
-  t.equal(net.change(first.id, others).code, 'refused');
+  t.equal(net.change(first.id, others).code, 'rejected');
   net.tick(4 * T);
   const second = net.elect();
   t.not(second.id, first.id);
@@ -118,7 +118,7 @@ t.test(
     net.crash(4);
     t.equal(net.change(first.id, [1, 2, 3, 4]).code, 'proposed');
     net.tick(2 * T);
-    t.match(net.change(first.id, [1, 2, 3, 4]), { code: 'refused', reason: 'nothingChanges' });
+    t.match(net.change(first.id, [1, 2, 3, 4]), { code: 'rejected', reason: 'unchanged' });
     net.crash(first.id);
     net.tick(4 * T);
     const second = net.elect();
@@ -299,7 +299,7 @@ t.test('A21 a removed server wins no election, and its term deposes no leader', 
         granted: false,
         accepted: false,
         matchIndex: 0,
-        refusedIndex: 0,
+        rejectedIndex: 0,
         hintIndex: 0,
         hintTerm: 0,
         round: 0,
@@ -404,7 +404,7 @@ t.test(
     change(solo, 1, 2, 4);
     t.equal(
       solo.step({ type: 'transferLeadership', to: sid(3) }).code,
-      'refused',
+      'rejected',
       'it is about to leave',
     );
     t.equal(solo.step({ type: 'transferLeadership', to: sid(4) }).code, 'ok');

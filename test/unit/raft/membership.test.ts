@@ -276,11 +276,11 @@ t.test('the address book is part of every configuration, and can change on its o
   t.equal(book(), 'm1 at a', 'in effect when appended');
   t.match(
     note('m1 at a', 1, 2, 3),
-    { code: 'refused' },
+    { code: 'rejected' },
     'no other change is accepted until it is committed',
   );
   for (const peer of [2, 3, 4]) solo.accept(peer, 3);
-  t.match(note('m1 at a', 1, 2, 3), { code: 'refused', reason: 'nothingChanges' });
+  t.match(note('m1 at a', 1, 2, 3), { code: 'rejected', reason: 'unchanged' });
   t.equal(note('m1 at b', 1, 2, 3, 4).code, 'proposed');
   t.same(solo.raft.status().configuration, { ...joint([1, 2, 3], [1, 2, 3, 4]), book: 'm1 at b' });
   for (const index of [4, 5]) for (const peer of [2, 3, 4]) solo.accept(peer, index);
@@ -319,7 +319,7 @@ t.test(
       change(where, ...servers) as { code: string; reason?: string };
     t.same(ask(solo, 1, 2), { code: 'notLeader', leader: 0 });
     const young = Solo.leading({ eager: true }, true);
-    t.match(ask(young, 1, 2), { code: 'refused', reason: 'noCommitInTerm' });
+    t.match(ask(young, 1, 2), { code: 'rejected', reason: 'noCommitInTerm' });
     const leader = Solo.leading({ eager: true });
     const { lastIndex } = leader.raft;
     for (const [bad, why] of [
@@ -330,32 +330,32 @@ t.test(
       [{ voters: ids(1, 2), learners: ids(0), witnesses: [] }, /lists of server ids/],
     ] as const) {
       t.match(leader.step({ type: 'changeMembership', target: bad }), {
-        code: 'refused',
-        reason: 'badTarget',
+        code: 'rejected',
+        reason: 'invalidTarget',
         text: why,
       });
     }
-    t.match(ask(leader), { code: 'refused', reason: 'noVoterLeft' });
-    t.match(ask(leader, 3, 2, 1), { code: 'refused', reason: 'nothingChanges' });
+    t.match(ask(leader), { code: 'rejected', reason: 'noVoterLeft' });
+    t.match(ask(leader, 3, 2, 1), { code: 'rejected', reason: 'unchanged' });
     t.equal(leader.raft.lastIndex, lastIndex, 'nothing was appended');
     leader.step({ type: 'transferLeadership', to: sid(2) });
-    t.match(ask(leader, 1, 2), { code: 'refused', reason: 'transferUnderWay' });
+    t.match(ask(leader, 1, 2), { code: 'rejected', reason: 'transferInProgress' });
     leader.tick(T - 1);
     leader.accept(2, lastIndex);
     leader.tick();
     t.same(ask(leader, 1, 2), { code: 'proposed', first: lastIndex + 1, term: 1 });
-    t.match(ask(leader, 1, 3), { code: 'refused', reason: 'changeUnderWay' }, 'not committed');
+    t.match(ask(leader, 1, 3), { code: 'rejected', reason: 'changeInProgress' }, 'not committed');
     leader.accept(2, lastIndex + 1);
     t.match(leader.raft.status().configuration, { outgoing: null });
     t.match(
       ask(leader, 1, 3),
-      { code: 'refused', reason: 'changeUnderWay' },
+      { code: 'rejected', reason: 'changeInProgress' },
       'the new one is not committed either',
     );
     leader.accept(2, lastIndex + 2);
     t.equal(leader.applied.at(-1)?.kind, 'configuration', 'it is applied like any entry');
-    t.match(ask(leader, 1, 2), { code: 'refused', reason: 'nothingChanges' });
-    const crowded = Solo.leading({ eager: true, options: { uncommittedCountMax: 1 } });
+    t.match(ask(leader, 1, 2), { code: 'rejected', reason: 'unchanged' });
+    const crowded = Solo.leading({ eager: true, options: { maxUncommittedCount: 1 } });
     crowded.step({ type: 'propose', commands: [text('a')] });
     t.equal(ask(crowded, 1, 2).code, 'busy');
     t.equal(crowded.raft.lastIndex, 2);

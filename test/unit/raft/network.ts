@@ -1,6 +1,6 @@
 import {
   type Configuration,
-  type ConfigurationAt,
+  type IndexedConfiguration,
   decodeConfiguration,
   members,
   UNKNOWN_CLUSTER,
@@ -8,17 +8,17 @@ import {
   type Effects,
   type HardState,
   type Message,
-  newEffects,
+  createEffects,
   type LogIndex,
   NO_TERM,
   Raft,
-  type Event,
-  type Outcome,
+  type RaftEvent,
+  type StepResult,
   type RaftOptions,
   type ServerId,
   type SnapshotMeta,
   type Term,
-  type WriteOrder,
+  type WriteRequest,
   type WriteSeq,
   DEFAULT_OPTIONS,
 } from '../../../raft/index.js';
@@ -31,7 +31,7 @@ import { Checker, NOTHING } from './checker.js';
 
 export const OPTIONS: RaftOptions = { ...DEFAULT_OPTIONS, electionTicks: 10, heartbeatTicks: 2 };
 export const text = (value: string): Uint8Array => new Uint8Array(Buffer.from(value));
-export const textOf = (data: Uint8Array): string => Buffer.from(data).toString();
+export const getText = (data: Uint8Array): string => Buffer.from(data).toString();
 export const sid = (value: number): ServerId => value as ServerId;
 export const ix = (value: number): LogIndex => value as LogIndex;
 export const tm = (value: number): Term => value as Term;
@@ -96,7 +96,7 @@ export class Disk {
     return ix(this.base.index + this.entries.length);
   }
   /** The configurations in the log entries. */
-  get configurations(): ConfigurationAt[] {
+  get configurations(): IndexedConfiguration[] {
     return this.entries
       .filter((one) => one.kind === 'configuration')
       .map((one) => ({ index: one.index, configuration: decodeConfiguration(one.data) }));
@@ -104,7 +104,7 @@ export class Disk {
   at(index: number): Entry | undefined {
     return this.entries[index - this.base.index - 1];
   }
-  write(order: WriteOrder): void {
+  write(order: WriteRequest): void {
     if (order.hardState !== null) this.hardState = order.hardState;
     if (order.snapshot !== null) {
       const { index } = order.snapshot;
@@ -141,10 +141,10 @@ export class Server {
   lost: Disk[] = [];
   raft: Raft;
   up = true;
-  orders: WriteOrder[] = [];
+  orders: WriteRequest[] = [];
   machine: Machine = [];
   readonly witness: boolean;
-  readonly effects: Effects = newEffects();
+  readonly effects: Effects = createEffects();
   constructor(id: ServerId, disk: Disk, raft: Raft, witness: boolean) {
     this.id = id;
     this.disk = disk;
@@ -240,7 +240,7 @@ export class Network {
     return this.servers[id - 1] as Server;
   }
 
-  step(id: number, event: Event): Outcome {
+  step(id: number, event: RaftEvent): StepResult {
     const server = this.at(id);
     if (!server.up) return { code: 'halted' };
     const outcome = server.raft.step(event);
@@ -297,7 +297,7 @@ export class Network {
         raft.step({
           type: 'fetched',
           id: order.id,
-          entries: this.#read(server, order.from, order.to, order.bytesMax),
+          entries: this.#read(server, order.from, order.to, order.maxBytes),
         });
       this.checker.look(server);
     }
@@ -305,14 +305,14 @@ export class Network {
     this.checker.look(server);
   }
 
-  #read(server: Server, from: number, to: number, bytesMax: number): Entry[] {
+  #read(server: Server, from: number, to: number, maxBytes: number): Entry[] {
     const found: Entry[] = [];
     let bytes = 0;
     for (let index = from; index < to; index += 1) {
       const one = server.disk.at(index);
       if (one === undefined) break;
       bytes += one.data.length;
-      if (found.length > 0 && bytes > bytesMax) break;
+      if (found.length > 0 && bytes > maxBytes) break;
       found.push(one);
     }
     return found;
@@ -479,7 +479,7 @@ export class Network {
     return found;
   }
 
-  propose(id: number, ...commands: string[]): Outcome {
+  propose(id: number, ...commands: string[]): StepResult {
     return this.step(id, { type: 'propose', commands: commands.map(text) });
   }
 
@@ -500,7 +500,7 @@ export class Network {
     voters: readonly number[],
     learners: readonly number[] = [],
     witnesses: readonly number[] = [],
-  ): Outcome {
+  ): StepResult {
     return this.step(id, {
       type: 'changeMembership',
       target: {

@@ -1,5 +1,5 @@
 import t from 'tap';
-import { DEFAULT_OPTIONS, InvariantError, newEffects, Raft } from '../../../raft/index.js';
+import { DEFAULT_OPTIONS, InvariantError, createEffects, Raft } from '../../../raft/index.js';
 import { entry, ix, Network, OPTIONS, sid, text, tm, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
@@ -308,9 +308,9 @@ t.test('invalid options and recovered states are refused with a specific error',
     name: 'RangeError',
     message: /heartbeatTicks/,
   });
-  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, inflightBytesMax: Number.NaN }), {
+  t.throws(() => new Raft(initOf({}), { ...DEFAULT_OPTIONS, maxInflightBytes: Number.NaN }), {
     name: 'RangeError',
-    message: /inflightBytesMax/,
+    message: /maxInflightBytes/,
   });
   t.throws(() => bad({ id: 0 }), { message: /id is .*malformed \(0\)/ });
   t.throws(
@@ -378,7 +378,7 @@ t.test('a shell that breaks its contract gets a specific error', (t) => {
       }),
     InvariantError,
   );
-  const effects = newEffects();
+  const effects = createEffects();
   t.equal(new Solo().raft.drain(effects), false);
   t.end();
 });

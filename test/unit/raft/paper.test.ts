@@ -1,6 +1,6 @@
 import t from 'tap';
-import { numbersOf } from '../../model/core.js';
-import { Network, OPTIONS, sid, text, textOf } from './network.js';
+import { getNumbers } from '../../model/core.js';
+import { Network, OPTIONS, sid, text, getText } from './network.js';
 import { Solo } from './solo.js';
 
 /**
@@ -233,7 +233,7 @@ t.test(
     solo.accept(3, 3);
     t.equal(solo.raft.commit, 3);
     t.same(
-      solo.applied.map((one) => textOf(one.data)),
+      solo.applied.map((one) => getText(one.data)),
       ['a', 'b'],
     );
     t.end();
@@ -291,13 +291,13 @@ t.test(
     solo.append(2, 3, 4, 3, [3]);
     t.match(
       solo.take('appendResponse'),
-      [{ accepted: false, refusedIndex: 4, hintIndex: 3, hintTerm: 2 }],
+      [{ accepted: false, rejectedIndex: 4, hintIndex: 3, hintTerm: 2 }],
       'no such index',
     );
     solo.append(2, 3, 3, 3, [3]);
     t.match(
       solo.take('appendResponse'),
-      [{ accepted: false, refusedIndex: 3 }],
+      [{ accepted: false, rejectedIndex: 3 }],
       'another term there',
     );
     t.same(solo.terms, [1, 1, 2]);
@@ -407,11 +407,11 @@ t.test('5.4.2 only entries of the current term are committed by counting replica
 t.test('5.5 a repeated append has no effect', (t) => {
   const solo = new Solo({ eager: true });
   solo.append(2, 1, 0, 0, [1, 1, 1], 1);
-  const before = numbersOf(solo.raft);
+  const before = getNumbers(solo.raft);
   solo.take('appendResponse');
   solo.append(2, 1, 0, 0, [1, 1, 1], 1);
   t.match(solo.take('appendResponse'), [{ accepted: true, matchIndex: 3 }]);
-  t.same(numbersOf(solo.raft), before);
+  t.same(getNumbers(solo.raft), before);
   t.end();
 });
 

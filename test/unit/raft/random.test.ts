@@ -10,13 +10,13 @@ import { Network, type NetworkSettings, Prng, sid, voters } from './network.js';
 const SMALL: Partial<RaftOptions> = {
   electionTicks: 6,
   heartbeatTicks: 2,
-  inflightCountMax: 3,
-  inflightBytesMax: 500,
-  appendBytesMax: 200,
-  tailBytesMax: 400,
-  applyBytesMax: 200,
-  uncommittedCountMax: 20,
-  uncommittedBytesMax: 4000,
+  maxInflightCount: 3,
+  maxInflightBytes: 500,
+  maxAppendBytes: 200,
+  maxTailBytes: 400,
+  maxApplyBytes: 200,
+  maxUncommittedCount: 20,
+  maxUncommittedBytes: 4000,
 };
 
 interface Story {

@@ -194,10 +194,10 @@ t.test('a copy that was taken during a repair does not trust its old mark', (t) 
 const SMALL: Partial<RaftOptions> = {
   electionTicks: 6,
   heartbeatTicks: 2,
-  inflightCountMax: 3,
-  appendBytesMax: 200,
-  tailBytesMax: 400,
-  applyBytesMax: 200,
+  maxInflightCount: 3,
+  maxAppendBytes: 200,
+  maxTailBytes: 400,
+  maxApplyBytes: 200,
 };
 
 /** At most one disk is damaged at a time, as the safety argument requires. */

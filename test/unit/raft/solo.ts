@@ -4,18 +4,18 @@ import {
   type Configuration,
   type Effects,
   type Entry,
-  type Event,
-  type FetchOrder,
+  type RaftEvent,
+  type FetchRequest,
   type Message,
-  newEffects,
-  type Outcome,
+  createEffects,
+  type StepResult,
   Raft,
   type RaftInit,
   type RaftOptions,
   type ReadGrant,
-  type Rejected,
+  type RejectedProposal,
   type SnapshotMeta,
-  type WriteOrder,
+  type WriteRequest,
   type VoteRequest,
 } from '../../../raft/index.js';
 import { entry, ix, OPTIONS, sid, tm, voters } from './network.js';
@@ -74,13 +74,13 @@ export function initOf(start: SoloStart): RaftInit {
 
 export class Solo {
   readonly raft: Raft;
-  readonly effects: Effects = newEffects();
+  readonly effects: Effects = createEffects();
   readonly sent: Message[] = [];
-  readonly orders: WriteOrder[] = [];
+  readonly orders: WriteRequest[] = [];
   readonly applied: Entry[] = [];
   readonly reads: ReadGrant[] = [];
-  readonly fetches: FetchOrder[] = [];
-  readonly rejected: Rejected[] = [];
+  readonly fetches: FetchRequest[] = [];
+  readonly rejected: RejectedProposal[] = [];
   readonly snapshots: { to: number; term: number }[] = [];
   readonly id: number;
   readonly eager: boolean;
@@ -119,7 +119,7 @@ export class Solo {
     return solo;
   }
 
-  step(event: Event): Outcome {
+  step(event: RaftEvent): StepResult {
     const outcome = this.raft.step(event);
     this.drain();
     return outcome;
@@ -154,7 +154,7 @@ export class Solo {
   receive(
     from: number,
     message: { type: Message['type']; term: number } & Record<string, unknown>,
-  ): Outcome {
+  ): StepResult {
     return this.step({
       type: 'message',
       message: { from: sid(from), to: sid(this.id), ...message } as unknown as Message,
@@ -171,7 +171,7 @@ export class Solo {
     prevTerm: number,
     terms: number[],
     commit = 0,
-  ): Outcome {
+  ): StepResult {
     const entries = terms.map((one, at) => entry(prevIndex + 1 + at, one));
     return this.receive(from, {
       type: 'appendRequest',
@@ -186,17 +186,17 @@ export class Solo {
     });
   }
 
-  heartbeat(from: number, term: number, commit = 0, round = 1): Outcome {
+  heartbeat(from: number, term: number, commit = 0, round = 1): StepResult {
     return this.receive(from, { type: 'heartbeat', term, commit, commitTerm: 0, round });
   }
 
-  accept(from: number, matchIndex: number): Outcome {
+  accept(from: number, matchIndex: number): StepResult {
     return this.receive(from, {
       type: 'appendResponse',
       term: this.raft.term,
       accepted: true,
       matchIndex,
-      refusedIndex: 0,
+      rejectedIndex: 0,
       hintIndex: 0,
       hintTerm: 0,
     } satisfies Record<keyof Plain<AppendResponse>, unknown> & {
@@ -205,13 +205,13 @@ export class Solo {
     });
   }
 
-  refuse(from: number, refusedIndex: number, hintIndex: number, hintTerm: number): Outcome {
+  refuse(from: number, rejectedIndex: number, hintIndex: number, hintTerm: number): StepResult {
     return this.receive(from, {
       type: 'appendResponse',
       term: this.raft.term,
       accepted: false,
       matchIndex: 0,
-      refusedIndex,
+      rejectedIndex,
       hintIndex,
       hintTerm,
     });
@@ -223,7 +223,7 @@ export class Solo {
     lastIndex: number,
     lastTerm: number,
     transfer = false,
-  ): Outcome {
+  ): StepResult {
     return this.receive(from, {
       type: 'voteRequest',
       term,
@@ -236,7 +236,7 @@ export class Solo {
     });
   }
 
-  askPreVote(from: number, term: number, lastIndex: number, lastTerm: number): Outcome {
+  askPreVote(from: number, term: number, lastIndex: number, lastTerm: number): StepResult {
     return this.receive(from, { type: 'preVoteRequest', term, lastIndex, lastTerm });
   }
 

@@ -1,17 +1,17 @@
 import t from 'tap';
-import { DEFAULT_OPTIONS, NO_SERVER, type Outcome } from '../../../raft/index.js';
+import { DEFAULT_OPTIONS, NO_SERVER, type StepResult } from '../../../raft/index.js';
 import { Network, OPTIONS, sid, text } from './network.js';
 import { Solo } from './solo.js';
 
 /** Leadership transfer (thesis 3.10). Each test covers one rule or one trap. */
 
 const { electionTicks } = OPTIONS;
-const transfer = (solo: Solo, to = 0): Outcome =>
+const transfer = (solo: Solo, to = 0): StepResult =>
   solo.step({ type: 'transferLeadership', to: sid(to) });
-const propose = (solo: Solo, value = 'x'): Outcome =>
+const propose = (solo: Solo, value = 'x'): StepResult =>
   solo.step({ type: 'propose', commands: [text(value)] });
-const codeOf = (outcome: Outcome): string =>
-  outcome.code === 'refused' ? outcome.reason : outcome.code;
+const getCode = (outcome: StepResult): string =>
+  outcome.code === 'rejected' ? outcome.reason : outcome.code;
 
 /** Peers 2 and 3 answer the newest heartbeats of a leader. */
 function answerBeats(solo: Solo, ...peers: number[]): void {
@@ -99,7 +99,7 @@ t.test(
       solo.step({ type: 'read', context: at });
       answerBeats(solo, 2, 3);
       t.equal(transfer(solo, 2).code, 'ok', 'a repeated request is accepted');
-      t.equal(codeOf(transfer(solo, 3)), 'transferUnderWay');
+      t.equal(getCode(transfer(solo, 3)), 'transferInProgress');
       t.equal(solo.raft.transferringTo, 2);
     }
     t.ok(
@@ -142,7 +142,7 @@ t.test(
     };
     const solo = new Solo({ configuration });
     solo.step({ type: 'campaign' });
-    t.equal(codeOf(transfer(solo, 2)), 'notLeader');
+    t.equal(getCode(transfer(solo, 2)), 'notLeader');
     for (const peer of [2, 3, 4])
       solo.receive(peer, { type: 'preVoteResponse', term: solo.raft.term, granted: true });
     solo.persist();
@@ -150,15 +150,15 @@ t.test(
       solo.receive(peer, { type: 'voteResponse', term: solo.raft.term, granted: true });
     solo.persist();
     t.ok(solo.raft.isLeader);
-    t.equal(codeOf(transfer(solo, 1)), 'cannotLead', 'itself');
-    t.equal(codeOf(transfer(solo, 4)), 'cannotLead', 'a voter that is about to leave');
-    t.equal(codeOf(transfer(solo, 5)), 'cannotLead', 'a learner');
-    t.equal(codeOf(transfer(solo, 9)), 'cannotLead', 'a non-member');
+    t.equal(getCode(transfer(solo, 1)), 'cannotLead', 'itself');
+    t.equal(getCode(transfer(solo, 4)), 'cannotLead', 'a voter that is about to leave');
+    t.equal(getCode(transfer(solo, 5)), 'cannotLead', 'a learner');
+    t.equal(getCode(transfer(solo, 9)), 'cannotLead', 'a non-member');
     solo.tick(electionTicks - 1);
     for (const peer of [2, 4])
       solo.receive(peer, { type: 'heartbeatResponse', term: solo.raft.term, round: 1 });
     solo.tick();
-    t.equal(codeOf(transfer(solo, 3)), 'cannotLead', 'a silent server');
+    t.equal(getCode(transfer(solo, 3)), 'cannotLead', 'a silent server');
     t.equal(transfer(solo, 2).code, 'ok');
     t.end();
   },
@@ -205,7 +205,7 @@ t.test(
     transfer(broken);
     t.equal(broken.raft.transferringTo, 3, 'not the one whose link broke');
     const alone = Solo.leading({ count: 1 });
-    t.equal(codeOf(transfer(alone)), 'nobodyFits');
+    t.equal(getCode(transfer(alone)), 'noSuccessor');
     t.end();
   },
 );
@@ -354,7 +354,7 @@ t.test(
       solo.heartbeat(1, 1);
       solo.sent.length = 0;
       solo.askVote(2, 2, 1, 1, passes);
-      t.equal(solo.take('voteResponse', 2).filter((answer) => answer.granted).length, granted);
+      t.equal(solo.take('voteResponse', 2).filter((response) => response.granted).length, granted);
       t.equal(solo.raft.term, passes ? 2 : 1);
     }
     const short = new Solo({ id: 3, log: [1, 1], eager: true });
@@ -399,7 +399,7 @@ t.test(
   (t) => {
     const net = new Network({
       count: 3,
-      options: { ...DEFAULT_OPTIONS, electionTicks: 10, appendBytesMax: 1 },
+      options: { ...DEFAULT_OPTIONS, electionTicks: 10, maxAppendBytes: 1 },
     });
     const leader = net.elect();
     const other = leader.id === 2 ? 3 : 2;

@@ -4,12 +4,12 @@ import {
   encodeConfiguration,
   type Entry,
   MESSAGE_TYPES,
-  newEffects,
+  createEffects,
   Raft,
 } from '../../../raft/index.js';
 import { cloneRaft } from '../../model/clone.js';
-import { numbersOf } from '../../model/core.js';
-import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, textOf } from './network.js';
+import { getNumbers } from '../../model/core.js';
+import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, getText } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 /**
@@ -135,7 +135,7 @@ t.test('A50 a burst of ticks acts like any other ticks: nothing depends on real 
 });
 
 t.test('A51 the core never mutates its inputs, or values that it has returned', (t) => {
-  const net = new Network({ count: 3, options: { tailBytesMax: 200 } });
+  const net = new Network({ count: 3, options: { maxTailBytes: 200 } });
   const leader = net.elect();
   const freeze = (value: unknown): void => {
     if (
@@ -158,7 +158,7 @@ t.test('A51 the core never mutates its inputs, or values that it has returned', 
   const one = text('owned');
   net.step(leader.id, { type: 'propose', commands: [one] });
   net.settle();
-  t.equal(textOf(one), 'owned');
+  t.equal(getText(one), 'owned');
   t.ok(leader.machine[leader.machine.length - 1]?.endsWith('owned'));
   t.end();
 });
@@ -167,7 +167,7 @@ t.test('A52 a re-entrant call is refused with a specific error', (t) => {
   const solo = new Solo();
   const send = Object.assign([], { push: () => solo.raft.step({ type: 'tick' }) });
   solo.raft.step({ type: 'campaign' });
-  t.throws(() => solo.raft.drain({ ...newEffects(), send }), {
+  t.throws(() => solo.raft.drain({ ...createEffects(), send }), {
     message: /from within its own call/,
   });
   t.throws(
@@ -187,7 +187,7 @@ t.test(
         count: 3,
         seed: 53,
         lazyDisk: true,
-        options: { tailBytesMax: 300 },
+        options: { maxTailBytes: 300 },
       });
       const random = new Prng(53);
       for (let at = 0; at < 500; at += 1) {
@@ -200,7 +200,7 @@ t.test(
         if (clones) {
           const server = net.at(id);
           const copy = cloneRaft(server.raft);
-          if (numbersOf(copy).join() !== numbersOf(server.raft).join()) t.fail('a clone differs');
+          if (getNumbers(copy).join() !== getNumbers(server.raft).join()) t.fail('a clone differs');
           // The clone now replaces the original. Changes to the original must not affect it.
           const old = server.raft;
           server.raft = copy;
@@ -216,7 +216,7 @@ t.test(
             snapshots: [],
           });
         }
-        for (const server of net.servers) numbers.push(...numbersOf(server.raft));
+        for (const server of net.servers) numbers.push(...getNumbers(server.raft));
       }
       return numbers;
     };
@@ -276,7 +276,7 @@ t.test('step is total: it returns a code for any message, and never throws', (t)
         entries,
         accepted: random.chance(50),
         matchIndex: pick(),
-        refusedIndex: pick(),
+        rejectedIndex: pick(),
         hintIndex: pick(),
         hintTerm: pick(),
         round: pick(),
@@ -317,7 +317,7 @@ t.test(
     );
     t.equal(solo.receive(2, { type: 'timeoutNow', term: 9 }).code, 'ignored');
     t.equal(solo.raft.term, 0);
-    t.throws(() => new Raft(initOf({}), { ...OPTIONS, applyBytesMax: 0 }), RangeError);
+    t.throws(() => new Raft(initOf({}), { ...OPTIONS, maxApplyBytes: 0 }), RangeError);
     t.end();
   },
 );

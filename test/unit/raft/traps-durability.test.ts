@@ -1,6 +1,6 @@
 import t from 'tap';
 import { Raft } from '../../../raft/index.js';
-import { entry, ix, Network, OPTIONS, sid, text, tm, textOf, voters } from './network.js';
+import { entry, ix, Network, OPTIONS, sid, text, tm, getText, voters } from './network.js';
 import { initOf, Solo } from './solo.js';
 
 /**
@@ -567,7 +567,7 @@ t.test(
     ]);
     solo.persist();
     t.same(
-      solo.applied.map((one) => textOf(one.data)),
+      solo.applied.map((one) => getText(one.data)),
       [''],
     );
     t.end();

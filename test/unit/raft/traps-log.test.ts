@@ -1,15 +1,15 @@
 import t from 'tap';
 import type { Entry } from '../../../raft/index.js';
-import { entryCost, Log } from '../../../raft/log.js';
+import { entryCost, RaftLog } from '../../../raft/log.js';
 import {
   advanceMatch,
   becomeProbe,
   becomeReplicate,
-  newProgress,
-  windowAdd,
+  createProgress,
+  addToWindow,
 } from '../../../raft/progress.js';
 import { reachedByMajority } from '../../../raft/quorum.js';
-import { identityOf } from '../../model/identity.js';
+import { getIdentity } from '../../model/identity.js';
 import { entry, ix, Network, OPTIONS, Prng, sid, text, tm, voters } from './network.js';
 import { Solo } from './solo.js';
 
@@ -73,8 +73,8 @@ t.test("A25 with reordered and duplicated appends, the log stays a prefix of the
         log.slice(prev, prev + count),
         random.below(12),
       );
-      for (const answer of solo.take('appendResponse'))
-        if (answer.accepted) match = Math.max(match, answer.matchIndex);
+      for (const response of solo.take('appendResponse'))
+        if (response.accepted) match = Math.max(match, response.matchIndex);
       if (solo.terms.slice(0, match).join() !== log.slice(0, match).join())
         t.fail(`seed ${seed}: ${solo.terms.join()}`);
     }
@@ -112,7 +112,7 @@ t.test('A27 match stays below next despite stale responses', (t) => {
   t.match(solo.accept(2, 99), { code: 'ignored', reason: /more than this log has/ });
   t.throws(
     () => {
-      const peer = newProgress(sid(2), ix(5), 0);
+      const peer = createProgress(sid(2), ix(5), 0);
       peer.match = ix(7);
       becomeProbe(peer, ix(7));
     },
@@ -123,14 +123,14 @@ t.test('A27 match stays below next despite stale responses', (t) => {
 
 t.test('A28 the byte count of a window is the sum of its appends', (t) => {
   const random = new Prng(28);
-  const peer = newProgress(sid(2), ix(1), 0);
+  const peer = createProgress(sid(2), ix(1), 0);
   becomeReplicate(peer);
   let open: { last: number; cost: number }[] = [];
   for (let at = 0; at < 5000; at += 1) {
     const dice = random.below(10);
     if (dice < 5 && open.length < 7) {
       const cost = random.below(1000);
-      windowAdd(peer.window, peer.next, cost, 7);
+      addToWindow(peer.window, peer.next, cost, 7);
       open.push({ last: peer.next, cost });
       peer.next = ix(peer.next + 1);
     } else if (dice < 9 && open.length > 0) {
@@ -150,7 +150,7 @@ t.test('A28 the byte count of a window is the sum of its appends', (t) => {
 });
 
 t.test('A29 a heartbeat recovers a full window whose messages were all lost', (t) => {
-  const solo = Solo.leading({ eager: true, options: { inflightCountMax: 2 } });
+  const solo = Solo.leading({ eager: true, options: { maxInflightCount: 2 } });
   for (let at = 0; at < 5; at += 1) solo.step({ type: 'propose', commands: [text('x')] });
   t.equal(solo.take('appendRequest', 2).length, 2, 'the window is full');
   t.match(solo.raft.status().progress[0], { inflightCount: 2, next: 4 });
@@ -179,7 +179,7 @@ t.test(
     const size = entryCost(entry(1, 1, 'x'.repeat(100)));
     const solo = Solo.leading({
       eager: true,
-      options: { inflightCountMax: 4, appendBytesMax: 3 * size, inflightBytesMax: 5 * size },
+      options: { maxInflightCount: 4, maxAppendBytes: 3 * size, maxInflightBytes: 5 * size },
     });
     solo.step({
       type: 'propose',
@@ -301,11 +301,11 @@ t.test('A31 a compacted index is not a conflict', (t) => {
 t.test(
   'A32 exactly the entries 1 .. commit are applied, with any page size, memory limit or restart',
   (t) => {
-    for (const applyBytesMax of [1, 150, 1 << 20]) {
-      for (const tailBytesMax of [1, 300, 1 << 20]) {
+    for (const maxApplyBytes of [1, 150, 1 << 20]) {
+      for (const maxTailBytes of [1, 300, 1 << 20]) {
         const net = new Network({
           count: 3,
-          options: { applyBytesMax, tailBytesMax, appendBytesMax: 300 },
+          options: { maxApplyBytes, maxTailBytes, maxAppendBytes: 300 },
         });
         const leader = net.elect();
         for (let at = 0; at < 30; at += 1)
@@ -324,7 +324,7 @@ t.test(
 
 t.test('A32 each drain returns the next batch, without an event in between', (t) => {
   const cost = entryCost(entry(1, 1, 'x'));
-  const solo = new Solo({ log: [1, 1, 1, 1, 1], options: { applyBytesMax: 2 * cost + 8 } });
+  const solo = new Solo({ log: [1, 1, 1, 1, 1], options: { maxApplyBytes: 2 * cost + 8 } });
   solo.raft.step({
     type: 'message',
     message: {
@@ -412,7 +412,7 @@ t.test('A33 the limit on uncommitted entries counts exactly those entries', (t) 
   const cost = entryCost(entry(1, 1, 'x'.repeat(36)));
   const solo = Solo.leading({
     eager: true,
-    options: { uncommittedBytesMax: 4 * cost, uncommittedCountMax: 100 },
+    options: { maxUncommittedBytes: 4 * cost, maxUncommittedCount: 100 },
   });
   const propose = (): string =>
     solo.step({ type: 'propose', commands: [text('x'.repeat(36))] }).code;
@@ -429,14 +429,14 @@ t.test('A33 the limit on uncommitted entries counts exactly those entries', (t) 
     }
   }
   t.ok(busy > 50);
-  const count = Solo.leading({ eager: true, options: { uncommittedCountMax: 2 } });
+  const count = Solo.leading({ eager: true, options: { maxUncommittedCount: 2 } });
   t.same(
     [1, 2, 3].map(() => count.step({ type: 'propose', commands: [text('')] }).code),
     ['proposed', 'proposed', 'busy'],
   );
   t.equal(count.step({ type: 'propose', commands: [] }).code, 'ignored');
   const newLeader = Solo.leading(
-    { log: [1, 1, 1], eager: true, options: { uncommittedBytesMax: 200 } },
+    { log: [1, 1, 1], eager: true, options: { maxUncommittedBytes: 200 } },
     true,
   );
   t.equal(
@@ -474,7 +474,7 @@ t.test('the log agrees with a plain array under appends, truncation, trimming an
   for (let seed = 1; seed <= 40; seed += 1) {
     const random = new Prng(seed);
     const model: number[] = [];
-    const log = new Log(ix(0), tm(0), ix(0), tm(0), []);
+    const log = new RaftLog(ix(0), tm(0), ix(0), tm(0), []);
     let floor = 0;
     for (let at = 0; at < 300; at += 1) {
       const dice = random.below(10);
@@ -526,7 +526,7 @@ t.test(
   (t) => {
     const says = (...entries: Entry[]): string => {
       const tail = entries.map((held, at) => ({ ...held, index: ix(at + 1) }));
-      const { a, b } = identityOf(new Log(ix(0), tm(0), ix(entries.length), tm(1), tail));
+      const { a, b } = getIdentity(new RaftLog(ix(0), tm(0), ix(entries.length), tm(1), tail));
       return `${a} ${b}`;
     };
     const one = (data: Uint8Array, kind: Entry['kind'] = 'command', term = 1): Entry => ({

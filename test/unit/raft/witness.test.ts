@@ -1,5 +1,5 @@
 import t from 'tap';
-import { type Configuration, targetFault } from '../../../raft/index.js';
+import { type Configuration, validateTarget } from '../../../raft/index.js';
 import { appendEntries, ids, of, T } from './membership-helpers.js';
 import { entry, ix, Network, sid, text, voters } from './network.js';
 import { Solo } from './solo.js';
@@ -69,16 +69,16 @@ t.test('a witness never campaigns, leads, receives a transfer or serves reads', 
   );
   const leader = Solo.leading({ eager: true, configuration: WITH_WITNESS });
   t.match(leader.step({ type: 'transferLeadership', to: sid(3) }), {
-    code: 'refused',
+    code: 'rejected',
     reason: 'cannotLead',
   });
   leader.accept(3, 1);
   leader.step({ type: 'transferLeadership', to: sid(0) });
   t.equal(leader.raft.transferringTo, 2);
   // The same holds if only the server itself, and not the configuration, says that it is a witness.
-  const told = new Solo({ id: 3, eager: true, witness: true });
-  told.tick(10 * T);
-  t.equal(told.role, 'follower');
+  const reported = new Solo({ id: 3, eager: true, witness: true });
+  reported.tick(10 * T);
+  t.equal(reported.role, 'follower');
   t.end();
 });
 
@@ -108,7 +108,7 @@ t.test(
       count: 3,
       configuration: WITH_WITNESS,
       witnesses: [3],
-      options: { tailBytesMax: 1, appendBytesMax: 200 },
+      options: { maxTailBytes: 1, maxAppendBytes: 200 },
     });
     const leader = net.elect();
     net.crash(3);
@@ -232,19 +232,19 @@ t.test(
         },
       });
     t.match(ask([1, 2, 3], []), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'roleFixed',
       text: /server 3 is a witness/,
     });
-    t.match(ask([1, 2, 3], [2]), { code: 'refused', reason: 'roleFixed' });
-    t.match(ask([1, 2], [], [3]), { code: 'refused', reason: 'roleFixed' });
+    t.match(ask([1, 2, 3], [2]), { code: 'rejected', reason: 'roleFixed' });
+    t.match(ask([1, 2], [], [3]), { code: 'rejected', reason: 'roleFixed' });
     t.match(ask([1, 2, 3, 4], [3, 2]), {
-      code: 'refused',
+      code: 'rejected',
       reason: 'roleFixed',
       text: /server 2 is no witness/,
     });
     const fault = (voters: number[], witnesses: number[]) =>
-      targetFault({ voters: ids(...voters), learners: [], witnesses: ids(...witnesses) });
+      validateTarget({ voters: ids(...voters), learners: [], witnesses: ids(...witnesses) });
     t.match(fault([1], [1]), /data/);
     t.match(fault([1, 2, 3], [2, 3]), /data/);
     t.match(fault([1, 2, 3, 4, 5], [3, 4, 5]), /data/);

@@ -401,15 +401,15 @@ function reading(check: Check): void {
       }),
     );
     await storage.close();
-    for (const [tailBytesMax, first] of [
+    for (const [maxTailBytes, first] of [
       [1000, 41],
       [999, 42],
       [0, 50],
       [1, 50],
       [1 << 20, 1],
     ] as const) {
-      storage = await home.open({ tailBytesMax });
-      t.equal(storage.recovered.tail[0]?.index, first, `${tailBytesMax} bytes`);
+      storage = await home.open({ maxTailBytes });
+      t.equal(storage.recovered.tail[0]?.index, first, `${maxTailBytes} bytes`);
       t.equal(storage.recovered.tail.at(-1)?.index, 50);
       t.equal(storage.recovered.tail.length, 51 - first);
       await storage.close();
@@ -426,8 +426,8 @@ function reading(check: Check): void {
           entries: Array.from({ length: 30 }, (_, at) => entry(at + 1, 1, new Uint8Array(10))),
         }),
       );
-      const indexes = async (from: number, to: number, bytesMax: number) =>
-        (await storage.readEntries(logIndex(from), logIndex(to), bytesMax)).map((one) => one.index);
+      const indexes = async (from: number, to: number, maxBytes: number) =>
+        (await storage.readEntries(logIndex(from), logIndex(to), maxBytes)).map((one) => one.index);
       t.same(await indexes(3, 6, 1000), [3, 4, 5]);
       t.same(await indexes(3, 6, 20), [3, 4]);
       t.same(await indexes(3, 6, 29), [3, 4]);
@@ -724,7 +724,7 @@ function snapshots(check: Check): void {
   check('damaged, missing, repeated, foreign and surplus chunks are refused', async (t, home) => {
     const { chunks } = await source(home);
     const to = await home.another().open();
-    const refused = async (
+    const rejected = async (
       what: string,
       stream: readonly Uint8Array[],
       message: RegExp,
@@ -749,35 +749,35 @@ function snapshots(check: Check): void {
         return copy;
       });
     for (const byte of [0, 5, 9, 12, 14, 20, 5000])
-      await refused(`a bit of byte ${byte}`, flipped(1, byte), /checksum|not a snapshot chunk/);
-    await refused(
+      await rejected(`a bit of byte ${byte}`, flipped(1, byte), /checksum|not a snapshot chunk/);
+    await rejected(
       'the first one is missing',
       chunks.slice(1),
       /expected, but number 1 was received/,
     );
-    await refused(
+    await rejected(
       'one is missing',
       chunks.filter((_, at) => at !== 2),
       /chunk 2 was expected, but number 3 was received/,
     );
-    await refused(
+    await rejected(
       'the same one twice',
       [chunks[0], chunks[1], chunks[1]] as Uint8Array[],
       /chunk 2 was expected, but number 1 was received/,
     );
-    await refused(
+    await rejected(
       'one after the last',
       [...chunks, chunks.at(-1) as Uint8Array],
       /follows the last one/,
     );
-    await refused('cut short', [(chunks[0] as Uint8Array).subarray(0, 10)], /not a snapshot chunk/);
-    await refused('another index', chunks, /is of index 40 and term 4, but index 41/, meta(41, 4));
+    await rejected('cut short', [(chunks[0] as Uint8Array).subarray(0, 10)], /not a snapshot chunk/);
+    await rejected('another index', chunks, /is of index 40 and term 4, but index 41/, meta(41, 4));
 
     const like = await home.another().open();
     await fill(like, 899);
     const others = await chunksOf(await like.openSnapshot());
     await like.close();
-    await refused(
+    await rejected(
       'the end of another state at the same place',
       [...chunks.slice(0, -1), others.at(-1) as Uint8Array],
       /should have 901 records, but 902 were received/,
@@ -788,12 +788,12 @@ function snapshots(check: Check): void {
     await fill(elsewhere);
     const theirs = await chunksOf(await elsewhere.openSnapshot());
     await elsewhere.close();
-    await refused(
+    await rejected(
       'another cluster',
       theirs,
       /belongs to cluster elsewhere, this manager to test-cluster/,
     );
-    await refused(
+    await rejected(
       'a chunk of another cluster',
       [chunks[0], theirs[1]] as Uint8Array[],
       /belongs to another snapshot/,

@@ -395,7 +395,7 @@ t.test(
       ...OPTIONS,
       bootstrap: { ...OPTIONS.bootstrap, voters: OPTIONS.bootstrap.voters.slice(0, 1) },
     };
-    const refused: string[] = [];
+    const rejected: string[] = [];
     let opened = 0;
     for (let seed = 1; seed <= 60; seed += 1) {
       const clock = new ManualClock();
@@ -427,7 +427,7 @@ t.test(
           },
           what,
         );
-        refused.push(again.message.slice(0, 9));
+        rejected.push(again.message.slice(0, 9));
         t.same(disk.copy(), before, 'nothing was changed');
       } else {
         opened += 1;
@@ -440,8 +440,8 @@ t.test(
       }
     }
     t.ok(
-      new Set(refused).size > 2 && opened > 5,
-      `${refused.length} refused (${[...new Set(refused)].join(', ')}), ${opened} opened`,
+      new Set(rejected).size > 2 && opened > 5,
+      `${rejected.length} refused (${[...new Set(rejected)].join(', ')}), ${opened} opened`,
     );
   },
 );

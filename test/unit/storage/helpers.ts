@@ -1,9 +1,9 @@
 import type { Configuration, Entry, HardState, SnapshotMeta } from '../../../raft/entry.js';
 import { logIndex, type LogIndex, serverId, term, writeSeq } from '../../../raft/ids.js';
-import type { WriteOrder } from '../../../raft/effects.js';
+import type { WriteRequest } from '../../../raft/effects.js';
 import type { Random } from '../../../src/random.js';
 import type { EngineOptions } from '../../../storage/recover.js';
-import type { Batch, SnapshotReader, StateChange, Storage } from '../../../storage/storage.js';
+import type { StorageBatch, SnapshotReader, StateChange, Storage } from '../../../storage/storage.js';
 
 /** Shared builders and helpers for storage tests. */
 export const CONFIGURATION: Configuration = {
@@ -19,7 +19,7 @@ export const OPTIONS: EngineOptions = {
   clusterId: 'test-cluster',
   serverId: serverId(1),
   bootstrap: CONFIGURATION,
-  tailBytesMax: 1 << 20,
+  maxTailBytes: 1 << 20,
   randomIncarnation: () => 'incarnation-1',
 };
 
@@ -63,7 +63,7 @@ export interface OrderParts {
   readonly entries?: readonly Entry[];
   readonly snapshot?: SnapshotMeta;
 }
-export function order(parts: OrderParts): WriteOrder {
+export function order(parts: OrderParts): WriteRequest {
   seq += 1;
   return {
     seq: writeSeq(seq),
@@ -75,20 +75,20 @@ export function order(parts: OrderParts): WriteOrder {
 }
 
 export interface BatchParts extends OrderParts {
-  readonly orders?: readonly WriteOrder[];
+  readonly orders?: readonly WriteRequest[];
   readonly state?: readonly StateChange[];
   readonly applied?: SnapshotMeta;
   readonly compact?: SnapshotMeta;
 }
-/** One batch with at most one order, unless `orders` are given. */
-export function batch(parts: BatchParts): Batch {
+/** One batch with at most one order, unless `writes` are given. */
+export function batch(parts: BatchParts): StorageBatch {
   const single =
     parts.hardState !== undefined ||
     parts.truncateFrom !== undefined ||
     parts.entries !== undefined ||
     parts.snapshot !== undefined;
   return {
-    orders: parts.orders ?? (single ? [order(parts)] : []),
+    writes: parts.orders ?? (single ? [order(parts)] : []),
     state: parts.state ?? [],
     applied: parts.applied ?? null,
     compact: parts.compact ?? null,

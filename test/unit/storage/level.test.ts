@@ -492,13 +492,13 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
   const random = seeded(seed);
   const specimen = await makeSpecimen(join(path, 'specimen'));
   let repaired = 0;
-  let refused = 0;
+  let rejected = 0;
   for (let round = 0; round < flips; round += 1) {
     const verdict = await flipOnce(specimen, join(path, 'copy'), random);
     if (verdict.outcome === 'silent') t.fail(`SEED=${seed}, flip ${round}: ${verdict.what}`);
     if (verdict.outcome === 'repaired') repaired += 1;
     else if (verdict.outcome === 'refused') {
-      refused += 1;
+      rejected += 1;
       t.equal(
         verdict.file,
         'position',
@@ -513,10 +513,10 @@ t.test('one flipped bit anywhere never gives a silent wrong answer', async (t) =
   }
   t.ok(
     repaired > flips / 2,
-    `of ${flips}: ${repaired} to be repaired by the others, ${refused} refused`,
+    `of ${flips}: ${repaired} to be repaired by the others, ${rejected} refused`,
   );
   t.comment(
-    `of ${flips}: ${repaired} to be repaired by the others, ${refused} refused, the rest harmless`,
+    `of ${flips}: ${repaired} to be repaired by the others, ${rejected} refused, the rest harmless`,
   );
 });
 
@@ -563,7 +563,7 @@ t.test(
     }
     await storage.close();
     const from = performance.now();
-    storage = await open(directory, { tailBytesMax: 1 << 20 });
+    storage = await open(directory, { maxTailBytes: 1 << 20 });
     t.comment(`opening a log of 64 MiB took ${Math.round(performance.now() - from)} ms`);
     t.equal(storage.recovered.tail.length, 16);
     t.equal(storage.recovered.lastIndex, 1024);

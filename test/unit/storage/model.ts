@@ -1,6 +1,6 @@
 import type { Entry } from '../../../raft/entry.js';
 import type { Random } from '../../../src/random.js';
-import type { Batch, Storage } from '../../../storage/storage.js';
+import type { StorageBatch, Storage } from '../../../storage/storage.js';
 import { batch, entry, hard, meta, order, put, readAll, show, state } from './helpers.js';
 
 /** The contents of a storage as plain data, for comparison before and after crashes. */
@@ -81,7 +81,7 @@ export async function modelOf(storage: Storage): Promise<Model> {
 export function draw(
   before: Model,
   random: Random,
-): { readonly batch: Batch; readonly after: Model } {
+): { readonly batch: StorageBatch; readonly after: Model } {
   const after = before.clone();
   const orders = [];
   for (let count = random.uint32() % 3; count >= 0; count -= 1) {

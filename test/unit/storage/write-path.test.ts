@@ -5,11 +5,11 @@
 import t from 'tap';
 import type { HardState } from '../../../raft/entry.js';
 import { logIndex, term } from '../../../raft/ids.js';
-import { type Head, headText, sealHead, unsealHead } from '../../../storage/head.js';
+import { type Head, serializeHead, encodeHead, decodeHead } from '../../../storage/head.js';
 import { planWrite } from '../../../storage/plan.js';
 import { openLevelStorage } from '../../../storage/level-storage.js';
 import { PositionFile } from '../../../storage/position-file.js';
-import { Sealer, seal, unseal, unsealEntry } from '../../../storage/record.js';
+import { RecordEncoder, encodeRecord, decodeRecord, decodeLogRecord } from '../../../storage/record.js';
 import { batch, entry, hard, meta, OPTIONS, run } from './helpers.js';
 
 const noRecord = (): never => {
@@ -62,39 +62,39 @@ t.test('a head is written as equivalent JSON', async (t) => {
   for (const hardState of words)
     for (const damage of [null, undefined, 'a "text"\n with ümläuts']) {
       const head = headOf(3, 2, 1, { hardState, ...(damage === undefined ? {} : { damage }) });
-      const said = JSON.parse(headText(head)) as Head;
-      t.same(said, {
+      const output = JSON.parse(serializeHead(head)) as Head;
+      t.same(output, {
         ...(JSON.parse(JSON.stringify(head)) as Head),
-        hardState: said.hardState,
+        hardState: output.hardState,
         damage: damage ?? null,
       });
       t.same(
-        { repair: null, ...said.hardState },
+        { repair: null, ...output.hardState },
         { ...hard(3, 2, 1), repair: hardState.repair ?? null },
       );
-      t.same(unsealHead(sealHead(head)).base, head.base);
+      t.same(decodeHead(encodeHead(head)).base, head.base);
     }
 });
 
 t.test(
   "a sealer's output matches the record, and stays valid until the sealer is used again",
   async (t) => {
-    const sealer = new Sealer(16);
+    const sealer = new RecordEncoder(16);
     const key = Buffer.from('s0000key');
     for (const bytes of [0, 1, 11, 12, 13, 5000, 3, 3 << 20, 7, 2 << 20]) {
       const body = Buffer.alloc(bytes, bytes & 0xff);
-      const value = sealer.seal(key, body);
+      const value = sealer.encode(key, body);
       t.ok(
-        unseal(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4,
+        decodeRecord(key, value).every((byte) => byte === (bytes & 0xff)) && value.length === bytes + 4,
         `${bytes} bytes`,
       );
       t.equal(value.readUInt32BE(0), sealer.checksum);
-      t.same(value, seal(key, body));
+      t.same(value, encodeRecord(key, body));
       t.ok(value.buffer.byteLength <= Math.max(1 << 20, bytes + 4), 'unused buffer space is freed');
     }
     const text = 'äöü 漢字 🚀 "\n';
-    t.equal(Buffer.from(unseal(key, sealer.sealText(key, text))).toString(), text);
-    const record = unsealEntry(key, sealer.sealEntry(key, entry(5, 2), 99));
+    t.equal(Buffer.from(decodeRecord(key, sealer.encodeText(key, text))).toString(), text);
+    const record = decodeLogRecord(key, sealer.encodeEntry(key, entry(5, 2), 99));
     t.match(record, { index: 5, term: 2, previousHash: 99, hash: sealer.checksum });
   },
 );

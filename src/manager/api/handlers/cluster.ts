@@ -1,5 +1,5 @@
 import { isWitness } from '../../../../raft/membership.js';
-import type { Status } from '../../../../raft/raft-types.js';
+import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { raise } from '../../../cluster/commands/versions.js';
 import type { ClusterState } from '../../../cluster/state/state.js';
 import type { Command } from '../../../model/command.js';
@@ -135,7 +135,7 @@ async function witnessView(
 }
 
 /** repairing: a follower that does not vote now. witness: a manager that never leads. */
-const roleOf = (replica: Replica, status: Status): string =>
+const roleOf = (replica: Replica, status: RaftStatus): string =>
   replica.repair !== null ? 'repairing' : replica.isWitness ? 'witness' : status.role;
 
 export function clusterView({ replica, config, version }: HandlersOptions): ClusterView {

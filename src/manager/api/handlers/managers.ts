@@ -1,5 +1,5 @@
 import type { ManagerVerb } from '../../../model/event-types.js';
-import type { Status } from '../../../../raft/raft-types.js';
+import type { RaftStatus } from '../../../../raft/raft-types.js';
 import { QuorateError } from '../../../protocol/errors.js';
 import type { ManagerView } from '../../../protocol/manager-schemas.js';
 import {
@@ -164,7 +164,7 @@ export function managerHandlers({ replica, version, clock }: HandlersOptions): M
 
 function viewOf(
   replica: Replica,
-  status: Status,
+  status: RaftStatus,
   { managers }: AddressBook,
   entry: ManagerEntry,
 ): ManagerView {
@@ -188,7 +188,7 @@ function viewOf(
 }
 
 function roleOf(
-  { id: self, configuration: { voters } }: Status,
+  { id: self, configuration: { voters } }: RaftStatus,
   managers: readonly ManagerEntry[],
   entry: ManagerEntry,
 ): ManagerView['role'] {

@@ -17,7 +17,7 @@ import {
   tm,
   ix,
   text,
-  textOf,
+  getText,
 } from '../network.js';
 
 /**
@@ -57,7 +57,7 @@ export function play(script: string): string {
     out.push(line);
     if (!line.startsWith('> ')) continue;
     try {
-      for (const told of stage.command(line.slice(2))) out.push(`    ${told}`);
+      for (const reported of stage.command(line.slice(2))) out.push(`    ${reported}`);
     } catch (error) {
       // The error goes into the transcript, where the author sees it. The test fails on such a
       // transcript.
@@ -161,12 +161,12 @@ class Stage {
       default:
         throw new Error(`no such command: ${line}`);
     }
-    const told = [...this.#told];
-    if (messages) for (const one of this.#sent) told.push(sentWords(one));
+    const reported = [...this.#told];
+    if (messages) for (const one of this.#sent) reported.push(sentWords(one));
     for (const read of this.network.reads.values()) {
       if (this.#readsTold.has(read.context)) continue;
       this.#readsTold.add(read.context);
-      told.push(
+      reported.push(
         read.granted
           ? `read ${read.context} may be served once ${read.index} is applied`
           : `read ${read.context} is not granted`,
@@ -174,15 +174,15 @@ class Stage {
     }
     for (const server of this.network.servers) {
       const now = stateLine(server, this.network.configuration);
-      if (this.#shown.get(server.id) !== now) told.push(now);
+      if (this.#shown.get(server.id) !== now) reported.push(now);
       this.#shown.set(server.id, now);
     }
-    return told.length > 0 ? told : ['nothing'];
+    return reported.length > 0 ? reported : ['nothing'];
   }
 
   #begin(count: number, line: string): void {
     const options = {
-      ...(line.includes('one entry an append') ? { appendBytesMax: 1 } : {}),
+      ...(line.includes('one entry an append') ? { maxAppendBytes: 1 } : {}),
       ...(line.includes('leases') ? { leaseTicks: 7 } : {}),
     };
     const begin = line.includes('of which') ? { ...UNKNOWN_CLUSTER, ...listsOf(line) } : null;
@@ -269,7 +269,7 @@ class Stage {
     readonly text?: string;
   }): void {
     if (outcome.code === 'ignored') this.#told.push(`ignored: ${outcome.reason}`);
-    else if (outcome.code === 'refused') this.#told.push(`refused: ${outcome.text}`);
+    else if (outcome.code === 'rejected') this.#told.push(`refused: ${outcome.text}`);
     else if (outcome.code !== 'ok' && outcome.code !== 'proposed')
       this.#told.push(`answer: ${outcome.code}`);
   }
@@ -296,7 +296,7 @@ function showEntry(one: {
 }): string {
   if (one.kind === 'configuration')
     return `${one.term}.${showConfiguration(decodeConfiguration(one.data))}`;
-  return `${one.term}.${one.kind === 'command' ? textOf(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
+  return `${one.term}.${one.kind === 'command' ? getText(one.data) : one.kind === 'omitted' ? '-' : one.kind}`;
 }
 
 /** {1 2 3 -> 1 2 4} is a joint configuration, and 3w is a witness. */

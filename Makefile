@@ -26,7 +26,7 @@ RUN_TESTS := node --test --test-reporter=./dist/test/reporter.js
 .PHONY: $(shell grep -oE '^[a-z0-9-]+:' Makefile | tr -d ':')
 
 help: ## list the targets
-	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-16s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F':.*## ' '{printf "  make %-18s %s\n", $$1, $$2}'
 
 $(NODE_MODULES): package.json package-lock.json
 	@command -v npm >/dev/null || { echo 'error: npm is not installed; Quorate needs Node.js 20.19 or newer with npm' >&2; exit 1; }
@@ -66,7 +66,10 @@ test-times: build ## rank the quick tests by CPU time (FILES='dist/test/unit/raf
 		times=$$({ time TAP_TIMEOUT=400 node $$file >/dev/null 2>&1; } 2>&1); echo "$$times $$file" | tee -a /dev/stderr; \
 	done | awk '{ printf "%7.1f  %s\n", $$1 + $$2, $$3; sum += $$1 + $$2 } END { printf "%7.1f  in all\n", sum }' | sort -n
 
-campaign: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
+test-e2e: build ## run the tests that start many processes, which `make test` leaves out
+	node dist/test/long/main.js e2e
+
+test-long: build ## run the long checks: simulation, kills under load, deployments, installs (ONLY='name name' selects parts, LONG=1 runs them at full size)
 	LONG=$(LONG) node dist/test/long/main.js $(ONLY)
 
 test-systemd: build ## follow docs/deploy.md in a QEMU guest with systemd; needs root (GUEST_TREE=directory caches the guest's Debian)
@@ -96,8 +99,8 @@ model: build ## model-check the Raft core over all orders of messages, crashes a
 mutants: build ## inject known bugs one at a time, and check that each is caught
 	node dist/test/mutants/main.js --write
 
-pictures: build ## update the dashboard screenshots in docs/images
-	PICTURES='now waiting failures' node --test dist/test/browser/views.long.js
+screenshots: build ## update the dashboard screenshots in docs/images
+	SCREENSHOTS='now waiting failures' node --test dist/test/browser/views.long.js
 
 chaos: build ## kill, partition and pause real managers, and check linearizability (SECONDS_OF_CHAOS=60)
 	node dist/test/chaos/history.js --seconds $(SECONDS_OF_CHAOS) $(if $(CHAOS_SEED),--seed $(CHAOS_SEED)) $(if $(HISTORY),--history $(HISTORY))
@@ -110,10 +113,10 @@ upgrade-test: build ## upgrade a cluster from BASE=revision to this build and ba
 	node dist/test/chaos/upgrade.js --base .out/base $(if $(CHAOS_SEED),--seed $(CHAOS_SEED))
 	rm -rf .out/base
 
-kill-storage: build ## kill a writing process CYCLES=300 times and reopen its storage each time
+test-crash: build ## kill a writing process CYCLES=300 times and reopen its storage each time
 	CYCLES=$(CYCLES) node dist/test/chaos/storage-kill.js
 
-bench: bench-submit bench-lifecycle bench-pickup bench-failover ## run the submit, lifecycle, pickup and failover benchmarks, against etcd and BullMQ if installed
+bench: bench-submit bench-lifecycle bench-latency bench-failover ## run the submit, lifecycle, latency and failover benchmarks, against etcd and BullMQ if installed
 
 bench/peers/node_modules/.package-lock.json: bench/peers/package.json bench/peers/package-lock.json
 	cd bench/peers && npm ci --no-audit --no-fund --loglevel=error
@@ -128,13 +131,13 @@ bench-lifecycle: build bench/peers/node_modules/.package-lock.json ## submit to 
 bench-failover: build ## time from killing the leader to the next acknowledged submit, against etcd
 	node dist/bench/failover.js
 
-bench-pickup: build bench/peers/node_modules/.package-lock.json ## submit to the start of the task, 50 workers connected, against BullMQ
+bench-latency: build bench/peers/node_modules/.package-lock.json ## submit to the start of the task, 50 workers connected, against BullMQ
 	node dist/bench/latency.js
 
 bench-backlog: build ## a million pending tasks: memory, submit latency, restart
 	node dist/bench/backlog.js
 
-bench-line: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
+bench-connections: build ## 5,000 worker connections to a manager: HTTP, WebSockets and raw frames (WORKERS=1000 for fewer)
 	node dist/bench/connections.js $(if $(WORKERS),--workers $(WORKERS))
 
 bench-fleet: build ## thousands of workers at three managers: at rest, at work through a million tasks, and after a leader's death (WORKERS=1000 TASKS=100000 IDLE=2000 for fewer)
@@ -152,8 +155,8 @@ bench-raft-step: build ## the Raft core alone: microseconds per step, clone and 
 bench-apply: build ## the state machine and scheduler alone: microseconds per command, bytes per pending task
 	node --expose-gc dist/bench/apply.js 1000000
 
-bench-versus: build ## compare this build with BASE=revision or BASE=baseline (LOAD=submit, single, arrays, lifecycle or pickup)
-	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-versus BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
+bench-compare: build ## compare this build with BASE=revision or BASE=baseline (LOAD=submit, single, arrays, lifecycle or pickup)
+	@git rev-parse --verify --quiet '$(BASE_REVISION)^{commit}' >/dev/null || { echo 'error: this clone has no revision "$(BASE_REVISION)" (BASE=$(BASE)). Name one, as in make bench-compare BASE=HEAD~1; in a shallow clone run git fetch --unshallow first' >&2; exit 2; }
 	rm -rf .out/base && mkdir -p .out/base
 	git archive '$(BASE_REVISION)' | tar -x -C .out/base
 	cd .out/base && npm ci --no-audit --no-fund --loglevel=error && npx --no-install tsc
@@ -177,7 +180,6 @@ bench-cpu: build ## CPU microseconds per operation, by process (PROFILE_DIR=fold
 bench-schedules: build ## 100,000 idle schedules, and 10,000 that come due in the same second
 	node dist/bench/schedules.js
 
-.PHONY: bench-start
 bench-start: build ## CPU time of short commands (status, tasks, --help, ...), against node -e 0
 	node dist/bench/start.js
 

@@ -1,6 +1,6 @@
 /**
  * This build beside another one of Quorate, in interleaved windows of the same run: what a change
- * is worth. `make bench-versus BASE=revision` builds the other one; by hand: `node
+ * is worth. `make bench-compare BASE=revision` builds the other one; by hand: `node
  * dist/bench/compare.js --base /path/to/a/built/clone [--load submit] [--rounds 12] [--warm 4]
  * [--seconds 3]` The load `pickup` has two windows in each round and compares times; the others
  * have one and compare rates.

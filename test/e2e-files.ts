@@ -1,5 +1,5 @@
 /**
- * Tests that start many real processes, and so take much CPU. `make campaign ONLY=processes` runs
+ * Tests that start many real processes, and so take much CPU. `make test-e2e` runs
  * them and CI does, `make test` does not: it stays under 5 minutes of CPU (`make test-times`).
  */
 export const E2E_FILES: readonly string[] = [

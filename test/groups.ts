@@ -27,7 +27,7 @@ const tests = readdirSync(join(COMPILED, 'test'), { recursive: true, encoding: '
 const getGroup = (name: string): string | undefined =>
   ISOLATED.some((path) => name.startsWith(path)) ? undefined : /^test\/unit\/(\w+)\//.exec(name)?.[1];
 const run = tests.filter((name) => getGroup(name) === undefined);
-mkdirSync(join(COMPILED, 'rooms'), { recursive: true });
+mkdirSync(join(COMPILED, 'groups'), { recursive: true });
 for (const group of new Set(tests.map(getGroup))) {
   if (group === undefined) continue;
   const imports = tests
@@ -36,9 +36,9 @@ for (const group of new Set(tests.map(getGroup))) {
   // The runner kills a hung process. Without setTimeout(0), the shortest timeout of any file would
   // apply to all of them.
   writeFileSync(
-    join(COMPILED, 'rooms', `${group}.test.js`),
+    join(COMPILED, 'groups', `${group}.test.js`),
     `import t from 'tap';\n${imports.join('')}t.setTimeout(0);\n`,
   );
-  run.push(`rooms/${group}.test.js`);
+  run.push(`groups/${group}.test.js`);
 }
 for (const name of run) process.stdout.write(`${relative('.', join(COMPILED, name))}\n`);

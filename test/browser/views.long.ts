@@ -16,13 +16,13 @@ import { openBrowser, openPage } from './browser.js';
 
 t.setTimeout(600_000);
 
-/** All screenshots go here for review. `make pictures` puts some of them into the documentation. */
-const PICTURES = join(packageRoot(), '.out/pictures');
+/** All screenshots go here for review. `make screenshots` puts some of them into the documentation. */
+const SCREENSHOTS = join(packageRoot(), '.out/screenshots');
 const IN_DOCS = join(packageRoot(), 'docs/images');
-const SHOWN = process.env['PICTURES']?.split(' ') ?? [];
-mkdirSync(PICTURES, { recursive: true });
-const picture = (page: Page, name: string): Promise<unknown> =>
-  page.screenshot({ path: join(SHOWN.includes(name) ? IN_DOCS : PICTURES, `${name}.png`) });
+const SHOWN = process.env['SCREENSHOTS']?.split(' ') ?? [];
+mkdirSync(SCREENSHOTS, { recursive: true });
+const screenshot = (page: Page, name: string): Promise<unknown> =>
+  page.screenshot({ path: join(SHOWN.includes(name) ? IN_DOCS : SCREENSHOTS, `${name}.png`) });
 
 const BUILDERS = [
   'build-1',
@@ -136,7 +136,7 @@ t.test('every view of a busy cluster', async (t) => {
       await page.getByText(seen).first().waitFor();
     };
     const taken = (name: string): Promise<unknown> =>
-      picture(page, colorScheme === 'light' ? name : `${name}-dark`);
+      screenshot(page, colorScheme === 'light' ? name : `${name}-dark`);
     await show('', 'build-8');
     await page.getByText('leads').waitFor();
     await taken('now');
@@ -177,7 +177,7 @@ t.test('every view of a busy cluster', async (t) => {
     await page.getByText(seen).first().waitFor();
     const wide = Number(await page.evaluate('document.documentElement.scrollWidth'));
     t.ok(wide <= 320, `${place || 'now'} fits a screen of 320 px: ${wide}`);
-    await picture(page, `small-${place.replace('/', '-') || 'now'}`);
+    await screenshot(page, `small-${place.replace('/', '-') || 'now'}`);
   }
   // By keyboard alone.
   await page.goto(`${address}/#/failures`);
@@ -258,7 +258,7 @@ t.test('a read-only token is offered no forbidden action', async (t) => {
   await page.getByLabel('Token').fill('letmein');
   await page.keyboard.press('Enter');
   await page.getByRole('alert').getByText('this is not a valid token').waitFor();
-  await picture(page, 'enter');
+  await screenshot(page, 'enter');
   await page.getByLabel('Token').fill(created.answer.token);
   await page.keyboard.press('Enter');
   await page.getByText('Why it waits').waitFor();
@@ -338,7 +338,7 @@ t.test(
       least = Math.min(least, Number(await page.evaluate('Math.max(0, ...long)')));
     }
     t.ok(least <= FRAME_MS, `the longest took ${Math.round(least)} ms`);
-    await picture(page, 'large');
+    await screenshot(page, 'large');
     t.same(wrong, []);
   },
 );

@@ -4,7 +4,7 @@ import { Machines } from './machines.js';
 import { commandsOfMachines } from './page.js';
 
 /**
- * A campaign part that runs the commands of docs/deploy.md verbatim on three machines, and checks
+ * A long test that runs the commands of docs/deploy.md verbatim on three machines, and checks
  * the result.
  */
 

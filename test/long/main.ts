@@ -1,7 +1,7 @@
 import { PARTS } from './parts.js';
 import { runParts } from './run.js';
 
-/** The command behind `make campaign`: every part, or those that are named. */
+/** The command behind `make test-long`: every part, or those that are named. */
 const wanted = process.argv.slice(2);
 const unknown = wanted.filter((name) => !PARTS.some((part) => part.name === name));
 if (unknown.length > 0) {

@@ -38,7 +38,7 @@ const CONTAINERS: readonly Part[] = [
 ];
 
 /**
- * The parts of `make campaign`, in order. To add one, list a program or a test with larger
+ * The parts of `make test-long`, in order. To add one, list a program or a test with larger
  * parameters. Node runs it from the package folder. It must print its seeds and exit with 0 on
  * success. If this machine cannot run it, it must exit with CANNOT_RUN (run.ts) and give the reason
  * as its last line on stderr.
@@ -87,7 +87,7 @@ export const PARTS: readonly Part[] = [
     args: ['dist/test/chaos/storage-kill.js', size(40, 100)],
   },
   {
-    name: 'processes',
+    name: 'e2e',
     what: 'the tests that start many real processes, which `make test` leaves out',
     args: [...TEST, '--test-concurrency=2', ...E2E_FILES.map((name) => `dist/${name}`)],
     env: { TAP_TIMEOUT: '400' },

@@ -26,14 +26,14 @@ t.test(
   },
 );
 
-t.test('the first failure ends the campaign and prints how to rerun that part', async (t) => {
+t.test('the first failure ends the run and prints how to rerun that part', async (t) => {
   const { good, said: output } = await run(
     part('one', ''),
     part('two', 'process.exitCode = 3'),
     part('three', ''),
   );
   t.equal(good, false);
-  t.match(output, /FAILED two: exit code 3\..* make campaign ONLY=two\n/);
+  t.match(output, /FAILED two: exit code 3\..* make test-long ONLY=two\n/);
   t.match(output, /\nnot run {2}three\n1 passed, 1 failed, 0 skipped\n$/);
 });
 

@@ -2,9 +2,9 @@ import { spawn } from 'node:child_process';
 import { packageRoot } from '../package-root.js';
 import { lacksRequiredTool } from '../required-tools.js';
 
-/** One part of a campaign: a program of its own. */
+/** One part of `make test-long`: a program of its own. */
 export interface Part {
-  /** Unique. `make campaign ONLY=name` runs this part alone. */
+  /** Unique. `make test-long ONLY=name` runs this part alone. */
   readonly name: string;
   /** One line for the reader of the log. */
   readonly what: string;
@@ -49,7 +49,7 @@ export async function runParts(
     if (outcome.kind === 'skipped') write(`=== SKIPPED ${part.name}: ${outcome.why}\n`);
     if (outcome.kind === 'failed')
       write(
-        `=== FAILED ${part.name}: ${outcome.why}. Its seeds are above; to run this part again: make campaign ONLY=${part.name}\n`,
+        `=== FAILED ${part.name}: ${outcome.why}. Its seeds are above; to run this part again: make test-long ONLY=${part.name}\n`,
       );
   }
   write(`\n${lines.join('\n')}\n`);

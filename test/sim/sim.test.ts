@@ -11,7 +11,7 @@ import { getSeeds } from './seeds.js';
 
 t.setTimeout(600_000);
 
-/** Only a few seeds of each kind. `make campaign` runs thousands. */
+/** Only a few seeds of each kind. `make test-long` runs thousands. */
 const SEEDS = [
   { what: 'short', faultsMs: 500, seeds: '1..24' },
   { what: 'long', faultsMs: 5000, seeds: '1..2' },
@@ -35,7 +35,7 @@ t.test(
     t.comment(
       `${campaign.results.length} seeds, ${(campaign.virtualMs / 3_600_000).toFixed(2)} virtual hours, ${campaign.events} events, ${campaign.sum('workload.acknowledged')} acknowledged, ${campaign.sum('tasks.completions')} completions`,
     );
-    // Rarer events need more seeds. `make campaign` requires all of them.
+    // Rarer events need more seeds. `make test-long` requires all of them.
     const often = [
       'raft.leaderChanges',
       'crashes',

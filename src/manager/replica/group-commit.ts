@@ -100,7 +100,7 @@ export class GroupCommit {
     const seq = orders.length === 0 ? null : (orders[orders.length - 1] as WriteRequest).seq;
     const startedAt = this.#clock.nowMs();
     const batch = {
-      orders,
+      writes: orders,
       state: state === null ? [] : state.changes,
       applied: state === null ? null : state.applied,
       compact,

@@ -109,7 +109,7 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Boo
   const number = asCount(raw?.number);
   const nonce = asNonce(raw?.nonce);
   if (number === null || nonce === null) return null;
-  if (raw?.earlier === undefined) return { number, nonce: word: nonce };
+  if (raw?.earlier === undefined) return { number, nonce };
   const earlier = asObject(raw.earlier);
   if (earlier === null) return null;
   const entries = Object.entries(earlier);
@@ -118,7 +118,7 @@ function asBoot(value: unknown, asNonce: (value: unknown) => string | null): Boo
     entries.every(
       ([key, other]) => /^[1-9]\d*$/.test(key) && Number(key) < number && asName(other) !== null,
     );
-  return isValid ? { number, nonce: word: nonce, earlier: earlier as Record<number, string> } : null;
+  return isValid ? { number, nonce, earlier: earlier as Record<number, string> } : null;
 }
 
 /** Returns null if any field is missing or invalid. */

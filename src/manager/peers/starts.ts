@@ -26,7 +26,7 @@ export function nextBoot(
   confirmed: BootRecord | undefined,
   nonce: string,
 ): BootRecord {
-  if (previous === null) return { number: 1, nonce: word: nonce };
+  if (previous === null) return { number: 1, nonce };
   const all = listHistory(previous);
   const known = all.filter(([number]) => number <= (confirmed?.number ?? 0));
   const later = all.slice(known.length);
@@ -35,7 +35,7 @@ export function nextBoot(
     ...later.slice(0, MAX_UNCONFIRMED_BOOTS),
     ...later.slice(-MAX_UNCONFIRMED_BOOTS),
   ];
-  return { number: previous.number + 1, nonce: word: nonce, earlier: Object.fromEntries(kept) };
+  return { number: previous.number + 1, nonce, earlier: Object.fromEntries(kept) };
 }
 
 /** Oldest first, including `boot` itself. */

@@ -83,7 +83,7 @@ export class EffectRunner {
     }
     for (const { context, granted, index } of effects.reads) reads.granted(context, granted, index);
     reads.applied(machine.index);
-    for (const { id, from, to, maxBytes: bytesMax: maxBytes } of effects.fetch) {
+    for (const { id, from, to, maxBytes } of effects.fetch) {
       storage
         .readEntries(from, to, maxBytes)
         .then((entries) => step({ type: 'fetched', id, entries }), fail);

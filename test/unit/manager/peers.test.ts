@@ -66,7 +66,7 @@ const HANDSHAKE = {
   clusterId: 'c',
   serverId: 2,
   name: 'm2',
-  start: { number: 5, word: 'five' },
+  start: { number: 5, nonce: 'five' },
   at: { peer: 'm2:7100', api: 'http://m2' },
   book: BOOK,
 };
@@ -466,13 +466,13 @@ t.test(
     const { transport } = await server();
     const old = new Raw(transport.address, Buffer.concat([PREAMBLE, frame('hello', json(HELLO))]));
     await until(() => old.frames.length === 1, 'it is let in');
-    const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, word: 'one' } };
+    const third = { ...HELLO, serverId: 3, name: 'm3', start: { number: 1, nonce: 'one' } };
     const other = new Raw(
       transport.address,
       Buffer.concat([
         PREAMBLE,
         frame('hello', json(third)),
-        frame('boots', json({ 2: { number: 6, word: 'six' } })),
+        frame('boots', json({ 2: { number: 6, nonce: 'six' } })),
       ]),
     );
     await until(() => old.ended, 'the connection of the old copy to end');

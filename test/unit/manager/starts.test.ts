@@ -14,7 +14,7 @@ import {
 const C = serverId(3);
 const start = (number: number, nonce = `w${number}`): BootRecord => ({
   number,
-  nonce: word: nonce,
+  nonce,
   earlier: Object.fromEntries(
     Array.from({ length: number - 1 }, (_, at) => [at + 1, `w${at + 1}`]),
   ),
